@@ -17,6 +17,7 @@ from crdtsync.datatypes.registry import BY_NAME, TYPES
 from crdtsync.datatypes.steps import STEP_MAX
 from crdtsync.datatypes.txn import Verb
 from crdtsync.errors import CrdtsyncError, InvalidValue
+from crdtsync.handles.loading import load_columns
 from crdtsync.handles.told import Item
 
 if TYPE_CHECKING:
@@ -152,8 +153,7 @@ class BulkCalls:
 
     def _told(self, check: Callable[[Any], T]) -> T:
         """What `check` makes with the columns module; its refusals are counted."""
-        from crdtsync.datatypes import columns
-
+        columns = load_columns()
         try:
             return check(columns)
         except CrdtsyncError as error:

@@ -123,6 +123,35 @@ def test_a_storm_of_interrupts_locks_nobody_out(tmp_path: Path) -> None:
     assert (done.stdout, done.returncode) == ("answered\n", 0), done.stderr
 
 
+FIRST_BULK_CALL = """
+import signal, sys, threading
+import crdtsync
+
+def strike(event, arguments):
+    if event == "import" and arguments[0] == "numpy.exceptions" and not struck:  # asked for by numpy's compiled part
+        struck.append(True)
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+
+struck = []
+signal.signal(signal.SIGINT, signal.default_int_handler)
+with crdtsync.open(sys.argv[1]) as node:
+    sys.addaudithook(strike)
+    try:
+        node.increment_many(["a"], [1])
+    except KeyboardInterrupt:
+        print("interrupted")
+    node.increment_many(["a"], [2])
+    print(node.read_many(["a"]))
+"""
+
+
+def test_an_interrupt_in_the_first_bulk_call_leaves_numpy_whole(tmp_path: Path) -> None:
+    """That call loads it, and numpy refuses a second try: "cannot load module more than once per process"."""
+    command = [sys.executable, "-c", FIRST_BULK_CALL, tmp_path / "a"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE)
+    assert (done.stdout, done.stderr, done.returncode) == ("interrupted\n[2]\n", "", 0)
+
+
 def test_the_handler_of_a_signal_may_close_the_node(open_node: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     """In the middle of a write, and while it is being closed."""
     node = open_node("a")
