@@ -180,6 +180,13 @@ def test_runs_of_different_things_are_not_compared() -> None:
     assert list(uncounted(late)) == ["made: crdtsync does not count: late"]
 
 
+def test_report_tells_of_a_busy_machine_during_the_large_runs_alone() -> None:
+    usual, large = (made.run({"crdtsync": made.measured(FIVE)}) for _ in range(2))
+    large.size, large.started, large.machine["load_before"] = "full", "2026-01-02T00:00:00+00:00", 4.0
+    (warning,) = (line for line in markdown([usual, large]).splitlines() if "busy with other things" in line)
+    assert warning.startswith("Measured at size full") and "4.0" in warning
+
+
 def test_report_says_what_was_measured_and_how() -> None:
     run = made.run({"crdtsync": made.measured(FIVE), "peer": made.measured(FIVE, right=False)})
     assert "busy with other things" not in markdown([run])  # that it is busy at the end comes of the run

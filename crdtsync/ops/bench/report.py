@@ -50,27 +50,36 @@ def notes(runs: Sequence[Run]) -> list[str]:
     """What must be known before the figures are read."""
     machine = runs[-1].machine
     commits = sorted({run.commit.removesuffix("+")[:12] + "+" * run.commit.endswith("+") for run in runs})
-    busy = min(runs, key=lambda run: run.started).machine["load_before"]  # by others: no run had begun
-    loads = [value for run in runs for value in (run.machine["load_before"], run.machine["load_after"])]
+    usual, large = [run for run in runs if run.size != FULL], [run for run in runs if run.size == FULL]
     lines = [
         f"{machine['processor']}, {machine['cores']} cores, {machine['memory_bytes'] / 2**30:.0f} GiB, "
         f"{machine['system']}, {machine['file_system']}; Python {runs[-1].versions['python']}, "
         f"{runs[-1].versions['kernels']} kernels, commit{'s' * (len(commits) > 1)} {', '.join(commits) or 'unknown'}.",
-        f"Load average of the machine before the first run: {busy:.1f}; later, with what the runs do: "
-        f"up to {max(loads):.1f}.",
     ]
-    if busy > machine["cores"] / 2:
-        lines.append(
-            "**The machine was busy with other things: trust ratios within one run, not absolute figures.** "
-            "Systems take their samples in turns, so that they share what disturbs."
-        )
-    few = [run.workload.name for run in runs if run.fewest < ENOUGH and run.size != FULL]
+    if usual:
+        lines.append(_load(usual))
+    few = [run.workload.name for run in usual if run.fewest < ENOUGH]
     if few:
         lines.append(f"Fewer than {ENOUGH} repetitions, a look and no claim: {', '.join(few)}.")
-    large = [f"{run.workload.name} ({run.repetitions})" for run in runs if run.size == FULL]
-    if large:
-        lines.append(f"Measured at size full, with so many samples, and no median where it is one: {', '.join(large)}.")
+    if large:  # made by a command of their own, at another time
+        each = ", ".join(f"{run.workload.name} ({run.repetitions})" for run in large)
+        lines.append(
+            f"Measured at size full, with so many samples, and no median where it is one: {each}. {_load(large)}"
+        )
     return lines
+
+
+def _load(runs: Sequence[Run]) -> str:
+    """How busy the machine was during runs that were made together."""
+    first = min(runs, key=lambda run: run.started).machine  # its load is of others: no run had begun
+    most = max(value for run in runs for value in (run.machine["load_before"], run.machine["load_after"]))
+    text = (
+        f"Load average of the machine before the first run: {first['load_before']:.1f}; "
+        f"later, with what the runs do: up to {most:.1f}."
+    )
+    if first["load_before"] > first["cores"] / 2:
+        text += " **The machine was busy with other things: trust ratios within one run, not absolute figures.**"
+    return text
 
 
 def target_rows(rows: Iterable[Verdict]) -> list[Row]:
