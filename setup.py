@@ -26,7 +26,8 @@ def extensions() -> list[Extension]:
     from Cython.Build import cythonize
 
     debug, sanitize = knob("CRDTSYNC_DEBUG"), knob("CRDTSYNC_SANITIZE")
-    flags = ["-O0", "-g", "-UNDEBUG"] if debug else ["-O3", "-fno-strict-aliasing"]
+    # -g0: Python's own flags have -g, which makes a long build longer; profilers find the functions' names without it.
+    flags = ["-O0", "-g", "-UNDEBUG"] if debug else ["-O3", "-g0", "-fno-strict-aliasing"]
     if sanitize:
         flags = ["-O1", "-g", "-UNDEBUG", "-fno-strict-aliasing", *SANITIZERS]
     native = Extension(
