@@ -189,9 +189,11 @@ class Checkpointing(Core):
 
     def _release(self, position: Position, record: int) -> list[Segment]:
         """The table holds the journal before the cut, whose segments this returns."""
-        while self._syncing:  # a sync may be under way on the segments that go
-            self.changed.wait()
         self._position = position
         self.journal.settle_until(record)
         self.changed.notify_all()
-        return self.journal.release(position)
+        released, syncer = self.journal.release(position), self._syncer
+        # The sync under way may be at these segments, later ones are not; and among many writers there always is one.
+        while self._syncing and self._syncer == syncer:
+            self.changed.wait()
+        return released

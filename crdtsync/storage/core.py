@@ -120,7 +120,7 @@ class Core:
         self.requests = Requests(config.requests_kept, config.request_age_max)
         self.checkpoint_error: CrdtsyncError | None = None  # why the last checkpoint failed
         self._counting = Counting(self.refused)
-        self._syncer = 0  # thread whose sync is under way, if it takes the long way
+        self._syncer = 0  # thread whose sync is under way
         self._generation = Forks.generation
         self._journal: Journal | None = None
         self._kept = 0  # the last record that was on the disk when the store was closed

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import queue
 import threading
 import time
 from collections.abc import Callable
@@ -225,6 +226,36 @@ def test_who_waits_for_a_record_goes_on_when_it_is_durable_whatever_sync_runs_th
     with store.lock:
         store._syncing = False
         store.changed.notify_all()
+    store.close()
+
+
+def test_a_checkpoint_waits_for_the_sync_under_way_and_for_no_later_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """That one may be at the segments that go.  Among many who sync, a moment without any did not come for long."""
+    store = open_store(tmp_path)
+    (first,) = store.journal.cut().segments
+    while store.journal.cut().segments == [first]:
+        store.transact("default", lambda txn: add(txn, "s", f"{store.last_record:0400}"))
+    store.flush()
+    steps, wait = queue.SimpleQueue[str](), store.changed.wait
+    monkeypatch.setattr(store.changed, "wait", lambda: (steps.put("waits"), wait()))
+
+    def syncs(thread: int) -> None:
+        with store.lock:
+            store._syncing, store._syncer = bool(thread), thread
+            store.changed.notify_all()
+
+    syncs(1)
+    threading.Thread(target=lambda: (store.checkpoint(), steps.put("done")), daemon=True).start()
+    assert steps.get(timeout=60) == "waits"
+    syncs(1)  # woken for something else
+    assert steps.get(timeout=60) == "waits"
+    first.sync()  # it is still open
+    syncs(2)
+    assert steps.get(timeout=60) == "done"
+    assert first.name not in store.disk.list()
+    syncs(0)
     store.close()
 
 
