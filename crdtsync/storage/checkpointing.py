@@ -192,8 +192,9 @@ class Checkpointing(Core):
         self._position = position
         self.journal.settle_until(record)
         self.changed.notify_all()
-        released, syncer = self.journal.release(position), self._syncer
+        self.journal.retire(position)
+        syncer = self._syncer
         # The sync under way may be at these segments, later ones are not; and among many writers there always is one.
         while self._syncing and self._syncer == syncer:
             self.changed.wait()
-        return released
+        return self.journal.release(position)

@@ -78,7 +78,7 @@ class Journal:
         self._number = number - 1
         self._spare: Segment | None = None
         self._unsynced: list[Segment] = []  # full segments with records that are not known to be durable
-        self._full: list[Segment] = []  # full segments, synced, kept for the header that says so
+        self._full: list[Segment] = []  # full segments, synced or retired, kept for the header that says so
         self._activate()
         self._sync_now()
 
@@ -290,11 +290,16 @@ class Journal:
         self.tail.let_go()
         log.error("%s", self.failed)
 
+    def retire(self, position: Position) -> None:
+        """A checkpoint holds everything before `position`: no later cut has the segments before it."""
+        done = _before(self._unsynced, position)
+        self._full += done
+        self._unsynced = [segment for segment in self._unsynced if segment not in done]
+
     def release(self, position: Position) -> list[Segment]:
-        """A checkpoint holds everything before `position`: the segments before it, to `discard`."""
-        gone = [each for each in (*self._full, *self._unsynced) if (segment_number(each.name) or 0) < position.segment]
+        """The segments before `position`, which have been retired, to `discard`; no sync may be at them any more."""
+        gone = _before(self._full, position)
         self._full = [segment for segment in self._full if segment not in gone]
-        self._unsynced = [segment for segment in self._unsynced if segment not in gone]
         return gone
 
     def discard(self, released: list[Segment], position: Position) -> None:
@@ -310,6 +315,10 @@ class Journal:
             segment.close()
         self._full, self._unsynced, self._spare = [], [], None
         self.failed = self.failed or "The journal is closed."
+
+
+def _before(segments: list[Segment], position: Position) -> list[Segment]:
+    return [segment for segment in segments if (segment_number(segment.name) or 0) < position.segment]
 
 
 def _let_pass(error: Exception) -> None:

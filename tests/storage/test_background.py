@@ -252,6 +252,7 @@ def test_a_checkpoint_waits_for_the_sync_under_way_and_for_no_later_one(
     syncs(1)  # woken for something else
     assert steps.get(timeout=60) == "waits"
     first.sync()  # it is still open
+    assert first in store.journal._full  # and is closed with the journal, should ^C end the wait
     syncs(2)
     assert steps.get(timeout=60) == "done"
     assert first.name not in store.disk.list()
