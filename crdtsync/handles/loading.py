@@ -7,6 +7,7 @@ Handlers of signals run on the main thread alone, so another one imports.
 from __future__ import annotations
 
 import _thread
+import gc
 import sys
 from contextlib import suppress
 from functools import cache
@@ -45,8 +46,12 @@ def _started() -> bool:
 
 def _load() -> None:
     if _begun.acquire(blocking=False):
+        collecting = gc.isenabled()
+        gc.disable()  # a finalizer that ran here might wait for a lock of the caller, who waits for this thread
         with suppress(BaseException):  # the caller's own import tells what is wrong
             import_module(COLUMNS)
+        if collecting:
+            gc.enable()
         _unfinished.release()
 
 

@@ -152,6 +152,27 @@ def test_an_interrupt_in_the_first_bulk_call_leaves_numpy_whole(tmp_path: Path) 
     assert (done.stdout, done.stderr, done.returncode) == ("interrupted\n[2]\n", "", 0)
 
 
+def test_no_finalizer_runs_on_the_thread_that_loads_numpy() -> None:
+    """It would wait there for a lock of the caller, who waits for that thread."""
+    program = """
+import gc, threading, crdtsync
+class Cycle:
+    def __init__(self):
+        self.me = self
+    def __del__(self):
+        with lock:
+            print("finalized")
+with crdtsync.open(None) as node, (lock := threading.RLock()):
+    gc.collect()
+    Cycle()
+    node.increment_many(["a"])
+    assert gc.isenabled()
+    gc.collect()
+"""
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=PATIENCE)
+    assert (done.stdout, done.stderr, done.returncode) == ("finalized\n", "", 0)
+
+
 def test_the_handler_of_a_signal_may_close_the_node(open_node: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     """In the middle of a write, and while it is being closed."""
     node = open_node("a")
