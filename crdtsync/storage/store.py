@@ -86,6 +86,8 @@ class Store(Replacing, Collecting, Loading, Merging, Restamping, Cutting, Answer
         self._journal = Journal(self.disk, self.store_id, size, number, at.record, at.seed, synced, self.appended)
         self.writer.tail = self._journal.tail
         try:
+            if self.counters["tables_verified"]:
+                self._verify_rows()
             self._meta_dirty = True
             self.checkpoint()
             self.finish_interrupted()
@@ -95,6 +97,12 @@ class Store(Replacing, Collecting, Loading, Merging, Restamping, Cutting, Answer
             raise
         text = "%s: store open, start %d, %d journal records replayed"
         log.info(text, self.node, self.start, ending.records, extra={"node": self.node})
+
+    def _verify_rows(self) -> None:
+        """Set aside every row that fails its checksum: one with a damaged key would else be read as absent."""
+        for bucket in self.named.values():
+            for _ in bucket.all_rows(skip_damaged=True):
+                pass
 
     def _take_name(self) -> None:
         """The node's name: the one of the first open, for ever once a peer has heard it."""

@@ -9,10 +9,12 @@ from typing import Any
 
 import pytest
 
-from crdtsync.errors import ConfigError, StoreDamaged
+import crdtsync
+from crdtsync.errors import ConfigError, RowDamaged, StoreDamaged
 from crdtsync.storage import trust
 from crdtsync.storage.check import check
 from crdtsync.storage.store import Store
+from crdtsync.storage.table import prefix
 from tests.storage.helpers import add, config, open_store, state_of
 
 PAGE = 4096
@@ -140,6 +142,24 @@ def test_garbage_on_any_page_is_refused_or_harmless(tmp_path: Path) -> None:
             damaged.close()
         shutil.rmtree(path)
     assert refused >= pages // 2
+
+
+@pytest.mark.parametrize("spoilt", [b"middle\0e", b"middme\0g", b"middle\1g"], ids=["type", "name", "separator"])
+def test_a_damaged_key_that_keeps_its_place_is_found(spoilt: bytes, tmp_path: Path) -> None:
+    """LMDB's verifier sees keys in order, and a read of the counter never meets the row: it would count from 0."""
+    with crdtsync.open(tmp_path) as node:
+        for name in ("first", "middle", "tail"):
+            node.gcounter(name).increment(7)
+    table, bucket = tmp_path / "table.mdb", prefix(1)
+    table.write_bytes(table.read_bytes().replace(bucket + b"middle\0g", bucket + spoilt))
+    assert not trust.problems(table)
+    for when in ("always", "never"):  # what was found is remembered
+        with crdtsync.open(tmp_path, verify_on_open=when) as node:
+            with pytest.raises(RowDamaged):
+                _ = node.gcounter("middle").value
+            with pytest.raises(RowDamaged):
+                node.gcounter("middle").increment()
+            assert node.gcounter("first").value == node.gcounter("tail").value == 7
 
 
 def test_a_verifier_that_stumbles_refuses(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
