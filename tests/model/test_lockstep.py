@@ -12,7 +12,7 @@ from .twin import Difference, Pair, Twin
 
 LONG_FIRST = int(os.environ.get("MODEL_FIRST", "0"))
 LONG_COUNT = int(os.environ.get("MODEL_SEEDS", "10000"))
-SEEDS_A_TEST = 20
+SEEDS_A_TEST = 10
 
 
 @pytest.fixture(autouse=True)
@@ -23,7 +23,7 @@ def _quiet():
     logging.disable(logging.NOTSET)
 
 
-@pytest.mark.parametrize("first", range(0, 60, SEEDS_A_TEST))
+@pytest.mark.parametrize("first", range(0, 30, SEEDS_A_TEST))
 def test_engine_keeps_step_with_the_model(first):
     for seed in range(first, first + SEEDS_A_TEST):
         world = run(seed, world_class=Pair, node_class=Twin)

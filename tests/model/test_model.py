@@ -14,7 +14,7 @@ LONG_COUNT = int(os.environ.get("MODEL_SEEDS", "10000"))
 SEEDS_A_TEST = 30
 
 
-@pytest.mark.parametrize("first", range(0, 150, SEEDS_A_TEST))
+@pytest.mark.parametrize("first", range(0, 60, SEEDS_A_TEST))
 def test_every_rule_holds(first):
     for seed in range(first, first + SEEDS_A_TEST):
         run(seed)

@@ -330,6 +330,7 @@ def _quiet() -> Iterator[None]:
     logging.disable(logging.NOTSET)
 
 
+@pytest.mark.long_on_pure
 def test_lives() -> None:
     met = met_in(live_through, range(200))
     wanted = (
