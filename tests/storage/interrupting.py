@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import gc
 import signal
 import sys
 import threading
@@ -97,6 +98,7 @@ def interrupted(
                 sys.setprofile(None)
                 handler()
 
+    gc.disable()  # what a collection calls, such as the timer of hypothesis, would swallow the interrupt
     sys.setprofile(look)
     try:
         run()
@@ -104,4 +106,5 @@ def interrupted(
         pass
     finally:
         sys.setprofile(None)
+        gc.enable()
     return left <= 0
