@@ -503,7 +503,7 @@ cdef bytes register_set(hybrid, uint64_t floor, bytes before, uint64_t actor, ui
     latest.seq = seq
     latest.expiry = 0
     latest.deleted = payload is None
-    latest.payload = NULL if payload is None else <const unsigned char*>PyBytes_AS_STRING(payload)
+    latest.payload = NULL if payload is None else <unsigned char*>PyBytes_AS_STRING(payload)
     latest.length = 0 if payload is None else PyBytes_GET_SIZE(payload)
     return with_latest(&row, &latest)
 
