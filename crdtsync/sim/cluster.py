@@ -35,6 +35,7 @@ class Cluster:
         self.nodes: dict[str, SimNode] = {}
         self.evicted: set[str] = set()  # names of all that ever were, or that came in through one of them
         self.sent_out: set[str] = set()  # names of all that somebody told to leave, or wanted to evict
+        self.asked_twice: set[str] = set()  # start over for a doubled request to join, and are not in again yet
         self.away: set[str] = set()  # gone for so long that they are evicted
         self.clones: list[tuple[SimNode, SimNode]] = []  # a node, and another on a copy of its directory
         self.set_back = 0  # directories that were replaced, copied or cut short: they know less than was known there
@@ -133,6 +134,7 @@ class Cluster:
 
     def let_in(self, node: SimNode, sponsor: str) -> None:
         """A node is a member, and shares the fate of who let it in: the others may not know of either."""
+        self.asked_twice.discard(node.identity)
         if sponsor in self.evicted:
             self.evicted.add(node.identity)
 
@@ -237,10 +239,12 @@ class Cluster:
     def starts_over(self, node: SimNode, reason: str) -> None:
         """A node gives its state up: somebody had put it out, or some disk had lost or spoilt what was on it.
 
-        A request to join that is doubled on the way may let a node in once more that is in already.
+        A request to join that is doubled on the way may let a node in once more that is in already.  When it is
+        started again in the middle of that it goes on, and no longer knows why.
         """
-        doubled = "say joining" in reason and (self.plan.weather.doubled or self.plan.weather.stale)
-        if not (node.identity in self.evicted | self.sent_out or self.set_back or node.disk.flipped or doubled):
+        if "say joining" in reason and (self.plan.weather.doubled or self.plan.weather.stale):
+            self.asked_twice.add(node.identity)
+        if not (node.identity in self.evicted | self.sent_out | self.asked_twice or self.set_back or node.disk.flipped):
             raise Violation(f"started over: {node.name}, for no reason that there was: {reason}")
 
     def boot_later(self, node: SimNode) -> None:
