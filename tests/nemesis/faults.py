@@ -50,6 +50,13 @@ class Nemesis(threading.Thread):
         """Where a node may join through."""
         return [machine.address for other, machine in self.machines.items() if other != number]
 
+    def replace(self, machine: Machine, old: str) -> None:
+        """A new node on the empty disk of a machine takes the place of the one named `old`."""
+        self.hosts.heal()  # its start is waited for, and behind a cut it finds nobody to let it in
+        machine.start(self.others(machine.number))
+        evicted = machine.crdtsync("evict", old, "--force", "--yes")
+        assert evicted.returncode == 0, evicted.stderr
+
 
 # ---- on the net
 
@@ -123,13 +130,7 @@ def lost_disk(nemesis: Nemesis, free: list[int]) -> Undo:
     if machine.stop() != 0:  # it could not say all that it had to: then its disk is not taken away
         return lambda: machine.start(nemesis.others(machine.number))
     machine.lose_disk()
-
-    def replace() -> None:
-        machine.start(nemesis.others(machine.number))
-        evicted = machine.crdtsync("evict", old, "--force", "--yes")
-        assert evicted.returncode == 0, evicted.stderr
-
-    return replace
+    return lambda: nemesis.replace(machine, old)
 
 
 def flipped_bits(nemesis: Nemesis, free: list[int]) -> Undo:
@@ -148,9 +149,7 @@ def flipped_bits(nemesis: Nemesis, free: list[int]) -> Undo:
             machine.start(nemesis.others(machine.number))
             return
         machine.lose_disk()
-        machine.start(nemesis.others(machine.number))
-        evicted = machine.crdtsync("evict", old, "--force", "--yes")
-        assert evicted.returncode == 0, evicted.stderr
+        nemesis.replace(machine, old)
 
     return mend
 

@@ -136,8 +136,9 @@ def test_everything_at_once(machines: tuple[Hosts, dict[int, Machine]], tmp_path
     for thread in (nemesis, *workers):
         thread.stopping.set()
         thread.join()
-        assert thread.bug is None, f"seed {seed}: {thread.bug!r}"
     history.close()
+    for thread in (nemesis, *workers):  # once all have ended: one that runs on keeps pytest from ending
+        assert thread.bug is None, f"seed {seed}: {thread.bug!r}"
     settled = settle(hosts, nodes)
     wrong = judge(history.ops, settled, len(nodes))
     outcomes = Counter(op.outcome for op in history.ops)
