@@ -11,7 +11,7 @@ export PYTHONHASHSEED := 0
 # Tests start hundreds of processes: each would compile all modules anew where the environment forbids to keep them.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: demo test test-long test-sanitized bench bench-quick bench-large bench-micro lint types stubs docs proto-check proto build env clean
+.PHONY: demo test test-long test-sanitized bench bench-quick bench-large bench-micro lint mypy types docs proto-check proto build env clean
 
 demo:
 	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels $(VENV)/.flights
@@ -47,10 +47,10 @@ build: env
 lint: $(VENV)/.packages
 	$(BIN)/ruff check .
 
-types: $(VENV)/.packages
+mypy: $(VENV)/.packages
 	$(BIN)/mypy
 
-stubs: $(VENV)/.kernels types
+types: $(VENV)/.kernels mypy
 	$(BIN)/python -m mypy.stubtest --mypy-config-file pyproject.toml crdtsync._native
 
 docs: env
@@ -67,7 +67,7 @@ proto: $(VENV)/.tools
 # Many tests wait for processes: three at a time keep two cores busy.
 ON_PURE := clocks datatypes node storage
 test:
-	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels $(VENV)/.flights lint stubs proto-check
+	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels $(VENV)/.flights lint types proto-check
 	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -n 3 --dist worksteal
 	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest -n 3 --dist worksteal -m 'not long and not long_on_pure' $(ON_PURE:%=tests/%)
 
@@ -84,8 +84,7 @@ test-sanitized: env
 
 # On the pure kernels without whole processes under load, which slower kernels only stretch.
 NOT_PURE := abuse bench cli client demo integration maelstrom metrics nemesis power security
-test-long: test-sanitized
-	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.flights
+test-long: $(VENV)/.flights test-sanitized
 	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -m 'long or not long' --timeout 7200
 	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest -n 2 --dist worksteal $(NOT_PURE:%=--ignore tests/%)
 
