@@ -37,6 +37,7 @@ from crdtsync.storage.table import (
     STEM,
     after,
     decode_log,
+    displaced,
     flat,
     physical,
     read_many,
@@ -241,13 +242,19 @@ class Bucket(BucketState):
 
     def set_aside(self, key: bytes, value: bytes) -> None:
         """A row of the table fails its checksum."""
-        if key not in self.damaged:
-            rowkey = rowkey_of(key, value) or b""
-            if self._in_layers(rowkey):
-                return  # repaired, and not yet written to the table: a scan still meets the broken image there
+        found: dict[bytes, bytes] = {}
+        rowkey = rowkey_of(key, value) or b""
+        # In a layer it is repaired, and not yet written to the table: a scan still meets the broken image there.
+        if key not in self.damaged and not self._in_layers(rowkey):
+            found[key] = rowkey
+        # A damaged key may be that of another row, whose next image would leave no trace of the one that is gone.
+        gone = displaced(self._snapshot(), self.number, value)
+        if gone is not None and physical(self.number, gone) not in self.damaged and not self._in_layers(gone):
+            found[physical(self.number, gone)] = b""  # no repair will do: the table may hold one key twice
+        if found:
             self.cache.clear()  # what it has of the row would be written to, and the repair would undo that
-            self.damaged[key], self._doubtful = rowkey, None
-            self.meta_dirty = True
+            self._doubtful, self.meta_dirty = None, True
+            self.damaged.update(found)
             self.on_damage(self)
 
     def damaged_clock(self) -> Clock:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import struct
 import zlib
 from collections.abc import Callable, Iterable, Iterator
 from hashlib import blake2b
@@ -12,7 +13,7 @@ import msgspec
 
 from crdtsync.datatypes.rows import Row
 from crdtsync.errors import StoreDamaged
-from crdtsync.kernels import LENGTH, NUMBER, PLAIN_MAX, pairs_take, row_read, table_read
+from crdtsync.kernels import LENGTH, LOG_KEY, NUMBER, PLAIN_MAX, pairs_take, row_log_dots, row_read, table_read
 from crdtsync.storage.maps import BYTES_AT_ONCE, Snapshot
 
 META, ACTORS, BUCKETS, ROWS, LOG, DEAD = "meta", "actors", "buckets", "rows", "log", "dead"
@@ -63,6 +64,23 @@ def decode_log(key: bytes, value: bytes) -> bytes | None:
     """The physical key of the row that a log entry leads to, or None when the checksum fails."""
     row = key[:PREFIX] + value[4:]
     return row if value[:4] == LENGTH.pack(zlib.crc32(row, zlib.crc32(key))) else None
+
+
+def displaced(snapshot: Snapshot, bucket: int, value: bytes) -> bytes | None:
+    """The row key of a sound value that stands under a damaged key, and not under its own; else None.
+
+    Its events lead to it through the log, and its checksum, which covers the key, proves it.
+    """
+    try:
+        dots = row_log_dots(value[5:] if value[4:5] == b"\0" else value[9 + LENGTH.unpack_from(value, 5)[0] :])
+        entries = [LOG_KEY.pack(bucket, actor, seq) for actor, seq in dots]
+    except (ValueError, struct.error):  # the damage is in the value
+        return None
+    for at in entries:
+        key = decode_log(at, snapshot.get(LOG, at) or b"")
+        if key is not None and (row := decode_row(key, value)) is not None:
+            return row[0] if snapshot.get(ROWS, key) is None else None
+    return None
 
 
 def number_of(key: bytes) -> int:

@@ -14,7 +14,7 @@ from crdtsync.storage import serving
 from crdtsync.storage.disk import MemoryDisk
 from crdtsync.storage.maps import MemoryMap
 from crdtsync.storage.store import Store
-from crdtsync.storage.table import LOG, ROWS, decode_log, physical
+from crdtsync.storage.table import LOG, ROWS, decode_log, displaced, physical
 from crdtsync.storage.view import View
 from tests.storage.helpers import (
     NO_BOUND,
@@ -164,7 +164,42 @@ def test_a_row_whose_key_is_damaged_does_not_read_as_if_it_were_not_there() -> N
     assert bucket.get(there) and bucket.get(new) is None
     assert bucket.scan(b"c\0") and bucket.scan(b"r\0")
     assert a.damaged_keys("default").count == 0  # it cannot be asked for
-    assert a.damaged("default") == [b""]
+    assert a.damaged("default") == [b"", b""]  # where it stands, and where it belongs
+
+
+@pytest.mark.parametrize("item", [3, "x" * 600], ids=["plain", "long"])
+@pytest.mark.parametrize("other", ["in the table", "just written", "still to come"])
+def test_a_row_whose_key_has_become_that_of_another_is_missed(other: str, item: int | str) -> None:
+    """Also once the other has a new image, and nothing fails its checksum any more."""
+    a, b, (disk, table) = damaged_pair([])
+    taken = 11 if other == "still to come" else 4
+    a.transact("default", lambda txn: add(txn, "s", item))
+    a.checkpoint()
+    if other == "just written":
+        a.transact("default", lambda txn: add(txn, "s", taken))
+    pull(b, a)
+    rows = table.database(ROWS)
+    rows[physical(1, element("s", taken))] = rows.pop(physical(1, element("s", item)))
+    bucket_of(a).scan(b"", skip_damaged=True)
+    b.transact("default", lambda txn: add(txn, "s", taken))
+    pull(a, b)
+    a.close()
+    again = on_seams(disk, table, seed=3, name="a")
+    assert bucket_of(again).get(element("s", taken))
+    with pytest.raises(RowDamaged):
+        bucket_of(again).get(element("s", item))
+    assert again.damaged("default") == [b""]  # mended by starting over
+
+
+def test_a_damaged_value_sets_no_other_row_aside() -> None:
+    """Whichever events it now seems to hold."""
+    _, _, (_, table) = damaged_pair([])
+    with closing(table.snapshot()) as snapshot:
+        for value in table.database(ROWS).values():
+            for at in range(len(value)):
+                assert displaced(snapshot, 1, value[:at]) is None
+                for bit in range(8):
+                    assert displaced(snapshot, 1, value[:at] + bytes([value[at] ^ 1 << bit]) + value[at + 1 :]) is None
 
 
 def test_a_counter_whose_key_is_damaged_does_not_begin_anew() -> None:
