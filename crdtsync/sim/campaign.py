@@ -39,7 +39,7 @@ class Report(msgspec.Struct):
     seeds: int = 0  # judged, from `first` on
     without_faults: list[int] = []  # seeds that met none, and do not count
     failed: dict[str, str] = {}  # seed -> problem
-    passing: dict[str, str] = {}  # the same of seeds that failed, and no longer do since a judge was mended
+    passing: dict[str, str] = {}  # the same of seeds that failed, and no longer do since a mend
     processor_seconds: float = 0.0
     values: dict[str, dict[str, int]] = {}  # of each seed (see EACH): value -> in how many seeds
     met: dict[str, int] = {}  # faults and what came of them, over all seeds
@@ -73,7 +73,7 @@ class Report(msgspec.Struct):
             f"seeds {self.first} to {self.first + self.seeds - 1}: {counted} with faults, {len(self.failed)} failed, "
             f"{self.processor_seconds / max(1, self.seeds):.3f} s of processor time each",
             *(f"seed {seed}: {problem.splitlines()[0]}" for seed, problem in self.failed.items()),
-            *(f"seed {seed} passes since a judge was mended: {problem.splitlines()[0]}"
+            *(f"seed {seed} failed, and passes since a mend: {problem.splitlines()[0]}"
               for seed, problem in self.passing.items()),
             "",
             f"{'of each seed':<28}{'least':>10}{'median':>10}{'greatest':>10}",
@@ -132,7 +132,7 @@ def campaign(
     """Run seeds `first` to `last`; `told` hears of each verdict, and how far the report has come.
 
     With `begun`, a report of these seeds from the first on, go on where it ends; those that had failed run again: the
-    mistake may have been a judge's.  Raises Changed.
+    mistake may have been mended.  Raises Changed.
     """
     report = begun or Report(first)
     again = range(first, first + len(report.traces))

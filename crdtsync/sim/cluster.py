@@ -242,7 +242,8 @@ class Cluster:
         A request to join that is doubled on the way may let a node in once more that is in already.  When it is
         started again in the middle of that it goes on, and no longer knows why.
         """
-        if "say joining" in reason and (self.plan.weather.doubled or self.plan.weather.stale):
+        weather = self.plan.weather
+        if "say joining" in reason and (weather.doubled or weather.late or weather.stale):
             self.asked_twice.add(node.identity)
         if not (node.identity in self.evicted | self.sent_out | self.asked_twice or self.set_back or node.disk.flipped):
             raise Violation(f"started over: {node.name}, for no reason that there was: {reason}")

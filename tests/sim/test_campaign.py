@@ -76,7 +76,7 @@ def test_a_seed_that_failed_runs_again_when_the_campaign_goes_on(monkeypatch: py
     assert list(report.failed) == ["5"]
     report = campaign(5, 6, draw, begun=report)
     assert (report.seeds, report.failed, list(report.passing)) == (2, {}, ["5"])
-    assert "seed 5 passes since a judge was mended: liveness" in report.text()
+    assert "seed 5 failed, and passes since a mend: liveness" in report.text()
 
 
 def test_a_seed_without_a_fault_does_not_count() -> None:
