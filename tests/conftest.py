@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
 
@@ -9,9 +10,10 @@ import hypothesis
 import pytest
 
 from crdtsync import kernels
+from tests.lengths import cases
 
 # No test judges time: machines are busy with other things, too.
-hypothesis.settings.register_profile("crdtsync", deadline=None)
+hypothesis.settings.register_profile("crdtsync", deadline=None, max_examples=cases(100))
 hypothesis.settings.load_profile("crdtsync")
 
 
@@ -21,6 +23,10 @@ os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
 def pytest_report_header() -> str:
     return f"crdtsync kernels: {kernels.IMPLEMENTATION}"
+
+
+def pytest_collection_finish() -> None:
+    gc.freeze()  # thousands of tests and their modules, which every full collection would go through again
 
 
 def pytest_configure(config: pytest.Config) -> None:

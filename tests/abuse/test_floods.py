@@ -35,7 +35,7 @@ from tests.integration.waiting import until
 from tests.security.support import client_pair, node_pair, settings, write
 
 MIB = 1 << 20
-PORTS = ("data", "admin", "node")
+PORTS = ("data", pytest.param("admin", marks=pytest.mark.long), "node")  # the first two are one kind of server
 PLAIN_MEMORY = 96 * MIB  # that an attack may leave behind, whatever its size: allocators keep what they had
 KEPT = ("keys", "buckets", "members")
 METHODS = {"data": "/crdtsync.v1.Data/Apply", "admin": "/crdtsync.v1.Admin/Status",

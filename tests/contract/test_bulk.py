@@ -28,6 +28,7 @@ from crdtsync.errors import (
     ValueTooLarge,
 )
 from tests.contract.conftest import Data, Place
+from tests.lengths import cases
 
 MOST = 2**63 - 1
 KEYS = ["b", "ключ", "a", "b"]
@@ -406,7 +407,7 @@ def carried_out(call: Callable[..., None], *args: Any) -> str:
 
 
 @given(writes=st.lists(WRITES, max_size=6))
-@settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(max_examples=cases(60), suppress_health_check=[HealthCheck.function_scoped_fixture])
 def test_equal_to_the_same_writes_one_by_one(writes: list[Any]) -> None:
     with crdtsync.open(None) as bulk, crdtsync.open(None) as single:
         for verb, type, rows in writes:

@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 
 from crdtsync.datatypes import values
 from crdtsync.errors import InvalidValue, ValueTooLarge
+from tests.lengths import cases
 
 text = st.text(st.characters(exclude_categories=["Cs"]), max_size=20)
 zones = st.none() | st.timedeltas(timedelta(hours=-23), timedelta(hours=23)).map(timezone)
@@ -55,7 +56,7 @@ def exact(value: Any) -> Any:
     return (type(value), value)
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=cases(300))
 @given(anything)
 def test_a_value_comes_back_exactly(value: Any) -> None:
     packed = values.encode(value)
@@ -63,13 +64,13 @@ def test_a_value_comes_back_exactly(value: Any) -> None:
     assert exact(values.load(packed)) == exact(value)
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=cases(300))
 @given(anything, anything)
 def test_equal_values_and_only_they_have_equal_bytes(one: Any, other: Any) -> None:
     assert (values.encode(one) == values.encode(other)) == (repr(exact(one)) == repr(exact(other)))
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=cases(300))
 @given(st.binary(max_size=40))
 def test_bytes_that_decode_are_canonical(data: bytes) -> None:
     try:

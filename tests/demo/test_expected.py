@@ -74,6 +74,7 @@ def test_a_late_flight_counts_above_an_hour_only() -> None:
     assert sections["delayed over an hour on the last day"] == {"EWR": ["2013-01-01 22:45 EWR UA9"]}
 
 
+@pytest.mark.long
 def test_the_real_table_has_the_figures_that_are_known_of_it() -> None:
     try:
         path = flights.data_file()

@@ -6,10 +6,12 @@ import os
 
 import pytest
 
+from tests.lengths import cases
+
 from .campaign import attempt, campaign, known
 from .targets import TARGETS, Target
 
-COUNT = 2_000
+COUNT = cases(2_000)
 COUNT_LONG = int(os.environ.get("FUZZ_COUNT", "1000000"))  # a target
 
 

@@ -19,6 +19,7 @@ from crdtsync.errors import CrdtsyncError
 from crdtsync.kernels import row_cell_value, row_dead
 from tests.kernels.golden import images as golden_images
 from tests.laws import BULK, implementations, load, outcome
+from tests.lengths import cases
 
 MOST = 2**63 - 1
 PARTS = {"pure": "crdtsync.pure.bulk", "native": "crdtsync._native"}
@@ -50,7 +51,7 @@ def test_both_have_every_kernel() -> None:
 
 
 @given(texts=st.lists(st.text(max_size=6) | st.sampled_from(["\ud800", "k" * 9, "ж" * 4, 7, b"x", "a\0"]), max_size=6))
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=cases(300))
 def test_texts_are_packed_as_names_are_checked(texts: list[Any]) -> None:
     offsets, data, bad = same("texts_pack", texts, 8)
     wrong = [number for number, text in enumerate(texts) if not is_name(text)]
@@ -69,7 +70,7 @@ def is_name(text: Any) -> bool:
 
 
 @given(ends=st.lists(st.integers(-2, 12), max_size=6), data=st.binary(max_size=12) | st.text().map(str.encode))
-@settings(max_examples=500, deadline=None)
+@settings(max_examples=cases(500))
 def test_columns_from_elsewhere_are_checked(ends: list[int], data: bytes) -> None:
     bad = same("texts_check", array("q", ends), data, 4)
     if ends and bad < 0:
@@ -79,7 +80,7 @@ def test_columns_from_elsewhere_are_checked(ends: list[int], data: bytes) -> Non
 
 
 @given(entries=st.lists(ANY, max_size=6), most=st.sampled_from([1, 9, 30, 2**20]))
-@settings(max_examples=500, deadline=None)
+@settings(max_examples=cases(500))
 def test_payloads_are_the_canonical_bytes(entries: list[Any], most: int) -> None:
     offsets, data, bad = same("payloads_pack", entries, most)
     if bad < 0:
@@ -134,7 +135,7 @@ def both(name: str, code: bytes, names: list[bytes], *given: Any) -> Any:
 
 
 @given(names=NAMES, data=st.data())
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=cases(200))
 def test_cells(names: list[bytes], data: st.DataObject) -> None:
     amounts = st.integers(-5, 5) | st.sampled_from([MOST, -MOST, 2**62])
     steps = array("q", data.draw(st.lists(amounts, min_size=len(names), max_size=len(names))))
@@ -189,7 +190,7 @@ def test_rows_are_found_in_layers_of_any_size(count: int) -> None:
 
 
 @given(names=NAMES, data=st.data())
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=cases(100))
 def test_presences_and_registers(names: list[bytes], data: st.DataObject) -> None:
     payloads = data.draw(st.lists(st.binary(max_size=5), min_size=len(names), max_size=len(names)))
     first, _ = both("presences_add", b"o", names, *column(payloads))
@@ -258,7 +259,7 @@ def listings(draw: st.DrawFn) -> list[tuple[bytes, bytes]]:
 
 
 @given(rows=listings(), most=st.integers(0, 4), whole=st.booleans())
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=cases(300))
 def test_listings_are_gathered(rows: list[tuple[bytes, bytes]], most: int, whole: bool) -> None:
     for code in (b"p", b"g"):
         offsets, data, found, used, bad = same("cells_gather", rows, code, most, whole)
@@ -294,7 +295,7 @@ LAYER = st.dictionaries(st.binary(max_size=2), st.none() | st.binary(max_size=2)
 
 
 @given(layers=st.lists(LAYER, max_size=3), horizon=st.none() | st.binary(max_size=2))
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=cases(300))
 def test_listings_are_merged(layers: list[dict[bytes, bytes | None]], horizon: bytes | None) -> None:
     merged: dict[bytes, bytes | None] = {}
     for layer in layers:

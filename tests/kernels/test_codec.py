@@ -12,6 +12,7 @@ from crdtsync.pure import image as codec
 from crdtsync.pure.varint import varint_encode
 from tests.kernels.histories import KINDS, History, Step, steps
 from tests.laws import check_round_trip
+from tests.lengths import cases
 
 U64 = st.integers(0, 2**64 - 1) | st.sampled_from([2**n + d for n in range(0, 64, 7) for d in (-1, 0)])
 
@@ -46,7 +47,7 @@ def test_bad_varints(kernels: Any, data: bytes, offset: int, message: str) -> No
 
 @pytest.mark.parametrize("kind", KINDS)
 @given(steps=steps())
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=cases(60))
 def test_images_are_read_back_and_cut_images_are_refused(kernels: Any, kind: int, steps: list[Step]) -> None:
     for states in History(kernels, kind).play(steps).states.values():
         for image in states:

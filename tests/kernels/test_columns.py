@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from crdtsync.kernels import CELL, LATEST, PRESENCE, VALUES
 from crdtsync.pure.varint import varint_encode
 from tests.kernels.histories import IDS, KINDS, History, Step, row_key, steps
+from tests.lengths import cases
 
 Rows = list[tuple[bytes, bytes]]
 NAMES = st.text(st.characters(codec="utf-8", exclude_characters="\0"), min_size=1, max_size=8)
@@ -32,7 +33,7 @@ def packed(kernels: Any, rows: Rows) -> tuple[int, bytes, bytes, int]:
 
 @pytest.mark.parametrize("kind", KINDS)
 @given(steps=steps(), names=st.lists(NAMES, min_size=1, max_size=3, unique=True))
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=cases(60))
 def test_rows_travel_and_come_back(kernels: Any, kind: int, steps: list[Step], names: list[str]) -> None:
     states = History(kernels, kind).play(steps).states
     rows = [(name.encode() + key[1:], images[-1]) for name in sorted(names) for key, images in states.items()]
@@ -140,7 +141,7 @@ def test_keys_outside_the_grammar_are_refused(kernels: Any, key: bytes) -> None:
 
 
 @given(name=st.binary(min_size=1, max_size=6).filter(lambda name: b"\0" not in name))
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=cases(400))
 def test_names_are_exactly_utf8(kernels: Any, name: bytes) -> None:
     keys, images = columns_of(name + b"\0f", image_of(kernels, PRESENCE))
     try:

@@ -11,13 +11,14 @@ from hypothesis import strategies as st
 from crdtsync.kernels import CELL, LATEST, PRESENCE, VALUES
 from tests.kernels.histories import IDS, KINDS, History, Step, steps
 from tests.laws import check_any_order, check_join_laws
+from tests.lengths import cases
 
 kinds = pytest.mark.parametrize("kind", KINDS, ids=["presence", "values", "latest", "cell"])
 
 
 @kinds
 @given(steps=steps(40))
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=cases(150))
 def test_every_step_means_what_the_model_says(kernels: Any, kind: int, steps: list[Step]) -> None:
     history = History(kernels, kind).play(steps)
     history.heal()
@@ -40,7 +41,7 @@ def live_meaning(kernels: Any, images: dict[bytes, bytes]) -> dict[bytes, Any]:
 
 @kinds
 @given(steps=steps(), data=st.data())
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=cases(60))
 def test_join_is_a_join(kernels: Any, kind: int, steps: list[Step], data: st.DataObject) -> None:
     history = History(kernels, kind).play(steps)
     for states in history.states.values():
@@ -50,7 +51,7 @@ def test_join_is_a_join(kernels: Any, kind: int, steps: list[Step], data: st.Dat
 
 @kinds
 @given(steps=steps(), data=st.data())
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=cases(60))
 def test_any_order_and_repetition_gives_equal_bytes(
     kernels: Any, kind: int, steps: list[Step], data: st.DataObject
 ) -> None:
@@ -64,7 +65,7 @@ def test_any_order_and_repetition_gives_equal_bytes(
 
 @kinds
 @given(steps=steps())
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=cases(60))
 def test_updates_inflate(kernels: Any, kind: int, steps: list[Step]) -> None:
     for before, after in History(kernels, kind).play(steps).updates:
         assert kernels.row_mend(before, after, IDS) == after
@@ -75,7 +76,7 @@ def test_updates_inflate(kernels: Any, kind: int, steps: list[Step]) -> None:
 
 @kinds
 @given(steps=steps(), clock=st.dictionaries(st.integers(0, 5), st.integers(1, 8)))
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=cases(60))
 def test_joining_lists_is_joining_each(kernels: Any, kind: int, steps: list[Step], clock: dict[int, int]) -> None:
     for states in History(kernels, kind).play(steps).states.values():
         current = [None, *states]
@@ -86,7 +87,7 @@ def test_joining_lists_is_joining_each(kernels: Any, kind: int, steps: list[Step
 
 @kinds
 @given(steps=steps())
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=cases(60))
 def test_what_a_clock_covers_changes_nothing(kernels: Any, kind: int, steps: list[Step]) -> None:
     for states in History(kernels, kind).play(steps).states.values():
         for image in states:
@@ -99,7 +100,7 @@ def test_what_a_clock_covers_changes_nothing(kernels: Any, kind: int, steps: lis
 
 
 @given(steps=steps())
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=cases(100))
 def test_conflict_is_symmetric_and_means_unseen(kernels: Any, steps: list[Step]) -> None:
     for states in History(kernels, LATEST).play(steps).states.values():
         for x in states[-4:]:

@@ -14,6 +14,7 @@ from crdtsync.datatypes import values
 from crdtsync.kernels import CELL, LATEST, VALUES
 from tests.kernels.histories import IDS, KINDS, History, Step, row_key, steps
 from tests.kernels.test_columns import NAMES, actor_table
+from tests.lengths import cases
 
 STAMP_LAST, DEPTH_MAX, BYTES_MAX = 1000, 2, 64
 NUMBERS = st.integers(-(2**63), 2**64 - 1) | st.floats(allow_nan=False)
@@ -40,7 +41,7 @@ def value_is_clear(kernels: Any, value: bytes, bytes_max: int = 2**20) -> bool:
 
 @pytest.mark.parametrize("kind", KINDS)
 @given(steps=steps(), names=st.lists(NAMES, min_size=1, max_size=3, unique=True))
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=cases(60))
 def test_rows_come_with_local_indexes(kernels: Any, kind: int, steps: list[Step], names: list[str]) -> None:
     states = History(kernels, kind).play(steps).states
     rows = [(name.encode() + key[1:], images[-1]) for name in sorted(names) for key, images in states.items()]
@@ -58,7 +59,7 @@ def test_rows_come_with_local_indexes(kernels: Any, kind: int, steps: list[Step]
 
 @pytest.mark.parametrize("kind", KINDS)
 @given(steps=steps(), clock=st.dictionaries(st.integers(0, 5), st.integers(1, 5)))
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=cases(60))
 def test_a_merge_is_the_join_of_every_row(kernels: Any, kind: int, steps: list[Step], clock: dict[int, int]) -> None:
     pairs = []
     for images in History(kernels, kind).play(steps).states.values():
@@ -132,7 +133,7 @@ def longer_forms(value: int | str | bytes) -> list[bytes]:
 
 
 @given(value=st.binary(min_size=1, max_size=12) | PLAIN.map(lambda value: values.encode(value)), cut=st.integers(0, 3))
-@settings(max_examples=500, deadline=None)
+@settings(max_examples=cases(500))
 def test_what_passes_is_canonical(kernels: Any, value: bytes, cut: int) -> None:
     for data in (value, value[: len(value) - cut], value + b"\0" * cut):
         if data and value_is_clear(kernels, data):

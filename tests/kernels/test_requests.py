@@ -23,6 +23,7 @@ from crdtsync.service.places import Places
 from crdtsync.storage.txn import Txn
 from crdtsync.transport.pb import data_pb2 as pb
 from tests.laws import implementations, load
+from tests.lengths import cases
 
 MOST, BYTES_MAX = 5, 100
 STEPS = st.integers(-(2**63), 2**63 - 1) | st.integers(-3, 3)
@@ -110,13 +111,13 @@ HEADS = heads_of(
 
 @pytest.mark.skipif(implementations() == ["pure"], reason="built without a compiler: CRDTSYNC_PURE=1")
 @given(data=requests_sent())
-@settings(max_examples=200)
+@settings(max_examples=cases(200))
 def test_both_read_alike(data: bytes) -> None:
     assert reader(load("native").operations_read, HEADS)(data) == reader(pure.operations_read, HEADS)(data)
 
 
 @given(data=requests_sent() | st.binary(max_size=20))
-@settings(max_examples=200)
+@settings(max_examples=cases(200))
 def test_what_is_read_is_what_protobuf_reads(data: bytes) -> None:
     """With the kernels in use: twice, as the second time the heads are known."""
     cluster = ClusterSettings(value_bytes_max=BYTES_MAX, batch_bytes_max=MOST * 64)
@@ -221,7 +222,7 @@ def state_after(operations: list[tuple[str, str, Any]], run: Callable[..., int])
 
 @pytest.mark.parametrize("name", sorted({"pure", IMPLEMENTATION}))  # places are those of the kernels in use
 @given(operations=st.lists(DONE, max_size=12))
-@settings(max_examples=200)
+@settings(max_examples=cases(200))
 def test_a_batch_is_carried_out_as_its_verbs_do(name: str, operations: list[tuple[str, str, Any]]) -> None:
     run = pure.operations_run if name == "pure" else load("native").operations_run
     assert state_after(operations, run) == state_after(operations, lambda txn, made, first: first)

@@ -12,6 +12,7 @@ from crdtsync.kernels import LOG_KEY, NUMBER, PLAIN_MAX, TableChanges, row_dead,
 from crdtsync.storage.table import decode_log, decode_row, physical
 from tests.kernels.golden import IDS, images
 from tests.laws import implementations, load
+from tests.lengths import cases
 
 
 def changed(rng: random.Random) -> tuple[dict[bytes, bytes | None], dict[bytes, bytes | None]]:
@@ -109,7 +110,7 @@ def answer_of(kernel: str, pairs: list[tuple[bytes, bytes]], most: int, kept: li
 
 def test_both_read_the_same() -> None:
     rng = random.Random(3)
-    for _ in range(60):
+    for _ in range(cases(60)):
         rows, origin = changed(rng)
         _, out = said("pure", 9, list(rows), rows, origin)
         pairs = some_of(rng, out.rows, 6)
@@ -134,7 +135,7 @@ def test_pairs_are_taken_up_to_a_number_and_to_a_size(which: str) -> None:
 
 def test_both_follow_the_log_alike() -> None:
     rng = random.Random(4)
-    for _ in range(60):
+    for _ in range(cases(60)):
         rows, origin = changed(rng)
         _, out = said("pure", 9, list(rows), rows, origin)
         pairs = some_of(rng, out.log, 4)
@@ -147,7 +148,7 @@ def test_both_follow_the_log_alike() -> None:
 
 def test_both_read_one_row_alike() -> None:
     rng = random.Random(5)
-    for _ in range(60):
+    for _ in range(cases(60)):
         rows, origin = changed(rng)
         keys = [key for key, image in rows.items() if image is not None]
         _, out = said("pure", 9, keys, rows, origin)

@@ -12,6 +12,7 @@ from crdtsync.datatypes.values import encode, encode_element
 from crdtsync.errors import InvalidValue, ValueTooLarge
 from tests.kernels.histories import IDS, KINDS, History, Step, steps
 from tests.laws import KERNELS, implementations, load, outcome
+from tests.lengths import cases
 
 pytestmark = pytest.mark.skipif(implementations() == ["pure"], reason="built without a compiler: CRDTSYNC_PURE=1")
 PURE = load("pure")
@@ -75,34 +76,34 @@ def check_all(native: Any, x: bytes, y: bytes, clock: dict[int, int]) -> None:
 
 
 @given(x=images(), y=images(), clock=CLOCKS)
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=cases(150))
 def test_equal_on_reached_states(native: Any, x: bytes, y: bytes, clock: dict[int, int]) -> None:
     check_all(native, x, y, clock)
 
 
 @given(x=mutated(images()), y=images() | mutated(images()), clock=CLOCKS)
-@settings(max_examples=250, deadline=None)
+@settings(max_examples=cases(250))
 def test_equal_on_mutated_bytes(native: Any, x: bytes, y: bytes, clock: dict[int, int]) -> None:
     check_all(native, x, y, clock)
     check_all(native, y, x, clock)
 
 
 @given(x=st.binary(max_size=30), y=images())
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=cases(150))
 def test_equal_on_any_bytes(native: Any, x: bytes, y: bytes) -> None:
     for kind in range(4):
         check_all(native, bytes((kind,)) + x, y, {0: 3})
 
 
 @given(x=images(), clock=CLOCKS)
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=cases(40))
 def test_equal_when_cut_at_every_byte(native: Any, x: bytes, clock: dict[int, int]) -> None:
     for cut in range(len(x)):
         check_all(native, x[:cut], x, clock)
 
 
 @given(data=st.binary(max_size=12), offset=st.integers(-2, 14))
-@settings(max_examples=250, deadline=None)
+@settings(max_examples=cases(250))
 def test_equal_on_varints(native: Any, data: bytes, offset: int) -> None:
     same(native, "varint_decode", data, offset)
     same(native, "varint_decode", bytes(byte | 0x80 for byte in data), offset)
@@ -136,7 +137,7 @@ VALUES = (
 
 
 @given(value=VALUES, most=st.integers(0, 400))
-@settings(max_examples=250, deadline=None)
+@settings(max_examples=cases(250))
 def test_equal_on_values(native: Any, value: Any, most: int) -> None:
     packed = same(native, "value_pack", value, most)
     if packed is not None:  # then it is what the types' own rules say
@@ -164,7 +165,7 @@ def test_values_of_subclasses_need_a_closer_look(native: Any) -> None:
 
 
 @given(data=st.data(), steps=steps(15), count=st.integers(-1, 6), actors=st.integers(0, 9))
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=cases(200))
 def test_equal_on_columns(native: Any, data: st.DataObject, steps: list[Step], count: int, actors: int) -> None:
     rows = []
     for kind in KINDS:

@@ -7,6 +7,8 @@ import os
 
 import pytest
 
+from tests.lengths import cases
+
 from .schedule import run
 from .twin import Difference, Pair, Twin
 
@@ -23,7 +25,7 @@ def _quiet():
     logging.disable(logging.NOTSET)
 
 
-@pytest.mark.parametrize("first", range(0, 30, SEEDS_A_TEST))
+@pytest.mark.parametrize("first", range(0, cases(30), SEEDS_A_TEST))
 def test_engine_keeps_step_with_the_model(first):
     for seed in range(first, first + SEEDS_A_TEST):
         world = run(seed, world_class=Pair, node_class=Twin)

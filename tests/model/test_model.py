@@ -6,6 +6,8 @@ import os
 
 import pytest
 
+from tests.lengths import cases
+
 from .rules import Rules, last_heard
 from .schedule import run
 
@@ -14,7 +16,7 @@ LONG_COUNT = int(os.environ.get("MODEL_SEEDS", "10000"))
 SEEDS_A_TEST = 30
 
 
-@pytest.mark.parametrize("first", range(0, 60, SEEDS_A_TEST))
+@pytest.mark.parametrize("first", range(0, cases(90), SEEDS_A_TEST))
 def test_every_rule_holds(first):
     for seed in range(first, first + SEEDS_A_TEST):
         run(seed)

@@ -29,7 +29,6 @@ INTERNAL = {
 
 
 @pytest.mark.parametrize("number", range(len(EXAMPLES)))
-@pytest.mark.long_on_pure
 def test_examples_run(number: int) -> None:
     code = [sys.executable, "-W", "error", "-c", EXAMPLES[number]]
     done = subprocess.run(code, cwd=ROOT, capture_output=True, text=True, timeout=60)

@@ -35,7 +35,6 @@ for number in range(1, 1 << 40):
 """
 
 
-@pytest.mark.long_on_pure
 def test_a_call_that_has_returned_outlives_its_process_whole(tmp_path: Path) -> None:
     command = [sys.executable, "-c", CHILD, str(tmp_path / "d")]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as child:
@@ -50,7 +49,6 @@ def test_a_call_that_has_returned_outlives_its_process_whole(tmp_path: Path) -> 
         assert value in (returned, returned + 1)
 
 
-@pytest.mark.long_on_pure
 def test_rows_are_found_wherever_they_are(open_node: Callable[..., Node], monkeypatch: pytest.MonkeyPatch) -> None:
     node = open_node()
     wanted = np.zeros(len(KEYS), np.int64)

@@ -71,7 +71,6 @@ def holds(node: Node, monkeypatch: pytest.MonkeyPatch) -> Holds:
     ],
     ids=["counters", "counters one by one", "gcounters", "flags", "keys", "len of a set", "len of a map", "fields"],
 )
-@pytest.mark.long_on_pure
 def test_a_hold_reads_no_more_than_a_slice(node: Node, holds: Holds, ask: Callable[[Node], Any], answer: Any) -> None:
     assert ask(node) == answer
     assert 0 < holds.most <= SCAN_SLICE + 1

@@ -37,7 +37,6 @@ for number in range(1, 1 << 40):
 
 
 @pytest.mark.parametrize("journal", ["mapped", "plain"])
-@pytest.mark.long_on_pure
 def test_a_step_that_has_returned_outlives_its_process(journal: str, tmp_path: Path) -> None:
     for turn in range(3):
         told = tmp_path / f"told-{turn}"
@@ -55,7 +54,6 @@ def test_a_step_that_has_returned_outlives_its_process(journal: str, tmp_path: P
             assert node.pncounter("other").value in (returned // 5000, returned // 5000 - 1, (returned + 1) // 5000)
 
 
-@pytest.mark.long_on_pure
 def test_threads_share_a_counter(tmp_path: Path) -> None:
     with crdtsync.open(tmp_path / "d") as node:
 

@@ -13,11 +13,12 @@ from crdtsync.errors import InvalidValue
 from crdtsync.service.values import Limits, from_payload, make_value, read_value
 from crdtsync.transport.pb import data_pb2 as pb
 from tests.datatypes.test_values import anything
+from tests.lengths import cases
 
 LIMITS = Limits(16, 1 << 20)
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=cases(100))
 @given(anything)
 def test_every_value_survives_the_wire(value: Any) -> None:
     payload = encode(value)

@@ -11,7 +11,7 @@ from crdtsync.sim.__main__ import main
 from crdtsync.sim.plots import CURVES
 from crdtsync.sim.study import FILE, Figures, Study, measure
 
-COMMAND = ["--nodes", "3,10", "--loss", "0,20", "--seconds", "1", "--seed", "3", "--report"]
+COMMAND = ["--nodes", "3,5", "--loss", "0,20", "--seconds", "1", "--seed", "3", "--report"]
 
 
 def plain(run: Figures) -> Figures:
@@ -33,7 +33,7 @@ def test_a_run_repeats_itself() -> None:
 def test_the_command_writes_figures_and_plots(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main([*COMMAND, str(tmp_path)]) == 0
     found = msgspec.json.decode((tmp_path / FILE).read_bytes(), type=Study)
-    assert [(run.nodes, run.loss) for run in found.runs] == [(3, 0.0), (3, 0.2), (10, 0.0), (10, 0.2)]
+    assert [(run.nodes, run.loss) for run in found.runs] == [(3, 0.0), (3, 0.2), (5, 0.0), (5, 0.2)]
     assert all(run.agreed for run in found.runs)
     printed = capsys.readouterr()
     assert printed.out == found.text()

@@ -64,7 +64,6 @@ def check(store: Store) -> None:
 
 
 @pytest.mark.parametrize("again", [False, True])
-@pytest.mark.long_on_pure
 def test_an_interrupt_at_any_point_of_a_checkpoint_does_no_harm(again: bool) -> None:
     """`again`: it is the second attempt to write a cut."""
     for point in count(1):

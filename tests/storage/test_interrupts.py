@@ -247,7 +247,6 @@ def with_a_floor(disk: MemoryDisk, table: MemoryMap) -> Store:
 
 
 @pytest.mark.parametrize("take", [take_all, take_all_at_length, take_in_its_place, merge_a_backup, found])
-@pytest.mark.long_on_pure
 def test_an_interrupt_leaves_what_comes_from_elsewhere_as_the_journal_is(take: Callable[..., object]) -> None:
     """Else a write would use the dot of a merge, or go to a bucket that the next start finds replaced."""
     server = with_much()
@@ -346,7 +345,6 @@ HANDLED: list[Callable[[Store], object]] = [
 @pytest.mark.parametrize(
     "call", [first_write, write_in_the_next_segment, answered_write, one_element, steps, look, sync, Store.checkpoint]
 )
-@pytest.mark.long_on_pure
 def test_what_the_handler_of_a_signal_writes_is_whole_or_refused(call: Callable[[Store], object], caught: bool) -> None:
     """Whatever it interrupts: both used the same dots, and the store refused its next start."""
     server = with_much()

@@ -330,7 +330,6 @@ def _quiet() -> Iterator[None]:
     logging.disable(logging.NOTSET)
 
 
-@pytest.mark.long_on_pure
 def test_lives() -> None:
     met = met_in(live_through, range(200))
     wanted = (

@@ -20,6 +20,7 @@ from crdtsync.replication import messages as m
 from crdtsync.transport.pb import replication_pb2 as pb
 from crdtsync.transport.shapes import DEFAULT_LIMITS, Limits, varint
 from crdtsync.transport.wire import decode, decode_all, encode
+from tests.lengths import cases
 from tests.transport.strategies import ANY_MESSAGE, MESSAGES
 
 FULL_PART = m.Part(
@@ -42,14 +43,14 @@ def test_every_message_has_a_strategy() -> None:
 
 @pytest.mark.parametrize("kind", m.ALL_MESSAGES, ids=lambda kind: kind.__name__)
 @given(data=st.data())
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=cases(60))
 def test_round_trip(kind: type[m.Message], data: st.DataObject) -> None:
     message = data.draw(MESSAGES[kind])
     assert decode(encode(message)) == message
 
 
 @given(st.lists(ANY_MESSAGE, min_size=1, max_size=6))
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=cases(60))
 def test_joined_frames_are_a_frame(messages: list[m.Message]) -> None:
     assert decode_all(b"".join(encode(message) for message in messages)) == messages
 
@@ -79,7 +80,7 @@ def valid_or_bad(frame: bytes) -> list[m.Message] | None:
 
 
 @given(ANY_MESSAGE)
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=cases(40))
 def test_truncated_at_every_byte(message: m.Message) -> None:
     frame = encode(message)
     for length in range(len(frame)):
@@ -87,7 +88,7 @@ def test_truncated_at_every_byte(message: m.Message) -> None:
 
 
 @given(ANY_MESSAGE, st.randoms(use_true_random=False))
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=cases(200))
 def test_mutations(message: m.Message, rng: random.Random) -> None:
     frame = bytearray(encode(message))
     for _ in range(rng.randint(1, 4)):
@@ -107,7 +108,7 @@ def test_mutations(message: m.Message, rng: random.Random) -> None:
 
 
 @given(ANY_MESSAGE, st.randoms(use_true_random=False))
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=cases(100))
 def test_mutations_inside_an_intact_frame(message: m.Message, rng: random.Random) -> None:
     """The lengths around the body fit, so that more of the mutations reach the readers."""
     parsed = pb.Frame.FromString(encode(message)).messages[0]
