@@ -11,7 +11,7 @@ export PYTHONHASHSEED := 0
 # Tests start hundreds of processes: each would compile all modules anew where the environment forbids to keep them.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: demo test test-long test-sanitized bench bench-quick bench-large bench-micro collect lint mypy types docs proto-check proto build env clean
+.PHONY: demo test test-alone test-pure test-long test-sanitized bench bench-quick bench-large bench-micro collect lint mypy types docs proto-check proto build env clean
 
 demo:
 	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels $(VENV)/.flights
@@ -70,10 +70,17 @@ collect: $(VENV)/.kernels $(VENV)/.packages
 # bytes is tested in the first run; `make test-long` has everything on both.  Fails when the compiled ones are missing.
 # Many tests wait for processes: four at a time keep two cores busy.
 ON_PURE := clocks datatypes $(foreach name,bulk damage golden recovery store transfers,storage/test_$(name).py) node/test_batches.py
+ALONE := tests/storage/test_lack_of_memory.py
 test:
 	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels $(VENV)/.flights lint types proto-check collect
-	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -n 4 --dist worksteal
-	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest -n 2 --dist worksteal $(ON_PURE:%=tests/%)
+	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -n 4 --dist worksteal --ignore $(ALONE)
+	@$(MAKE) $(SIDE_BY_SIDE) test-alone test-pure
+
+test-alone: $(VENV)/.kernels $(VENV)/.packages
+	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -q $(ALONE)
+
+test-pure: $(VENV)/.packages
+	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest -q $(ON_PURE:%=tests/%)
 
 # The kernels built with AddressSanitizer and UBSan, in a copy of the tree, on what feeds them bytes good and bad.
 SANITIZED := .sanitized
@@ -91,7 +98,8 @@ test-sanitized: env
 NOT_PURE := abuse bench cli client demo integration maelstrom metrics nemesis power security
 test-long: $(VENV)/.flights test-sanitized
 	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -m 'long or not long' --timeout 7200
-	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest -n 2 --dist worksteal $(NOT_PURE:%=--ignore tests/%)
+	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest -n 2 --dist worksteal $(NOT_PURE:%=--ignore tests/%) --ignore $(ALONE)
+	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest $(ALONE)
 
 # The default set of workloads with every peer that can be had, then the report; an hour.  ^C ends the measuring,
 # not the report of what was measured.

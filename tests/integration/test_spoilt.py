@@ -29,7 +29,6 @@ from crdtsync.errors import CrdtsyncError, RowDamaged, StoreDamaged
 from crdtsync.storage.check import check
 from tests.integration.story import KINDS, Model
 from tests.integration.waiting import until
-from tests.lengths import cases
 
 ROOT = Path(__file__).parent.parent.parent
 WRITES = 2500
@@ -152,7 +151,7 @@ LONG = (pytest.mark.long, pytest.mark.timeout(0))
 
 
 @pytest.mark.parametrize("state", ["killed", "stopped"])
-@pytest.mark.parametrize(("seed", "count"), [(1, cases(12)), pytest.param(100, 500, marks=LONG)])
+@pytest.mark.parametrize(("seed", "count"), [(1, 10), pytest.param(100, 500, marks=LONG)])
 def test_spoilt_files_are_found_and_mended(
     made: Made, state: str, seed: int, count: int, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

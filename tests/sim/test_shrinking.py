@@ -11,7 +11,6 @@ from crdtsync.sim import run
 from crdtsync.sim.faults import Nemesis
 from crdtsync.sim.plan import CLOCKS, STRIKES, TROUBLES, WEATHER, draw, without
 from crdtsync.sim.shrinking import Case, kind_of, shrink, simpler
-from tests.lengths import cases
 from tests.sim.test_planted_bugs import skip_a_delta
 
 pytestmark = pytest.mark.skipif(kernels.IMPLEMENTATION != "native", reason="shrinking is the same on both")
@@ -21,10 +20,9 @@ pytestmark = pytest.mark.skipif(kernels.IMPLEMENTATION != "native", reason="shri
 def test_a_failing_seed_is_shrunk(monkeypatch: pytest.MonkeyPatch) -> None:
     skip_a_delta(monkeypatch)
     monkeypatch.setattr("crdtsync.sim.shrinking.SEEDS", 2)
-    plans = {seed: msgspec.structs.replace(draw(seed), operations=cases(360)) for seed in range(5)}
-    seed = next(seed for seed, plan in plans.items() if not run(seed, plan=plan).ok)
+    seed = next(seed for seed in range(5) if not run(seed).ok)
     lines: list[str] = []
-    case = shrink(seed, plans[seed], told=lines.append)
+    case = shrink(seed, told=lines.append)
     assert case is not None and len(lines) > 2
     assert case.plan.operations < 100 and case.plan.nodes <= draw(seed).nodes
     assert sum(rate > 0 for rate in case.plan.rates.values()) <= sum(rate > 0 for rate in draw(seed).rates.values())

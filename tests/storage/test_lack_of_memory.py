@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import os
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -20,9 +21,13 @@ from tests.storage.test_runs import COMPILED, counter, value
 from tests.storage.test_syncing import SlowDisk
 
 testing = pytest.importorskip("_testcapi")
-pytestmark = pytest.mark.skipif(
-    sys.version_info >= (3, 12), reason="Python 3.12.1 and 3.13.0 crash where a weak reference finds no memory"
-)
+pytestmark = [
+    pytest.mark.skipif(
+        sys.version_info >= (3, 12), reason="Python 3.12.1 and 3.13.0 crash where a weak reference finds no memory"
+    ),
+    # Memory is refused to all threads.  When the one that takes a worker's orders dies of it, the run never ends.
+    pytest.mark.skipif("PYTEST_XDIST_WORKER" in os.environ, reason="needs a process without other threads: no -n"),
+]
 
 
 @pytest.fixture(autouse=True)
