@@ -30,8 +30,9 @@ from crdtsync.datatypes.registry import DELETE, TYPES, VERBS
 from crdtsync.datatypes.txn import Verb
 from crdtsync.kernels import LATEST, row_kind, row_latest
 from tests.datatypes.replica import Replica
+from tests.lengths import cases
 
-SCHEDULES = 120
+SCHEDULES = cases(120)
 STEPS = 60
 
 

@@ -55,4 +55,5 @@ BROKEN = [
 
 @pytest.mark.parametrize(("rule", "broken", "within"), BROKEN, ids=[rule for rule, _, _ in BROKEN])
 def test_a_rule_taken_away_is_missed(rule, broken, within):
-    assert first_violation(range(within), **{rule: broken}) is not None
+    seeds = reversed(range(within)) if within > 100 else range(within)  # a high bound is close to the seed that tells
+    assert first_violation(seeds, **{rule: broken}) is not None

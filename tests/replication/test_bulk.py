@@ -43,7 +43,7 @@ def apart(buckets: int, size: int, rate: float) -> tuple[Cluster, Node, Node]:
 
 
 @pytest.mark.parametrize("size", [12 * KIB, 100 * KIB, 600 * KIB])
-@pytest.mark.parametrize("rate", [400 * KIB, 10 * MIB])
+@pytest.mark.parametrize("rate", [pytest.param(400 * KIB, marks=pytest.mark.long), 10 * MIB])
 def test_a_difference_over_many_buckets_goes_at_the_speed_of_the_link(size: int, rate: float) -> None:
     """Whatever of it is small enough to be pushed, and whatever has to be asked for."""
     total = 2 * QUEUE

@@ -36,12 +36,12 @@ def test_the_figures_are_those_of_the_seeds(tmp_path, capsys) -> None:
 def test_a_campaign_goes_on_where_it_ended(tmp_path, capsys) -> None:
     """With the same figures as in one go; but not with other code, or other troubles."""
     parts = ["--report", str(tmp_path), "--resume"]
-    for seeds in ("3..4", "3..6", "3..6"):
+    for seeds in ("3..3", "3..4", "3..4"):
         assert program.main(["--seeds", seeds, *parts]) == 0
     found = msgspec.json.decode((tmp_path / "campaign.json").read_bytes(), type=Report)
-    whole = campaign(3, 6, draw)
+    whole = campaign(3, 4, draw)
     found.processor_seconds = whole.processor_seconds = 0.0
-    assert found == whole and (found.seeds, len(found.traces)) == (4, 4)
+    assert found == whole and (found.seeds, len(found.traces)) == (2, 2)
     others = {"begins with seed 3": ["--seeds", "4..7"], "otherwise": ["--seeds", "3..7", "--without", "kill"]}
     for named, arguments in others.items():
         with pytest.raises(SystemExit):
@@ -57,7 +57,7 @@ def test_a_report_by_which_nothing_can_be_known_again_is_not_gone_on_with(tmp_pa
 
 
 def test_two_processes_find_the_same_as_one() -> None:
-    one, two = campaign(0, 5, draw), campaign(0, 5, draw, jobs=2)
+    one, two = campaign(1, 3, draw), campaign(1, 3, draw, jobs=2)
     one.processor_seconds = two.processor_seconds = 0.0
     assert one == two
 

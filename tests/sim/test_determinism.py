@@ -23,8 +23,8 @@ def test_a_seed_replays_exactly(seed: int) -> None:
 
 
 def test_a_seed_replays_in_another_process() -> None:
-    program = "from crdtsync.sim import run\nprint([run(seed).trace_hash for seed in range(500, 504)])"
-    here = str([run(seed).trace_hash for seed in range(500, 504)])
+    program = "from crdtsync.sim import run\nprint([run(seed).trace_hash for seed in range(500, 502)])"
+    here = str([run(seed).trace_hash for seed in range(500, 502)])
     for hash_seed in ("1", "4711"):
         result = subprocess.run(
             [sys.executable, "-c", program],

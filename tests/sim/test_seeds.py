@@ -9,6 +9,7 @@ import pytest
 
 from crdtsync import kernels
 from crdtsync.sim import run
+from tests.lengths import cases
 
 SEEDS = 200 if kernels.IMPLEMENTATION == "native" else 50  # the pure kernels are many times slower
 CHUNK = 50
@@ -33,7 +34,8 @@ def test_seeds(first: int) -> None:
         assert met[fault], f"no seed from {first} to {first + CHUNK} met: {fault}"
 
 
-@pytest.mark.parametrize("seed", failed_before())
+# The latest of them: the older a seed, the less of the schedule that failed is left in today's run of it.
+@pytest.mark.parametrize("seed", failed_before()[-cases(len(failed_before())) :])
 def test_seeds_that_have_failed_before(seed: int) -> None:
     verdict = run(seed)
     assert verdict.ok, "\n".join([*verdict.tail, verdict.summary()])
