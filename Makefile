@@ -69,7 +69,7 @@ collect: $(VENV)/.kernels $(VENV)/.packages
 # Everything on the compiled kernels, some of it again on the pure ones: what meets them most.  That both give the same
 # bytes is tested in the first run; `make test-long` has everything on both.  Fails when the compiled ones are missing.
 # Many tests wait for processes: four at a time keep two cores busy.
-ON_PURE := clocks datatypes $(foreach name,bulk damage golden recovery store transfers,storage/test_$(name).py) node/test_batches.py
+ON_PURE := clocks datatypes $(foreach name,bulk damage golden store,storage/test_$(name).py) node/test_batches.py
 ALONE := tests/storage/test_lack_of_memory.py
 test:
 	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels $(VENV)/.flights lint types proto-check collect

@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import os
 import signal
+from collections.abc import Generator
 
 import hypothesis
 import pytest
@@ -25,8 +26,15 @@ def pytest_report_header() -> str:
     return f"crdtsync kernels: {kernels.IMPLEMENTATION}"
 
 
-def pytest_collection_finish() -> None:
-    gc.freeze()  # thousands of tests and their modules, which every full collection would go through again
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Thousands of tests and their modules stay to the end: the garbage collector need not go through them."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -74,6 +75,11 @@ def dotted(path: Path) -> str:
     return ".".join(parts[:-1] if parts[-1] in ("__init__", "__main__") and len(parts) > 1 else parts)
 
 
+@cache
+def imports(path: Path) -> list[tuple[str, str]]:
+    return list(imported(path))
+
+
 def imported(path: Path) -> Iterator[tuple[str, str]]:
     """(kind, module) of every import in a file: ("ours", "storage.journal") or ("theirs", "grpc")."""
     for node in ast.walk(ast.parse(path.read_text())):
@@ -110,7 +116,7 @@ def test_imports_follow_the_arrows(path: Path) -> None:
     me = dotted(path).split(".")[0]
     within = ".".join(dotted(path).split(".")[:2])
     assert me in ARROWS, f"{path}: a new top-level module needs its arrows here and in ARCHITECTURE.md"
-    for kind, name in imported(path):
+    for kind, name in imports(path):
         if kind == "theirs":
             assert name.split(".")[0] not in BANNED.get(me, set()), f"{path} imports {name}: pass it in instead"
             may = HEAVY.get(name.split(".")[0], {me})
@@ -128,7 +134,7 @@ def test_module_says_its_idea(path: Path) -> None:
 
 def test_no_module_is_forgotten() -> None:
     """Every module is imported by another, is an entry point, or is named where it is started from."""
-    known = {name for path in modules() for kind, name in imported(path) if kind == "ours"}
+    known = {name for path in modules() for kind, name in imports(path) if kind == "ours"}
     text = "\n".join(path.read_text() for path in [*modules(), ROOT / "pyproject.toml"])
     for path in modules():
         name = dotted(path)

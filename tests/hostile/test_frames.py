@@ -53,10 +53,7 @@ def record(**fields: Any) -> Any:
 
 
 def nested(depth: int) -> bytes:
-    data = b""
-    for _ in range(depth):
-        data = b"\x0b" + data + b"\x0c"  # groups: the one shape that nests without lengths
-    return data
+    return b"\x0b" * depth + b"\x0c" * depth  # groups: the one shape that nests without lengths
 
 
 PART, BYE = 8, 14
