@@ -208,7 +208,8 @@ class Membership:
             return
         known = core.record(peer.node)
         if not self._lets_in() or any(not core.replica.serves(bucket) for bucket in store.buckets()):
-            self.sessions.refuse(link, "busy", f"{store.node} is {core.state}", "Ask another member.")
+            why = "has damaged rows" if self._lets_in() else f"is {core.state}"
+            self.sessions.refuse(link, "busy", f"{store.node} {why}", "Ask another member.")
             return
         if known is None and len(store.members()) >= core.settings.members_max:
             text = f"the cluster has had {len(store.members())} members, and members_max is {core.settings.members_max}"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 
 from crdtsync.config import Config
-from crdtsync.replication.peers import SUPERSEDED
+from crdtsync.replication.peers import STARTING_OVER, SUPERSEDED
 from crdtsync.sim.disk import SimDisk
 from crdtsync.sim.network import Network
 from crdtsync.sim.node import SimNode
@@ -173,6 +173,22 @@ class Cluster:
             self.replace_disk(node, SimDisk(self.world.rng))
         else:
             self.world.after(0.5, lambda: self.wipe(node) if node.disk.given_up else None)
+
+    def replace_last_member(self) -> bool:
+        """The only member has damaged rows, and all others were put out by force: its operator gives it an empty disk.
+
+        No node decides that: who stays then may hold rows that were removed and collected since.  False: it is not so.
+        """
+        left = [node for node in self.members() if node.state() != STARTING_OVER]
+        if not self.oracles.parted or len(left) != 1 or not left[0].writable():
+            return False
+        last = left[0]
+        if not any(map(last.holds_damage, last.buckets())):
+            return False
+        self.world.count("last member replaced")
+        last.sponsor = next((node for node in self.members() if node is not last), None)
+        self.replace_disk(last, SimDisk(self.world.rng))
+        return True
 
     def clone(self, node: SimNode) -> None:
         """Start another process on a copy of a node's directory, under its name."""

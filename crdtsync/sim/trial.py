@@ -28,6 +28,10 @@ REST = 0.9  # s in which nothing happens at the end
 TAIL = 60  # lines of the trace that a failure shows
 
 
+class Overdue(Violation):
+    """What was waited for has not come about in its time."""
+
+
 class Verdict(msgspec.Struct):
     """What became of one seed."""
 
@@ -126,7 +130,12 @@ def _live(world: World, cluster: Cluster, plan: Plan) -> float:
 def _settle(world: World, cluster: Cluster, plan: Plan, what: str) -> float:
     """Let time pass until all replicas agree and hold nothing dead; how many s that took."""
     begun = world.awake
-    _wait(world, partial(cluster.settled, collected=False), SETTLE_MAX, what)
+    try:
+        _wait(world, partial(cluster.settled, collected=False), SETTLE_MAX, what)
+    except Overdue:
+        if not cluster.replace_last_member():
+            raise
+        _settle(world, cluster, plan, what)
     _wait(world, cluster.settled, SPARSE_COLLECT_MAX if plan.sparse else SETTLE_MAX, what, begun)
     return world.awake - begun
 
@@ -147,5 +156,5 @@ def _wait(world: World, missing: Callable[[], str], most: float, what: str, begu
     end = (world.awake if begun is None else begun) + most
     while still := missing():
         if world.awake >= end:
-            raise Violation(f"liveness: {what} within {most:.0f} s: {still}")
+            raise Overdue(f"liveness: {what} within {most:.0f} s: {still}")
         world.run_until(world.now + 0.25)

@@ -100,6 +100,24 @@ def test_members_with_damage_in_different_rows_mend_each_other(count: int) -> No
     assert [node.engine.state for node in nodes] == ["member"] * count
 
 
+def test_the_last_member_does_not_give_way_to_an_older_state_until_its_operator_says_so() -> None:
+    cluster, (a, b) = mesh(2)
+    cluster.cut("n0", "n1")
+    a.engine.evict("n1", True, cluster.now)
+    a.remove("k", "first")
+    a.add("k", "since")
+    a.damage("k", "since")
+    cluster.heal()
+    cluster.run(60.0)
+    assert (a.engine.state, b.engine.state) == ("member", "starting_over")
+    assert "n0 has damaged rows" in [details["text"] for event, details in b.events if event == "refused"]
+    a.kill()
+    empty = cluster.node("n0")
+    empty.start(join=(b.address,))
+    cluster.until(lambda: empty.engine.state == b.engine.state == "member" and cluster.equal())
+    assert [key for key, _ in empty.rows()] == [row_key("k", "first")]  # the price that docs/operations.md names
+
+
 def test_who_starts_over_can_mend_its_only_sponsor() -> None:
     """The sponsor meets a damaged row as it reads its state for the joiner, which still has the row."""
     cluster, (a, b) = mesh(2)
