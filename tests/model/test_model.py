@@ -40,20 +40,19 @@ def first_violation(seeds, **broken):
 
 
 BROKEN = [
-    ("own_dot_of_removal", False, 10),
-    ("start_check", False, 10),
-    ("actor_per_start", False, 10),
-    ("whole_claim", False, 10),
-    ("stability", False, 10),
-    ("joiner_counted", False, 120),
-    ("stamp_after_replaced", False, 10),
-    ("whole_batches", False, 10),
-    ("listens_before_it_judges", False, 20),
-    ("join_records", last_heard, 20),
+    ("own_dot_of_removal", False, range(10)),
+    ("start_check", False, range(10)),
+    ("actor_per_start", False, range(10)),
+    ("whole_claim", False, range(10)),
+    ("stability", False, range(10)),
+    ("joiner_counted", False, range(119, -1, -1)),  # backwards: the first that tells is 110
+    ("stamp_after_replaced", False, range(10)),
+    ("whole_batches", False, range(10)),
+    ("listens_before_it_judges", False, range(20)),
+    ("join_records", last_heard, range(20)),
 ]
 
 
-@pytest.mark.parametrize(("rule", "broken", "within"), BROKEN, ids=[rule for rule, _, _ in BROKEN])
-def test_a_rule_taken_away_is_missed(rule, broken, within):
-    seeds = reversed(range(within)) if within > 100 else range(within)  # a high bound is close to the seed that tells
+@pytest.mark.parametrize(("rule", "broken", "seeds"), BROKEN, ids=[rule for rule, _, _ in BROKEN])
+def test_a_rule_taken_away_is_missed(rule, broken, seeds):
     assert first_violation(seeds, **{rule: broken}) is not None
