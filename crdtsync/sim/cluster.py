@@ -175,7 +175,7 @@ class Cluster:
             self.world.after(0.5, lambda: self.wipe(node) if node.disk.given_up else None)
 
     def replace_last_member(self) -> bool:
-        """The only member has damaged rows, and all others were put out by force: its operator gives it an empty disk.
+        """After a forced eviction all start over but one, which has damaged rows: its operator gives it an empty disk.
 
         No node decides that: who stays then may hold rows that were removed and collected since.  False: it is not so.
         """
