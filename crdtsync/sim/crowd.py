@@ -7,11 +7,12 @@ starts, as after a restart of all; each is told of a few others to dial.  Nobody
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import partial
+from functools import partial, reduce
 
 import msgspec
 
 from crdtsync.clocks.members import MEMBER, MemberRecord
+from crdtsync.clocks.vector import join
 from crdtsync.config import KIB, Config
 from crdtsync.datatypes import lwwregister, orset, pncounter, values
 from crdtsync.datatypes.keys import top
@@ -146,6 +147,10 @@ class Crowd(Cluster):
         first, *others = self.nodes.values()
         clock = first.clock(BUCKET)
         return all(node.clock(BUCKET) == clock for node in others)
+
+    def written(self) -> Clock:
+        """The join of all clocks: what everybody has in the end, if nobody writes any more."""
+        return reduce(join, (node.clock(BUCKET) for node in self.nodes.values()))
 
     def equal(self) -> bool:
         """Whether all replicas have the same digest."""

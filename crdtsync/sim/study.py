@@ -17,7 +17,7 @@ from unittest import mock
 
 import msgspec
 
-from crdtsync.sim.crowd import CROWD, Crowd
+from crdtsync.sim.crowd import BUCKET, CROWD, Crowd
 from crdtsync.sim.trial import undisturbed
 from crdtsync.sim.world import World
 from crdtsync.transport.shapes import read_clock, read_members
@@ -39,6 +39,14 @@ class Traffic(msgspec.Struct, frozen=True):
     rows_received: int  # that were news
 
 
+class Arrival(msgspec.Struct, frozen=True):
+    """How one node came to have everything, from the last write on."""
+
+    rounds: float
+    pulls: int
+    pulls_failed: int  # each has held its bucket up until it was given up
+
+
 class Figures(msgspec.Struct, frozen=True):
     """What one run gave.  Times in s of virtual time; None for a story that was left out, or did not end."""
 
@@ -54,6 +62,7 @@ class Figures(msgspec.Struct, frozen=True):
     burst: float | None  # s from a burst until all agree
     partition: float | None  # s from the end of a partition until all agree
     processor_seconds: float  # of the simulator
+    arrivals: list[Arrival] = []  # of the nodes after the load, from the first to the last
 
 
 class Study(msgspec.Struct):
@@ -110,7 +119,8 @@ def measure(seed: int, nodes: int, loss: float, seconds: float, recovery: bool =
         crowd.write_for(seconds)
         world.run_until(start + seconds)
         during = traffic(crowd)
-        quiet = _pass_time(world, crowd.agree)
+        arrivals = _arrivals(world, crowd)
+        quiet = arrivals[-1].rounds if len(arrivals) == nodes else None
         after, agreed = traffic(crowd), quiet is not None and crowd.equal()
         burst = partition = None
         if recovery:
@@ -120,7 +130,7 @@ def measure(seed: int, nodes: int, loss: float, seconds: float, recovery: bool =
     share = nodes * seconds
     return Figures(
         nodes=nodes, loss=loss, seed=seed, seconds=seconds, agreed=agreed,
-        rounds=None if quiet is None else quiet / CROWD.pull_interval,
+        rounds=quiet, arrivals=arrivals,
         messages=(during.messages - before.messages) / share, bytes=(during.bytes - before.bytes) / share,
         redundancy=(after.rows_sent - before.rows_sent) / max(1, after.rows_received - before.rows_received),
         burst=burst, partition=partition, processor_seconds=time.process_time() - begun,
@@ -146,6 +156,22 @@ def sharing() -> Iterator[None]:
     codecs = "crdtsync.transport.codecs"
     with mock.patch(f"{codecs}.read_clock", clock), mock.patch(f"{codecs}.read_members", members):
         yield
+
+
+def _arrivals(world: World, crowd: Crowd) -> list[Arrival]:
+    """Let time pass until all have everything; those that have not after MOST are left out."""
+    begun, written = world.now, crowd.written()
+    behind = {node: node.engine.core.counters.copy() for node in crowd.nodes.values()}
+    found = []
+
+    def all_there() -> bool:
+        for node in [node for node in behind if node.clock(BUCKET) == written]:
+            counted = node.engine.core.counters - behind.pop(node)
+            found.append(Arrival((world.now - begun) / CROWD.pull_interval, counted["pulls"], counted["pulls_failed"]))
+        return not behind
+
+    _pass_time(world, all_there)
+    return found
 
 
 def _burst(world: World, crowd: Crowd) -> float | None:

@@ -26,6 +26,15 @@ def test_ten_nodes_agree_and_hardly_a_row_is_sent_twice() -> None:
     assert run.messages > 0 and run.bytes > run.messages
 
 
+def test_every_node_arrives_and_only_lost_messages_make_pulls_fail() -> None:
+    whole, lossy = (measure(1, 10, loss, 2.0, recovery=False) for loss in (0.0, 0.3))
+    for run in (whole, lossy):
+        rounds = [each.rounds for each in run.arrivals]
+        assert len(rounds) == 10 and rounds == sorted(rounds) and rounds[-1] == run.rounds
+    assert not any(each.pulls_failed for each in whole.arrivals)
+    assert any(each.pulls_failed for each in lossy.arrivals)
+
+
 def test_a_run_repeats_itself() -> None:
     assert plain(measure(2, 10, 0.2, 1.0)) == plain(measure(2, 10, 0.2, 1.0))
 

@@ -6,6 +6,8 @@ Time is virtual, so the figures are the same on any machine; a seed repeats them
 
 from __future__ import annotations
 
+from math import ceil
+
 import msgspec
 
 from crdtsync.ops.bench.bench import Task
@@ -14,10 +16,14 @@ from crdtsync.sim import study
 
 UNITS = {
     "rounds": Unit("", what="gossip rounds (mean time between pulls) from the last write until all agree"),
+    "rounds_of": Unit("", what="rounds until so many in a hundred nodes have everything"),
+    "pulls_of_last": Unit("", what="pulls that the last node has made since the last write"),
+    "failed_of_last": Unit("", what="those of them that came to nothing"),
     "redundancy": Unit("", what="rows sent to rows that were news to their receiver"),
     "messages": Unit("1/s", what="messages sent by a node in a second while all write"),
     "bytes": Unit("B/s", what="bytes sent by a node in a second while all write"),
 }
+SHARES = (10, 50, 90, 99, 100)
 
 
 class Params(msgspec.Struct, forbid_unknown_fields=True):
@@ -31,7 +37,12 @@ class Params(msgspec.Struct, forbid_unknown_fields=True):
 def measure(task: Task, params: Params) -> Sample:
     """One sample."""
     found = study.measure(task.seed, params.nodes, params.loss, params.seconds, recovery=False)
-    figures = {name: value for name in UNITS if (value := getattr(found, name)) is not None}
+    figures = {"redundancy": found.redundancy, "messages": found.messages, "bytes": found.bytes}
+    if found.rounds is not None:
+        last = found.arrivals[-1]
+        figures = {"rounds": found.rounds, **figures, "pulls_of_last": last.pulls, "failed_of_last": last.pulls_failed}
+        for share in SHARES:
+            figures[f"rounds_of@{share}"] = found.arrivals[ceil(params.nodes * share / 100) - 1].rounds
     return Sample(figures, [Check("all clocks are equal in time, and all digests", found.agreed)])
 
 
