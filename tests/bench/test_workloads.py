@@ -13,6 +13,7 @@ from crdtsync.errors import EnvironmentFault
 from crdtsync.ops.bench import runner, workload
 from crdtsync.ops.bench.adapters import ADAPTERS, adapter
 from crdtsync.ops.bench.adapters.embedded import Embedded
+from crdtsync.ops.bench.adapters.joining import RedisJoined
 from crdtsync.ops.bench.bench import Task, params_of
 from crdtsync.ops.bench.drivers import DRIVERS, driver
 from crdtsync.ops.bench.judging import KEEPS
@@ -24,7 +25,7 @@ IDS = [each.name for each in ALL]
 # This process gives back what tests before have left, so its memory may shrink.
 MAY_BE_ZERO = {
     "behind", "fairness", "rounds", "memory", "memory_mb", "memory_growth_mb", "written_mb",
-    "rested_mb", "checkpoints", "new_checkpoints", "over_checkpoints",
+    "rested_mb", "checkpoints", "new_checkpoints", "over_checkpoints", "rounds_of", "pulls_of_last", "failed_of_last",
 }  # fmt: skip
 
 
@@ -102,6 +103,26 @@ def test_lost_increment_is_seen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     module = driver(found.driver)
     sample = module.measure(task, params_of(module, task.params))
     assert not sample.right
+
+
+@pytest.mark.skipif(bool(RedisJoined.missing()), reason=RedisJoined.missing())
+def test_redis_is_sent_its_backlog_and_no_copy_of_all(tmp_path: Path) -> None:
+    """A peer that was made to copy everything would flatter us; one that lacks something must not pass."""
+    system = RedisJoined(tmp_path)
+    try:
+        with system.replica("away") as replica:
+            system.fill(600, "digits", 1)
+            system.wait_for(replica)
+        system.fill(300, "bytes", 2)
+        with system.replica("away") as replica:
+            told = system.client.info("stats")
+            assert (told["sync_full"], told["sync_partial_ok"]) == (1, 1)
+            assert system.equal(replica)
+            replica.replicaof("no", "one")
+            system.fill(1, "digits", 3)
+            assert not system.equal(replica)
+    finally:
+        system.close()
 
 
 def test_loss_over_a_kill_is_seen(tmp_path: Path) -> None:

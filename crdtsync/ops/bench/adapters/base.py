@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import importlib.util
+import os
 import time
 from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
 from importlib import metadata
 from pathlib import Path
-from typing import Protocol
+from typing import Any, Protocol
 
 
 class Adapter:
@@ -24,6 +26,7 @@ class Adapter:
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
+        self.holder = os.getpid()  # the process in whose memory the data is
 
     @classmethod
     def missing(cls) -> str:
@@ -111,6 +114,48 @@ class Sustaining(Filling, Protocol):
 
     def meanwhile(self) -> dict[str, int]:
         """`checkpoints` and `journal_bytes` written so far; nothing where there is no such thing."""
+
+
+class Elements(Protocol):
+    """One set."""
+
+    def add(self, element: str, /) -> object: ...
+
+    def update(self, elements: Sequence[str], /) -> object: ...
+
+    def __len__(self) -> int: ...
+
+
+class Sets(Protocol):
+    """Holds sets."""
+
+    def set_of(self, key: str) -> Elements:
+        """The set under a key."""
+
+    def make_durable(self) -> bool: ...
+
+    def close(self) -> None: ...
+
+
+class Joined(Protocol):
+    """Stays while replicas come and go."""
+
+    def fill(self, rows: int, kind: str, seed: int) -> None:
+        """Write the first so many keys, with random values of one kind of `peering.VALUES`."""
+
+    def sent(self) -> int:
+        """Bytes that it has sent to replicas so far."""
+
+    def replica(self, name: str) -> AbstractContextManager[Any]:
+        """A replica that runs within; one that has had the name before begins with what it held then."""
+
+    def wait_for(self, replica: Any) -> None:
+        """Return once a replica has all that was written."""
+
+    def equal(self, replica: Any) -> bool:
+        """Whether it holds the same."""
+
+    def close(self) -> None: ...
 
 
 class Driven(Protocol):

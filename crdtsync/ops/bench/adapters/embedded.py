@@ -10,7 +10,7 @@ from typing import Any
 
 import crdtsync
 from crdtsync.errors import Overloaded
-from crdtsync.ops.bench.adapters.base import Adapter
+from crdtsync.ops.bench.adapters.base import Adapter, Elements
 
 HOT = 16  # counters that are hot at the same time
 BATCH = 1000  # operations of a batch, for those who batch
@@ -82,6 +82,10 @@ class Embedded(Adapter):
     def scan_records(self, key: str, count: int) -> int:
         """So many objects of the key's prefix; how many there were."""
         return sum(1 for _ in islice(self.node.items(key), count))
+
+    def set_of(self, key: str) -> Elements:
+        """An observed-remove set."""
+        return self.node.orset(key)
 
     def make_durable(self) -> bool:
         """Wait for the journal's fdatasync."""

@@ -9,10 +9,11 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
-from crdtsync.ops.bench.adapters.base import Adapter
+from crdtsync.ops.bench.adapters.base import Adapter, Elements
 from crdtsync.ops.bench.adapters.servers import LOOPBACK, Running, free_port, program, version_of
 
 PIPELINE = 64  # commands that travel together, for those who pipeline
+AT_ONCE = 1000  # keys of an MSET
 FIRST_LOOK = 200_000  # commands after which redis-benchmark says how many fill a time
 
 
@@ -31,12 +32,12 @@ class Server:
         return redis.Redis(port=self.port)
 
     def answers(self) -> bool:
-        """Whether it takes commands."""
+        """Whether it takes commands, or is loading its data, which may take long."""
         redis: Any = import_module("redis")
         try:
             self.client().ping()
-        except redis.ConnectionError:
-            return False
+        except redis.ConnectionError as error:
+            return isinstance(error, redis.BusyLoadingError)
         return True
 
     def stop(self) -> None:
@@ -44,8 +45,26 @@ class Server:
         self.running.stop()
 
 
+class RedisSet:
+    """A set of a server, one command a trip."""
+
+    def __init__(self, client: Any, key: str) -> None:
+        self.client, self.key = client, key
+
+    def add(self, element: str) -> None:
+        """SADD."""
+        self.client.sadd(self.key, element)
+
+    def update(self, elements: Sequence[str]) -> None:
+        """One SADD of all."""
+        self.client.sadd(self.key, *elements)
+
+    def __len__(self) -> int:
+        return int(self.client.scard(self.key))
+
+
 class Redis(Adapter):
-    """One command a trip."""
+    """One command a trip; where many keys are written, that is an MSET of a thousand."""
 
     title = "Redis, one command a trip"
     semantics = "one server, linearizable there; replicas asynchronous"
@@ -57,6 +76,7 @@ class Redis(Adapter):
         super().__init__(directory)
         self.server = Server(directory / "redis", *self.settings)
         self.client = self.server.client()
+        self.holder = self.server.running.process.pid
 
     @classmethod
     def missing(cls) -> str:
@@ -79,12 +99,9 @@ class Redis(Adapter):
         return int(self.client.get("hot") or 0)
 
     def put_all(self, keys: Sequence[str], value: str) -> None:
-        """SET, many in a pipeline: that is how one fills Redis."""
-        for first in range(0, len(keys), 1000):
-            with self.client.pipeline(transaction=False) as pipe:
-                for key in keys[first : first + 1000]:
-                    pipe.set(key, value)
-                pipe.execute()
+        """MSET: a pipeline of SET would measure redis-py."""
+        for first in range(0, len(keys), AT_ONCE):
+            self.client.mset(dict.fromkeys(keys[first : first + AT_ONCE], value))
 
     def make_durable(self) -> bool:
         """Without a disk there is nothing to wait for."""
@@ -103,6 +120,10 @@ class Redis(Adapter):
         """GET."""
         value = self.client.get(key)
         return None if value is None else value.decode()
+
+    def set_of(self, key: str) -> Elements:
+        """A set."""
+        return RedisSet(self.client, key)
 
     def close(self) -> None:
         """Stop the server."""

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import time
-from typing import Any
 
 import msgspec
 
-import crdtsync
+from crdtsync.ops.bench.adapters import open_adapter
+from crdtsync.ops.bench.adapters.base import Joined
 from crdtsync.ops.bench.bench import Task
-from crdtsync.ops.bench.peering import LISTEN, VALUE_BYTES, hosted, key_of
+from crdtsync.ops.bench.peering import VALUE_BYTES, key_of
 from crdtsync.ops.bench.results import Check, Sample, Unit
 
 UNITS = {
@@ -20,7 +20,6 @@ UNITS = {
     "join_rate": Unit("rows/s", higher=True, what="rows a second of a new node, from opening until all are there"),
     "join_seconds": Unit("s", what="time from opening a new node until all is there"),
 }
-TIMEOUT = 1800.0  # s
 
 
 class Params(msgspec.Struct, forbid_unknown_fields=True):
@@ -34,18 +33,17 @@ class Params(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def measure(task: Task, params: Params) -> Sample:
-    """One sample: the one that stays is a process of its own; who comes back, or new, is this one."""
-    stays = hosted(task.place / "stays")
+    """One sample."""
+    system: Joined = open_adapter(task.system, task.place)
     try:
-        address = stays.ask("address")
-        with crdtsync.open(task.place / "away", listen=LISTEN, join=[address]) as node:
-            stays.ask("fill", 0, params.rows, "digits", task.seed)
-            node.wait_for(stays.ask("token"), TIMEOUT)
-        sent, seconds, check = missed(task, params, stays, address, "digits")
-        incompressible, _, again = missed(task, params, stays, address, "bytes")
-        joined, whole = arrive(task, "new", stays, address)
+        with system.replica("away") as replica:
+            system.fill(params.rows, "digits", task.seed)
+            system.wait_for(replica)
+        sent, seconds, check = missed(system, params.missed, "digits", task.seed + 1)
+        incompressible, _, again = missed(system, params.missed, "bytes", task.seed + 1)
+        joined, whole = arrive(system, "new")
     finally:
-        stays.stop()
+        system.close()
     content = sum(len(key_of(number)) + VALUE_BYTES for number in range(params.missed))
     figures = {
         "catch_up_rate": params.missed / seconds, "catch_up_seconds": seconds,
@@ -55,22 +53,21 @@ def measure(task: Task, params: Params) -> Sample:
     return Sample(figures, [check, again, whole])
 
 
-def missed(task: Task, params: Params, stays: Any, address: str, kind: str) -> tuple[int, float, Check]:
+def missed(system: Joined, rows: int, kind: str, seed: int) -> tuple[int, float, Check]:
     """(bytes sent to who was away while values of one kind were written, seconds, whether it holds everything)."""
-    stays.ask("fill", 0, params.missed, kind, task.seed + 1)
-    before = stays.ask("counters").get("bytes_sent", 0)
-    seconds, check = arrive(task, "away", stays, address)
-    return stays.ask("counters").get("bytes_sent", 0) - before, seconds, check
+    system.fill(rows, kind, seed)
+    before = system.sent()
+    seconds, check = arrive(system, "away")
+    return system.sent() - before, seconds, check
 
 
-def arrive(task: Task, name: str, stays: Any, address: str) -> tuple[float, Check]:
-    """(seconds until a node holds everything, whether it does)."""
-    token = stays.ask("token")
+def arrive(system: Joined, name: str) -> tuple[float, Check]:
+    """(seconds until a replica holds everything, whether it does)."""
     begin = time.perf_counter()
-    with crdtsync.open(task.place / name, listen=LISTEN, join=[address]) as node:
-        node.wait_for(token, TIMEOUT)
+    with system.replica(name) as replica:
+        system.wait_for(replica)
         seconds = time.perf_counter() - begin
-        return seconds, Check(f"digests are equal ({name})", node.digest() == stays.ask("digest"))
+        return seconds, Check(f"both hold the same ({name})", system.equal(replica))
 
 
 def verify(task: Task, params: Params) -> list[Check]:

@@ -1,4 +1,4 @@
-"""Memory of a process that holds many rows, and the size of its table, beside raw LMDB with the same rows."""
+"""Memory of a process that holds many rows, and the size of its table, beside peers with the same rows."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ import random
 import time
 from multiprocessing.connection import Connection
 from pathlib import Path
-from typing import Any
 
 import msgspec
 
 import crdtsync
-from crdtsync.ops.bench.adapters import adapter
-from crdtsync.ops.bench.adapters.lmdb_raw import LmdbRows
+from crdtsync.ops.bench.adapters import open_adapter
+from crdtsync.ops.bench.adapters.base import Adapter
+from crdtsync.ops.bench.adapters.embedded import Embedded
 from crdtsync.ops.bench.bench import Task
 from crdtsync.ops.bench.processes import Other, answer_all
 from crdtsync.ops.bench.results import Check, Sample, Unit
@@ -22,12 +22,10 @@ UNITS = {
     "written_mb": Unit("MB", what="anonymous memory right after all writes, beyond that before opening"),
     "rested_mb": Unit("MB", what="the same once nothing waits to be written and it falls no more"),
     "reopened_mb": Unit("MB", what="anonymous memory of a fresh process that has read some rows, likewise"),
-    "bytes_per_row": Unit("B", what="bytes of the table on the disk for each row"),
-    "file_ratio": Unit("", what="size of the table to that of raw LMDB with the same keys and values"),
+    "bytes_per_row": Unit("B", what="bytes of the table on the disk for each row", synced=True),
 }
 FIRST, SECOND = "first value of twenty", "other value of twenty"
-RAW = "lmdb"
-READ = 1000  # rows that the fresh process reads
+READ = 1000  # rows that are read afterwards
 REST_MAX = 90.0  # s that a node may take to come to rest; it gives memory back within a minute
 
 
@@ -43,47 +41,48 @@ class Params(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def measure(task: Task, params: Params) -> Sample:
-    """One sample: crdtsync, then raw LMDB with the same keys and values in the same order."""
+    """One sample.  Memory is that of the process that holds the rows: this one, or the server."""
     keys = [f"object:{number:09}" for number in range(params.rows)]
-    chance = random.Random(task.seed)
-    again = chance.choices(keys, k=params.overwritten)
+    again = random.Random(task.seed).choices(keys, k=params.overwritten)
+    expected = dict.fromkeys(keys[:READ], FIRST)
+    expected |= {key: SECOND for key in again if key in expected}
     before = anonymous()
-    sizes = {}
-    figures = {}
-    for name, begin in ((task.system, adapter(task.system)), (RAW, LmdbRows)):
-        place = task.place / name
-        place.mkdir()
-        system: Any = begin(place)
+    system = open_adapter(task.system, task.place)
+    try:
+        if system.holder != os.getpid():
+            before = 0
         system.put_all(keys, FIRST)
         system.put_all(again, SECOND)
-        system.make_durable()
-        if name == task.system:
-            figures["written_mb"] = (anonymous() - before) / 1e6
-            figures["rested_mb"] = (rested(system, params.still) - before) / 1e6
+        on_a_disk = system.make_durable()
+        figures = {"written_mb": (anonymous(system.holder) - before) / 1e6}
+        figures["rested_mb"] = (rested(system, params.still) - before) / 1e6
+        checks = [Check("what was written last can be read", system.holds(list(expected)) == expected)]
+    finally:
         system.close()
-        sizes[name] = on_disk(place)
-    found, right, memory = reopened(task.place / task.system / "node", keys, set(again))
-    figures["reopened_mb"] = memory / 1e6
-    figures["bytes_per_row"] = sizes[task.system] / params.rows
-    figures["file_ratio"] = sizes[task.system] / sizes[RAW]
-    check = Check("a fresh process reads what was written last", right == found, f"{right} of {found}")
-    return Sample(figures, [check])
+    if on_a_disk:
+        figures["bytes_per_row"] = on_disk(task.place) / params.rows
+    if isinstance(system, Embedded):
+        right, memory = reopened(task.place / "node", expected)
+        figures["reopened_mb"] = memory / 1e6
+        checks.append(Check("a fresh process reads the same", right == len(expected), f"{right} of {len(expected)}"))
+    return Sample(figures, checks)
 
 
-def rested(system: Any, looks: int) -> int:
-    """Bytes of anonymous memory, as `anonymous`, once the node has written everything to its table and is at rest."""
-    end, least, still = time.monotonic() + REST_MAX, anonymous(), 0
+def rested(system: Adapter, looks: int) -> int:
+    """Bytes of anonymous memory, as `anonymous`, once a system has put everything where it stays and is at rest."""
+    system.settle()
+    end, least, still = time.monotonic() + REST_MAX, anonymous(system.holder), 0
     while still < looks and time.monotonic() < end:
         time.sleep(1.0)
-        waits, now = system.node.status()["storage"]["dirty_bytes"], anonymous()
-        still = 0 if waits or now < least else still + 1
+        now = anonymous(system.holder)
+        still = 0 if now < least else still + 1
         least = min(least, now)
     return least
 
 
-def anonymous() -> int:
-    """Bytes of this process that no file backs: LMDB's page cache is not among them."""
-    for line in Path("/proc/self/status").read_text().splitlines():
+def anonymous(process: int | str = "self") -> int:
+    """Bytes of a process that no file backs: LMDB's page cache is not among them."""
+    for line in Path(f"/proc/{process}/status").read_text().splitlines():
         if line.startswith("RssAnon:"):
             return int(line.split()[1]) * 1024
     raise OSError("The system does not tell anonymous memory (RssAnon).")
@@ -94,15 +93,14 @@ def on_disk(place: Path) -> int:
     return sum(os.stat(path).st_blocks * 512 for path in place.rglob("*.mdb"))
 
 
-def reopened(directory: Path, keys: list[str], again: set[str]) -> tuple[int, int, int]:
-    """(rows read, those that were right, bytes of memory) in a fresh process."""
-    expected = {key: SECOND if key in again else FIRST for key in keys[:READ]}
+def reopened(directory: Path, expected: dict[str, str]) -> tuple[int, int]:
+    """(rows that were read right, bytes of memory) in a fresh process."""
     other = Other(read_again, str(directory))
     try:
         right, memory = other.ask("read", expected)
     finally:
         other.stop()
-    return len(expected), right, memory
+    return right, memory
 
 
 def read_again(pipe: Connection, directory: str) -> None:
@@ -118,5 +116,5 @@ def read_again(pipe: Connection, directory: str) -> None:
 
 
 def verify(task: Task, params: Params) -> list[Check]:
-    """The node was closed."""
+    """It was closed."""
     return []

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import time
-from typing import Any
 
 import msgspec
 
 from crdtsync.ops.bench.adapters import open_adapter
+from crdtsync.ops.bench.adapters.base import Elements, Sets
 from crdtsync.ops.bench.bench import Task
 from crdtsync.ops.bench.results import Check, Sample, Unit
 
@@ -32,21 +32,21 @@ def measure(task: Task, params: Params) -> Sample:
     """One sample."""
     system = open_adapter(task.system, task.place)
     try:
-        return timed(system.node, params)
+        return timed(system, params)
     finally:
         system.close()
 
 
-def timed(node: Any, params: Params) -> Sample:
+def timed(system: Sets, params: Params) -> Sample:
     """Fill, then add in turns: some additions to one of many small sets, as many to the large one."""
-    large = node.orset("large")
+    large = system.set_of("large")
     for first in range(0, params.large, BATCH):
         large.update([f"element {at:09}" for at in range(first, min(first + BATCH, params.large))])
     in_a_row = params.in_a_row
-    smalls = [node.orset(f"small:{at:06}") for at in range(params.adds // in_a_row)]
+    smalls = [system.set_of(f"small:{at:06}") for at in range(params.adds // in_a_row)]
     for small in smalls:
         small.update([f"element {at:09}" for at in range(params.small)])
-    node.sync()
+    system.make_durable()
     spent = {"small": 0.0, "large": 0.0}
     for turn, small in enumerate(smalls):
         news = [f"element {params.large + at:09}" for at in range(turn * in_a_row, (turn + 1) * in_a_row)]
@@ -62,7 +62,7 @@ def timed(node: Any, params: Params) -> Sample:
     return Sample({"ratio": spent["large"] / spent["small"], **figures}, checks)
 
 
-def add_all(set_: Any, elements: list[str]) -> float:
+def add_all(set_: Elements, elements: list[str]) -> float:
     """Seconds for adding each, one by one."""
     begin = time.perf_counter()
     for element in elements:
@@ -71,5 +71,5 @@ def add_all(set_: Any, elements: list[str]) -> float:
 
 
 def verify(task: Task, params: Params) -> list[Check]:
-    """The node was closed."""
+    """It was closed."""
     return []
