@@ -27,9 +27,9 @@ class Server:
         self.running = Running("redis-server", arguments, self.answers)
 
     def client(self) -> Any:
-        """A connection pool of redis-py."""
+        """A connection pool of redis-py.  SAVE of millions of keys takes long: the sample's timeout bounds it."""
         redis: Any = import_module("redis")
-        return redis.Redis(port=self.port)
+        return redis.Redis(port=self.port, socket_timeout=None)
 
     def answers(self) -> bool:
         """Whether it takes commands, or is loading its data, which may take long."""
