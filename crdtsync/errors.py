@@ -178,7 +178,7 @@ class FileThere(Misuse, FileExistsError):
 class CertificateError(ConfigError):
     """A TLS file cannot be read, is not what it should be, does not fit the others, or has expired."""
 
-    hint = "Look with `crdtsync tls inspect FILE ...`; docs/security.md says how to make certificates."
+    hint = "Look with `crdtsync tls inspect FILE ...`; docs/guide/security.md says how to make certificates."
 
 
 class BadRequest(Misuse, ValueError):
@@ -461,7 +461,7 @@ class ActorsExhausted(EnvironmentFault):
 
     hint = (
         "Nodes that have written to it since their start go on.  Raise actors_per_part_max on every member, or use "
-        "another bucket; docs/operations.md says more."
+        "another bucket; docs/guide/cluster.md says more."
     )
 
 

@@ -1,4 +1,4 @@
-"""Writes docs/cli.md, the reference of the command line, from the commands themselves.
+"""Writes docs/reference/cli.md, the reference of the command line, from the commands themselves.
 
 python docs/generate.py            # writes it: `make docs`
 python docs/generate.py --check    # exit 1 when what is there differs (a test does the same)
@@ -21,7 +21,7 @@ from crdtsync.ops.settings.table import OTHER_VARIABLES, Setting, settings
 
 CONNECTION = {"node", "timeout", "insecure", "tls_ca", "tls_cert", "tls_key"}
 SHARED = CONNECTION | {"output"}
-FILE = Path(__file__).parent / "cli.md"
+FILE = Path(__file__).parent / "reference/cli.md"
 HEAD = f"""# The command line
 
 This page is made from the commands (`make docs`); `crdtsync COMMAND --help` says the same.

@@ -3,7 +3,7 @@
     pip install apache-flink
     python examples/flink_kafka.py 127.0.0.1:9092 products flink-sql-connector-kafka-*.jar
 
-PyFlink has no Kafka connector of its own, so pass its jar.  docs/connectors/kafka.md describes the messages.
+PyFlink has no Kafka connector of its own, so pass its jar.  docs/reference/connectors/kafka.md describes the messages.
 """
 
 import argparse

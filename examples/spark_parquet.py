@@ -3,7 +3,7 @@
     pip install pyspark
     python examples/spark_parquet.py lake/products price
 
-docs/connectors/files.md has a hub file that writes such a folder.
+docs/reference/connectors/files.md has a hub file that writes such a folder.
 """
 
 import argparse

@@ -54,12 +54,12 @@ def test_links_lead_somewhere() -> None:
 
 
 def test_every_setting_and_error_is_documented() -> None:
-    text = (ROOT / "docs" / "python-api.md").read_text()
+    text = (ROOT / "docs/reference/python-api.md").read_text()
     for field in msgspec.structs.fields(Config):
-        assert f"`{field.name}`" in text, f"setting {field.name} is not in docs/python-api.md"
+        assert f"`{field.name}`" in text, f"setting {field.name} is not in docs/reference/python-api.md"
     for name, value in vars(errors).items():
         if isinstance(value, type) and issubclass(value, errors.CrdtsyncError):
-            assert f"`{name}`" in text, f"error {name} is not in docs/python-api.md"
+            assert f"`{name}`" in text, f"error {name} is not in docs/reference/python-api.md"
 
 
 def test_cli_reference_is_what_the_commands_say() -> None:
@@ -70,7 +70,7 @@ def test_cli_reference_is_what_the_commands_say() -> None:
 
 
 def test_json_forms_of_the_data_format_are_read() -> None:
-    text = (ROOT / "docs" / "data-format.md").read_text()
+    text = (ROOT / "docs/reference/data-format.md").read_text()
     forms = re.findall(r"`(\{\"\$(?!set|dict|int).*?\})`", text)
     assert len(forms) >= 7
     for form in forms:

@@ -1,4 +1,4 @@
-"""What the records of a backup say: header, sections, rows, kept keys.  FORMAT.md, the tables."""
+"""What the records of a backup say: header, sections, rows, kept keys.  docs/reference/backup-format.md, the tables."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The frame of a backup file: records chained by their checksums.  FORMAT.md, first part."""
+"""The frame of a backup file: records chained by their checksums.  docs/reference/backup-format.md, first part."""
 
 from __future__ import annotations
 

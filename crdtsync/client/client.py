@@ -128,7 +128,7 @@ class Client(Objects, BulkCalls):
     def stream(self, bucket: str = DEFAULT_BUCKET) -> WriteStream:
         """A context manager to write much: handles of it send operations in batches, without waiting for each.
 
-        See docs/client.md, "Writing much".
+        See docs/guide/client.md, "Writing much".
         """
         self._caller.check()
         return WriteStream(self._line, self.bucket(bucket).name)

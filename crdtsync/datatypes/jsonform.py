@@ -156,7 +156,7 @@ def _tagged(tag: str, inner: Any) -> Any:
             raise
         except (ValueError, ArithmeticError, binascii.Error):
             pass
-    raise InvalidValue(f"{json.dumps(inner)[:80]} is no {tag[1:]}.", hint="docs/data-format.md has the forms.")
+    raise InvalidValue(f"{json.dumps(inner)[:80]} is no {tag[1:]}.", hint="docs/reference/data-format.md has the forms.")
 
 
 def _datetime(text: str) -> datetime:

@@ -1,4 +1,4 @@
-"""The hub: keeps outside systems in step through the store.  See docs/hub.md and docs/design/hub.md.
+"""The hub: keeps outside systems in step through the store.  See docs/guide/hub.md and docs/design/hub.md.
 
 Names are loaded on first use, so that the commands that only read the hub's state start quickly.
 """

@@ -249,7 +249,7 @@ class Bucket(Objects, BulkCalls):
             return self._ttl(place, inherited=name == "ttl")
         read = TYPES[place.code].views.get(name) if place.code else None
         if read is None:
-            raise self.refused(InvalidValue(f"The object has no view {name!r:.64}.", hint="See docs/types.md."))
+            raise self.refused(InvalidValue(f"The object has no view {name!r:.64}.", hint="See docs/guide/types.md."))
         rows = list(chain.from_iterable(self.slices(place.prefix, b""))) if name == "dump" else self.rows(place)
         return read(rows, len(place.prefix))
 

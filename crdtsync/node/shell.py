@@ -180,7 +180,7 @@ class Node(Objects, BulkCalls):
         task that opened it.  Inside another batch it joins that one.  With `sync` the end waits for the disk.
 
         With `request_id` it takes effect once: when its bucket has answered that id before, on this node, nothing is
-        written, and the scope's `repeated` is True.  See docs/python-api.md, "Retries".
+        written, and the scope's `repeated` is True.  See docs/reference/python-api.md, "Retries".
         Raises BatchTooLarge beyond `cluster.batch_bytes_max`, BatchMisuse for a second bucket or an id that came with
         other operations, InvalidKey for an id that is none; whatever an operation
         raises at the end (KeyError, FieldTypeError, CounterOverflow) leaves nothing either.
@@ -293,7 +293,7 @@ class Node(Objects, BulkCalls):
         self.bucket(bucket).write(cursor.DELETE, place, None)
 
     def status(self, timeout: float = STATUS_TIMEOUT) -> dict[str, Any]:
-        """One snapshot of plain values; docs/python-api.md lists its fields.
+        """One snapshot of plain values; docs/reference/python-api.md lists its fields.
 
         Replication that is busy for more than `timeout` seconds has its last figures told again (`engine_age` says how
         old they are).  Raises WaitTimeout when there are none yet, SignalMisuse.

@@ -23,7 +23,7 @@ VALUE_SHOWN = 200  # characters of a value
 
 
 def status(opened: Opened, local: Local, hub: Hub, network: Network, timeout: float) -> dict[str, Any]:
-    """The snapshot; docs/python-api.md lists its fields.  The engine has `timeout` seconds for its part."""
+    """The snapshot; docs/reference/python-api.md lists its fields.  The engine has `timeout` seconds for its part."""
     store, replication = opened.store, network.status(timeout)
     engine, transport = replication["engine"], replication["transport"]
     # What passes through two of them is counted by both under one name: the greater figure is the right one.

@@ -1,6 +1,6 @@
 """What the row table says of rows that have changed: checked values, log entries, marks of dead rows.
 
-crdtsync/storage/FORMAT.md, "Row table", is the text.
+docs/reference/store-format.md, "Row table", is the text.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The tail of the journal: where records are chained on.  crdtsync/storage/FORMAT.md, "Journal", is the text.
+"""The tail of the journal: where records are chained on.  docs/reference/store-format.md, "Journal", is the text.
 
 A **run** is a record with two slots at its end, for a counter's cell that is written again and again: as long as
 nothing follows it and no sync has begun, the next step of the same cell goes into the older of the two slots.  The

@@ -117,7 +117,7 @@ def _check_lasts(ca: x509.Certificate, path: str) -> None:
     if end <= dt.datetime.now(dt.UTC):
         raise CertificateError(
             f"The authority's certificate{path and f' {path}'} expired on {end:%Y-%m-%d %H:%M:%S} UTC.",
-            hint="Make a new authority with `crdtsync tls ca`; docs/security.md says how nodes change to it.",
+            hint="Make a new authority with `crdtsync tls ca`; docs/guide/security.md says how nodes change to it.",
         )
 
 

@@ -42,7 +42,7 @@ _running: weakref.WeakSet[Server] = weakref.WeakSet()
 
 
 def serve(node: Node, *, on_stop: Callable[[], None] | None = None, **settings: Unpack[ServeSettings]) -> Server:
-    """Serve a node to programs in any language, over gRPC; docs/service.md has the calls.
+    """Serve a node to programs in any language, over gRPC; docs/reference/grpc.md has the calls.
 
     `settings` are the fields of crdtsync.ServeConfig: `serve` is the address of the Data service, "127.0.0.1:0" unless
     given; `admin` that of a listener with the Admin service, too, "unix:/path" or "host:port"; none unless given.

@@ -5,7 +5,7 @@ not seen them still learns that the object changed.  The log is local to one sto
 
 Each bucket has a *horizon*: a version vector beyond which its log is complete.  The horizon rises when old entries are
 dropped, and when the store takes over state from which tombstones were collected elsewhere.  A reader whose position
-does not cover it may have missed a deletion.  Version vectors here use actor indexes.  FORMAT.md has the bytes.
+does not cover it may have missed a deletion.  Version vectors here use actor indexes.  docs/reference/store-format.md has the bytes.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ from crdtsync.storage.files import full_disk, hand_over, sync_directory
 
 MARKER, LOCK, TABLE, JOURNAL = "CRDTSYNC", "lock", "table.mdb", "journal"
 MAJOR, MINOR = 1, 5
-TEXT = "crdtsync store, format {}.{}; see crdtsync/storage/FORMAT.md\n"
+TEXT = "crdtsync store, format {}.{}; see docs/reference/store-format.md\n"
 
 _open: dict[tuple[int, int], Directory] = {}  # by (device, inode): the directories that this process has open
 _guard = threading.Lock()

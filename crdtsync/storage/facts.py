@@ -1,4 +1,4 @@
-"""What the journal tells: one kind of payload a change, as MessagePack arrays.  FORMAT.md, "Payloads"."""
+"""What the journal tells: one kind of payload a change, as MessagePack arrays.  docs/reference/store-format.md, "Payloads"."""
 
 from __future__ import annotations
 

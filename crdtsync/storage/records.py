@@ -1,4 +1,4 @@
-"""The bytes of a journal segment: header, records, and reading them back.  FORMAT.md, "Journal", is the text."""
+"""The bytes of a journal segment: header, records, and reading them back.  docs/reference/store-format.md, "Journal", is the text."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Requests that were answered: a write that comes again under its id is told its first answer, not made again.
 
 The ids of a store stand in the order in which they came, numbered, and leave in that order: by count, then by age.
-They belong to a bucket's name, so a bucket that starts over keeps them.  FORMAT.md, "Requests", is the text.
+They belong to a bucket's name, so a bucket that starts over keeps them.  docs/reference/store-format.md, "Requests", is the text.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The row table's bytes: keys and checked values of every database, and reading them back.  FORMAT.md, "Row table"."""
+"""The row table's bytes: keys and checked values of every database, and reading them back.  docs/reference/store-format.md, "Row table"."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Support for testing programs that use crdtsync: see docs/testing.md.
+"""Support for testing programs that use crdtsync: see docs/guide/testing.md.
 
 pytest imports this package in every project that has crdtsync installed, so it loads the rest of crdtsync only on use.
 """

@@ -1,4 +1,4 @@
-"""docs/backup.md's example runs, and FORMAT.md names every field of the header."""
+"""docs/guide/backup.md's example runs, and FORMAT.md names every field of the header."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ ROOT = Path(__file__).parents[2]
 
 
 def test_the_examples_run() -> None:
-    examples = re.findall(r"^```python\n(.*?)^```$", (ROOT / "docs" / "backup.md").read_text(), re.M | re.S)
+    examples = re.findall(r"^```python\n(.*?)^```$", (ROOT / "docs/guide/backup.md").read_text(), re.M | re.S)
     assert examples
     for code in examples:
         done = subprocess.run([sys.executable, "-W", "error", "-c", code], capture_output=True, text=True, timeout=60)
@@ -24,6 +24,6 @@ def test_the_examples_run() -> None:
 
 
 def test_the_format_is_documented() -> None:
-    text = (Path(crdtsync.backup.__file__).parent / "FORMAT.md").read_text()
+    text = (ROOT / "docs/reference/backup-format.md").read_text()
     for field in msgspec.structs.fields(Header):
         assert f"| `{field.name}` |" in text

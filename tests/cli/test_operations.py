@@ -1,4 +1,4 @@
-"""The walk through docs/operations.md, really run: its shell blocks in order, and the outputs that it shows."""
+"""The walk through docs/guide/cluster.md, really run: its shell blocks in order, and the outputs that it shows."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ WALK_MAX = 200  # s
 
 def walk() -> str:
     """The section, up to the next one."""
-    text = (ROOT / "docs" / "operations.md").read_text()
+    text = (ROOT / "docs/guide/cluster.md").read_text()
     return text.partition("## A cluster of three, with TLS\n")[2].partition("\n## ")[0]
 
 
@@ -69,8 +69,8 @@ def test_the_walk_works_as_written(tmp_path: Path) -> None:
 
 def test_settings_of_the_unit_exist() -> None:
     """What the unit passes is what `start` knows."""
-    text = (ROOT / "docs" / "operations.md").read_text()
+    text = (ROOT / "docs/guide/cluster.md").read_text()
     (unit,) = re.findall(r"^ExecStart=(.*)$", text, re.MULTILINE)
-    reference = (ROOT / "docs" / "cli.md").read_text()
+    reference = (ROOT / "docs/reference/cli.md").read_text()
     for flag in re.findall(r"--[a-z-]+", unit):
         assert flag in reference

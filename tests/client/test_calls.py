@@ -1,4 +1,4 @@
-"""What a call does when something fails, line by line of the table in docs/client.md, and by the dice."""
+"""What a call does when something fails, line by line of the table in docs/guide/client.md, and by the dice."""
 
 from __future__ import annotations
 

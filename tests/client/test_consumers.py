@@ -90,7 +90,7 @@ def test_the_asyncio_consumer(served: Served) -> None:
 
 
 def test_the_examples_of_the_manual_run(tmp_path: Path) -> None:
-    code = "\n".join(fenced((ROOT / "docs" / "feed.md").read_text(), "python"))
+    code = "\n".join(fenced((ROOT / "docs/guide/feed.md").read_text(), "python"))
     done = subprocess.run([sys.executable, "-c", code], cwd=tmp_path, capture_output=True, text=True, timeout=60)
     assert "consumer" in code and done.returncode == 0, done.stderr
 

@@ -1,4 +1,4 @@
-"""docs/client.md: its examples run, and it names every public name, setting and counter."""
+"""docs/guide/client.md: its examples run, and it names every public name, setting and counter."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from crdtsync.client.astreaming import AsyncWriteStream
 from crdtsync.client.awatching import AsyncWatcher
 
 ROOT = Path(__file__).parent.parent.parent
-TEXT = (ROOT / "docs" / "client.md").read_text()
-ALL = TEXT + (ROOT / "docs" / "python-api.md").read_text()
+TEXT = (ROOT / "docs/guide/client.md").read_text()
+ALL = TEXT + (ROOT / "docs/reference/python-api.md").read_text()
 EXAMPLES = re.findall(r"^```python\n(.*?)^```$", TEXT, re.MULTILINE | re.DOTALL)
 CLASSES = [crdtsync.Client, RemoteBucket, RemoteWatcher, WriteStream, AsyncBucket, AsyncClient,
            AsyncWatcher, AsyncWriteStream]  # fmt: skip

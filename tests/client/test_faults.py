@@ -64,7 +64,7 @@ class Account:
         self._thread.join()
 
     def settle(self) -> None:
-        """Find out what became of the unknown ones, as docs/client.md says."""
+        """Find out what became of the unknown ones, as docs/guide/client.md says."""
         while self.unknown:
             with self.client.batch(request_id=self.unknown[0].request_id):
                 self.client.gcounter(self.key).increment()

@@ -1,5 +1,5 @@
 # `promtool test rules`: each alert fires on what it is about, and not on what is usual.
-rule_files: [../../docs/alerts.rules.yml]
+rule_files: [../../deploy/alerts.rules.yml]
 evaluation_interval: 1m
 tests:
   - name: a cluster that is well

@@ -1,5 +1,5 @@
 # Alerts that look back a day.  They are apart because evaluating a day minute by minute is slow.
-rule_files: [../../docs/alerts.rules.yml]
+rule_files: [../../deploy/alerts.rules.yml]
 evaluation_interval: 20m
 tests:
   - name: a flow that falls silent after a day

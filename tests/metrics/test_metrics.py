@@ -18,7 +18,7 @@ from crdtsync.ops.metrics.table import HISTOGRAMS, METRICS
 from tests.integration.waiting import until
 from tests.metrics.reading import Scrape, get
 
-DOCS = Path(__file__).parents[2] / "docs" / "metrics.md"
+DOCS = Path(__file__).parents[2] / "docs/reference/metrics.md"
 
 
 @pytest.fixture
@@ -151,7 +151,7 @@ def test_certificates_and_servers_are_shown(node: Node) -> None:
 
 
 def documented() -> dict[str, tuple[str, set[str]]]:
-    """{metric: (type, labels)} by the tables of docs/metrics.md."""
+    """{metric: (type, labels)} by the tables of docs/reference/metrics.md."""
     rows = re.findall(r"^\| `(crdtsync_\w+)` \| (\w+) \| ([^|]*)\|", DOCS.read_text(), re.MULTILINE)
     assert len({name for name, *_ in rows}) == len(rows), "a metric is documented twice"
     return {name: (kind, set(re.findall(r"\w+", re.sub(r"\(.*?\)", "", labels)))) for name, kind, labels in rows}
@@ -176,11 +176,11 @@ def test_every_family_of_a_living_node_is_documented(pair: tuple[Node, Node, Met
 def test_events_in_the_docs_are_counted_somewhere() -> None:
     text = DOCS.read_text()
     table = text[text.index("Among the events:") : text.index("## Logs")]
-    source = "\n".join(path.read_text() for path in (DOCS.parents[1] / "crdtsync").rglob("*.py"))
+    source = "\n".join(path.read_text() for path in (DOCS.parents[2] / "crdtsync").rglob("*.py"))
     names = [name for row in re.findall(r"^\| (`.*?) \|", table, re.MULTILINE) for name in re.findall(r"`(\w+)`", row)]
     assert set(reading.ALWAYS) <= set(names)
     for name in names:
-        counted = source.replace((DOCS.parents[1] / "crdtsync/ops/metrics/reading.py").read_text(), "")
+        counted = source.replace((DOCS.parents[2] / "crdtsync/ops/metrics/reading.py").read_text(), "")
         assert f'"{name}"' in counted or name.startswith("transfers_"), name
 
 

@@ -22,7 +22,7 @@ from tests.integration.waiting import until
 from tests.metrics.reading import get
 
 ROOT = Path(__file__).parents[2]
-RULES = ROOT / "docs" / "alerts.rules.yml"
+RULES = ROOT / "deploy/alerts.rules.yml"
 TESTS = Path(__file__).with_name("alerts.test.yml")
 DAILY_TESTS = TESTS.with_name("daily-alerts.test.yml")
 
@@ -53,7 +53,7 @@ def test_alerts_fire_when_they_should() -> None:
 def test_the_tests_of_alerts_can_fail(tmp_path: Path) -> None:
     blunted = RULES.read_text().replace("> 3600", "> 360000")
     (tmp_path / "blunt.yml").write_text(blunted)
-    tests = TESTS.read_text().replace("../../docs/alerts.rules.yml", "blunt.yml")
+    tests = TESTS.read_text().replace("../../deploy/alerts.rules.yml", "blunt.yml")
     (tmp_path / "test.yml").write_text(tests)
     done = subprocess.run(
         [tool("promtool"), "test", "rules", str(tmp_path / "test.yml")], capture_output=True, text=True, timeout=60
@@ -71,7 +71,7 @@ def test_every_alert_is_seen_to_fire_and_to_keep_still() -> None:
 
 def test_alerts_ask_for_metrics_that_there_are() -> None:
     names = set(re.findall(r"\bcrdtsync_\w+", RULES.read_text()))
-    known = set(re.findall(r"`(crdtsync_\w+)`", (ROOT / "docs" / "metrics.md").read_text()))
+    known = set(re.findall(r"`(crdtsync_\w+)`", (ROOT / "docs/reference/metrics.md").read_text()))
     assert {name.removesuffix("_bucket") for name in names} <= known
 
 

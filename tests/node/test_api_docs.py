@@ -1,4 +1,4 @@
-"""docs/python-api.md: its examples run, and it names every public name, method and status field."""
+"""docs/reference/python-api.md: its examples run, and it names every public name, method and status field."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from crdtsync.node.aio import AioNode
 from crdtsync.node.rescue import Rescue
 
 ROOT = Path(__file__).parent.parent.parent
-TEXT = (ROOT / "docs" / "python-api.md").read_text()
-TYPES = (ROOT / "docs" / "types.md").read_text()
+TEXT = (ROOT / "docs/reference/python-api.md").read_text()
+TYPES = (ROOT / "docs/guide/types.md").read_text()
 EXAMPLES = re.findall(r"^```python\n(.*?)^```$", TEXT + TYPES, re.MULTILINE | re.DOTALL)
 CLASSES = [
     crdtsync.Node, crdtsync.Bucket, crdtsync.Watcher, crdtsync.GCounter, crdtsync.PNCounter, crdtsync.GSet,

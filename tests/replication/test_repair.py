@@ -115,7 +115,7 @@ def test_the_last_member_does_not_give_way_to_an_older_state_until_its_operator_
     empty = cluster.node("n0")
     empty.start(join=(b.address,))
     cluster.until(lambda: empty.engine.state == b.engine.state == "member" and cluster.equal())
-    assert [key for key, _ in empty.rows()] == [row_key("k", "first")]  # the price that docs/operations.md names
+    assert [key for key, _ in empty.rows()] == [row_key("k", "first")]  # the price that docs/guide/cluster.md names
 
 
 def test_who_starts_over_can_mend_its_only_sponsor() -> None:

@@ -1,4 +1,4 @@
-"""docs/service.md: its examples run, and it has every setting, every call and the status of every error."""
+"""docs/reference/grpc.md: its examples run, and it has every setting, every call and the status of every error."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from crdtsync.service.errors import STATUS
 from tests.service.caller import SERVICES
 
 ROOT = Path(__file__).parent.parent.parent
-TEXT = (ROOT / "docs" / "service.md").read_text()
+TEXT = (ROOT / "docs/reference/grpc.md").read_text()
 EXAMPLES = re.findall(r"^```python\n(.*?)^```$", TEXT, re.MULTILINE | re.DOTALL)
 
 

@@ -41,7 +41,7 @@ def run_pytest(directory: Path, *options: str) -> str:
 
 
 def test_the_documented_examples_run_in_another_project(tmp_path: Path) -> None:
-    text = (ROOT / "docs" / "testing.md").read_text()
+    text = (ROOT / "docs/guide/testing.md").read_text()
     examples = fenced(text, "python")
     install_entry_point(tmp_path)
     for number, code in enumerate([*examples, CLEANUP]):

@@ -1,4 +1,4 @@
-"""What operators see of a hub, and what they can ask of it.  docs/hub-operations.md is the manual.
+"""What operators see of a hub, and what they can ask of it.  docs/guide/hub-operations.md is the manual.
 
 All of a hub's state is in the store, so these are plain functions of a `State`, on a node or through a client:
 

@@ -1,4 +1,4 @@
-"""An imitation of a Shopify shop, for trying a hub file without one: see docs/connectors/shopify.md.
+"""An imitation of a Shopify shop, for trying a hub file without one: see docs/reference/connectors/shopify.md.
 
 It needs the extra `stand-ins`.  Run it with `python -m crdtsync.testing.shopify`, or in a test:
 

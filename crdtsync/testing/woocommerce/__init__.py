@@ -1,4 +1,4 @@
-"""A stand-in for a WooCommerce shop, to try a hub file without one: see docs/connectors/woocommerce.md.
+"""A stand-in for a WooCommerce shop, to try a hub file without one: see docs/reference/connectors/woocommerce.md.
 
 `standin` has the actions of shoppers and staff and sends the webhooks, `api` is the REST API, `shop` holds the data,
 and `shapes` renders it as JSON.

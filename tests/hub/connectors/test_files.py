@@ -16,7 +16,7 @@ from tests.hub.contract import ENTITY, SECONDS, SinkContract, SourceContract, it
 from tests.integration.waiting import until
 
 ROOT = Path(__file__).parents[3]
-PAGE = (ROOT / "docs/connectors/files.md").read_text()
+PAGE = (ROOT / "docs/reference/connectors/files.md").read_text()
 QUERY = re.search(r"```sql\n(.*?)```", PAGE, re.S)[1]
 SYSTEM = """
 [systems.disk]

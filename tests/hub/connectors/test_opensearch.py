@@ -179,12 +179,12 @@ def first_block(page, language):
 
 def test_the_first_hub_of_the_docs(hub, server, postgres_dsn, redis_server, tmp_path, monkeypatch):  # noqa: F811
     """An UPDATE reaches cache and index, and a shop's webhook reaches the table without an echo."""
-    text = first_block("hub.md", "toml")
+    text = first_block("guide/hub.md", "toml")
     addresses = {"127.0.0.1:7430": "127.0.0.1:0", "redis://127.0.0.1:6379": redis_server.url}
     for address, ours in (addresses | {"http://127.0.0.1:9200": server.url}).items():
         assert address in text
         text = text.replace(address, ours)
-    for statement in first_block("connectors/postgres.md", "sql").splitlines():
+    for statement in first_block("reference/connectors/postgres.md", "sql").splitlines():
         execute(postgres_dsn, statement)
     execute(postgres_dsn, "INSERT INTO products VALUES ('A-1', 'Kettle', 25)")
     monkeypatch.setenv("ERP_DSN", postgres_dsn.replace("postgres@", "crdtsync@"))

@@ -339,7 +339,7 @@ def test_a_change_invalidates_the_key(hub, server):
 
 
 def test_the_documented_example_works(hub, server):
-    page = (Path(__file__).parents[3] / "docs/connectors/redis.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/reference/connectors/redis.md").read_text()
     hub(page.split("```toml")[1].split("```")[0], environment={"REDIS_URL": server.url})
     server.client.xadd("product-edits", {"sku": "A-1", "title": "Lamp"})
     until(lambda: server.client.get("product:A-1") == '{"sku":"A-1","title":"Lamp"}', SECONDS)

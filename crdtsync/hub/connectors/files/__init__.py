@@ -1,4 +1,4 @@
-"""The files connector: CSV, NDJSON and Parquet in, Parquet out.  See docs/connectors/files.md."""
+"""The files connector: CSV, NDJSON and Parquet in, Parquet out.  See docs/reference/connectors/files.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-# Alerts for crdtsync, to be loaded by Prometheus (rule_files).  docs/metrics.md says what the metrics mean.
+# Alerts for crdtsync, to be loaded by Prometheus (rule_files).  docs/reference/metrics.md says what the metrics mean.
 # Thresholds fit a cluster whose nodes are meant to be up and within seconds of each other; change them to yours.
 groups:
   - name: crdtsync
