@@ -1,6 +1,6 @@
 """The compiled kernels: one extension, crdtsync._native, from native/_native.pyx.  All else is in pyproject.toml.
 
-Environment: CRDTSYNC_PURE=1 builds without a compiler (crdtsync.pure serves then); CRDTSYNC_DEBUG=1 compiles with
+Environment: CRDTSYNC_PURE=1 builds without a compiler (crdtsync.kernels.pure serves then); CRDTSYNC_DEBUG=1 compiles with
 C asserts, line numbers of the sources and no optimisation; CRDTSYNC_SANITIZE=1 with AddressSanitizer and UBSan, for
 `make test-sanitized`; CRDTSYNC_ANNOTATE=1 writes native/_native.html, which shows what costs what.
 """

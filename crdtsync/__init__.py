@@ -16,7 +16,6 @@ if TYPE_CHECKING:
     from crdtsync import aio as aio
     from crdtsync.client import Client, connect
     from crdtsync.config import ClusterSettings, Config, ConnectConfig, ServeConfig
-    from crdtsync.datatypes.columns import Columns, Texts
     from crdtsync.handles import (
         BoundedCounter,
         Flag,
@@ -35,6 +34,7 @@ if TYPE_CHECKING:
         Reservation,
     )
     from crdtsync.node import Bucket, Change, ChangeBatch, Consumer, ConsumerInfo, Item, Node, Watcher, open
+    from crdtsync.rows.columns import Columns, Texts
     from crdtsync.service import Server, serve
 
 __version__ = "0.1.0"
@@ -84,7 +84,7 @@ _HOMES = {
     **dict.fromkeys(("ClusterSettings", "Config", "ConnectConfig", "ServeConfig"), "crdtsync.config"),
     **dict.fromkeys(("Bucket", "Change", "Item", "Node", "Watcher", "open"), "crdtsync.node"),
     **dict.fromkeys(("ChangeBatch", "Consumer", "ConsumerInfo"), "crdtsync.node"),
-    **dict.fromkeys(("Columns", "Texts"), "crdtsync.datatypes.columns"),
+    **dict.fromkeys(("Columns", "Texts"), "crdtsync.rows.columns"),
     **dict.fromkeys(("Client", "connect"), "crdtsync.client"),
     **dict.fromkeys(("Server", "serve"), "crdtsync.service"),
 }

@@ -4,6 +4,6 @@ from __future__ import annotations
 
 import sys
 
-from crdtsync.ops.cli.main import main
+from crdtsync.cli.main import main
 
 sys.exit(main())

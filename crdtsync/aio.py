@@ -11,27 +11,27 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Unpack
 
 if TYPE_CHECKING:
-    from crdtsync.client.aio import AsyncBucket as AsyncBucket
-    from crdtsync.client.aio import AsyncClient as AsyncClient
-    from crdtsync.client.aio import Connecting
-    from crdtsync.client.async_extensions import AsyncBoundedCounter as AsyncBoundedCounter
-    from crdtsync.client.async_extensions import AsyncFWWRegister as AsyncFWWRegister
-    from crdtsync.client.async_extensions import AsyncLedger as AsyncLedger
-    from crdtsync.client.async_extensions import AsyncMaxRegister as AsyncMaxRegister
-    from crdtsync.client.async_extensions import AsyncMinRegister as AsyncMinRegister
-    from crdtsync.client.async_extensions import AsyncRankedRegister as AsyncRankedRegister
-    from crdtsync.client.async_extensions import AsyncReservation as AsyncReservation
-    from crdtsync.client.twins import AsyncFlag as AsyncFlag
-    from crdtsync.client.twins import AsyncGCounter as AsyncGCounter
-    from crdtsync.client.twins import AsyncGSet as AsyncGSet
-    from crdtsync.client.twins import AsyncLWWRegister as AsyncLWWRegister
-    from crdtsync.client.twins import AsyncMap as AsyncMap
-    from crdtsync.client.twins import AsyncMVRegister as AsyncMVRegister
-    from crdtsync.client.twins import AsyncORSet as AsyncORSet
-    from crdtsync.client.twins import AsyncPNCounter as AsyncPNCounter
+    from crdtsync.client.aio.client import AsyncBucket as AsyncBucket
+    from crdtsync.client.aio.client import AsyncClient as AsyncClient
+    from crdtsync.client.aio.client import Connecting
+    from crdtsync.client.aio.extension_handles import AsyncBoundedCounter as AsyncBoundedCounter
+    from crdtsync.client.aio.extension_handles import AsyncFWWRegister as AsyncFWWRegister
+    from crdtsync.client.aio.extension_handles import AsyncLedger as AsyncLedger
+    from crdtsync.client.aio.extension_handles import AsyncMaxRegister as AsyncMaxRegister
+    from crdtsync.client.aio.extension_handles import AsyncMinRegister as AsyncMinRegister
+    from crdtsync.client.aio.extension_handles import AsyncRankedRegister as AsyncRankedRegister
+    from crdtsync.client.aio.extension_handles import AsyncReservation as AsyncReservation
+    from crdtsync.client.aio.handles import AsyncFlag as AsyncFlag
+    from crdtsync.client.aio.handles import AsyncGCounter as AsyncGCounter
+    from crdtsync.client.aio.handles import AsyncGSet as AsyncGSet
+    from crdtsync.client.aio.handles import AsyncLWWRegister as AsyncLWWRegister
+    from crdtsync.client.aio.handles import AsyncMap as AsyncMap
+    from crdtsync.client.aio.handles import AsyncMVRegister as AsyncMVRegister
+    from crdtsync.client.aio.handles import AsyncORSet as AsyncORSet
+    from crdtsync.client.aio.handles import AsyncPNCounter as AsyncPNCounter
     from crdtsync.keywords import ConnectSettings, OpenSettings
     from crdtsync.node.aio import Opening
-    from crdtsync.node.shell import TransportFactory
+    from crdtsync.node.node import TransportFactory
 
 
 def open(
@@ -45,7 +45,7 @@ def open(
 
 def connect(addresses: str | Iterable[str], **settings: Unpack[ConnectSettings]) -> Connecting:
     """As crdtsync.connect, for asyncio: await it, or use it with `async with`."""
-    from crdtsync.client.aio import Connecting
+    from crdtsync.client.aio.client import Connecting
 
     return Connecting(addresses, dict(settings))
 
@@ -53,7 +53,11 @@ def connect(addresses: str | Iterable[str], **settings: Unpack[ConnectSettings])
 def _load(name: str) -> object:
     """AsyncClient, AsyncBucket and the classes of their handles, for annotations."""
     if name.startswith("Async"):
-        for module in "crdtsync.client.aio", "crdtsync.client.twins", "crdtsync.client.async_extensions":
+        for module in (
+            "crdtsync.client.aio.client",
+            "crdtsync.client.aio.handles",
+            "crdtsync.client.aio.extension_handles",
+        ):
             if (found := getattr(import_module(module), name, None)) is not None:
                 return found
     raise AttributeError(f"module 'crdtsync.aio' has no attribute {name!r}")

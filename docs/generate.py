@@ -14,10 +14,10 @@ from pathlib import Path
 import click
 
 from crdtsync import errors
-from crdtsync.ops.cli.flags import SettingOption, shown
-from crdtsync.ops.cli.main import EXIT_CODES, SECTIONS, crdtsync
-from crdtsync.ops.settings.service import LISTEN, SERVE
-from crdtsync.ops.settings.table import OTHER_VARIABLES, Setting, settings
+from crdtsync.cli.flags import SettingOption, shown
+from crdtsync.cli.main import EXIT_CODES, SECTIONS, crdtsync
+from crdtsync.daemon.settings.service import LISTEN, SERVE
+from crdtsync.daemon.settings.table import OTHER_VARIABLES, Setting, settings
 
 CONNECTION = {"node", "timeout", "insecure", "tls_ca", "tls_cert", "tls_key"}
 SHARED = CONNECTION | {"output"}

@@ -1,6 +1,6 @@
 # cython: language_level=3, wraparound=False, cdivision=True, auto_pickle=False
 # Bounds checks stay on: they cover lists alone, where an index without an id must be an IndexError and not a crash.
-"""The compiled kernels.  crdtsync.pure holds the same functions under the same stems; its docstrings are the contract."""
+"""The compiled kernels.  crdtsync.kernels.pure holds the same functions under the same stems; its docstrings are the contract."""
 
 cimport cython
 from cpython.buffer cimport PyBUF_SIMPLE, PyBUF_WRITABLE, PyBuffer_Release, PyObject_GetBuffer
@@ -62,14 +62,14 @@ from xxhash import xxh3_128_digest as _xxh3_128_digest
 
 include "varint.pxi"
 include "vectors.pxi"
-include "image.pxi"
+include "row_codec.pxi"
 include "rows.pxi"
 include "operations.pxi"
 include "joins.pxi"
 include "keys.pxi"
 include "columns.pxi"
 include "digest.pxi"
-include "tail.pxi"
+include "wal_tail.pxi"
 include "entries.pxi"
 include "table.pxi"
 include "values.pxi"
@@ -77,14 +77,14 @@ include "state.pxi"
 include "names.pxi"
 include "objects.pxi"
 include "feed.pxi"
-include "writing.pxi"
+include "fast_write.pxi"
 include "handles.pxi"
-include "reading.pxi"
+include "fast_read.pxi"
 include "drafts.pxi"
 include "records.pxi"
 include "batches.pxi"
-include "parts.pxi"
-include "layers.pxi"
+include "chunks.pxi"
+include "memtable.pxi"
 include "sorting.pxi"
 include "bulk.pxi"
 include "requests.pxi"

@@ -1,4 +1,4 @@
-# Noting an operation in an open batch.  crdtsync/pure/batches.py is the contract.
+# Noting an operation in an open batch.  crdtsync/kernels/pure/batches.py is the contract.
 
 cdef enum:
     OPERATION_BYTES = 64  # of handles.batches

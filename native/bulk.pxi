@@ -1,4 +1,4 @@
-# Many rows in one call.  crdtsync/pure/bulk.py is the contract.
+# Many rows in one call.  crdtsync/kernels/pure/bulk.py is the contract.
 
 
 cdef struct Texts:

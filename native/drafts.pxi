@@ -1,4 +1,4 @@
-# Several operations in one transaction.  crdtsync/pure/drafts.py is the contract.
+# Several operations in one transaction.  crdtsync/kernels/pure/drafts.py is the contract.
 
 cdef enum:
     BY_ASSIGNMENT = 100  # a way of its own for lwwregister.assign, which may put no row

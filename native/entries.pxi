@@ -1,4 +1,4 @@
-# Keys and values for one database of the row table, in two blocks of memory.  crdtsync/pure/entries.py is the contract.
+# Keys and values for one database of the row table, in two blocks of memory.  crdtsync/kernels/pure/entries.py is the contract.
 
 cdef enum:
     BLOCK_LEAST = 64  # entries, and as many bytes for each, that the first blocks have room for

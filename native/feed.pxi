@@ -1,4 +1,4 @@
-# Kernels of the change feed.  crdtsync/pure/feed.py is the contract.
+# Kernels of the change feed.  crdtsync/kernels/pure/feed.py is the contract.
 
 from cpython.unicode cimport PyUnicode_DecodeUTF8
 

@@ -1,4 +1,4 @@
-# Objects by name: their places, and handles of them.  crdtsync/pure/handles.py is the contract.
+# Objects by name: their places, and handles of them.  crdtsync/kernels/pure/handles.py is the contract.
 
 cdef extern from *:
     """

@@ -1,4 +1,4 @@
-# The object cache.  crdtsync/pure/objects.py is the contract.
+# The object cache.  crdtsync/kernels/pure/objects.py is the contract.
 #
 # A *packed key* is one immutable bytes: all rows of one key in order, tombstones included.  Each row is the length of
 # its tail (the row key without the name and its NUL), the length of its image, the tail and the image.

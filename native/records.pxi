@@ -1,4 +1,4 @@
-# Records as operations.  crdtsync/pure/records.py is the contract.
+# Records as operations.  crdtsync/kernels/pure/records.py is the contract.
 
 
 @cython.final

@@ -1,4 +1,4 @@
-# Sorting without the GIL.  crdtsync/pure/sorting.py is the contract.
+# Sorting without the GIL.  crdtsync/kernels/pure/sorting.py is the contract.
 
 
 cdef enum:

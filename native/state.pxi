@@ -1,4 +1,4 @@
-# What the compiled write path keeps at hand, as structures that Python can see.  crdtsync/pure/state.py is the contract.
+# What the compiled write path keeps at hand, as structures that Python can see.  crdtsync/kernels/pure/state.py is the contract.
 
 
 cdef class LayerState:

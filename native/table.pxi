@@ -1,4 +1,4 @@
-# What the row table says of changed rows.  crdtsync/pure/table.py is the contract.
+# What the row table says of changed rows.  crdtsync/kernels/pure/table.py is the contract.
 
 cdef enum:
     PLAIN_MAX = 506

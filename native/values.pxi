@@ -1,4 +1,4 @@
-# Values of the simple types as canonical bytes.  crdtsync/pure/values.py is the contract.
+# Values of the simple types as canonical bytes.  crdtsync/kernels/pure/values.py is the contract.
 
 
 def value_pack(value, Py_ssize_t most):

@@ -38,7 +38,7 @@ def load(name: str) -> Any:
     """One implementation, whatever CRDTSYNC_KERNELS says.  ImportError when the compiled one is not there."""
     if name == "native":
         return importlib.import_module("crdtsync._native")
-    parts = [importlib.import_module(f"crdtsync.pure.{part}") for part in PURE_PARTS]
+    parts = [importlib.import_module(f"crdtsync.kernels.pure.{part}") for part in PURE_PARTS]
     return SimpleNamespace(**{call: next(getattr(p, call) for p in parts if hasattr(p, call)) for call in KERNELS})
 
 

@@ -11,8 +11,8 @@ import msgspec
 
 from crdtsync import errors
 from crdtsync.config import Config
-from crdtsync.datatypes import jsonform
-from crdtsync.ops.files.rows import from_ndjson, to_ndjson
+from crdtsync.files.dump.formats import from_ndjson, to_ndjson
+from crdtsync.rows import jsonform
 
 ROOT = Path(__file__).parent.parent
 TEXTS = (".py", ".md", ".toml", ".pyx", ".pxd", ".proto", ".txt")

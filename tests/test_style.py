@@ -17,8 +17,10 @@ GENERATED = PACKAGE / "transport" / "pb"
 # Who may import whom, as ARCHITECTURE.md draws it.  A name stands for itself and all below it.
 LEAVES = {"errors", "bounds", "config", "keywords", "threads"}
 KERNELS = LEAVES | {"kernels"}
-CLOCKS = KERNELS | {"clocks"}
-DATATYPES = CLOCKS | {"datatypes"}
+CLOCKS = KERNELS | {"clocks", "membership"}
+ROWS = CLOCKS | {"rows"}
+DATATYPES = ROWS | {"datatypes"}
+PUBLIC = DATATYPES | {"__init__", "handles", "node", "service", "client", "security"}
 ARROWS = {
     "errors": set(),
     "bounds": set(),
@@ -26,48 +28,56 @@ ARROWS = {
     "config": {"errors", "bounds"},
     "keywords": {"config"},
     "_native": set(),
-    "pure": set(),
-    "kernels": {"pure", "_native"},
+    "kernels": {"_native"},
     "clocks": KERNELS,
-    "datatypes": DATATYPES,
+    "membership": CLOCKS,
+    "rows": CLOCKS,
+    "datatypes": ROWS,
     "handles": DATATYPES,
     "storage": DATATYPES,
     "replication": DATATYPES,
     "security": LEAVES,
-    "transport": LEAVES | {"security", "replication.messages", "transport.pb", "datatypes.rows", "clocks.members"},
+    "transport": LEAVES | {"security", "replication.messages", "rows.packed", "membership.records"},
     "backup": DATATYPES | {"storage", "__init__"},
     "node": DATATYPES | {"handles", "storage", "replication", "security", "transport", "backup"},
     "client": DATATYPES | {"handles", "security", "transport.pb", "transport.loop"},
+    "client.objects": DATATYPES | {"node", "transport.pb"},  # also reads embedded buckets
     "service": DATATYPES | {"handles", "node", "backup", "security", "replication.peers", "transport.pb",
                             "transport.addresses", "transport.descriptors", "transport.loop", "__init__"},
-    "sim": DATATYPES | {"handles", "replication", "storage", "transport.wire", "transport.base",
-                        "transport.shapes"},
-    "ops": DATATYPES | {"node", "service", "client", "handles", "security", "storage.check", "storage.directory",
-                         "storage.files", "storage.whole", "backup", "sim", "transport", "replication.messages",
-                         "replication.peers", "hub", "testing", "__init__"},
-    "ops.bench": DATATYPES | {"ops", "node", "storage", "sim", "hub", "__init__"},  # measures the store alone, too
-    "__init__": LEAVES | {"node", "handles", "service", "client", "aio", "datatypes.columns"},
+    "__init__": LEAVES | {"node", "handles", "service", "client", "aio", "rows.columns"},
+    "aio": {"node", "client", "keywords"},
     "testing": LEAVES | {"__init__", "transport.memory"},
     "files": LEAVES,
+    "files.dump": PUBLIC | {"storage.util.atomic_file", "storage.wal.mmap_disk", "transport.pb"},
     "hub": LEAVES | {"__init__", "files"},  # of the store, the public API only
-    "aio": {"node", "client", "keywords"},
-    "__main__": {"ops"},
+    "web": PUBLIC | {"hub", "replication.peers", "daemon.settings.service"},
+    "daemon": PUBLIC | {"hub", "web", "transport.descriptors"},
+    "cli": PUBLIC | {"backup", "daemon", "devtools", "files", "hub", "transport", "replication.peers",
+                     "storage.directory", "storage.integrity.check", "storage.util.atomic_file",
+                     "storage.wal.mmap_disk"},
+    "devtools": PUBLIC | {"daemon", "hub", "testing", "transport", "replication.messages", "replication.peers"},
+    "devtools.sim": DATATYPES | {"handles", "replication", "storage", "transport.wire", "transport.base",
+                                 "transport.field_codecs"},
+    "devtools.bench": PUBLIC | {"storage", "hub"},  # measures the store alone, too
+    "__main__": {"cli"},
+    "ops": {"cli", "daemon", "devtools", "web"},  # re-exports of released import paths
+    "sim": {"devtools.sim"},  # likewise
 }
 # Below the engine there is no world: time and randomness are passed in.
 BANNED = {"replication": {"asyncio", "time", "os", "random", "socket", "threading"}}
 # `import crdtsync` and what embeds it stay light.
 HEAVY = {
-    "numpy": {"datatypes.columns"},  # which the first bulk call loads
-    "grpc": {"transport", "security", "service", "client", "ops.bench"},
+    "numpy": {"rows.columns"},  # which the first bulk call loads
+    "grpc": {"transport", "security", "service", "client", "devtools.bench"},
     "grpc_health": {"service"},
     "grpc_reflection": {"service"},
     "cryptography": {"security", "hub.pii"},
-    "click": {"ops"},
-    "rich": {"ops"},
-    "prometheus_client": {"ops"},
+    "click": {"cli"},
+    "rich": {"cli", "devtools.demo"},
+    "prometheus_client": {"web"},
     "pytest": {"testing.plugin"},
-    "psutil": {"ops.bench"},
-    "hdrh": {"ops.bench"},
+    "psutil": {"devtools.bench"},
+    "hdrh": {"devtools.bench"},
 }
 
 LONGEST_FUNCTION = 70  # lines without the docstring
@@ -146,13 +156,13 @@ def test_no_module_is_forgotten() -> None:
     for path in modules():
         name = dotted(path)
         used = any(other == name or other.startswith(name + ".") for other in known) or f"crdtsync.{name}" in text
-        entry = path.name in ("__init__.py", "__main__.py") or path.parent.name == "cli"
-        assert used or entry, f"nobody imports {path}"
+        entry = path.name in ("__init__.py", "__main__.py") or path.parent.name == "commands"
+        assert used or entry or covered(name, {"ops", "sim"}), f"nobody imports {path}"
 
 
 def test_nothing_depends_on_the_standard_executor() -> None:
     """It refuses work once the main thread has ended; `crdtsync.threads` does not."""
-    exempt = {"threads", "ops.bench"}
+    exempt = {"threads", "devtools.bench"}
     pattern = re.compile(r"asyncio\.to_thread|ThreadPoolExecutor|run_in_executor\(None")
     users = [dotted(path) for path in modules() if pattern.search(path.read_text())]
     assert not [name for name in users if not covered(name, exempt)], "use crdtsync.threads"

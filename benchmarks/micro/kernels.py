@@ -24,9 +24,9 @@ Args = tuple[Any, ...]
 
 
 def pure_kernel(name: str) -> Callable[..., Any]:
-    """A kernel of crdtsync.pure by its name."""
+    """A kernel of crdtsync.kernels.pure by its name."""
     for part in PURE_PARTS:
-        module = importlib.import_module(f"crdtsync.pure.{part}")
+        module = importlib.import_module(f"crdtsync.kernels.pure.{part}")
         if hasattr(module, name):
             return getattr(module, name)  # type: ignore[no-any-return]
     raise LookupError(name)

@@ -17,8 +17,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from crdtsync.config import Config
-from crdtsync.datatypes import values
 from crdtsync.kernels import cell_add, presence_add
+from crdtsync.rows import values
 from crdtsync.storage.background import Background
 from crdtsync.storage.store import Store
 from crdtsync.storage.txn import Txn

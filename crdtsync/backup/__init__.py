@@ -12,8 +12,8 @@ incremental one needs besides is in docs/reference/backup-format.md, "Sections".
 from __future__ import annotations
 
 from crdtsync.backup.content import Summary
-from crdtsync.backup.reading import read_summary
-from crdtsync.backup.restoring import Restored, restore
-from crdtsync.backup.verifying import Report, verify
+from crdtsync.backup.reader import read_summary
+from crdtsync.backup.restorer import Restored, restore
+from crdtsync.backup.verifier import Report, verify
 
 __all__ = ["Report", "Restored", "Summary", "read_summary", "restore", "verify"]

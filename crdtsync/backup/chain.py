@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from crdtsync.backup.content import Section
-from crdtsync.backup.reading import Backup
+from crdtsync.backup.reader import Backup
 from crdtsync.clocks.tokens import make_token
 from crdtsync.clocks.vector import Clock, covers
 from crdtsync.errors import BackupMismatch, CrdtsyncError

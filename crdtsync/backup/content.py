@@ -9,8 +9,8 @@ import msgspec
 from crdtsync.clocks.hybrid import STAMP_FLOOR_LAST
 from crdtsync.clocks.vector import Clock, covers
 from crdtsync.config import ClusterSettings, Config
-from crdtsync.datatypes.keys import check_bucket
-from crdtsync.storage.staging import check_clock
+from crdtsync.rows.keys import check_bucket
+from crdtsync.storage.sync.validate import check_clock
 
 
 class Header(msgspec.Struct, frozen=True, kw_only=True):

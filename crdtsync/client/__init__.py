@@ -11,10 +11,10 @@ It shares handles, batches and values with the node, and loads neither storage n
 
 from __future__ import annotations
 
-from crdtsync.client.buckets import RemoteBucket
-from crdtsync.client.client import Client, connect
-from crdtsync.client.consumers import RemoteConsumer
-from crdtsync.client.streaming import WriteStream
-from crdtsync.client.watching import RemoteWatcher
+from crdtsync.client.sync.bucket import RemoteBucket
+from crdtsync.client.sync.client import Client, connect
+from crdtsync.client.sync.consumer import RemoteConsumer
+from crdtsync.client.sync.watcher import RemoteWatcher
+from crdtsync.client.sync.write_stream import WriteStream
 
 __all__ = ["Client", "RemoteBucket", "RemoteConsumer", "RemoteWatcher", "WriteStream", "connect"]

@@ -8,14 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from crdtsync.datatypes import escrow, reservations, rights, values
+from crdtsync.datatypes import escrow, reservations, rights
 from crdtsync.datatypes.escrow import Accounts
-from crdtsync.datatypes.keys import Place, check_name
-from crdtsync.datatypes.rows import Row
-from crdtsync.datatypes.steps import check_amount
-from crdtsync.datatypes.txn import ARGUMENTS, GROWTH, VALUE, Txn, Verb
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.errors import InvalidValue
+from crdtsync.rows import values
+from crdtsync.rows.amounts import check_amount
+from crdtsync.rows.keys import Place, check_name
+from crdtsync.rows.packed import Row
+from crdtsync.rows.txn import ARGUMENTS, GROWTH, VALUE, Txn, Verb
 
 NAME = "boundedcounter"
 CODE = b"B"

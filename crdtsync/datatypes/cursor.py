@@ -9,13 +9,14 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from crdtsync.clocks.tokens import open_token
-from crdtsync.datatypes import keys, lwwregister, values
-from crdtsync.datatypes.keys import SYSTEM, Place
-from crdtsync.datatypes.rows import Row
-from crdtsync.datatypes.txn import VALUE, Txn, Verb
+from crdtsync.datatypes import lwwregister
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.errors import InvalidValue
 from crdtsync.kernels import LATEST, row_latest
+from crdtsync.rows import keys, values
+from crdtsync.rows.keys import SYSTEM, Place
+from crdtsync.rows.packed import Row
+from crdtsync.rows.txn import VALUE, Txn, Verb
 
 NAME = "cursor"
 CODE = b"C"

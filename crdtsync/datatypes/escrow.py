@@ -17,11 +17,11 @@ from collections.abc import Iterable
 from typing import Any
 
 from crdtsync.datatypes.gcounter import overflow
-from crdtsync.datatypes.keys import Place, check_name
-from crdtsync.datatypes.rows import Row
-from crdtsync.datatypes.txn import Txn, rows_below
 from crdtsync.errors import Insufficient, RightsElsewhere
 from crdtsync.kernels import CELL, cell_add, row_cell_value, row_dead
+from crdtsync.rows.keys import Place, check_name
+from crdtsync.rows.packed import Row
+from crdtsync.rows.txn import Txn, rows_below
 
 OWN, TRANSFERS, RESERVED = (bytes([CELL]) + letter for letter in (b"o", b"t", b"r"))
 ACTOR_BYTES = 4

@@ -16,11 +16,15 @@ from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Any, NamedTuple, cast
 
-from crdtsync.datatypes import lwwregister, times, values
-from crdtsync.datatypes.keys import SYSTEM, Place, parse
+from crdtsync.datatypes import lwwregister
 from crdtsync.datatypes.removal import DELETE, DELETE_STEP, remove_some
-from crdtsync.datatypes.rows import Row
-from crdtsync.datatypes.txn import (
+from crdtsync.datatypes.typeinfo import TypeInfo
+from crdtsync.errors import Overloaded
+from crdtsync.kernels import VALUES, row_dead, row_latest
+from crdtsync.rows import times, values
+from crdtsync.rows.keys import SYSTEM, Place, parse
+from crdtsync.rows.packed import Row
+from crdtsync.rows.txn import (
     VALUE,
     Txn,
     Verb,
@@ -31,9 +35,6 @@ from crdtsync.datatypes.txn import (
     rows_below,
     siblings,
 )
-from crdtsync.datatypes.typeinfo import TypeInfo
-from crdtsync.errors import Overloaded
-from crdtsync.kernels import VALUES, row_dead, row_latest
 
 NAME = "deadline"
 CODE = b"E"

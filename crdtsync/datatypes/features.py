@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence, Set
 from typing import NamedTuple
 
-from crdtsync.datatypes import values
-from crdtsync.datatypes.keys import object_prefix, parse
 from crdtsync.datatypes.registry import TYPES
-from crdtsync.datatypes.rows import PackedRows
 from crdtsync.errors import UnsupportedByMember
 from crdtsync.kernels import LATEST, VALUES, row_latest, row_payloads, rows_unpack
+from crdtsync.rows import values
+from crdtsync.rows.keys import object_prefix, parse
+from crdtsync.rows.packed import PackedRows
 
 _OF_TYPE = {code[0]: info.feature for code, info in TYPES.items() if info.feature}
 SUPPORTED: tuple[str, ...] = tuple(sorted({*_OF_TYPE.values(), *values.FEATURES}))

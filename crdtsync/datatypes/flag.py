@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from crdtsync.datatypes.keys import Place
-from crdtsync.datatypes.rows import Row
-from crdtsync.datatypes.txn import Txn, Verb, remove_below
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.kernels import BY_PRESENCE, presence_add, row_dead
+from crdtsync.rows.keys import Place
+from crdtsync.rows.packed import Row
+from crdtsync.rows.txn import Txn, Verb, remove_below
 
 NAME = "flag"
 CODE = b"f"

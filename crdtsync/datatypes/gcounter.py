@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from crdtsync.datatypes.keys import Place
-from crdtsync.datatypes.rows import Row
-from crdtsync.datatypes.txn import GROWTH, Txn, Verb, rows_below
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.errors import CounterOverflow
 from crdtsync.kernels import BY_GROWTH, cell_add, row_cell_value
+from crdtsync.rows.keys import Place
+from crdtsync.rows.packed import Row
+from crdtsync.rows.txn import GROWTH, Txn, Verb, rows_below
 
 NAME = "gcounter"
 CODE = b"g"

@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from crdtsync.datatypes import values
-from crdtsync.datatypes.keys import Place
-from crdtsync.datatypes.rows import Row
-from crdtsync.datatypes.txn import ELEMENT, ELEMENTS, Txn, Verb
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.errors import InvalidValue
 from crdtsync.kernels import BY_ELEMENT, presence_add, row_dead
+from crdtsync.rows import values
+from crdtsync.rows.keys import Place
+from crdtsync.rows.packed import Row
+from crdtsync.rows.txn import ELEMENT, ELEMENTS, Txn, Verb
 
 NAME = "gset"
 CODE = b"s"

@@ -16,11 +16,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
-from crdtsync.datatypes import times, values
-from crdtsync.datatypes.keys import Place, check_name
-from crdtsync.datatypes.rows import Row
-from crdtsync.datatypes.steps import STEP_MAX
-from crdtsync.datatypes.txn import (
+from crdtsync.datatypes.typeinfo import TypeInfo
+from crdtsync.errors import InvalidValue
+from crdtsync.kernels import VALUES, values_set
+from crdtsync.rows import times, values
+from crdtsync.rows.amounts import STEP_MAX
+from crdtsync.rows.keys import Place, check_name
+from crdtsync.rows.packed import Row
+from crdtsync.rows.txn import (
     ARGUMENTS,
     SLICE,
     VALUE,
@@ -32,9 +35,6 @@ from crdtsync.datatypes.txn import (
     rows_below,
     siblings,
 )
-from crdtsync.datatypes.typeinfo import TypeInfo
-from crdtsync.errors import InvalidValue
-from crdtsync.kernels import VALUES, values_set
 
 NAME = "ledger"
 CODE = b"L"

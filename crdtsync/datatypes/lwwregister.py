@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from crdtsync.datatypes import values
-from crdtsync.datatypes.keys import Place
-from crdtsync.datatypes.rows import Row
-from crdtsync.datatypes.txn import ARGUMENTS, VALUE, Txn, Verb, arguments_of
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.kernels import BY_VALUE, latest_set, row_dead, row_latest
+from crdtsync.rows import values
+from crdtsync.rows.keys import Place
+from crdtsync.rows.packed import Row
+from crdtsync.rows.txn import ARGUMENTS, VALUE, Txn, Verb, arguments_of
 
 NAME = "lwwregister"
 CODE = b"l"

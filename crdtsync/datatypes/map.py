@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from itertools import groupby
 
-from crdtsync.datatypes.keys import MAP, Place
-from crdtsync.datatypes.rows import Row
-from crdtsync.datatypes.txn import FIELD, Txn, Verb, first_live, remove_below
+from crdtsync.rows.keys import MAP, Place
+from crdtsync.rows.packed import Row
+from crdtsync.rows.txn import FIELD, Txn, Verb, first_live, remove_below
 
 NAME = "map"
 CODE = MAP

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from crdtsync.datatypes import values
 from crdtsync.datatypes.gset import add, members, plain, update, value
-from crdtsync.datatypes.keys import Place
-from crdtsync.datatypes.txn import ELEMENT, ELEMENTS, Txn, Verb, remove_below
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.kernels import BY_ELEMENT, presence_remove, row_dead
+from crdtsync.rows import values
+from crdtsync.rows.keys import Place
+from crdtsync.rows.txn import ELEMENT, ELEMENTS, Txn, Verb, remove_below
 
 NAME = "orset"
 CODE = b"o"

@@ -7,10 +7,10 @@ that it has not seen survive it.
 from __future__ import annotations
 
 from crdtsync.datatypes.gcounter import overflow, value
-from crdtsync.datatypes.keys import Place
-from crdtsync.datatypes.txn import STEP, Txn, Verb, remove_below, rows_below
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.kernels import BY_STEP, cell_add
+from crdtsync.rows.keys import Place
+from crdtsync.rows.txn import STEP, Txn, Verb, remove_below, rows_below
 
 NAME = "pncounter"
 CODE = b"p"

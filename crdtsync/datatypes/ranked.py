@@ -17,13 +17,14 @@ from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Any
 
-from crdtsync.datatypes import expiry, times, values
-from crdtsync.datatypes.keys import Place
-from crdtsync.datatypes.rows import Row
-from crdtsync.datatypes.txn import ARGUMENTS, VALUE, Txn, Verb, arguments_of, put_value, remove_below
+from crdtsync.datatypes import expiry
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.errors import InvalidValue, ValueTooLarge
 from crdtsync.kernels import VALUES, row_payloads
+from crdtsync.rows import times, values
+from crdtsync.rows.keys import Place
+from crdtsync.rows.packed import Row
+from crdtsync.rows.txn import ARGUMENTS, VALUE, Txn, Verb, arguments_of, put_value, remove_below
 
 TAIL = bytes([VALUES])
 PAIR = b"\x92"  # MessagePack: a list of two

@@ -13,13 +13,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from crdtsync.datatypes import lwwregister, values
-from crdtsync.datatypes.keys import MAP, Place, after_object
+from crdtsync.datatypes import lwwregister
 from crdtsync.datatypes.map import NAME as MAP_NAME
-from crdtsync.datatypes.txn import ARGUMENTS, VALUE, Txn, Verb, first_live, remove_below, rows_below
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.errors import FieldTypeError, InvalidValue
 from crdtsync.kernels import row_dead, row_latest
+from crdtsync.rows import values
+from crdtsync.rows.keys import MAP, Place, after_object
+from crdtsync.rows.txn import ARGUMENTS, VALUE, Txn, Verb, first_live, remove_below, rows_below
 
 EMPTY = values.encode({})
 

@@ -23,14 +23,14 @@ from crdtsync.datatypes import (
     reservations,
     rights,
 )
-from crdtsync.datatypes.keys import Place, check_name
 from crdtsync.datatypes.record import Records, single
 from crdtsync.datatypes.removal import DELETE as DELETE
 from crdtsync.datatypes.removal import DELETE_STEP
-from crdtsync.datatypes.rows import Row
 from crdtsync.datatypes.typeinfo import TypeInfo as TypeInfo
 from crdtsync.errors import InvalidValue
 from crdtsync.kernels import row_dead
+from crdtsync.rows.keys import Place, check_name
+from crdtsync.rows.packed import Row
 
 
 def map_value(rows: Sequence[Row], skip: int) -> dict[str, Any]:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from crdtsync.datatypes import map, orset, pncounter, values
-from crdtsync.datatypes.keys import Place
-from crdtsync.datatypes.txn import ROW_BYTES, SLICE, VALUE, Txn, Verb, bound_of, remove_below, remove_row
+from crdtsync.datatypes import map, orset, pncounter
 from crdtsync.errors import InvalidValue
 from crdtsync.kernels import row_dead
+from crdtsync.rows import values
+from crdtsync.rows.keys import Place
+from crdtsync.rows.txn import ROW_BYTES, SLICE, VALUE, Txn, Verb, bound_of, remove_below, remove_row
 
 STEP_BYTES = 128 * 1024  # of tombstones that one step writes, about
 

@@ -10,14 +10,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from crdtsync.datatypes import escrow, times, values
-from crdtsync.datatypes.keys import SYSTEM, Place, check_name, parse, place_of
-from crdtsync.datatypes.rows import Row
-from crdtsync.datatypes.steps import check_amount
-from crdtsync.datatypes.txn import Txn, arguments_of, put_value, remove_if_live, rows_below, siblings
+from crdtsync.datatypes import escrow
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.errors import InvalidValue, ReservationElsewhere, ReservationEnded
 from crdtsync.kernels import VALUES
+from crdtsync.rows import times, values
+from crdtsync.rows.amounts import check_amount
+from crdtsync.rows.keys import SYSTEM, Place, check_name, parse, place_of
+from crdtsync.rows.packed import Row
+from crdtsync.rows.txn import Txn, arguments_of, put_value, remove_if_live, rows_below, siblings
 
 CODE = b"V"
 HEAD = SYSTEM + CODE + bytes([VALUES])

@@ -15,12 +15,13 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import Any, NamedTuple
 
-from crdtsync.datatypes import escrow, reservations, values
-from crdtsync.datatypes.keys import SYSTEM, Place, check_name, parse
-from crdtsync.datatypes.rows import Row
-from crdtsync.datatypes.txn import Txn, first_live, put_value, remove_below, rows_below, siblings
+from crdtsync.datatypes import escrow, reservations
 from crdtsync.datatypes.typeinfo import TypeInfo
 from crdtsync.kernels import VALUES
+from crdtsync.rows import values
+from crdtsync.rows.keys import SYSTEM, Place, check_name, parse
+from crdtsync.rows.packed import Row
+from crdtsync.rows.txn import Txn, first_live, put_value, remove_below, rows_below, siblings
 
 CODE = b"W"
 HEAD = SYSTEM + CODE + bytes([VALUES])

@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from types import MappingProxyType
 from typing import Any, NamedTuple, Protocol
 
-from crdtsync.datatypes.rows import Row
-from crdtsync.datatypes.txn import Verb
+from crdtsync.rows.packed import Row
+from crdtsync.rows.txn import Verb
 
 # Interprets the rows of one object, tombstones included.  The second argument is the length of the object's prefix.
 Reader = Callable[[Sequence[Row], int], Any]

@@ -13,8 +13,8 @@ from crdtsync.handles.ledger import Ledger
 from crdtsync.handles.maps import Map, Objects
 from crdtsync.handles.ranked import FWWRegister, MaxRegister, MinRegister, RankedRegister
 from crdtsync.handles.registers import Flag, LWWRegister, MVRegister
+from crdtsync.handles.results import Change, Item
 from crdtsync.handles.sets import GSet, ORSet
-from crdtsync.handles.told import Change, Item
 
 __all__ = [
     "Backend",

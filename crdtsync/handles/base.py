@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
-from crdtsync.datatypes import expiry, times, values
-from crdtsync.datatypes.keys import Place
+from crdtsync.datatypes import expiry
 from crdtsync.datatypes.registry import TYPES
-from crdtsync.datatypes.txn import Verb
 from crdtsync.errors import CrdtsyncError
 from crdtsync.handles.batches import Operation
 from crdtsync.kernels import HandleState, Writer
+from crdtsync.rows import times, values
+from crdtsync.rows.keys import Place
+from crdtsync.rows.txn import Verb
 
 if TYPE_CHECKING:
     import typing_extensions

@@ -22,12 +22,12 @@ from types import TracebackType
 from typing import Any, Protocol
 from weakref import ref
 
-from crdtsync.datatypes.keys import REQUEST_MAX, Place, check_name
 from crdtsync.datatypes.registry import RECORDS
-from crdtsync.datatypes.txn import ELEMENT, ELEMENTS, Verb
 from crdtsync.errors import BatchMisuse, BatchTooLarge, CrdtsyncError
-from crdtsync.handles.patience import patiently
+from crdtsync.handles.backoff import patiently
 from crdtsync.kernels import BatchState
+from crdtsync.rows.keys import REQUEST_MAX, Place, check_name
+from crdtsync.rows.txn import ELEMENT, ELEMENTS, Verb
 
 Operation = tuple[Verb, Place, Any]
 ASSIGN = RECORDS.assign

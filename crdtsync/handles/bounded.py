@@ -5,12 +5,13 @@ from __future__ import annotations
 import uuid
 from types import TracebackType
 
-from crdtsync.datatypes import bounded, reservations, times
-from crdtsync.datatypes.steps import check_amount
-from crdtsync.datatypes.times import Duration
+from crdtsync.datatypes import bounded, reservations
+from crdtsync.handles.backoff import patiently
 from crdtsync.handles.base import Handle
 from crdtsync.handles.batches import CURRENT
-from crdtsync.handles.patience import patiently
+from crdtsync.rows import times
+from crdtsync.rows.amounts import check_amount
+from crdtsync.rows.times import Duration
 
 RESERVATION_TTL = 60.0  # s
 

@@ -1,7 +1,7 @@
 """Bulk calls: many objects in one call, as columns of keys and values.
 
 A call is one batch: all of it or nothing, one journal record, and whole on every peer.  It does what the same single
-writes would, in their order.  crdtsync.datatypes.columns says what a column may be.
+writes would, in their order.  crdtsync.rows.columns says what a column may be.
 """
 
 from __future__ import annotations
@@ -11,21 +11,22 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast
 
-from crdtsync.datatypes import flag, gcounter, gset, lwwregister, mvregister, orset, pncounter, values
-from crdtsync.datatypes.keys import Place, top
+from crdtsync.datatypes import flag, gcounter, gset, lwwregister, mvregister, orset, pncounter
 from crdtsync.datatypes.registry import BY_NAME, TYPES
-from crdtsync.datatypes.steps import STEP_MAX
-from crdtsync.datatypes.txn import Verb
 from crdtsync.errors import CrdtsyncError, InvalidValue
-from crdtsync.handles.keyed import KeyCalls
-from crdtsync.handles.loading import load_columns
-from crdtsync.handles.told import Item
+from crdtsync.handles.key_calls import KeyCalls
+from crdtsync.handles.lazy_numpy import load_columns
+from crdtsync.handles.results import Item
+from crdtsync.rows import values
+from crdtsync.rows.amounts import STEP_MAX
+from crdtsync.rows.keys import Place, top
+from crdtsync.rows.txn import Verb
 
 if TYPE_CHECKING:
     from contextlib import AbstractContextManager
 
-    from crdtsync.datatypes.columns import Arguments, Array, Columns, Texts
     from crdtsync.handles.batches import Operation
+    from crdtsync.rows.columns import Arguments, Array, Columns, Texts
 
 T = TypeVar("T")
 STEPS = {pncounter.NAME: pncounter.ADD, gcounter.NAME: gcounter.INCREMENT}
@@ -186,7 +187,7 @@ def write_each(backend: Backend, operations: Iterable[Operation]) -> None:
 
 def column_of(code: bytes, found: Iterable[Any], keys: Sized) -> Array:
     """Values of objects of one type as an array, as many as there are `keys`."""
-    from crdtsync.datatypes import columns
+    from crdtsync.rows import columns
 
     if code in (gcounter.CODE, pncounter.CODE):
         return columns.numbers(found, cast("Texts", keys))
@@ -203,7 +204,7 @@ def scan_items(backend: Backend, prefix: str, code: bytes, rows: int) -> Iterato
 
 def page_of(refused: Callable[[CrdtsyncError], CrdtsyncError], code: bytes, items: Sequence[Item]) -> Columns:
     """Columns of objects of one type."""
-    from crdtsync.datatypes import columns
+    from crdtsync.rows import columns
 
     keys = columns.keys_of([item.key for item in items])
     try:

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from crdtsync.datatypes import gcounter, pncounter
-from crdtsync.datatypes.steps import STEP_MAX, check_step
-from crdtsync.datatypes.txn import Verb
 from crdtsync.handles.base import Handle
 from crdtsync.kernels import Growing, Stepping, fast_value
+from crdtsync.rows.amounts import STEP_MAX, check_step
+from crdtsync.rows.txn import Verb
 
 
 class _Counter(Handle):

@@ -6,10 +6,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from crdtsync.datatypes import cursor, keys
+from crdtsync.datatypes import cursor
 from crdtsync.datatypes.cursor import Cursor
 from crdtsync.errors import ConsumerMisuse
-from crdtsync.handles.told import Change
+from crdtsync.handles.results import Change
+from crdtsync.rows import keys
 
 BATCH_SIZE = 1000
 BATCH_SIZE_MAX = 100_000

@@ -5,9 +5,10 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Any
 
-from crdtsync.datatypes import ledger, times
-from crdtsync.datatypes.times import Instant
+from crdtsync.datatypes import ledger
 from crdtsync.handles.base import Handle
+from crdtsync.rows import times
+from crdtsync.rows.times import Instant
 
 
 class Ledger(Handle):

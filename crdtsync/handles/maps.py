@@ -6,10 +6,7 @@ from collections.abc import Iterator
 from typing import Any, Protocol, TypeVar
 
 from crdtsync.datatypes import map as map_type
-from crdtsync.datatypes.keys import Place, check_field
 from crdtsync.datatypes.record import single
-from crdtsync.datatypes.structs import convert
-from crdtsync.datatypes.times import Duration
 from crdtsync.errors import CrdtsyncError
 from crdtsync.handles.base import Handle, R, expiry_operations
 from crdtsync.handles.bounded import BoundedCounter
@@ -20,6 +17,9 @@ from crdtsync.handles.records import FAST, field_operations, record_operations
 from crdtsync.handles.registers import Flag, LWWRegister, MVRegister
 from crdtsync.handles.sets import GSet, ORSet
 from crdtsync.kernels import fast_field, fast_handle, fast_item, fast_value
+from crdtsync.rows.keys import Place, check_field
+from crdtsync.rows.structs import convert
+from crdtsync.rows.times import Duration
 
 H = TypeVar("H", bound=Handle)
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import Any, Generic
 
-from crdtsync.datatypes import ranked, times
-from crdtsync.datatypes.times import Duration, Instant
+from crdtsync.datatypes import ranked
 from crdtsync.handles.base import Handle, T
+from crdtsync.rows import times
+from crdtsync.rows.times import Duration, Instant
 
 
 class _Ranked(Handle, Generic[T]):

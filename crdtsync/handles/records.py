@@ -6,12 +6,13 @@ from collections.abc import Iterator, Mapping
 from enum import Enum
 from typing import TYPE_CHECKING, Any
 
-from crdtsync.datatypes import lwwregister, values
-from crdtsync.datatypes.keys import MAP, Place
+from crdtsync.datatypes import lwwregister
 from crdtsync.datatypes.registry import RECORDS
-from crdtsync.datatypes.structs import fields_of
 from crdtsync.errors import CrdtsyncError, InvalidKey, InvalidValue
 from crdtsync.kernels import FastRecords
+from crdtsync.rows import values
+from crdtsync.rows.keys import MAP, Place
+from crdtsync.rows.structs import fields_of
 
 if TYPE_CHECKING:
     from crdtsync.handles.base import Backend

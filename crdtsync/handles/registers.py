@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Generic
 
 from crdtsync.datatypes import flag, lwwregister, mvregister
-from crdtsync.datatypes.times import Duration
 from crdtsync.handles.base import Handle, T
 from crdtsync.kernels import fast_value
+from crdtsync.rows.times import Duration
 
 
 class LWWRegister(Handle, Generic[T]):

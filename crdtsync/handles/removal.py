@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from crdtsync.datatypes import values
-from crdtsync.datatypes.keys import Place
 from crdtsync.datatypes.removal import DELETE_STEP, removed_by
 from crdtsync.errors import BatchTooLarge, CrdtsyncError
 from crdtsync.handles.base import Backend
 from crdtsync.handles.batches import Operation
+from crdtsync.rows import values
+from crdtsync.rows.keys import Place
 
 
 @contextmanager

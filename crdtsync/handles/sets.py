@@ -9,9 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Generic
 
-from crdtsync.datatypes import gset, orset, values
-from crdtsync.datatypes.txn import Verb
+from crdtsync.datatypes import gset, orset
 from crdtsync.handles.base import SLICE, Handle, T
+from crdtsync.rows import values
+from crdtsync.rows.txn import Verb
 
 
 class _Set(Handle, Generic[T]):

@@ -10,10 +10,10 @@ from __future__ import annotations
 from crdtsync.handles import Change, Item
 from crdtsync.handles.batches import DEFAULT_BUCKET
 from crdtsync.handles.feed import ChangeBatch, ConsumerInfo
-from crdtsync.node.buckets import Bucket
+from crdtsync.node.bucket import Bucket
 from crdtsync.node.consumers import Consumer
-from crdtsync.node.shell import Node, open
-from crdtsync.node.watching import Watcher
+from crdtsync.node.node import Node, open
+from crdtsync.node.watcher import Watcher
 
 __all__ = [
     "DEFAULT_BUCKET", "Bucket", "Change", "ChangeBatch", "Consumer", "ConsumerInfo", "Item", "Node", "Watcher", "open",

@@ -22,19 +22,19 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 from crdtsync.clocks.tokens import Clocks
 from crdtsync.datatypes import lwwregister, orset, pncounter
 from crdtsync.handles import Change
+from crdtsync.handles.backoff import patiently_async
 from crdtsync.handles.batches import CURRENT, DEFAULT_BUCKET, BatchScope
 from crdtsync.handles.bulk import ROWS
 from crdtsync.handles.feed import ChangeBatch
-from crdtsync.handles.patience import patiently_async
 from crdtsync.node.consumers import IDLE_INTERVAL, Consumer, FeedReader
+from crdtsync.node.node import Node
+from crdtsync.node.node import open as open_node
 from crdtsync.node.sessions import LOST_CHECK_INTERVAL
-from crdtsync.node.shell import Node
-from crdtsync.node.shell import open as open_node
-from crdtsync.node.watching import Watcher
+from crdtsync.node.watcher import Watcher
 from crdtsync.threads import to_thread
 
 if TYPE_CHECKING:
-    from crdtsync.datatypes.columns import Array, Columns
+    from crdtsync.rows.columns import Array, Columns
 
 LOST_CHECK_MAX = 4.0  # s between such questions once a wait has become long
 P = ParamSpec("P")

@@ -25,21 +25,21 @@ import msgspec
 
 from crdtsync.backup.chain import Chain, as_list
 from crdtsync.backup.content import Section, Summary
-from crdtsync.backup.reading import Backup
-from crdtsync.backup.restoring import open_loaded
-from crdtsync.backup.writing import Progress, Since, Stream, check_free, write_file
+from crdtsync.backup.reader import Backup
+from crdtsync.backup.restorer import open_loaded
+from crdtsync.backup.writer import Progress, Since, Stream, check_free, write_file
 from crdtsync.clocks.vector import covers
 from crdtsync.datatypes.features import first_packed_need
 from crdtsync.errors import BackupMismatch, CrdtsyncError
-from crdtsync.storage.layout import RECEIVED, SCRATCH
-from crdtsync.storage.merging import Merged
+from crdtsync.storage.backup.merge import Merged
+from crdtsync.storage.filenames import RECEIVED, SCRATCH
 from crdtsync.storage.store import Store
 
 if TYPE_CHECKING:
+    from crdtsync.node.local import Local
     from crdtsync.node.network import Network
-    from crdtsync.node.opening import Opened
+    from crdtsync.node.resources import Opened
     from crdtsync.node.sessions import Sessions
-    from crdtsync.node.writing import Local
 
 log = logging.getLogger("crdtsync.node")
 PathName = str | os.PathLike[str]

@@ -6,14 +6,14 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.clocks.hybrid import COUNTER_BITS
-from crdtsync.datatypes import keys
 from crdtsync.datatypes.registry import TYPES
-from crdtsync.datatypes.rows import Row
-from crdtsync.datatypes.txn import SLICE
-from crdtsync.datatypes.values import load
 from crdtsync.handles import Change
 from crdtsync.kernels import PrefixFilter, row_dead
-from crdtsync.storage.changes import Changed
+from crdtsync.rows import keys
+from crdtsync.rows.packed import Row
+from crdtsync.rows.txn import SLICE
+from crdtsync.rows.values import load
+from crdtsync.storage.feed.changes import Changed
 
 if TYPE_CHECKING:
     from crdtsync.storage.store import Store

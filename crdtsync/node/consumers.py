@@ -17,21 +17,22 @@ from typing import TYPE_CHECKING
 
 from crdtsync.clocks.hybrid import ms_of_stamp
 from crdtsync.clocks.vector import Clock, covers
-from crdtsync.datatypes import cursor, keys
+from crdtsync.datatypes import cursor
 from crdtsync.datatypes.cursor import Cursor
-from crdtsync.datatypes.txn import rows_below
 from crdtsync.errors import ConsumerMisuse, CrdtsyncError, InvalidToken, RowDamaged, TokenTooOld
 from crdtsync.handles import Change
 from crdtsync.handles.feed import ChangeBatch, ConsumerInfo, ConsumerOptions, cursor_to_commit
 from crdtsync.kernels import row_latest
 from crdtsync.node.changes import ChangeMaker, ValueOf, plain_value
-from crdtsync.node.reading import read_large
-from crdtsync.storage.changes import WINDOW, KeyScan, LogScan, Scan, read_objects, size_of
-from crdtsync.storage.maps import BYTES_AT_ONCE
+from crdtsync.node.chunked_read import read_large
+from crdtsync.rows import keys
+from crdtsync.rows.txn import rows_below
+from crdtsync.storage.feed.changes import WINDOW, KeyScan, LogScan, Scan, read_objects, size_of
+from crdtsync.storage.table.kv import BYTES_AT_ONCE
 
 if TYPE_CHECKING:
-    from crdtsync.node.listeners import Hub
-    from crdtsync.node.writing import Local
+    from crdtsync.node.local import Local
+    from crdtsync.node.notifier import Hub
 
 OBJECTS_AT_ONCE = 256  # read under one hold of the store's lock: a millisecond or two
 IDLE_INTERVAL = 1.0  # s after which a waiting reader moves past the changes of other keys

@@ -18,21 +18,22 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, NamedTuple
 from weakref import WeakKeyDictionary
 
-from crdtsync.clocks.members import MEMBER, counted
-from crdtsync.datatypes import bounded, reservations, rights, values
+from crdtsync.datatypes import bounded, reservations, rights
 from crdtsync.datatypes.bounded import CODE
 from crdtsync.datatypes.escrow import Accounts
-from crdtsync.datatypes.keys import Place, after_object, object_prefix, place_of
-from crdtsync.datatypes.txn import Txn, Verb, first_live, rows_below
 from crdtsync.errors import MembershipMisuse, RightsElsewhere, StoreDamaged
 from crdtsync.kernels import keys_unpack
+from crdtsync.membership.records import MEMBER, counted
 from crdtsync.node.rescue import FILE
+from crdtsync.rows import values
+from crdtsync.rows.keys import Place, after_object, object_prefix, place_of
+from crdtsync.rows.txn import Txn, Verb, first_live, rows_below
 from crdtsync.storage.bucket import Bucket
-from crdtsync.storage.rescue import decode_rescue
+from crdtsync.storage.sync.rescue_file import decode_rescue
 
 if TYPE_CHECKING:
-    from crdtsync.node.upkeep import Alarm
-    from crdtsync.node.writing import Local
+    from crdtsync.node.local import Local
+    from crdtsync.node.maintenance import Alarm
 
 log = logging.getLogger("crdtsync.node")
 AT_ONCE = 50  # counters, or reservations, of one transaction: they share a sync

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, NamedTuple
 from crdtsync.replication.peers import MEMBER
 
 if TYPE_CHECKING:
+    from crdtsync.node.local import Local
     from crdtsync.node.network import Network
-    from crdtsync.node.opening import Opened
-    from crdtsync.node.writing import Local
+    from crdtsync.node.resources import Opened
 
 
 class Health(NamedTuple):

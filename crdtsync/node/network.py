@@ -29,14 +29,14 @@ from crdtsync.errors import (
     WaitTimeout,
 )
 from crdtsync.kernels import wall_ms
-from crdtsync.node.looping import EngineLoop
+from crdtsync.node.engine_thread import EngineLoop
+from crdtsync.node.local import Local
 from crdtsync.node.sessions import Sessions
-from crdtsync.node.writing import Local
-from crdtsync.replication import compatibility
 from crdtsync.replication import peers as states
+from crdtsync.replication.cluster import compatibility
+from crdtsync.replication.cluster.eviction import VOTES_TIMEOUT
 from crdtsync.replication.driver import Driver
 from crdtsync.replication.engine import Engine
-from crdtsync.replication.eviction import VOTES_TIMEOUT
 from crdtsync.replication.messages import Message
 
 if TYPE_CHECKING:

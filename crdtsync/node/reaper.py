@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 
 from crdtsync.datatypes import expiry
 from crdtsync.datatypes.removal import STEP_BYTES
-from crdtsync.node.writing import Local, Measured
+from crdtsync.node.local import Local, Measured
 from crdtsync.storage.bucket import Bucket
 
 if TYPE_CHECKING:
-    from crdtsync.node.upkeep import Alarm
+    from crdtsync.node.maintenance import Alarm
     from crdtsync.storage.txn import Txn as StoreTxn
 
 # The node that set a deadline removes the data at once.  So much later any node removes the deadline itself, with the

@@ -26,11 +26,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, cast
 
 from crdtsync.clocks.hybrid import stamp_of_ms
-from crdtsync.datatypes import expiry, keys, lwwregister
-from crdtsync.datatypes.keys import Place, parse
+from crdtsync.datatypes import expiry, lwwregister
 from crdtsync.datatypes.registry import TYPES
-from crdtsync.datatypes.rows import PackedRows, Row
-from crdtsync.datatypes.txn import Txn, remove_row, rows_below
 from crdtsync.errors import CrdtsyncError, MembershipMisuse
 from crdtsync.kernels import (
     CELL,
@@ -52,12 +49,16 @@ from crdtsync.kernels import (
     row_payloads,
     values_set,
 )
-from crdtsync.storage.rescue import Rescue as Content
-from crdtsync.storage.rescue import decode_rescue, encode_rescue, mark_of, one_value_each
-from crdtsync.storage.staging import check_part
+from crdtsync.rows import keys
+from crdtsync.rows.keys import Place, parse
+from crdtsync.rows.packed import PackedRows, Row
+from crdtsync.rows.txn import Txn, remove_row, rows_below
+from crdtsync.storage.sync.rescue_file import Rescue as Content
+from crdtsync.storage.sync.rescue_file import decode_rescue, encode_rescue, mark_of, one_value_each
+from crdtsync.storage.sync.validate import check_part
 
 if TYPE_CHECKING:
-    from crdtsync.node.writing import Local
+    from crdtsync.node.local import Local
     from crdtsync.storage.txn import Txn as StoreTxn
 
 FILE = "rescue-"

@@ -12,8 +12,8 @@ from crdtsync.clocks.vector import covers, missing
 from crdtsync.errors import CrdtsyncError, TokenLost, WaitTimeout
 
 if TYPE_CHECKING:
-    from crdtsync.node.listeners import Hub
-    from crdtsync.node.writing import Local
+    from crdtsync.node.local import Local
+    from crdtsync.node.notifier import Hub
 
 LOST_CHECK_INTERVAL = 0.25  # s between two questions whether what is waited for can still come
 

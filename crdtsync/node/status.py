@@ -7,17 +7,17 @@ from collections import Counter
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.clocks.hybrid import ms_of_stamp
-from crdtsync.datatypes import values
-from crdtsync.datatypes.keys import parse
 from crdtsync.node.consumers import list_consumers
 from crdtsync.node.rescue import Rescue
+from crdtsync.rows import values
+from crdtsync.rows.keys import parse
 from crdtsync.storage.conflicts import Conflict
 
 if TYPE_CHECKING:
-    from crdtsync.node.listeners import Hub
+    from crdtsync.node.local import Local
     from crdtsync.node.network import Network
-    from crdtsync.node.opening import Opened
-    from crdtsync.node.writing import Local
+    from crdtsync.node.notifier import Hub
+    from crdtsync.node.resources import Opened
 
 VALUE_SHOWN = 200  # characters of a value
 

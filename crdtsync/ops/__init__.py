@@ -1,1 +1,1 @@
-"""What is run rather than imported: command line, server process, metrics, benchmarks, demonstration."""
+"""Import paths of release 0.1.0, kept as re-exports.  The code is in cli, daemon, web and devtools."""

@@ -12,30 +12,30 @@ from typing import Any
 
 import msgspec
 
-from crdtsync.clocks.members import EVICTED, JOINING, LEFT, MEMBER, MemberRecord
 from crdtsync.clocks.vector import missing
 from crdtsync.config import Config
 from crdtsync.errors import BadTransfer, EnvironmentFault, MembershipMisuse, PeerFault
+from crdtsync.membership.records import EVICTED, JOINING, LEFT, MEMBER, MemberRecord
 from crdtsync.replication import messages as m
 from crdtsync.replication import peers as states
-from crdtsync.replication.absence import Absence
-from crdtsync.replication.announcer import Announcer
-from crdtsync.replication.collection import Collection
-from crdtsync.replication.compatibility import Compatibility
-from crdtsync.replication.core import Core, Random
-from crdtsync.replication.dialer import Dialer
+from crdtsync.replication.cluster.auto_evict import Absence
+from crdtsync.replication.cluster.bootstrap import Entry
+from crdtsync.replication.cluster.compatibility import Compatibility
+from crdtsync.replication.cluster.eviction import Eviction
+from crdtsync.replication.cluster.membership import Membership
+from crdtsync.replication.context import Core, Random
 from crdtsync.replication.effects import Effect
-from crdtsync.replication.entry import Entry
-from crdtsync.replication.eviction import Eviction
-from crdtsync.replication.gossip import Gossip
-from crdtsync.replication.membership import Membership
+from crdtsync.replication.gc import Collection
+from crdtsync.replication.links.dialer import Dialer
+from crdtsync.replication.links.handshake import Sessions
+from crdtsync.replication.links.heartbeat import Announcer
+from crdtsync.replication.lost_events import Tokens
 from crdtsync.replication.peers import BULK, Link, Peer
-from crdtsync.replication.ports import ReplicaStore
-from crdtsync.replication.repair import Repair
-from crdtsync.replication.sessions import Sessions
 from crdtsync.replication.status import snapshot
-from crdtsync.replication.tokens import Tokens
-from crdtsync.replication.transfers import Asked, Transfers
+from crdtsync.replication.store_protocol import ReplicaStore
+from crdtsync.replication.sync.gossip import Gossip
+from crdtsync.replication.sync.repair import Repair
+from crdtsync.replication.sync.transfers import Asked, Transfers
 from crdtsync.replication.validate import check
 
 FAULT_PAUSE = 1.0  # s that a bucket is not pulled from a peer whose rows made no sense

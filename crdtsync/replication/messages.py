@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import msgspec
 
-from crdtsync.clocks.members import MemberRecord
-from crdtsync.datatypes.rows import PackedRows
+from crdtsync.membership.records import MemberRecord
+from crdtsync.rows.packed import PackedRows
 
 Clock = dict[int, int]
 PROTOCOL_MIN = PROTOCOL_MAX = 1
@@ -35,7 +35,7 @@ class Hello(Message, frozen=True):
     settings: dict[str, int] = {}  # ClusterSettings, by name
     wall_ms: int = 0  # sender's wall clock
     members: tuple[MemberRecord, ...] = ()
-    members_digest: int = 0  # of the sender's list, see clocks/members.py; 0: none told
+    members_digest: int = 0  # of the sender's list, see membership/records.py; 0: none told
     zstd: bool = False  # the sender takes compressed parts: said and heeded by transports (transport/compression.py)
     features: tuple[str, ...] = ()  # types and value encodings that the sender can read; see datatypes/features.py
 
@@ -43,7 +43,7 @@ class Hello(Message, frozen=True):
 class Refuse(Message, frozen=True):
     """The link is refused or ended; `code` is stable, `text` is for people."""
 
-    code: str  # see replication/sessions.py
+    code: str  # see replication/links/handshake.py
     text: str
     hint: str = ""
     start: int = 0  # with "old_start": the later start that has been heard
@@ -71,7 +71,7 @@ class Announce(Message, frozen=True):
     seq: int  # grows per start; an older announcement than one already heard is dropped
     answers: int = 0  # seq of the receiver's announcement that the author heard last; 0: none, or passed on
     members: tuple[MemberRecord, ...] = ()  # the author's list; left out to who has announced a list of that digest
-    members_digest: int = 0  # of the author's list, see clocks/members.py; 0: none told
+    members_digest: int = 0  # of the author's list, see membership/records.py; 0: none told
     buckets: tuple[BucketClocks, ...] = ()
     features_digest: int = 0  # of the nodes whose features the author knows; 0: a version without features
 
@@ -109,7 +109,7 @@ class Pull(Message, frozen=True):
 
 
 class Part(Message, frozen=True):
-    """One part of a transfer, or a piece of one (see replication/pieces.py).  The last one carries the claim."""
+    """One part of a transfer, or a piece of one (see replication/sync/fragments.py).  The last one carries the claim."""
 
     transfer: int
     bucket: str

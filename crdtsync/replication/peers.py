@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 from crdtsync.clocks.vector import merged
 from crdtsync.errors import InvariantViolated
-from crdtsync.replication.failure import Detector
+from crdtsync.replication.links.failure_detector import Detector
 from crdtsync.replication.messages import Announce, BucketClocks, Clock
 
 GREETING, READY, CLOSED = "greeting", "ready", "closed"

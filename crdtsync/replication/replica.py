@@ -18,16 +18,16 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterable
 from typing import Any
 
-from crdtsync.clocks.members import EVICTED, MemberRecord, Roster, join_records
 from crdtsync.clocks.stability import stable
 from crdtsync.clocks.vector import covers, join, merged
 from crdtsync.config import Config
-from crdtsync.datatypes.rows import NO_ROWS, PackedRows
 from crdtsync.errors import BadTransfer, Overloaded
 from crdtsync.kernels import rows_pack, rows_unpack
+from crdtsync.membership.records import EVICTED, MemberRecord, Roster, join_records
 from crdtsync.replication.messages import Clock, Part
-from crdtsync.replication.pieces import Pieces, cut, is_piece, pieces_bytes_max
-from crdtsync.replication.ports import Answer, Applied, Collected, ReplicaStore
+from crdtsync.replication.store_protocol import Answer, Applied, Collected, ReplicaStore
+from crdtsync.replication.sync.fragments import Pieces, cut, is_piece, pieces_bytes_max
+from crdtsync.rows.packed import NO_ROWS, PackedRows
 
 # Verdicts of `receive`.
 STAGED = "staged"  # taken; more parts follow

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import Any
 
-from crdtsync.clocks.members import missing_features
 from crdtsync.clocks.vector import missing
-from crdtsync.replication.absence import Absence
-from crdtsync.replication.collection import Collection
-from crdtsync.replication.core import Core
-from crdtsync.replication.entry import Entry
+from crdtsync.membership.records import missing_features
+from crdtsync.replication.cluster.auto_evict import Absence
+from crdtsync.replication.cluster.bootstrap import Entry
+from crdtsync.replication.context import Core
+from crdtsync.replication.gc import Collection
 from crdtsync.replication.messages import Clock
 from crdtsync.replication.peers import Peer
-from crdtsync.replication.transfers import Transfers
+from crdtsync.replication.sync.transfers import Transfers
 
 
 def snapshot(

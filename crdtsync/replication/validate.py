@@ -11,13 +11,13 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from crdtsync.clocks.hybrid import STAMP_FLOOR_LAST
-from crdtsync.clocks.members import RANK, Ballot, MemberRecord
 from crdtsync.clocks.vector import covers
 from crdtsync.config import Config
-from crdtsync.datatypes.rows import PackedRows
 from crdtsync.errors import BadFrame, BadRecord, BadTransfer, PeerFault
+from crdtsync.membership.records import RANK, Ballot, MemberRecord
 from crdtsync.replication import messages as m
-from crdtsync.replication.pieces import is_piece
+from crdtsync.replication.sync.fragments import is_piece
+from crdtsync.rows.packed import PackedRows
 
 SEQ_MAX = 2**63 - 1
 ID_MAX = 2**64 - 1

@@ -7,7 +7,7 @@
     handshakes   how many connections have failed between nodes, which gRPC does not tell
     diagnosis    diagnose(address, ...): which mistake it is, where gRPC only says UNAVAILABLE
     material     one set of files, read and proven to fit each other; `handshake` is how
-    making       certificates made, for `crdtsync tls` and tests (`crdtsync.security.making` needs `cryptography`)
+    making       certificates made, for `crdtsync tls` and tests (`crdtsync.security.issue` needs `cryptography`)
     inspecting   what PEM files hold, for `crdtsync tls`
 
 A server with mutual TLS:

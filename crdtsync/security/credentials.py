@@ -11,7 +11,7 @@ import grpc
 from crdtsync.errors import BadIdentity
 from crdtsync.security.files import TlsFiles
 from crdtsync.security.identity import Identity, identity_of
-from crdtsync.security.material import Material
+from crdtsync.security.keypair import Material
 from crdtsync.security.validity import not_after
 
 

@@ -17,7 +17,9 @@ import msgspec
 
 from crdtsync.config import split_address
 from crdtsync.errors import BadIdentity
-from crdtsync.security.handshake import (
+from crdtsync.security.identity import identity_of
+from crdtsync.security.keypair import Material, distinguished, hosts_of, verdict
+from crdtsync.security.selftest import (
     EXPIRED,
     NO_CHECK_TIME,
     NOT_YET_VALID,
@@ -25,8 +27,6 @@ from crdtsync.security.handshake import (
     WRONG_PURPOSE,
     client_context,
 )
-from crdtsync.security.identity import identity_of
-from crdtsync.security.material import Material, distinguished, hosts_of, verdict
 
 T = TypeVar("T")
 TIMEOUT = 2.0  # s that a diagnosis may take

@@ -21,7 +21,7 @@ from typing import Any
 from crdtsync.config import TLS_FILES, Config, ConnectConfig
 from crdtsync.errors import CertificateError
 from crdtsync.security.identity import Identity
-from crdtsync.security.material import Material, Paths, load
+from crdtsync.security.keypair import Material, Paths, load
 
 log = logging.getLogger("crdtsync.security")
 DAY = 86_400.0  # s

@@ -16,17 +16,17 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 
 import msgspec
 
-from crdtsync.datatypes import jsonform
 from crdtsync.errors import BadRequest, CrdtsyncError, DiskFull, NotOffered, ValueTooLarge
-from crdtsync.service.calls import Calls, confirm, read, read_on, write
+from crdtsync.rows import jsonform
+from crdtsync.service.interceptor import Calls, confirm, read, read_on, write
 from crdtsync.transport.pb import admin_pb2 as pb
 
 if TYPE_CHECKING:
     from tempfile import TemporaryDirectory
 
-    from crdtsync.backup.writing import Stream
+    from crdtsync.backup.writer import Stream
     from crdtsync.config import ServeConfig
-    from crdtsync.node.shell import Node
+    from crdtsync.node.node import Node
     from crdtsync.service.workers import Workers
 
 FILES_MAX = 10_000  # of one restore: a full backup, and one for each day of many years

@@ -7,20 +7,20 @@ from typing import TYPE_CHECKING, Any
 from crdtsync import __version__ as VERSION
 from crdtsync.errors import BadRequest, Unavailable
 from crdtsync.handles.batches import DEFAULT_BUCKET
-from crdtsync.service.applying import Applying
-from crdtsync.service.calls import Calls, write
-from crdtsync.service.consuming import Consumers, FeedOperations
+from crdtsync.service.apply import Applying
+from crdtsync.service.apply_stream import Stream
+from crdtsync.service.consumers import Consumers, FeedOperations
+from crdtsync.service.interceptor import Calls, write
 from crdtsync.service.places import Places
-from crdtsync.service.reading import QUICK_QUERIES, Large, Reading
-from crdtsync.service.scanning import Scan
-from crdtsync.service.streaming import Stream
+from crdtsync.service.read import QUICK_QUERIES, Large, Reading
+from crdtsync.service.scan import Scan
 from crdtsync.service.tokens import Tokens
-from crdtsync.service.watching import Watches
+from crdtsync.service.watch import Watches
 from crdtsync.transport.pb import data_pb2 as pb
 
 if TYPE_CHECKING:
     from crdtsync.config import ServeConfig
-    from crdtsync.node.shell import Node
+    from crdtsync.node.node import Node
     from crdtsync.service.workers import Workers
 
 

@@ -8,14 +8,14 @@ from typing import Any
 from google.protobuf.message import DecodeError
 
 from crdtsync.config import ClusterSettings
-from crdtsync.datatypes import txn, values
-from crdtsync.datatypes.keys import Place, check_field
 from crdtsync.datatypes.registry import BY_NAME, UNTYPED, VERBS
-from crdtsync.datatypes.steps import STEP_MAX, check_step
-from crdtsync.datatypes.txn import Verb
 from crdtsync.errors import BadRequest, BatchTooLarge, CrdtsyncError
 from crdtsync.handles.batches import OPERATION_BYTES, Operation
 from crdtsync.kernels import TAKES_GROWTH, TAKES_NOTHING, TAKES_STEP, TAKES_VALUE, operations_read
+from crdtsync.rows import txn, values
+from crdtsync.rows.amounts import STEP_MAX, check_step
+from crdtsync.rows.keys import Place, check_field
+from crdtsync.rows.txn import Verb
 from crdtsync.service.places import KEPT_BYTES_MAX, KEPT_MAX, Places
 from crdtsync.service.values import Limits, at, read_value
 from crdtsync.transport.pb import data_pb2 as pb

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from crdtsync.config import ClusterSettings
-from crdtsync.datatypes import keys
-from crdtsync.datatypes.keys import MAP, Place
 from crdtsync.datatypes.registry import BY_NAME
 from crdtsync.errors import BadRequest, InvalidValue
+from crdtsync.rows import keys
+from crdtsync.rows.keys import MAP, Place
 from crdtsync.transport.pb import data_pb2 as pb
 
 KEPT_MAX = 16_384  # places remembered; then all are forgotten

@@ -20,16 +20,16 @@ from crdtsync.keywords import ServeSettings
 from crdtsync.replication import peers as states
 from crdtsync.security.credentials import ServerCredentials
 from crdtsync.service.admin import Admin
-from crdtsync.service.calls import Calls
 from crdtsync.service.data import Data
-from crdtsync.service.listening import Listener, bind
-from crdtsync.service.standing import Health, offer_reflection
+from crdtsync.service.health import Health, offer_reflection
+from crdtsync.service.interceptor import Calls
+from crdtsync.service.listener import Listener, bind
 from crdtsync.service.workers import Workers
 from crdtsync.transport.descriptors import connections
 from crdtsync.transport.loop import LOOP_THREAD, check_process, shared_loop
 
 if TYPE_CHECKING:
-    from crdtsync.node.shell import Node
+    from crdtsync.node.node import Node
 
 log = logging.getLogger("crdtsync.service")
 aio: Any = grpc.aio  # its published stubs describe another API

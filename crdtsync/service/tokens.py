@@ -10,8 +10,8 @@ from crdtsync.errors import Unavailable
 
 if TYPE_CHECKING:
     from crdtsync.config import ServeConfig
-    from crdtsync.node.shell import Node
-    from crdtsync.service.calls import Calls
+    from crdtsync.node.node import Node
+    from crdtsync.service.interceptor import Calls
     from crdtsync.service.workers import Workers
 
 

@@ -13,8 +13,8 @@ from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
-from crdtsync.datatypes import iso8601, jsonform, values
 from crdtsync.errors import CrdtsyncError, InvalidValue, ValueTooLarge
+from crdtsync.rows import iso8601, jsonform, values
 from crdtsync.transport.pb import data_pb2 as pb
 
 INT_DIGITS = 4300  # of an integer as text: Python's own bound against quadratic work; longer ones travel packed

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from crdtsync.threads import ThreadPool
 
 if TYPE_CHECKING:
-    from crdtsync.node.writing import Local
+    from crdtsync.node.local import Local
 
 T = TypeVar("T")
 

@@ -9,8 +9,6 @@ from typing import Any
 
 from crdtsync.clocks.vector import Clock, join
 from crdtsync.datatypes import expiry
-from crdtsync.datatypes.keys import SYSTEM
-from crdtsync.datatypes.rows import Row
 from crdtsync.datatypes.typeinfo import Summary
 from crdtsync.errors import RowDamaged
 from crdtsync.kernels import (
@@ -27,13 +25,13 @@ from crdtsync.kernels import (
     row_covered,
     row_log_dots,
 )
-from crdtsync.storage.atomic import Attribute
+from crdtsync.rows.keys import SYSTEM
+from crdtsync.rows.packed import Row
 from crdtsync.storage.cache import Cache
 from crdtsync.storage.deadlines import Deadlines
-from crdtsync.storage.layers import Layer
-from crdtsync.storage.maps import BYTES_AT_ONCE, Snapshot
+from crdtsync.storage.memtable import Layer
 from crdtsync.storage.summaries import Summaries
-from crdtsync.storage.table import (
+from crdtsync.storage.table.encoding import (
     AT_ONCE,
     DEAD,
     KEY_MAX,
@@ -52,6 +50,8 @@ from crdtsync.storage.table import (
     rowkey_of,
     unflat,
 )
+from crdtsync.storage.table.kv import BYTES_AT_ONCE, Snapshot
+from crdtsync.storage.util.assign import Attribute
 
 ABSENT = b"absent"  # compared by identity: what a look-up returns that found nothing, not even a None
 ANY = b""  # no physical key: stands for all of them

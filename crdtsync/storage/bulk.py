@@ -6,9 +6,6 @@ from collections.abc import Callable
 from typing import Any, TypeVar
 
 from crdtsync.clocks.hybrid import STAMP_LAST
-from crdtsync.datatypes.keys import after_object
-from crdtsync.datatypes.rows import Row
-from crdtsync.datatypes.txn import rows_below
 from crdtsync.errors import BatchTooLarge, ClockExhausted, CounterOverflow
 from crdtsync.kernels import (
     BY_ELEMENT,
@@ -25,6 +22,9 @@ from crdtsync.kernels import (
     row_cell_value,
     singles_gather,
 )
+from crdtsync.rows.keys import after_object
+from crdtsync.rows.packed import Row
+from crdtsync.rows.txn import rows_below
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.txn import Txn
 
@@ -47,7 +47,7 @@ Slice = tuple[tuple[bytes, bytes], Any, bytes]  # column of keys, what goes with
 
 
 def write_columns(txn: Txn, way: int, code: bytes, names: Buffers, arguments: Buffers, bytes_max: int) -> None:
-    """One event of a verb that goes the way `way`, for each of the names; see crdtsync.pure.bulk for the columns.
+    """One event of a verb that goes the way `way`, for each of the names; see crdtsync.kernels.pure.bulk for the columns.
 
     Raises BatchTooLarge, and CounterOverflow and ClockExhausted, which name the place of what cannot be done.
     """
@@ -59,9 +59,7 @@ def write_columns(txn: Txn, way: int, code: bytes, names: Buffers, arguments: Bu
     count, left = len(names[0]) - 1, bytes_max
     for first in range(0, count, SLICE):
         last = min(first + SLICE, count)
-        stopped, events, size = kernel(
-            rows, layers, below, code, txn.actor, txn.next, *names, first, last, *arguments
-        )
+        stopped, events, size = kernel(rows, layers, below, code, txn.actor, txn.next, *names, first, last, *arguments)
         txn.next += events
         left -= size + ROW_BYTES * events
         if left < 0:

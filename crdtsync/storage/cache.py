@@ -1,4 +1,4 @@
-"""A bucket's caches, under one bound: clean rows, and small objects (see crdtsync.pure.objects).
+"""A bucket's caches, under one bound: clean rows, and small objects (see crdtsync.kernels.pure.objects).
 
 Rows are kept in two generations; the older one is dropped when the younger is full.  The object cache starts with no
 share of the bound, and gets up to half of it as it fills.
@@ -7,7 +7,7 @@ share of the bound, and gets up to half of it as it fills.
 from __future__ import annotations
 
 from crdtsync.kernels import CacheState, ObjectCache, SetSize
-from crdtsync.storage.cursors import TableError, open_cursor
+from crdtsync.storage.table.cursors import TableError, open_cursor
 
 ROW_OVERHEAD = 150  # bytes, about, that Python needs for a row besides its key and image
 OBJECTS_FIRST = 65_536  # bytes that the object cache gets first

@@ -16,10 +16,8 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 from weakref import WeakSet
 
 from crdtsync.clocks.hybrid import HybridClock
-from crdtsync.clocks.members import Members
 from crdtsync.clocks.vector import Clock, join
 from crdtsync.config import Config
-from crdtsync.datatypes import values
 from crdtsync.errors import (
     ActorsExhausted,
     BatchTooLarge,
@@ -32,24 +30,26 @@ from crdtsync.errors import (
     ValueTooLarge,
 )
 from crdtsync.kernels import Signal, Writer
-from crdtsync.storage import facts
+from crdtsync.membership.records import Members
+from crdtsync.rows import values
 from crdtsync.storage.actors import PRIVATE, Actors
 from crdtsync.storage.bucket import LIVE, Bucket
 from crdtsync.storage.conflicts import Conflict
-from crdtsync.storage.disk import Disk, is_stray
-from crdtsync.storage.facts import payload
-from crdtsync.storage.forks import Forks, check_fork
-from crdtsync.storage.journal import Journal
-from crdtsync.storage.layers import ROW_OVERHEAD
-from crdtsync.storage.maps import OrderedMap, Snapshot
-from crdtsync.storage.memory import give_back
-from crdtsync.storage.records import Position
-from crdtsync.storage.requests import Requests
-from crdtsync.storage.timing import Timing
+from crdtsync.storage.idempotency_table import Requests
+from crdtsync.storage.memtable import ROW_OVERHEAD
+from crdtsync.storage.table.kv import OrderedMap, Snapshot
 from crdtsync.storage.txn import Txn
+from crdtsync.storage.util.forks import Forks, check_fork
+from crdtsync.storage.util.malloc import give_back
+from crdtsync.storage.util.timing import Timing
+from crdtsync.storage.wal import record_types
+from crdtsync.storage.wal.disk import Disk, is_stray
+from crdtsync.storage.wal.framing import Position
+from crdtsync.storage.wal.journal import Journal
+from crdtsync.storage.wal.record_types import payload
 
 if TYPE_CHECKING:
-    from crdtsync.storage.cutting import Cut
+    from crdtsync.storage.backup.snapshot import Cut
     from crdtsync.storage.view import View
 
 log = logging.getLogger("crdtsync.storage")
@@ -262,7 +262,7 @@ class Core:
 
     def add_bucket(self, bucket: Bucket) -> Bucket:
         """Journal a new bucket and make it known."""
-        fact = payload(facts.BUCKET, bucket.number, bucket.name, bucket.state)
+        fact = payload(record_types.BUCKET, bucket.number, bucket.name, bucket.state)
         self.record(fact, lambda: self.know_bucket(bucket))
         return bucket
 
@@ -288,7 +288,7 @@ class Core:
         """Give ids their indexes, journaled."""
         if ids:
             first = len(self.actors.ids)
-            self.record(payload(facts.ACTORS, first, ids), lambda: self.actors.add(first, ids))
+            self.record(payload(record_types.ACTORS, first, ids), lambda: self.actors.add(first, ids))
 
     @contextmanager
     def trying_actors(self, ids: list[int]) -> Iterator[None]:
@@ -309,7 +309,7 @@ class Core:
             self._tried = []
 
         if self._tried:
-            self.record(payload(facts.ACTORS, len(self.actors.ids) - len(self._tried), self._tried), take_in)
+            self.record(payload(record_types.ACTORS, len(self.actors.ids) - len(self._tried), self._tried), take_in)
 
     def _writer(self) -> int:
         """Index that the next write goes under: the private actor before publication, else one of this start alone."""
@@ -398,11 +398,11 @@ class Core:
                 self.dirty += self.requests.add(request, txn.actor, txn.next - 1)
 
         try:
-            head = (facts.WRITE,) if request is None else (facts.ANSWER, request)
+            head = (record_types.WRITE,) if request is None else (record_types.ANSWER, request)
             keys, images, before = txn.columns()
             if self.writer.guard is not None:
                 self.writer.guard(keys, images)
-            data = facts.payload_of([(keys, images)], *head, bucket.number, txn.actor, txn.next - 1)
+            data = record_types.payload_of([(keys, images)], *head, bucket.number, txn.actor, txn.next - 1)
             if len(data) > self.config.cluster.batch_bytes_max:
                 most = self.config.cluster.batch_bytes_max
                 raise BatchTooLarge.fitting(

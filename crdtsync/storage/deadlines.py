@@ -6,8 +6,8 @@ import heapq
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.datatypes.expiry import HEAD, Deadline, Get, deadline_of, is_void, scopes_around
-from crdtsync.datatypes.rows import Row
 from crdtsync.kernels import CELL, LATEST, PRESENCE, cell_reset, latest_set, presence_remove, row_kind, values_set
+from crdtsync.rows.packed import Row
 
 if TYPE_CHECKING:
     from crdtsync.storage.bucket import Bucket

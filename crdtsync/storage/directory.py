@@ -9,7 +9,7 @@ import threading
 from pathlib import Path
 
 from crdtsync.errors import ConfigError, ForeignDirectory, StoreDamaged, StoreInUse, UnsupportedFormat
-from crdtsync.storage.files import full_disk, hand_over, sync_directory
+from crdtsync.storage.wal.mmap_disk import full_disk, hand_over, sync_directory
 
 MARKER, LOCK, TABLE, JOURNAL = "CRDTSYNC", "lock", "table.mdb", "journal"
 MAJOR, MINOR = 1, 5

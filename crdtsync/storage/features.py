@@ -9,9 +9,9 @@ from collections import Counter
 
 import msgspec
 
-from crdtsync.clocks.members import Members
-from crdtsync.storage.disk import Disk
-from crdtsync.storage.sidefile import SideFile
+from crdtsync.membership.records import Members
+from crdtsync.storage.util.sidefile import SideFile
+from crdtsync.storage.wal.disk import Disk
 
 FILE = "features"
 Entry = tuple[int, tuple[str, ...]]  # a start of a node, and the features that it had then

@@ -5,20 +5,15 @@ from __future__ import annotations
 from itertools import chain
 from typing import Any
 
-from crdtsync.clocks.members import join_members
 from crdtsync.clocks.vector import Clock, covers
 from crdtsync.errors import StoreDamaged
-from crdtsync.storage import facts
+from crdtsync.membership.records import join_members
 from crdtsync.storage.actors import PRIVATE
 from crdtsync.storage.bucket import DROPPED, LIVE, Bucket
-from crdtsync.storage.checkpointing import IDENTITY, MEMBERS, POSITION, Checkpointing
+from crdtsync.storage.checkpointer import IDENTITY, MEMBERS, POSITION, Checkpointing
 from crdtsync.storage.core import log
-from crdtsync.storage.deletions import entries_of
-from crdtsync.storage.facts import members_of, rows_of
-from crdtsync.storage.maps import Snapshot
-from crdtsync.storage.records import HEADER_SIZE, Position, segment_number
-from crdtsync.storage.replay import Ending, describe, replay
-from crdtsync.storage.table import (
+from crdtsync.storage.feed.deletion_log import entries_of
+from crdtsync.storage.table.encoding import (
     ACTORS,
     BUCKETS,
     META,
@@ -30,6 +25,11 @@ from crdtsync.storage.table import (
     unflat,
     unpack,
 )
+from crdtsync.storage.table.kv import Snapshot
+from crdtsync.storage.wal import record_types
+from crdtsync.storage.wal.framing import HEADER_SIZE, Position, segment_number
+from crdtsync.storage.wal.record_types import members_of, rows_of
+from crdtsync.storage.wal.replay import Ending, describe, replay
 
 
 class Recovery(Checkpointing):
@@ -242,16 +242,16 @@ def _meta(snapshot: Snapshot, key: bytes) -> Any:
 
 
 _REPLAY: dict[int, Any] = {
-    facts.WRITE: Recovery._replay_write,
-    facts.JOIN: Recovery._replay_join,
-    facts.COLLECT: Recovery._replay_collect,
-    facts.ACTORS: Recovery._replay_actors,
-    facts.BUCKET: Recovery._replay_bucket,
-    facts.PUBLISH: Recovery.set_published,
-    facts.MEMBERS: Recovery._replay_members,
-    facts.ADOPT: Recovery.set_adopted,
-    facts.ROWS: Recovery._replay_rows,
-    facts.START: Recovery._replay_start,
-    facts.STAGED: Recovery._replay_staged,
-    facts.ANSWER: Recovery._replay_answer,
+    record_types.WRITE: Recovery._replay_write,
+    record_types.JOIN: Recovery._replay_join,
+    record_types.COLLECT: Recovery._replay_collect,
+    record_types.ACTORS: Recovery._replay_actors,
+    record_types.BUCKET: Recovery._replay_bucket,
+    record_types.PUBLISH: Recovery.set_published,
+    record_types.MEMBERS: Recovery._replay_members,
+    record_types.ADOPT: Recovery.set_adopted,
+    record_types.ROWS: Recovery._replay_rows,
+    record_types.START: Recovery._replay_start,
+    record_types.STAGED: Recovery._replay_staged,
+    record_types.ANSWER: Recovery._replay_answer,
 }

@@ -11,23 +11,23 @@ from typing import Any
 from crdtsync.config import Config
 from crdtsync.errors import ConfigError, CrdtsyncError
 from crdtsync.kernels import wall_ms
-from crdtsync.storage import trust
-from crdtsync.storage.answering import Answering
-from crdtsync.storage.collecting import Collecting
+from crdtsync.storage.backup.merge import Merging
+from crdtsync.storage.backup.restore import Loading
+from crdtsync.storage.backup.snapshot import Cutting
 from crdtsync.storage.core import Random, log
-from crdtsync.storage.cutting import Cutting
 from crdtsync.storage.directory import Directory
-from crdtsync.storage.disk import Disk, MemoryDisk
-from crdtsync.storage.files import open_disk
-from crdtsync.storage.forks import Forks
-from crdtsync.storage.journal import Journal, remove_empty
-from crdtsync.storage.lmdb_map import LmdbMap
-from crdtsync.storage.loading import Loading
-from crdtsync.storage.maps import MemoryMap, OrderedMap
-from crdtsync.storage.merging import Merging
-from crdtsync.storage.replacing import Replacing
-from crdtsync.storage.restamping import Restamping
-from crdtsync.storage.salvage import salvage
+from crdtsync.storage.gc import Collecting
+from crdtsync.storage.idempotency import Answering
+from crdtsync.storage.integrity import clean_shutdown
+from crdtsync.storage.integrity.salvage import salvage
+from crdtsync.storage.sync.lww_rebase import Restamping
+from crdtsync.storage.sync.resync import Replacing
+from crdtsync.storage.table.kv import MemoryMap, OrderedMap
+from crdtsync.storage.table.lmdb_kv import LmdbMap
+from crdtsync.storage.util.forks import Forks
+from crdtsync.storage.wal.disk import Disk, MemoryDisk
+from crdtsync.storage.wal.journal import Journal, remove_empty
+from crdtsync.storage.wal.mmap_disk import open_disk
 
 Path = str | os.PathLike[str]
 
@@ -167,7 +167,7 @@ class Store(Replacing, Collecting, Loading, Merging, Restamping, Cutting, Answer
         self.table.close()
         if self._directory is not None:
             if clean and isinstance(self.table, LmdbMap):
-                trust.note_closed(self._directory.table)
+                clean_shutdown.note_closed(self._directory.table)
             self._directory.close()
 
     # -- for people
@@ -224,14 +224,14 @@ def _open_table(path: pathlib.Path, config: Config, found: dict[str, int]) -> Lm
 
     Raises StoreDamaged, DiskFull.
     """
-    verified, problem = trust.find_problem(path, config.verify_on_open)
+    verified, problem = clean_shutdown.find_problem(path, config.verify_on_open)
     if problem and not config.accept_damage:
-        raise trust.refuse(path, problem)
+        raise clean_shutdown.refuse(path, problem)
     if problem:
         log.error("%s is damaged: %s.", path, problem)
         done = salvage(path)
         found |= {"tables_salvaged": 1, "rows_forgotten": done.forgotten}
     found["tables_verified"] = int(verified)
     table = LmdbMap(path, config.map_bytes)
-    trust.note_open(path, verified)
+    clean_shutdown.note_open(path, verified)
     return table

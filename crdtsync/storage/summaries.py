@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from crdtsync.datatypes.keys import MAP, after_object, name_of, object_prefix
 from crdtsync.datatypes.registry import TYPES
-from crdtsync.datatypes.rows import Row
-from crdtsync.datatypes.txn import SLICE, rows_below
 from crdtsync.datatypes.typeinfo import Summary
+from crdtsync.rows.keys import MAP, after_object, name_of, object_prefix
+from crdtsync.rows.packed import Row
+from crdtsync.rows.txn import SLICE, rows_below
 
 if TYPE_CHECKING:
     from crdtsync.storage.bucket import Bucket

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any
 
 from sortedcontainers import SortedList
 
-from crdtsync.datatypes.rows import Row
 from crdtsync.errors import InvariantViolated
 from crdtsync.kernels import Draft
+from crdtsync.rows.packed import Row
 
 if TYPE_CHECKING:
     from crdtsync.clocks.hybrid import HybridClock

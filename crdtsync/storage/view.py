@@ -11,12 +11,12 @@ from itertools import chain, islice
 from typing import TypeVar
 
 from crdtsync.clocks.vector import Clock
-from crdtsync.datatypes.rows import Row
 from crdtsync.errors import RowDamaged
 from crdtsync.kernels import pairs_take, rows_newer
+from crdtsync.rows.packed import Row
 from crdtsync.storage.bucket import Bucket
-from crdtsync.storage.maps import BYTES_AT_ONCE, Snapshot
-from crdtsync.storage.table import LOOKED_UP, read_many, read_rows, rowkey_of
+from crdtsync.storage.table.encoding import LOOKED_UP, read_many, read_rows, rowkey_of
+from crdtsync.storage.table.kv import BYTES_AT_ONCE, Snapshot
 
 T = TypeVar("T")
 SLICE = 1000  # rows looked at at once

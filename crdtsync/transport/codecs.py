@@ -11,8 +11,7 @@ from typing import Any
 
 from crdtsync.errors import BadFrame
 from crdtsync.replication import messages as m
-from crdtsync.transport.pb import replication_pb2 as pb
-from crdtsync.transport.shapes import (
+from crdtsync.transport.field_codecs import (
     CODE_BYTES,
     KINDS_MAX,
     NAME_BYTES,
@@ -36,6 +35,7 @@ from crdtsync.transport.shapes import (
     read_writers,
     rows_field,
 )
+from crdtsync.transport.pb import replication_pb2 as pb
 
 NODE_STATES: dict[str, pb.NodeState] = {
     "member": pb.NODE_STATE_MEMBER,

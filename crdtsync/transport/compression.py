@@ -10,11 +10,11 @@ from __future__ import annotations
 from typing import Any
 
 from crdtsync.config import Config
-from crdtsync.datatypes.rows import PackedRows
 from crdtsync.errors import BadFrame
 from crdtsync.replication.messages import Part
+from crdtsync.rows.packed import PackedRows
+from crdtsync.transport.field_codecs import Limits
 from crdtsync.transport.pb import replication_pb2 as pb
-from crdtsync.transport.shapes import Limits
 
 try:
     import zstandard

@@ -21,8 +21,8 @@ from crdtsync.config import Config, is_loopback, split_address
 from crdtsync.errors import BadIdentity
 from crdtsync.security.credentials import ServerCredentials, caller, channel_credentials, name_options
 from crdtsync.security.diagnosis import TIMEOUT, Diagnosis, diagnose
+from crdtsync.security.failed_handshakes import Handshakes
 from crdtsync.security.files import TlsFiles
-from crdtsync.security.handshakes import Handshakes
 from crdtsync.security.identity import ANY_NODE, NODE, server_name
 from crdtsync.threads import run_in_thread
 

@@ -17,8 +17,8 @@ from crdtsync.config import Config
 from crdtsync.errors import BadFrame
 from crdtsync.replication.messages import Hello
 from crdtsync.transport.base import PREFIX_BYTES, Traffic, TransportEvents
+from crdtsync.transport.field_codecs import Limits
 from crdtsync.transport.outbox import Outbox
-from crdtsync.transport.shapes import Limits
 from crdtsync.transport.wire import decode_all
 
 log = logging.getLogger("crdtsync.transport")

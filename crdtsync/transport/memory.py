@@ -22,7 +22,7 @@ from crdtsync.config import Config, check_address, split_address
 from crdtsync.errors import BadFrame, Closed, CrdtsyncError, ListenFailed
 from crdtsync.replication.messages import Message
 from crdtsync.transport.base import PREFIX_BYTES, Ledger, Traffic, TransportEvents
-from crdtsync.transport.shapes import Limits
+from crdtsync.transport.field_codecs import Limits
 from crdtsync.transport.wire import decode_all
 
 log = logging.getLogger("crdtsync.transport")

@@ -15,8 +15,8 @@ from crdtsync.errors import BadFrame, InvariantViolated, OversizedFrame
 from crdtsync.replication.messages import Message, Part
 from crdtsync.transport import compression
 from crdtsync.transport.codecs import CODECS, NUMBERS, READERS, part_rows
+from crdtsync.transport.field_codecs import DEFAULT_LIMITS, Limits, bytes_field
 from crdtsync.transport.pb import replication_pb2 as pb
-from crdtsync.transport.shapes import DEFAULT_LIMITS, Limits, bytes_field
 
 WALK_BYTES = 64 * 1024  # smaller frames cannot hold enough fields to matter
 SMALL_FIELDS = WALK_BYTES // 2  # what a frame of small messages may hold

@@ -27,7 +27,7 @@ from typing import Any
 import pytest
 
 import crdtsync
-from crdtsync.security.handshake import client_context
+from crdtsync.security.selftest import client_context
 from crdtsync.transport.pb import data_pb2 as pb
 from tests.abuse import wire
 from tests.abuse.wire import Connect, call, frame, hung_up, message, push

@@ -10,8 +10,8 @@ import pytest
 
 from crdtsync import Node
 from crdtsync.backup import restore
-from crdtsync.clocks.members import EVICTED, JOINING, MemberRecord
 from crdtsync.errors import MembershipMisuse, StartingOver
+from crdtsync.membership.records import EVICTED, JOINING, MemberRecord
 from tests.backup.helpers import SECONDS, clean, contents, fill, opened
 from tests.integration.waiting import until
 

@@ -12,12 +12,12 @@ import pytest
 
 import crdtsync
 from crdtsync.backup import read_summary, restore, verify
-from crdtsync.backup.reading import Backup
-from crdtsync.backup.writing import Stream
+from crdtsync.backup.reader import Backup
+from crdtsync.backup.writer import Stream
 from crdtsync.errors import BackupExpired, Closed, FileThere, Forked, RowDamaged, WaitTimeout
-from crdtsync.storage import facts
+from crdtsync.storage.backup.snapshot import Cut
 from crdtsync.storage.bucket import HIDDEN
-from crdtsync.storage.cutting import Cut
+from crdtsync.storage.wal import record_types
 from tests.backup.helpers import contents, fill, opened
 
 
@@ -281,7 +281,7 @@ def test_a_long_transfer_in_slices_is_waited_for(tmp_path: Path) -> None:
         with store.lock:
             hidden = store.add_bucket(store.new_bucket("default", HIDDEN))
             state = {"t0": [], "resume": b"", "direct": False, "finish": [[], [], 0]}
-            store.journal.append(facts.payload(facts.STAGED, hidden.number, state, []))
+            store.journal.append(record_types.payload(record_types.STAGED, hidden.number, state, []))
             hidden.staged, hidden.meta_dirty = state, True
         with pytest.raises(WaitTimeout):
             node.backup(tmp_path / "b")

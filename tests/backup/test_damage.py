@@ -11,8 +11,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from crdtsync.backup import content, records, restore, verify
-from crdtsync.backup.reading import Backup
+from crdtsync.backup import content, framing, restore, verify
+from crdtsync.backup.reader import Backup
 from crdtsync.errors import BackupDamaged, BackupMismatch, UnsupportedFormat
 from tests.backup.helpers import SECONDS, clean, opened
 from tests.integration.waiting import until
@@ -77,9 +77,9 @@ def test_a_bit_that_is_flipped_anywhere(files: tuple[Path, Path], tmp_path: Path
 
 def frames(data: bytes) -> list[bytes]:
     """The records of a file, as they are."""
-    at, found = len(records.MAGIC), []
+    at, found = len(framing.MAGIC), []
     while at < len(data):
-        end = at + records.HEAD.size + records.HEAD.unpack_from(data, at)[0]
+        end = at + framing.HEAD.size + framing.HEAD.unpack_from(data, at)[0]
         found.append(data[at:end])
         at = end
     return found
@@ -88,14 +88,14 @@ def frames(data: bytes) -> list[bytes]:
 def test_records_that_are_left_out_repeated_or_moved(files: tuple[Path, Path], tmp_path: Path) -> None:
     data = files[0].read_bytes()
     parts = frames(data)
-    assert records.MAGIC + b"".join(parts) == data
+    assert framing.MAGIC + b"".join(parts) == data
     for at in range(len(parts) - 1):
         for changed in (
             parts[:at] + parts[at + 1 :],
             parts[:at] + parts[at : at + 1] * 2 + parts[at + 1 :],
             [*parts[:at], parts[at + 1], parts[at], *parts[at + 2 :]],
         ):
-            (tmp_path / "b").write_bytes(records.MAGIC + b"".join(changed))
+            (tmp_path / "b").write_bytes(framing.MAGIC + b"".join(changed))
             assert not verify(tmp_path / "b").ok
 
 
@@ -112,17 +112,17 @@ def test_a_newer_format_says_so(files: tuple[Path, Path], tmp_path: Path) -> Non
 def forged(path: Path, target: Path, change: Callable[[list[tuple[int, Any]]], None]) -> None:
     """The file again with some payloads changed, framed and totalled as a writer would."""
     with open(path, "rb") as file:
-        reader, plain = records.Unframer(file, str(path), path.stat().st_size), []
-        while not plain or plain[-1][0] != records.END:
+        reader, plain = framing.Unframer(file, str(path), path.stat().st_size), []
+        while not plain or plain[-1][0] != framing.END:
             record = reader.next()
             plain.append((record.kind, msgspec.msgpack.decode(record.payload)))
     change(plain)
-    framer, out, rows, kept = records.Framer(), records.MAGIC, 0, 0
+    framer, out, rows, kept = framing.Framer(), framing.MAGIC, 0, 0
     for kind, payload in plain:
-        if kind == records.END:
+        if kind == framing.END:
             payload = [framer.records, rows, kept, framer.digest()]
-        rows += payload[2] if kind == records.ROWS else 0
-        kept += payload[3] if kind == records.KEPT else 0
+        rows += payload[2] if kind == framing.ROWS else 0
+        kept += payload[3] if kind == framing.KEPT else 0
         out += framer.record(kind, msgspec.msgpack.encode(payload))
     target.write_bytes(out)
 
@@ -132,54 +132,54 @@ def the(plain: list[tuple[int, Any]], kind: int) -> Any:
 
 
 def lower_the_clock(plain: list[tuple[int, Any]]) -> None:
-    clock = the(plain, records.CONTENTS)[0][2]
+    clock = the(plain, framing.CONTENTS)[0][2]
     clock[1] -= 1
 
 
 def another_digest(plain: list[tuple[int, Any]]) -> None:
-    the(plain, records.CONTENTS)[0][5] = b"\1" * 16
+    the(plain, framing.CONTENTS)[0][5] = b"\1" * 16
 
 
 def another_count(plain: list[tuple[int, Any]]) -> None:
-    the(plain, records.CONTENTS)[0][6] += 1
+    the(plain, framing.CONTENTS)[0][6] += 1
 
 
 def floor_beyond_the_clock(plain: list[tuple[int, Any]]) -> None:
-    the(plain, records.CONTENTS)[0][4 - 1] = [77, 5]
+    the(plain, framing.CONTENTS)[0][4 - 1] = [77, 5]
 
 
 def impossible_stamp_floor(plain: list[tuple[int, Any]]) -> None:
-    the(plain, records.CONTENTS)[0][4] = 2**64 - 1
+    the(plain, framing.CONTENTS)[0][4] = 2**64 - 1
 
 
 def actor_zero(plain: list[tuple[int, Any]]) -> None:
-    the(plain, records.ROWS)[1][0] = 0
+    the(plain, framing.ROWS)[1][0] = 0
 
 
 def rows_of_no_section(plain: list[tuple[int, Any]]) -> None:
-    the(plain, records.ROWS)[0] = 9
+    the(plain, framing.ROWS)[0] = 9
 
 
 def altered_columns(plain: list[tuple[int, Any]]) -> None:
-    rows = the(plain, records.ROWS)
+    rows = the(plain, framing.ROWS)
     rows[4] = rows[4][:-1]
 
 
 def no_cluster(plain: list[tuple[int, Any]]) -> None:
-    the(plain, records.HEADER)["cluster"] = 0
+    the(plain, framing.HEADER)["cluster"] = 0
 
 
 def impossible_settings(plain: list[tuple[int, Any]]) -> None:
-    the(plain, records.HEADER)["settings"]["key_bytes_max"] = 100_000
+    the(plain, framing.HEADER)["settings"]["key_bytes_max"] = 100_000
 
 
 def two_sections_of_one_name(plain: list[tuple[int, Any]]) -> None:
-    contents = the(plain, records.CONTENTS)
+    contents = the(plain, framing.CONTENTS)
     contents.append(contents[0])
 
 
 def kept_in_a_full_backup(plain: list[tuple[int, Any]]) -> None:
-    plain.insert(-1, (records.KEPT, [0, b"", [], 0, b""]))
+    plain.insert(-1, (framing.KEPT, [0, b"", [], 0, b""]))
 
 
 FORGERIES = [
@@ -200,15 +200,15 @@ def test_contents_that_contradict_themselves(
 
 
 def not_to_its_end(plain: list[tuple[int, Any]]) -> None:
-    plain[:] = [record for record in plain if record[0] != records.KEPT]
+    plain[:] = [record for record in plain if record[0] != framing.KEPT]
 
 
 def after_its_end(plain: list[tuple[int, Any]]) -> None:
-    plain.insert(-1, (records.KEPT, [0, b"", [], 0, b""]))
+    plain.insert(-1, (framing.KEPT, [0, b"", [], 0, b""]))
 
 
 def gone_without_a_word(plain: list[tuple[int, Any]]) -> None:
-    the(plain, records.CONTENTS)[0][7] = False
+    the(plain, framing.CONTENTS)[0][7] = False
 
 
 @pytest.mark.parametrize("change", [not_to_its_end, after_its_end, gone_without_a_word], ids=lambda c: c.__name__)
@@ -226,7 +226,7 @@ def test_kept_keys_that_are_not_there_are_refused(files: tuple[Path, Path], tmp_
         with Backup(files[0]) as backup:
             part = next(iter(backup.parts()))
             assert part.section == 0
-        kept = the(plain, records.KEPT)
+        kept = the(plain, framing.KEPT)
         kept[3], kept[4] = 1, b"\x00\x04no\0f"
 
     forged(files[1], tmp_path / "b", lose)
@@ -237,7 +237,7 @@ def test_kept_keys_that_are_not_there_are_refused(files: tuple[Path, Path], tmp_
 
 
 def test_a_payload_that_would_fill_the_memory_is_refused(tmp_path: Path) -> None:
-    framer = records.Framer()
-    (tmp_path / "b").write_bytes(records.MAGIC + framer.record(records.HEADER, bytes(records.SMALL_MAX + 1)))
+    framer = framing.Framer()
+    (tmp_path / "b").write_bytes(framing.MAGIC + framer.record(framing.HEADER, bytes(framing.SMALL_MAX + 1)))
     assert "does not expand" in verify(tmp_path / "b").problems[0]
     assert content.decode_contents(content.encode([])) == []

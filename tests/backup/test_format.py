@@ -9,7 +9,6 @@ from pathlib import Path
 
 import msgspec
 
-import crdtsync.backup
 from crdtsync.backup.content import Header
 
 ROOT = Path(__file__).parents[2]

@@ -13,10 +13,12 @@ import msgspec
 import pytest
 
 from crdtsync import Node
-from crdtsync.backup import restore, restoring, verify, writing
+from crdtsync.backup import restore, restorer, verify, writer
 from crdtsync.backup.chain import Chain
 from crdtsync.errors import BackupDamaged, BackupMismatch, InvalidToken
-from crdtsync.storage import cutting, loading, table
+from crdtsync.storage.backup import restore as loading
+from crdtsync.storage.backup import snapshot
+from crdtsync.storage.table import encoding
 from tests.backup.helpers import SECONDS, clean, contents, fill, opened
 from tests.integration.waiting import until
 
@@ -125,7 +127,7 @@ def test_a_bucket_that_the_parent_did_not_have_yet_brings_nothing_back(tmp_path:
 
 
 def test_rows_that_have_not_changed_are_not_held_in_memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    for module, slice_rows in ((cutting, "SLICE"), (loading, "SLICE"), (table, "AT_ONCE")):
+    for module, slice_rows in ((snapshot, "SLICE"), (loading, "SLICE"), (encoding, "AT_ONCE")):
         monkeypatch.setattr(module, slice_rows, 20)
     with opened(tmp_path / "a", part_bytes=50_000) as node:
         for number in range(500):
@@ -139,7 +141,7 @@ def test_rows_that_have_not_changed_are_not_held_in_memory(tmp_path: Path, monke
     chain = Chain([tmp_path / "b1", tmp_path / "b2"])
     config = msgspec.structs.replace(chain.last.config, checkpoint_bytes=400_000, cache_bytes_max=0)
     with at_most(2_000_000):
-        store = restoring.open_loaded(chain, tmp_path / "r", config, None)
+        store = restorer.open_loaded(chain, tmp_path / "r", config, None)
     assert sum(bucket.count() for bucket in store.named.values()) == 250
     store.close()
 
@@ -163,8 +165,8 @@ def test_a_chain_in_which_nobody_says_what_is_gone_is_refused(tmp_path: Path, mo
         node.backup(tmp_path / "b2", since=first.token)
         node.orset("tags").discard("gone")
         until(clean(node), SECONDS)
-        section = writing._section
-        monkeypatch.setattr(writing, "_section", lambda bucket, base, follows: section(bucket, base, False))
+        section = writer._section
+        monkeypatch.setattr(writer, "_section", lambda bucket, base, follows: section(bucket, base, False))
         node.backup(tmp_path / "b3", since=first.token)
     files = [tmp_path / name for name in ("b1", "b2", "b3")]
     assert "does not build on" in verify(files).problems[0]

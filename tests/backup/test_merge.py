@@ -15,7 +15,7 @@ import pytest
 from crdtsync import Node
 from crdtsync.backup import restore
 from crdtsync.errors import BackupDamaged, BackupMismatch, Closed, MembershipMisuse
-from crdtsync.storage.check import check
+from crdtsync.storage.integrity.check import check
 from tests.backup.helpers import SECONDS, clean, contents, fill, opened
 from tests.backup.test_cluster import agree, listening
 from tests.backup.test_incremental import act

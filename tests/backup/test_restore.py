@@ -13,11 +13,11 @@ import pytest
 import crdtsync as library
 from crdtsync.backup import restore
 from crdtsync.backup.chain import Chain
-from crdtsync.backup.reading import Backup
+from crdtsync.backup.reader import Backup
+from crdtsync.daemon.process import ADMIN_SOCKET
 from crdtsync.errors import BackupDamaged, FileThere, ForeignDirectory, InvalidKey, JoinError, StoreInUse
-from crdtsync.ops.process import ADMIN_SOCKET
-from crdtsync.storage.check import check
-from crdtsync.storage.layout import is_own
+from crdtsync.storage.filenames import is_own
+from crdtsync.storage.integrity.check import check
 from tests.backup.helpers import contents, fill, opened
 
 

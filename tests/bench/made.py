@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from crdtsync.ops.bench import histograms
-from crdtsync.ops.bench.results import Check, Measured, Run, Sample, Unit
-from crdtsync.ops.bench.workload import Target, Workload
+from crdtsync.devtools.bench import histograms
+from crdtsync.devtools.bench.results import Check, Measured, Run, Sample, Unit
+from crdtsync.devtools.bench.workload import Target, Workload
 
 RATE = {"rate": Unit("1/s", higher=True, what="steps a second"), "wait_p99": Unit("ms", what="wait")}
 TARGETS = (

@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
-from crdtsync.ops.bench import workload
-from crdtsync.ops.bench.adapters import adapter
-from crdtsync.ops.bench.bench import Task, params_of
-from crdtsync.ops.bench.drivers import counter_calls, driver
-from crdtsync.ops.bench.results import Check, Sample
-from crdtsync.ops.cli.bench import chosen
+from crdtsync.cli.commands.bench import chosen
+from crdtsync.devtools.bench import workload
+from crdtsync.devtools.bench.adapters import adapter
+from crdtsync.devtools.bench.drivers import counter_calls, driver
+from crdtsync.devtools.bench.results import Check, Sample
+from crdtsync.devtools.bench.sample import Task, params_of
 
 
 def sample(name: str, system: str, directory: Path) -> Sample:

@@ -13,26 +13,26 @@ from typing import Any
 import msgspec
 import pytest
 
+from crdtsync.cli.main import main
+from crdtsync.devtools.bench import histograms, runner, stats, workload
+from crdtsync.devtools.bench.adapters.embedded import Embedded
+from crdtsync.devtools.bench.compare import compare, uncounted
+from crdtsync.devtools.bench.open_loop import Paced, arrivals, behind_schedule
+from crdtsync.devtools.bench.report import BEGIN, END, block, latest, markdown, page, put_block, sweep
+from crdtsync.devtools.bench.results import load, save
+from crdtsync.devtools.bench.sample import Task
+from crdtsync.devtools.bench.targets import verdicts
 from crdtsync.errors import ConfigError, EnvironmentFault
-from crdtsync.ops.bench import histograms, runner, spread, workload
-from crdtsync.ops.bench.adapters.embedded import Embedded
-from crdtsync.ops.bench.bench import Task
-from crdtsync.ops.bench.comparing import compare, uncounted
-from crdtsync.ops.bench.judging import verdicts
-from crdtsync.ops.bench.pacing import Paced, arrivals, behind_schedule
-from crdtsync.ops.bench.report import BEGIN, END, block, latest, markdown, page, put_block, sweep
-from crdtsync.ops.bench.results import load, save
-from crdtsync.ops.cli.main import main
 from tests.bench import made
 
 FIVE = (100.0, 110.0, 120.0, 130.0, 200.0)
 
 
 def test_summary_is_median_extremes_and_quartiles() -> None:
-    found = spread.summary([5, 1, 4, 2, 3])
+    found = stats.summary([5, 1, 4, 2, 3])
     assert (found.median, found.low, found.high, found.first_quartile, found.third_quartile) == (3, 1, 5, 2, 4)
     assert found.spread == pytest.approx(1 / 3)
-    assert spread.summary([7]).median == 7
+    assert stats.summary([7]).median == 7
 
 
 @pytest.mark.parametrize(
@@ -50,7 +50,7 @@ def test_summary_is_median_extremes_and_quartiles() -> None:
 def test_differences_count_beyond_the_noise_of_both_runs(
     before: list[float], after: list[float], higher: bool, verdict: str
 ) -> None:
-    assert spread.difference(before, after, higher).verdict == verdict
+    assert stats.difference(before, after, higher).verdict == verdict
 
 
 def test_arrivals_are_the_same_for_a_seed_and_near_the_rate() -> None:

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from crdtsync.ops.bench.adapters import adapter, postgres_server
-from crdtsync.ops.bench.drivers import hub_webhooks
-from crdtsync.ops.cli.bench import chosen
+from crdtsync.cli.commands.bench import chosen
+from crdtsync.devtools.bench.adapters import adapter, postgres_server
+from crdtsync.devtools.bench.drivers import hub_webhooks
 from tests.bench.test_everyday import failed, sample
 
 

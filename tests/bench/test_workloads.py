@@ -9,16 +9,16 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from crdtsync.cli.main import main
+from crdtsync.devtools.bench import runner, workload
+from crdtsync.devtools.bench.adapters import ADAPTERS, adapter
+from crdtsync.devtools.bench.adapters.catch_up import RedisJoined
+from crdtsync.devtools.bench.adapters.embedded import Embedded
+from crdtsync.devtools.bench.drivers import DRIVERS, driver
+from crdtsync.devtools.bench.results import Check, Sample, load
+from crdtsync.devtools.bench.sample import Task, params_of
+from crdtsync.devtools.bench.targets import KEEPS
 from crdtsync.errors import EnvironmentFault
-from crdtsync.ops.bench import runner, workload
-from crdtsync.ops.bench.adapters import ADAPTERS, adapter
-from crdtsync.ops.bench.adapters.embedded import Embedded
-from crdtsync.ops.bench.adapters.joining import RedisJoined
-from crdtsync.ops.bench.bench import Task, params_of
-from crdtsync.ops.bench.drivers import DRIVERS, driver
-from crdtsync.ops.bench.judging import KEEPS
-from crdtsync.ops.bench.results import Check, Sample, load
-from crdtsync.ops.cli.main import main
 
 ALL = [workload.find(name) for name in workload.names()]
 IDS = [each.name for each in ALL]

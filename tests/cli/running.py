@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from crdtsync.ops.cli.main import main
+from crdtsync.cli.main import main
 
 PATIENCE = 60.0  # s that anything here may take
 READY = re.compile(r"(\S+) is ready: (.*?)\.  Try: ")

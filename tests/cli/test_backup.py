@@ -11,8 +11,8 @@ import pytest
 
 from crdtsync import open as open_node
 from crdtsync.backup import read_summary
+from crdtsync.cli.main import main
 from crdtsync.config import MIB, ClusterSettings
-from crdtsync.ops.cli.main import main
 from tests.cli.conftest import Run
 from tests.cli.running import Process, call, environment, started
 

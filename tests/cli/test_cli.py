@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from crdtsync import open as open_node
+from crdtsync.cli import main as cli
 from crdtsync.errors import JoinError, StoreDamaged
-from crdtsync.ops.cli import main as cli
 from tests.cli.running import environment
 
 
@@ -53,7 +53,7 @@ def test_each_command_explains_itself_as_the_list_does(name: str) -> None:
 def test_help_loads_nothing_that_it_does_not_need() -> None:
     """Counted, not timed: few modules of ours, and none of what costs a tenth of a second."""
     code = (
-        "import sys; from crdtsync.ops.cli.main import main; main(['--help']);"
+        "import sys; from crdtsync.cli.main import main; main(['--help']);"
         "ours = [name for name in sys.modules if name.startswith('crdtsync')];"
         "heavy = [name for name in ('grpc', 'rich', 'numpy', 'msgspec', 'asyncio', 'lmdb') if name in sys.modules];"
         "print(len(ours), heavy, file=sys.stderr)"

@@ -14,10 +14,10 @@ from pathlib import Path
 import grpc
 import pytest
 
-from crdtsync.ops.grpclog import GrpcLog
+from crdtsync.daemon.grpclog import GrpcLog
 from crdtsync.security.credentials import channel_credentials, name_options
 from crdtsync.security.files import TlsFiles
-from crdtsync.security.handshake import client_context
+from crdtsync.security.selftest import client_context
 from tests.cli.running import environment, started
 from tests.security.support import authority, client_pair, node_pair, write
 
@@ -59,7 +59,7 @@ def test_other_lines_are_left_alone(line: bytes) -> None:
 def test_standard_error_is_passed_on_and_given_back() -> None:
     code = (
         "import os, sys\n"
-        "from crdtsync.ops.grpclog import GrpcLog\n"
+        "from crdtsync.daemon.grpclog import GrpcLog\n"
         "with GrpcLog() as taken:\n"
         "    print('above', file=sys.stderr)\n"  # first: it may come between the pieces of a long line
         "    os.write(2, b'below\\n' + b'x' * 10000 + b'\\n')\n"

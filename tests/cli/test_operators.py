@@ -19,13 +19,13 @@ from typing import Any
 import pytest
 
 import crdtsync
-from crdtsync.client.failures import CallFailed
+from crdtsync.cli.commands.status import show
+from crdtsync.cli.commands.stop import wait_for_end
+from crdtsync.cli.options import Remote
+from crdtsync.cli.status_report import duration, lines, size
+from crdtsync.client.admin import Operator
+from crdtsync.client.core.failures import CallFailed
 from crdtsync.errors import BadFrame, Unreachable, WaitTimeout
-from crdtsync.ops.cli.options import Remote
-from crdtsync.ops.cli.status import show
-from crdtsync.ops.cli.stop import wait_for_end
-from crdtsync.ops.cli.summary import duration, lines, size
-from crdtsync.ops.operator import Operator
 from crdtsync.transport.pb import admin_pb2 as admin
 from tests.cli.running import PATIENCE, Done, Process, call, command, environment, started
 
@@ -234,7 +234,7 @@ def test_a_status_that_is_none_is_refused(capsys: pytest.CaptureFixture[str]) ->
 
 
 def test_a_change_that_is_not_answered_in_time_may_go_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("crdtsync.ops.operator.BUSY_TIMEOUT", 0.5)
+    monkeypatch.setattr("crdtsync.client.admin.BUSY_TIMEOUT", 0.5)
     go_on = threading.Event()
     with crdtsync.open(None) as node, crdtsync.serve(node, serve="", admin=f"unix:{tmp_path}/admin") as server:
         monkeypatch.setattr(node, "leave", lambda timeout: go_on.wait(PATIENCE))

@@ -14,7 +14,7 @@ import pytest
 
 from crdtsync import open as open_node
 from crdtsync.errors import DiskFull, InvalidKey
-from crdtsync.storage.layout import STAGE
+from crdtsync.storage.filenames import STAGE
 from tests.cli.conftest import Run
 from tests.cli.running import Process, call, command
 

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
+from crdtsync.client.objects import Found, objects
 from crdtsync.errors import BadFrame
-from crdtsync.ops.files.contents import Contents
-from crdtsync.ops.reading import Found, objects
+from crdtsync.files.dump.contents import Contents
 from crdtsync.transport.pb import data_pb2 as pb
 
 THERE, GONE, NONE = pb.Result(truth=True), pb.Result(truth=False), pb.Result(value=pb.Value(none=True))

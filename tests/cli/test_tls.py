@@ -15,10 +15,10 @@ from pathlib import Path
 import pytest
 
 import crdtsync as library
-from crdtsync.ops.cli.main import main
+from crdtsync.cli.main import main
 from crdtsync.security.identity import CLIENT, NODE, OPERATOR, Identity
-from crdtsync.security.making import make_authority
-from crdtsync.security.material import Paths, load
+from crdtsync.security.issue import make_authority
+from crdtsync.security.keypair import Paths, load
 
 
 @pytest.fixture
@@ -200,7 +200,7 @@ def test_inspect_has_a_table(pki: Path, capsys: pytest.CaptureFixture[str]) -> N
 
 def test_without_cryptography_it_names_the_extra(tmp_path: Path) -> None:
     code = (
-        "import sys; sys.modules['cryptography'] = None; from crdtsync.ops.cli.main import main;"
+        "import sys; sys.modules['cryptography'] = None; from crdtsync.cli.main import main;"
         f"sys.exit(main(['tls', 'ca', {str(tmp_path / 'pki')!r}]))"
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60)

@@ -26,14 +26,25 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 import crdtsync
+from crdtsync.cli.commands.import_ import OPEN_LINES_MAX
+from crdtsync.client.objects import Object
 from crdtsync.errors import FileInUse, FileThere, InvalidValue
-from crdtsync.ops.cli.import_ import OPEN_LINES_MAX
-from crdtsync.ops.files import importing, rows
-from crdtsync.ops.files.importing import BATCH_BYTES, BATCH_OBJECTS, Importer, batches, pieces
-from crdtsync.ops.files.position import ExportPosition, ImportPosition, alone, save
-from crdtsync.ops.files.rows import Line, Source, Wide, check_head, from_cell, from_ndjson, to_cell, to_csv, to_ndjson
-from crdtsync.ops.files.whole import go_on, partial_of, write_export
-from crdtsync.ops.reading import Object
+from crdtsync.files.dump import formats as rows
+from crdtsync.files.dump import importer
+from crdtsync.files.dump.checkpoint import ExportPosition, ImportPosition, alone, save
+from crdtsync.files.dump.export_file import go_on, partial_of, write_export
+from crdtsync.files.dump.formats import (
+    Line,
+    Source,
+    Wide,
+    check_head,
+    from_cell,
+    from_ndjson,
+    to_cell,
+    to_csv,
+    to_ndjson,
+)
+from crdtsync.files.dump.importer import BATCH_BYTES, BATCH_OBJECTS, Importer, batches, pieces
 from tests.cli.conftest import Run
 from tests.cli.running import PATIENCE, Process, command, environment
 
@@ -374,7 +385,7 @@ class Piped(io.BytesIO):
 def test_what_was_imported_is_known_again_by_its_beginning_and_its_end(
     monkeypatch: pytest.MonkeyPatch, checked: int, kind: type[io.BytesIO]
 ) -> None:
-    for module in (importing, rows):
+    for module in (importer, rows):
         monkeypatch.setattr(module, "CHECKED_BYTES", checked)
     head, row = b"key,type,value\n", b"k,gcounter,1\n"
     text = head + 5 * row
@@ -383,7 +394,7 @@ def test_what_was_imported_is_known_again_by_its_beginning_and_its_end(
         file = kind(data)
         source = Source(file, "f")
         source.head()
-        found = importing.skip(file, position, source.end, source.start)
+        found = importer.skip(file, position, source.end, source.start)
         assert file.tell() == position.end
         return found
 
@@ -511,7 +522,7 @@ def test_a_killed_export_goes_on_where_it_was(run: Run, served: Process, tmp_pat
     numbers(file, COUNT)
     assert run("import", str(file)).code == 0
     arguments = ("export", "--to", str(out), "--resume", str(position))
-    from crdtsync.ops.files import exporting
+    from crdtsync.files.dump import exporter
 
     kept: list[ExportPosition] = []
 
@@ -522,12 +533,12 @@ def test_a_killed_export_goes_on_where_it_was(run: Run, served: Process, tmp_pat
     partial = tmp_path / "out.ndjson.partial"
     with crdtsync.connect(served.addresses["programs"]) as client, partial.open("wb") as half:
         where = ExportPosition(prefix="", bucket=os.environ["CRDTSYNC_BUCKET"], format="ndjson")
-        interval, exporting.SAVE_INTERVAL = exporting.SAVE_INTERVAL, 0.0
+        interval, exporter.SAVE_INTERVAL = exporter.SAVE_INTERVAL, 0.0
         try:
             with pytest.raises(KeyboardInterrupt):
-                exporting.export(client.bucket(where.bucket), half, where, lambda at: kept.append(at), stop)
+                exporter.export(client.bucket(where.bucket), half, where, lambda at: kept.append(at), stop)
         finally:
-            exporting.SAVE_INTERVAL = interval
+            exporter.SAVE_INTERVAL = interval
     save(position, kept[-1])
     with partial.open("ab") as half:
         half.write(b'{"key":"k01500')  # of a page that the position does not know of

@@ -14,9 +14,9 @@ from typing import Any
 import pytest
 
 import crdtsync
+from crdtsync.client.objects import has_dump
+from crdtsync.client.raw_writes import place_of
 from crdtsync.datatypes.registry import BY_NAME
-from crdtsync.ops.reading import has_dump
-from crdtsync.ops.writing import place_of
 from tests.cli.conftest import Run
 from tests.cli.running import Done, Process
 

@@ -12,10 +12,10 @@ from typing import Any
 import pytest
 
 import crdtsync
-from crdtsync.client import twins
-from crdtsync.client.aio import AsyncClient
-from crdtsync.client.awaiting import hop
-from crdtsync.client.awatching import AsyncWatcher
+from crdtsync.client.aio import handles
+from crdtsync.client.aio.client import AsyncClient
+from crdtsync.client.aio.driver import hop
+from crdtsync.client.aio.watcher import AsyncWatcher
 from crdtsync.clocks.tokens import make_token
 from crdtsync.datatypes.registry import BY_NAME
 from crdtsync.errors import (
@@ -98,7 +98,7 @@ def test_every_handle(served: Served) -> None:
 
 def test_twins_have_all_verbs_of_their_handles(crdtsync_node: crdtsync.Node) -> None:
     for plain in (type(getattr(crdtsync_node, name)("k")) for name in BY_NAME):
-        twin = getattr(twins, f"Async{plain.__name__}")
+        twin = getattr(handles, f"Async{plain.__name__}")
         assert twin.KIND is plain
         for verb, member in vars(plain).items():
             if not verb.startswith("_") and inspect.isfunction(member) and verb != "fields":

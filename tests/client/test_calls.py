@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from crdtsync.client import verbs
-from crdtsync.client.batching import Batching
-from crdtsync.client.failures import CallFailed, failed
-from crdtsync.datatypes import gcounter, gset, keys
+from crdtsync.client.core import rpcs
+from crdtsync.client.core.batching import Batching
+from crdtsync.client.core.failures import CallFailed, failed
+from crdtsync.datatypes import gcounter, gset
 from crdtsync.datatypes.registry import BY_NAME
 from crdtsync.errors import (
     BadFrame,
@@ -27,6 +27,7 @@ from crdtsync.errors import (
     Unreachable,
     WaitTimeout,
 )
+from crdtsync.rows import keys
 from crdtsync.transport.pb import data_pb2 as pb
 from tests.client.world import FakeNode, Status, World
 
@@ -35,14 +36,14 @@ INCREMENT = [(gcounter.INCREMENT, PLACE, 1)]
 ADD = [(gset.ADD, keys.top("s", gset.CODE), b"\x01")]
 
 
-def write(world: World, operations: Any = INCREMENT, request_id: str | None = None) -> verbs.Answer:
-    answer: verbs.Answer = world.run(verbs.write(world.caller, "default", operations, request_id, False))
+def write(world: World, operations: Any = INCREMENT, request_id: str | None = None) -> rpcs.Answer:
+    answer: rpcs.Answer = world.run(rpcs.write(world.caller, "default", operations, request_id, False))
     world.caller.unsettled.settle(request_id)
     return answer
 
 
 def read(world: World) -> int:
-    return int(world.run(verbs.value(world.caller, "default", PLACE)))
+    return int(world.run(rpcs.value(world.caller, "default", PLACE)))
 
 
 def once(fault: str, method: str, node: str = "n1") -> Any:
@@ -137,7 +138,7 @@ def test_a_node_that_stays_away_leaves_the_outcome_unknown(fault: str) -> None:
 
 def interrupt(world: World, request_id: str | None) -> None:
     """Begin a write, and leave it once a node has taken it."""
-    steps = verbs.write(world.caller, "default", INCREMENT, request_id, False)
+    steps = rpcs.write(world.caller, "default", INCREMENT, request_id, False)
     step = next(steps)
     while getattr(step, "method", "") != "Apply":
         step = steps.send(world._take(step))
@@ -506,8 +507,8 @@ def test_nodes_of_another_cluster_are_not_used() -> None:
 
 
 @pytest.mark.parametrize("ask", [
-    lambda caller: verbs.elements(caller, "default", keys.top("s", gset.CODE), b"", 10),
-    lambda caller: verbs.fields(caller, "default", keys.top("m", BY_NAME["map"].code)),
+    lambda caller: rpcs.elements(caller, "default", keys.top("s", gset.CODE), b"", 10),
+    lambda caller: rpcs.fields(caller, "default", keys.top("m", BY_NAME["map"].code)),
 ])  # fmt: skip
 def test_a_node_that_pages_for_ever_is_not_followed(ask: Any) -> None:
     world = World(1)
@@ -572,5 +573,5 @@ def test_waiting_for_a_token_has_an_end_while_no_node_answers() -> None:
     token = node.token(node.clock)
     world.fault = lambda node, method: "refused"
     with pytest.raises(Unreachable):
-        world.run(verbs.wait_for(world.caller, token, 1.0))
+        world.run(rpcs.wait_for(world.caller, token, 1.0))
     assert world.time <= 3

@@ -18,7 +18,7 @@ import grpc
 import pytest
 
 import crdtsync
-from crdtsync.client.channels import SERVICE
+from crdtsync.client.core.channels import SERVICE
 from crdtsync.clocks.tokens import make_token
 from crdtsync.errors import (
     BadFrame,

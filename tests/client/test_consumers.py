@@ -12,9 +12,10 @@ from typing import Any
 import pytest
 
 import crdtsync
-from crdtsync.datatypes import cursor, values
+from crdtsync.datatypes import cursor
 from crdtsync.errors import InvalidValue
 from crdtsync.node import consumers
+from crdtsync.rows import values
 from crdtsync.transport.pb import data_pb2 as pb
 from tests.client.conftest import DEADLINE, QUICK, Served, until
 from tests.node.test_consumers import fill, keys_of

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 import crdtsync
-from crdtsync.client.direct import Direct
-from crdtsync.client.lanes import IN_A_ROW
+from crdtsync.client.sync.cygrpc_stream import Direct
+from crdtsync.client.sync.sticky_stream import IN_A_ROW
 from tests.client.conftest import Served, until
 
 

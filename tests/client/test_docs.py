@@ -13,9 +13,9 @@ import pytest
 
 import crdtsync
 from crdtsync.client import RemoteBucket, RemoteWatcher, WriteStream
-from crdtsync.client.aio import AsyncBucket, AsyncClient
-from crdtsync.client.astreaming import AsyncWriteStream
-from crdtsync.client.awatching import AsyncWatcher
+from crdtsync.client.aio.client import AsyncBucket, AsyncClient
+from crdtsync.client.aio.watcher import AsyncWatcher
+from crdtsync.client.aio.write_stream import AsyncWriteStream
 
 ROOT = Path(__file__).parent.parent.parent
 TEXT = (ROOT / "docs/guide/client.md").read_text()

@@ -15,13 +15,13 @@ from typing import Any
 import pytest
 
 import crdtsync
-from crdtsync.client.awaiting import Awaiting, hop
-from crdtsync.client.blocking import Blocking
-from crdtsync.client.calls import Caller
-from crdtsync.client.failures import CallFailed
-from crdtsync.client.nodes import Nodes
-from crdtsync.client.steps import Ask
-from crdtsync.client.watching import RemoteWatcher
+from crdtsync.client.aio.driver import Awaiting, hop
+from crdtsync.client.core.effects import Ask
+from crdtsync.client.core.failures import CallFailed
+from crdtsync.client.core.nodes import Nodes
+from crdtsync.client.core.retry import Caller
+from crdtsync.client.sync.driver import Blocking
+from crdtsync.client.sync.watcher import RemoteWatcher
 from crdtsync.config import KIB, ConnectConfig
 from crdtsync.errors import (
     CrdtsyncError,

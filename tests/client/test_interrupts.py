@@ -12,7 +12,7 @@ ROUNDS = 12  # more than one interrupt in three used to leave the channel's lock
 SCRIPT = f"""
 import os, signal, sys, threading
 import crdtsync
-from crdtsync.ops.operator import Operator
+from crdtsync.client.admin import Operator
 
 leaving = threading.Event()
 

@@ -13,13 +13,13 @@ from typing import Any
 import pytest
 
 import crdtsync
-from crdtsync.client import lanes
-from crdtsync.client.direct import Direct
-from crdtsync.client.failures import CallFailed
-from crdtsync.client.flows import Flow
-from crdtsync.client.lanes import IN_A_ROW, REQUEST_BYTES, TIMEOUT_MIN, Lane
-from crdtsync.client.nodes import Node
-from crdtsync.client.steps import Ask
+from crdtsync.client.core.effects import Ask
+from crdtsync.client.core.failures import CallFailed
+from crdtsync.client.core.nodes import Node
+from crdtsync.client.sync import sticky_stream
+from crdtsync.client.sync.bidi_stream import Flow
+from crdtsync.client.sync.cygrpc_stream import Direct
+from crdtsync.client.sync.sticky_stream import IN_A_ROW, REQUEST_BYTES, TIMEOUT_MIN, Lane
 from crdtsync.config import ConnectConfig
 from crdtsync.errors import CrdtsyncError, FieldTypeError, OutcomeUnknown, StartingOver
 from crdtsync.transport.pb import data_pb2 as pb
@@ -42,7 +42,7 @@ def calls_of(served: Served) -> dict[str, int]:
 def kind(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> type[Direct | Flow]:
     """Both kinds of streams that a lane may have."""
     if request.param is Flow:
-        monkeypatch.setattr("crdtsync.client.blocking.begin", lambda *arguments: None)
+        monkeypatch.setattr("crdtsync.client.sync.driver.begin", lambda *arguments: None)
     found: type[Direct | Flow] = request.param
     return found
 
@@ -342,7 +342,7 @@ def test_a_write_finds_the_lane_taken() -> None:
 def test_an_old_stream_is_replaced_and_answers_what_it_was_sent(monkeypatch: pytest.MonkeyPatch) -> None:
     lane, streams = lane_of(told)
     assert lane.ask(asked(b"one")) == told(b"one")
-    monkeypatch.setattr(lanes, "AGE_MAX", 0.0)
+    monkeypatch.setattr(sticky_stream, "AGE_MAX", 0.0)
     assert lane.ask(asked(b"two")) == told(b"two")
     assert [stream.cancelled for stream in streams] == [False, False]
     assert len(streams) == 2

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 import crdtsync
-from crdtsync.client.aio import AsyncClient
-from crdtsync.client.awaiting import hop
-from crdtsync.client.steps import Ask
+from crdtsync.client.aio.client import AsyncClient
+from crdtsync.client.aio.driver import hop
+from crdtsync.client.core.effects import Ask
 from crdtsync.errors import InvalidToken, OutcomeUnknown
 from tests.client.conftest import Process, Served, until
 from tests.proxy import FROM_TARGET

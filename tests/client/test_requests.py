@@ -9,17 +9,17 @@ from typing import Any
 
 import pytest
 
-from crdtsync.client import requests
-from crdtsync.datatypes import keys, txn, values
-from crdtsync.datatypes.keys import Place
+from crdtsync.client.core import encode
 from crdtsync.datatypes.registry import BY_NAME, DELETE, VERBS, everything_under
+from crdtsync.rows import keys, txn, values
+from crdtsync.rows.keys import Place
 from crdtsync.transport.pb import data_pb2 as pb
 
 STEPS = [1, 16, 17, 63, 64, -1, -64, -65, 127, 128, 2**31, -(2**31), 2**63 - 1, -(2**63 - 1)]
 
 
 def message(verb: Any, place: Place, argument: Any) -> pb.Operation:
-    made = pb.Operation(place=requests.place_of(place), verb=verb.name)
+    made = pb.Operation(place=encode.place_of(place), verb=verb.name)
     if type(argument) is int:
         made.argument.integer = argument
     elif type(argument) is list:
@@ -55,23 +55,23 @@ def test_operations(name: str) -> None:
                   keys.top("m", b"m").inside("f" * 200, b"m").inside("g\u00e9", code)]  # fmt: skip
     operations = [(VERBS[name], place, argument) for place in places for argument in arguments(name, rng)]
     for _ in range(2):  # the second time from what is remembered
-        encoded = [requests.operation(*operation) for operation in operations]
-        read = pb.ApplyRequest.FromString(requests.apply("b\u00fccket", encoded, "id", True))
+        encoded = [encode.operation(*operation) for operation in operations]
+        read = pb.ApplyRequest.FromString(encode.apply("b\u00fccket", encoded, "id", True))
         assert list(read.operations) == [message(*operation) for operation in operations]
         assert (read.bucket, read.request_id, read.sync, read.after) == ("b\u00fccket", "id", True, "")
 
 
 def test_what_is_remembered_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(requests, "KEPT_MAX", 10)
+    monkeypatch.setattr(encode, "KEPT_MAX", 10)
     for number in range(100):
-        requests.operation(DELETE, everything_under(f"k{number}"), None)
-    assert len(requests._ready) <= 10
-    assert len(requests._heads) <= 10
+        encode.operation(DELETE, everything_under(f"k{number}"), None)
+    assert len(encode._ready) <= 10
+    assert len(encode._heads) <= 10
 
 
 def test_a_client_loads_no_store() -> None:
     code = (
-        "import sys, crdtsync; crdtsync.connect, crdtsync.Client, crdtsync.aio.connect; import crdtsync.client.aio; "
+        "import sys, crdtsync; crdtsync.connect, crdtsync.Client, crdtsync.aio.connect; import crdtsync.client.aio.client; "
         "print([n for n in ('lmdb', 'crdtsync.node', 'crdtsync.storage', 'crdtsync.replication') if n in sys.modules])"
     )
     done = subprocess.run([sys.executable, "-W", "error", "-c", code], capture_output=True, text=True, check=True)

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 import crdtsync
-from crdtsync.client.astreaming import AsyncWriteStream
-from crdtsync.client.flows import Flow
-from crdtsync.client.streaming import WriteStream
+from crdtsync.client.aio.write_stream import AsyncWriteStream
+from crdtsync.client.sync.bidi_stream import Flow
+from crdtsync.client.sync.write_stream import WriteStream
 from crdtsync.errors import Closed, CrdtsyncError, OutcomeUnknown, Overloaded, ServerBusy, StartingOver
 from tests.client.conftest import Served, until
 from tests.proxy import FROM_TARGET

@@ -10,7 +10,7 @@ import pytest
 
 import crdtsync
 from crdtsync.errors import CertificateError, Denied
-from crdtsync.security.material import Paths
+from crdtsync.security.keypair import Paths
 from tests.client.conftest import until
 from tests.proxy import Proxy
 from tests.security.support import client_pair, node_pair, settings, write

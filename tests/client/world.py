@@ -6,10 +6,10 @@ import random
 from collections import Counter
 from typing import Any
 
-from crdtsync.client.calls import Caller
-from crdtsync.client.failures import NO_CONNECTION, CallFailed, failed
-from crdtsync.client.nodes import Nodes
-from crdtsync.client.steps import Ask, Collect, Look, Pause, Step, Steps
+from crdtsync.client.core.effects import Ask, Collect, Look, Pause, Step, Steps
+from crdtsync.client.core.failures import NO_CONNECTION, CallFailed, failed
+from crdtsync.client.core.nodes import Nodes
+from crdtsync.client.core.retry import Caller
 from crdtsync.clocks.tokens import make_token, open_token
 from crdtsync.clocks.vector import covers, join
 from crdtsync.config import make_connect_config

@@ -17,7 +17,6 @@ from hypothesis import strategies as st
 
 import crdtsync
 from crdtsync import Node
-from crdtsync.datatypes.columns import Texts
 from crdtsync.errors import (
     BatchTooLarge,
     CounterOverflow,
@@ -27,6 +26,7 @@ from crdtsync.errors import (
     NegativeStep,
     ValueTooLarge,
 )
+from crdtsync.rows.columns import Texts
 from tests.contract.conftest import Data, Place
 from tests.lengths import cases
 

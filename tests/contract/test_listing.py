@@ -7,8 +7,8 @@ import threading
 
 import pytest
 
-from crdtsync.datatypes.txn import SLICE
 from crdtsync.errors import InvalidValue
+from crdtsync.rows.txn import SLICE
 from tests.contract.conftest import Data, drain
 
 

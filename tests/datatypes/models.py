@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any, NamedTuple, Protocol
 
-from crdtsync.datatypes import times
+from crdtsync.rows import times
 
 Visible = dict[Any, list[Any]]
 Slots = dict[Any, Any]

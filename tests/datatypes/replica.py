@@ -12,13 +12,14 @@ from itertools import permutations
 from typing import Any
 
 from crdtsync.clocks.vector import join
-from crdtsync.datatypes import expiry, values
-from crdtsync.datatypes.keys import Place
+from crdtsync.datatypes import expiry
 from crdtsync.datatypes.registry import TYPES
-from crdtsync.datatypes.rows import Row
-from crdtsync.datatypes.txn import ARGUMENTS, ELEMENT, VALUE, Verb
+from crdtsync.devtools.sim.decode import row_meaning
 from crdtsync.kernels import LATEST, row_covered, row_dead, row_join, row_kind, row_latest
-from crdtsync.sim.reading import row_meaning
+from crdtsync.rows import values
+from crdtsync.rows.keys import Place
+from crdtsync.rows.packed import Row
+from crdtsync.rows.txn import ARGUMENTS, ELEMENT, VALUE, Verb
 
 IDS = list(range(16))  # actor index -> id: the same here
 SENT_KEPT = 8  # states that a network may still deliver

@@ -7,10 +7,11 @@ from collections import Counter
 
 import pytest
 
-from crdtsync.datatypes import bounded, keys, reservations, rights
+from crdtsync.datatypes import bounded, reservations, rights
 from crdtsync.datatypes.escrow import Accounts
 from crdtsync.datatypes.registry import DELETE
 from crdtsync.errors import Insufficient, ReservationEnded, RightsElsewhere
+from crdtsync.rows import keys
 from tests.datatypes.replica import Network, Replica
 from tests.laws import seeds
 

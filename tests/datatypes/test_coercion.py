@@ -15,8 +15,8 @@ import msgspec
 import numpy as np
 import pytest
 
-from crdtsync.datatypes import values
 from crdtsync.errors import InvalidValue
+from crdtsync.rows import values
 
 
 class Colour(str, enum.Enum):  # noqa: UP042 - str() of this kind of Enum is not its value

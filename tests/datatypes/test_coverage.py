@@ -8,11 +8,11 @@ from collections.abc import Iterable, Sequence
 import pytest
 
 from crdtsync import kernels
-from crdtsync.datatypes import keys
 from crdtsync.datatypes.registry import BY_NAME, TYPES
-from crdtsync.sim import run
-from crdtsync.sim.node import SimNode
-from crdtsync.sim.oracles import Change, Oracles
+from crdtsync.devtools.sim import run
+from crdtsync.devtools.sim.checkers import Change, Oracles
+from crdtsync.devtools.sim.node import SimNode
+from crdtsync.rows import keys
 from tests.datatypes import test_laws
 from tests.datatypes.replica import Network
 from tests.datatypes.test_extension_laws import random_history
@@ -40,7 +40,7 @@ def test_every_type_is_compared_with_a_model() -> None:
 def test_every_type_is_in_the_convergence_laws() -> None:
     network = Network(random.Random(0), 1)
     random_history(network, 800, collect=False)
-    assert not ALL_TYPES - types_of(network.replicas[0].rows), "add the type to CHOICES in crdtsync/sim/extended.py"
+    assert not ALL_TYPES - types_of(network.replicas[0].rows), "add the type to CHOICES in crdtsync/devtools/sim/extended.py"
 
 
 def test_the_simulators_usual_seeds_write_every_type(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -57,4 +57,4 @@ def test_the_simulators_usual_seeds_write_every_type(monkeypatch: pytest.MonkeyP
         assert verdict.ok, verdict.summary()
         if types_of(rowkeys) >= ALL_TYPES:
             break
-    assert not ALL_TYPES - types_of(rowkeys), "add the type to CHOICES in crdtsync/sim/extended.py"
+    assert not ALL_TYPES - types_of(rowkeys), "add the type to CHOICES in crdtsync/devtools/sim/extended.py"

@@ -8,12 +8,13 @@ from typing import Any
 
 import pytest
 
-from crdtsync.datatypes import expiry, keys, ledger, lwwregister, orset, pncounter, ranked, rights, times
+from crdtsync.datatypes import expiry, ledger, lwwregister, orset, pncounter, ranked, rights
 from crdtsync.datatypes.registry import TYPES
+from crdtsync.devtools.sim import extended, workload
+from crdtsync.devtools.sim.world import WALL_START_MS
 from crdtsync.errors import Insufficient, ReservationElsewhere, ReservationEnded
 from crdtsync.kernels import row_dead
-from crdtsync.sim import extended, workload
-from crdtsync.sim.world import WALL_START_MS
+from crdtsync.rows import keys, times
 from tests.datatypes.replica import Network, Replica
 from tests.laws import check_any_order, check_join_laws, seeds
 

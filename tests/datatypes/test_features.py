@@ -9,9 +9,9 @@ import pytest
 from crdtsync import kernels
 from crdtsync.datatypes import features
 from crdtsync.datatypes.registry import TYPES, TypeInfo
-from crdtsync.datatypes.values import encode
 from crdtsync.errors import UnsupportedByMember
-from crdtsync.transport.shapes import read_features
+from crdtsync.rows.values import encode
+from crdtsync.transport.field_codecs import read_features
 
 DATE = encode(datetime.date(2024, 2, 29))
 PRESENT = kernels.presence_add(None, 0, 1)

@@ -15,22 +15,12 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from crdtsync.datatypes import (
-    flag,
-    gcounter,
-    gset,
-    keys,
-    lwwregister,
-    map,
-    mvregister,
-    orset,
-    pncounter,
-    values,
-)
+from crdtsync.datatypes import flag, gcounter, gset, lwwregister, map, mvregister, orset, pncounter
 from crdtsync.datatypes.registry import DELETE, TYPES, VERBS
-from crdtsync.datatypes.txn import Verb
 from crdtsync.errors import Insufficient
 from crdtsync.kernels import LATEST, row_kind, row_latest
+from crdtsync.rows import keys, values
+from crdtsync.rows.txn import Verb
 from tests.datatypes.models import MODELS, Caller, Refused, Slots, Visible
 from tests.datatypes.replica import Replica
 from tests.laws import seeds

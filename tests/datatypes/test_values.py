@@ -13,8 +13,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from crdtsync.datatypes import values
 from crdtsync.errors import InvalidValue, ValueTooLarge
+from crdtsync.rows import values
 from tests.lengths import cases
 
 text = st.text(st.characters(exclude_categories=["Cs"]), max_size=20)

@@ -6,8 +6,8 @@ from copy import deepcopy
 
 import pytest
 
-from crdtsync.ops.demo.compare import compare
-from crdtsync.ops.demo.expected import Sections, expect
+from crdtsync.devtools.demo.compare import compare
+from crdtsync.devtools.demo.expected import Sections, expect
 from tests.demo.sample import records
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from crdtsync.ops.demo import expected, flights
+from crdtsync.devtools.demo import expected, flights
 from tests.demo.sample import records
 
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from crdtsync.devtools.demo import flights
 from crdtsync.errors import EnvironmentFault
-from crdtsync.ops.demo import flights
 from tests.demo.sample import FLIGHTS, HEADING, write_zip
 
 

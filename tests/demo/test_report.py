@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from crdtsync.ops.demo.compare import compare
-from crdtsync.ops.demo.expected import expect
-from crdtsync.ops.demo.outcome import Outcome, Recovery
-from crdtsync.ops.demo.report import print_report
-from crdtsync.ops.demo.screen import Lane, PlainScreen, Rates, make_screen
+from crdtsync.devtools.demo.compare import compare
+from crdtsync.devtools.demo.expected import expect
+from crdtsync.devtools.demo.outcome import Outcome, Recovery
+from crdtsync.devtools.demo.report import print_report
+from crdtsync.devtools.demo.screen import Lane, PlainScreen, Rates, make_screen
 from tests.demo.sample import records
 from tests.demo.test_compare import shown
 
@@ -72,7 +72,7 @@ def test_without_a_terminal_there_are_plain_lines(capsys: pytest.CaptureFixture[
 
 def test_rates_follow_the_last_seconds(monkeypatch: pytest.MonkeyPatch) -> None:
     now = [0.0]
-    monkeypatch.setattr("crdtsync.ops.demo.screen.time.monotonic", lambda: now[0])
+    monkeypatch.setattr("crdtsync.devtools.demo.screen.time.monotonic", lambda: now[0])
     rates = Rates()
     seen = []
     for second in range(10):

@@ -9,11 +9,11 @@ from decimal import Decimal
 import pytest
 from rich.console import Console
 
+from crdtsync.cli.main import main
+from crdtsync.devtools.demo.process import environment
+from crdtsync.devtools.demo.shop.groceries import Groceries, Product, data_file
+from crdtsync.devtools.demo.shop.report import print_report
 from crdtsync.errors import EnvironmentFault
-from crdtsync.ops.cli.main import main
-from crdtsync.ops.demo.process import environment
-from crdtsync.ops.demo.shop.groceries import Groceries, Product, data_file
-from crdtsync.ops.demo.shop.report import print_report
 from tests.hub.servers import absent
 from tests.hub.servers.postgres import execute, postgres_dsn, postgres_server  # noqa: F401
 

@@ -24,10 +24,14 @@ import msgspec
 from prometheus_client import CollectorRegistry
 
 import crdtsync
-from crdtsync.backup import records, verify
-from crdtsync.backup.reading import Backup
-from crdtsync.client import answers, failures
-from crdtsync.datatypes import jsonform
+from crdtsync.backup import framing, verify
+from crdtsync.backup.reader import Backup
+from crdtsync.client.core import decode, failures
+from crdtsync.daemon.settings.sources import gather, problems
+from crdtsync.daemon.settings.table import settings
+from crdtsync.devtools.maelstrom import lines
+from crdtsync.devtools.maelstrom.program import Program
+from crdtsync.devtools.maelstrom.workloads import WORKLOADS
 from crdtsync.errors import (
     BackupDamaged,
     BackupMismatch,
@@ -38,19 +42,15 @@ from crdtsync.errors import (
     UnsupportedFormat,
     ValueTooLarge,
 )
-from crdtsync.ops.files import position
-from crdtsync.ops.files.rows import Source, Wide, check_head
-from crdtsync.ops.maelstrom import lines
-from crdtsync.ops.maelstrom.program import Program
-from crdtsync.ops.maelstrom.workloads import WORKLOADS
-from crdtsync.ops.metrics.server import MetricsServer, _Handler
-from crdtsync.ops.settings.sources import gather, problems
-from crdtsync.ops.settings.table import settings
+from crdtsync.files.dump import checkpoint
+from crdtsync.files.dump.formats import Source, Wide, check_head
+from crdtsync.rows import jsonform
 from crdtsync.security.identity import Identity, identity_of, parse_uri
-from crdtsync.security.inspecting import inspect
-from crdtsync.security.material import Paths, load
+from crdtsync.security.inspection import inspect
+from crdtsync.security.keypair import Paths, load
 from crdtsync.transport.pb import admin_pb2 as admin
 from crdtsync.transport.pb import data_pb2 as pb
+from crdtsync.web.metrics.server import MetricsServer, _Handler
 from tests.security.support import authority, node_pair
 
 from . import seeds
@@ -100,12 +100,12 @@ def backup(data: bytes) -> None:
 def resealed(data: bytes) -> bytes:
     """The records of a backup with checksums that fit: what follows the checksum is to be reached, too."""
     framed, at, crc = data[:8], 8, 0
-    while at + records.HEAD.size <= len(data):
-        length, _, kind, flags = records.HEAD.unpack_from(data, at)
-        stored = data[at + records.HEAD.size : at + records.HEAD.size + length]
-        crc = records._checksum(crc, kind, flags, stored)
-        framed += records.HEAD.pack(len(stored), crc, kind, flags) + stored
-        at += records.HEAD.size + length
+    while at + framing.HEAD.size <= len(data):
+        length, _, kind, flags = framing.HEAD.unpack_from(data, at)
+        stored = data[at + framing.HEAD.size : at + framing.HEAD.size + length]
+        crc = framing._checksum(crc, kind, flags, stored)
+        framed += framing.HEAD.pack(len(stored), crc, kind, flags) + stored
+        at += framing.HEAD.size + length
     return framed
 
 
@@ -172,15 +172,15 @@ def resume(data: bytes) -> None:
     """The file that says where an import or export stands."""
     path = place() / "position"
     path.write_bytes(data)
-    for kind in (position.ImportPosition, position.ExportPosition):
+    for kind in (checkpoint.ImportPosition, checkpoint.ExportPosition):
         with refused(InvalidValue):
-            position.load(path, kind)
+            checkpoint.load(path, kind)
 
 
 def _positions() -> list[bytes]:
     return [
-        msgspec.json.encode(position.ImportPosition("id", "n", "default", 500, 2**19, 3, 40, 900, 20, 7)),
-        msgspec.json.encode(position.ExportPosition("p", "default", "ndjson", "n", 100, "Y3Vyc29y", 5)),
+        msgspec.json.encode(checkpoint.ImportPosition("id", "n", "default", 500, 2**19, 3, 40, 900, 20, 7)),
+        msgspec.json.encode(checkpoint.ExportPosition("p", "default", "ndjson", "n", 100, "Y3Vyc29y", 5)),
     ]
 
 
@@ -291,15 +291,15 @@ def reply(data: bytes) -> None:
             error = failures.failed(Failed(data)).error
             assert error is None or isinstance(error, CrdtsyncError | KeyError)
     with refused(BadFrame, ValueTooLarge, InvalidValue):
-        message = answers.read(kind, data)
+        message = decode.read(kind, data)
         if isinstance(message, pb.Value):
-            answers.value_of(message)
+            decode.value_of(message)
         for result in getattr(message, "results", ()):
-            answers.value_of(result.value)
-            _each([*result.elements.elements], answers.plain)
-            _each([*result.objects.items], answers.item_of)
-        _each(getattr(message, "items", ()), answers.item_of)
-        _each(getattr(message, "changes", ()), lambda change: answers.change_of(change, "token"))
+            decode.value_of(result.value)
+            _each([*result.elements.elements], decode.plain)
+            _each([*result.objects.items], decode.item_of)
+        _each(getattr(message, "items", ()), decode.item_of)
+        _each(getattr(message, "changes", ()), lambda change: decode.change_of(change, "token"))
 
 
 def _each(messages: Any, read: Callable[[Any], Any]) -> None:
@@ -357,7 +357,7 @@ def _metrics() -> Any:
 def http(data: bytes) -> None:
     """A request for metrics: answered, refused, or not answered at all, but no bug."""
     wire = Wire(data)
-    with mock.patch("crdtsync.ops.metrics.server.log"):
+    with mock.patch("crdtsync.web.metrics.server.log"):
         _Handler(wire, ("127.0.0.1", 1), _metrics())  # type: ignore[arg-type]
     assert b" 500 " not in wire.said.partition(b"\r\n")[0], wire.said
 
@@ -398,7 +398,7 @@ def maelstrom(data: bytes) -> None:
     program.workload = sorted(WORKLOADS)[len(data) % len(WORKLOADS)]
     program._opening = mock.Mock()
     program.wire._out = out
-    with mock.patch("crdtsync.ops.maelstrom.program.log"):
+    with mock.patch("crdtsync.devtools.maelstrom.program.log"):
         for line in data.splitlines(keepends=True):
             program.take(line)
     for line in out.getvalue().splitlines():

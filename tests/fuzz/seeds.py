@@ -10,14 +10,14 @@ from unittest import mock
 
 from crdtsync import kernels
 from crdtsync.clocks.tokens import make_token
-from crdtsync.datatypes import values
-from crdtsync.datatypes.rows import PackedRows
+from crdtsync.devtools.sim import run
+from crdtsync.devtools.sim.disk import SimDisk
 from crdtsync.kernels import encode_row
 from crdtsync.replication.messages import Message, Part
-from crdtsync.sim import run
-from crdtsync.sim.disk import SimDisk
-from crdtsync.storage.rescue import encode_rescue
-from crdtsync.storage.table import physical
+from crdtsync.rows import values
+from crdtsync.rows.packed import PackedRows
+from crdtsync.storage.sync.rescue_file import encode_rescue
+from crdtsync.storage.table.encoding import physical
 from crdtsync.transport.wire import encode
 
 SEED = 3  # of a simulated world with every kind of message
@@ -59,7 +59,10 @@ def harvest() -> Harvest:
         opened(self, *arguments)  # type: ignore[arg-type]
         disks.append(self)
 
-    with mock.patch("crdtsync.sim.network.encode", found.frame), mock.patch.object(SimDisk, "__init__", watched):
+    with (
+        mock.patch("crdtsync.devtools.sim.network.encode", found.frame),
+        mock.patch.object(SimDisk, "__init__", watched),
+    ):
         assert run(SEED).ok
     for disk in disks[:SEGMENTS]:
         names = [name for name in disk.list() if name.startswith("segment-")]

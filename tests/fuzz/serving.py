@@ -10,12 +10,12 @@ import grpc
 import crdtsync
 from crdtsync.clocks.tokens import make_token
 from crdtsync.config import ServeConfig
-from crdtsync.datatypes.values import encode
 from crdtsync.errors import CrdtsyncError, InvariantViolated
+from crdtsync.rows.values import encode
 from crdtsync.service.admin import Admin
-from crdtsync.service.calls import CallerGone, Calls
 from crdtsync.service.data import Data
 from crdtsync.service.errors import Absent, details, make_error, status_of
+from crdtsync.service.interceptor import CallerGone, Calls
 from crdtsync.service.workers import Workers
 from crdtsync.transport.pb import admin_pb2 as admin
 from crdtsync.transport.pb import data_pb2 as pb

@@ -14,15 +14,15 @@ import msgspec
 
 from crdtsync.clocks.tokens import read_token
 from crdtsync.config import Config, make_config
-from crdtsync.datatypes import keys, values
-from crdtsync.datatypes.rows import PackedRows
 from crdtsync.errors import BadFrame, BadTransfer, ConfigError, InvalidToken, StoreDamaged, UnsupportedFormat
-from crdtsync.storage.disk import MemoryDisk
-from crdtsync.storage.records import Position, decode_header, decode_record, segment_name, synced_after
-from crdtsync.storage.replay import replay
-from crdtsync.storage.rescue import decode_rescue
-from crdtsync.storage.staging import check_part
-from crdtsync.storage.table import decode_log, decode_meta, decode_row, rowkey_of
+from crdtsync.rows import keys, values
+from crdtsync.rows.packed import PackedRows
+from crdtsync.storage.sync.rescue_file import decode_rescue
+from crdtsync.storage.sync.validate import check_part
+from crdtsync.storage.table.encoding import decode_log, decode_meta, decode_row, rowkey_of
+from crdtsync.storage.wal.disk import MemoryDisk
+from crdtsync.storage.wal.framing import Position, decode_header, decode_record, segment_name, synced_after
+from crdtsync.storage.wal.replay import replay
 from crdtsync.transport.wire import decode_all
 from tests.laws import implementations, load, outcome
 

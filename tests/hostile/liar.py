@@ -9,10 +9,10 @@ from typing import Any, TypeVar
 import msgspec
 
 from crdtsync import Node
-from crdtsync.clocks.members import MEMBER
 from crdtsync.config import MIB, Config
-from crdtsync.datatypes.rows import NO_ROWS, PackedRows
+from crdtsync.membership.records import MEMBER
 from crdtsync.replication import messages as m
+from crdtsync.rows.packed import NO_ROWS, PackedRows
 from crdtsync.transport.grpc import GrpcTransport
 from tests.hostile.watch import DEADLINE
 from tests.integration.waiting import until

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from crdtsync.datatypes.rows import PackedRows
+from crdtsync.rows.packed import PackedRows
 
 Dots = list[tuple[int, int]]
 

@@ -8,9 +8,9 @@ import pytest
 
 from crdtsync import Node
 from crdtsync.clocks.hybrid import STAMP_LAST, stamp_of_ms
-from crdtsync.datatypes.values import encode
 from crdtsync.errors import ClockExhausted
 from crdtsync.replication import messages as m
+from crdtsync.rows.values import encode
 from tests.hostile.liar import Liar
 from tests.hostile.rows import columns, latest
 from tests.hostile.watch import DEADLINE, counters, refusal, works

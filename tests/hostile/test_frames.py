@@ -11,8 +11,8 @@ import pytest
 from crdtsync import Node
 from crdtsync.config import MIB
 from crdtsync.replication import messages as m
+from crdtsync.transport.field_codecs import bytes_field
 from crdtsync.transport.pb import replication_pb2 as pb
-from crdtsync.transport.shapes import bytes_field
 from crdtsync.transport.wire import encode
 from tests.hostile.liar import Liar
 from tests.hostile.rows import columns, presence, varint

@@ -9,8 +9,8 @@ import pytest
 
 import crdtsync
 from crdtsync import Node
-from crdtsync.clocks.members import EVICTED, LEFT, MEMBER, MemberRecord
 from crdtsync.config import Config
+from crdtsync.membership.records import EVICTED, LEFT, MEMBER, MemberRecord
 from crdtsync.replication import messages as m
 from tests.hostile.conftest import PATIENT
 from tests.hostile.liar import Liar

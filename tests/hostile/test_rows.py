@@ -11,9 +11,9 @@ import pytest
 from crdtsync import Node
 from crdtsync.clocks.hybrid import STAMP_FLOOR_LAST, STAMP_LAST
 from crdtsync.config import MIB
-from crdtsync.datatypes.rows import PackedRows
-from crdtsync.datatypes.values import encode
 from crdtsync.replication import messages as m
+from crdtsync.rows.packed import PackedRows
+from crdtsync.rows.values import encode
 from tests.hostile.liar import Liar
 from tests.hostile.rows import cell, columns, dots, latest, presence, values, varint
 from tests.hostile.watch import DEADLINE, counters, refusal, state, works

@@ -97,7 +97,9 @@ class Dummies(defaultdict):
 
 
 @pytest.mark.parametrize(
-    "page", [ROOT / "README.md", ROOT / "docs/guide/hub.md", *sorted(ROOT.glob("docs/reference/connectors/*.md"))], ids=lambda p: p.name
+    "page",
+    [ROOT / "README.md", ROOT / "docs/guide/hub.md", *sorted(ROOT.glob("docs/reference/connectors/*.md"))],
+    ids=lambda p: p.name,
 )
 def test_the_first_example_of_a_page_is_a_valid_hub_file(page, tmp_path):
     text = re.findall(r"^```toml\n(.*?)^```$", page.read_text(), re.MULTILINE | re.DOTALL)[0]

@@ -8,7 +8,7 @@ from crdtsync.hub import metrics
 from crdtsync.hub.operations import views
 from crdtsync.hub.operations.report import report
 from crdtsync.hub.stats import Histogram, Stats
-from crdtsync.ops.metrics import MetricsServer
+from crdtsync.web.metrics import MetricsServer
 from tests.hub.test_sync import start
 from tests.integration.waiting import until
 from tests.metrics.reading import Scrape

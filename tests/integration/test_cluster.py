@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import crdtsync
-from crdtsync.ops.demo.proxy import Proxy
+from crdtsync.devtools.demo.proxy import Proxy
 from tests.integration.waiting import until
 
 SECONDS = 60.0

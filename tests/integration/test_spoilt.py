@@ -26,7 +26,7 @@ import pytest
 
 import crdtsync
 from crdtsync.errors import CrdtsyncError, RowDamaged, StoreDamaged
-from crdtsync.storage.check import check
+from crdtsync.storage.integrity.check import check
 from tests.integration.story import KINDS, Model
 from tests.integration.waiting import until
 

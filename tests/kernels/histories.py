@@ -201,6 +201,6 @@ class History:
 
 def values_body(image: bytes) -> dict[tuple[int, int], bytes]:
     """Live dots of a VALUES image with their payloads; no kernel gives them together."""
-    from crdtsync.pure.image import decode
+    from crdtsync.kernels.pure.row_codec import decode
 
     return {(IDS[actor], seq): payload for actor, (seq, payload) in decode(image).live.items()}

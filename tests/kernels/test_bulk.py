@@ -13,16 +13,16 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from crdtsync.datatypes import values
-from crdtsync.datatypes.keys import check_name
 from crdtsync.errors import CrdtsyncError
 from crdtsync.kernels import row_cell_value, row_dead
+from crdtsync.rows import values
+from crdtsync.rows.keys import check_name
 from tests.kernels.golden import images as golden_images
 from tests.laws import BULK, implementations, load, outcome
 from tests.lengths import cases
 
 MOST = 2**63 - 1
-PARTS = {"pure": "crdtsync.pure.bulk", "native": "crdtsync._native"}
+PARTS = {"pure": "crdtsync.kernels.pure.bulk", "native": "crdtsync._native"}
 BOTH = [importlib.import_module(PARTS[name]) for name in implementations()]
 ANY = st.one_of(
     st.none(), st.booleans(), st.integers(-(2**66), 2**66),

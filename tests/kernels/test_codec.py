@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from crdtsync.pure import image as codec
-from crdtsync.pure.varint import varint_encode
+from crdtsync.kernels.pure import row_codec as codec
+from crdtsync.kernels.pure.varint import varint_encode
 from tests.kernels.histories import KINDS, History, Step, steps
 from tests.laws import check_round_trip
 from tests.lengths import cases

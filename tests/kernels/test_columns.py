@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from crdtsync.kernels import CELL, LATEST, PRESENCE, VALUES
-from crdtsync.pure.varint import varint_encode
+from crdtsync.kernels.pure.varint import varint_encode
 from tests.kernels.histories import IDS, KINDS, History, Step, row_key, steps
 from tests.lengths import cases
 

@@ -20,7 +20,7 @@ BEGINNINGS = st.sampled_from([b"", b"shared by all", b"\0" * 300, b"\xff" * 8])
 @pytest.fixture(params=implementations())
 def make(request: pytest.FixtureRequest) -> Callable[[], Any]:
     return importlib.import_module(  # type: ignore[no-any-return]
-        "crdtsync._native" if request.param == "native" else "crdtsync.pure.entries"
+        "crdtsync._native" if request.param == "native" else "crdtsync.kernels.pure.entries"
     ).Entries
 
 
@@ -29,7 +29,7 @@ def test_what_is_added_is_read_in_order_and_twice_in_the_order_of_adding(
     keys: list[bytes], beginning: bytes, extra: int
 ) -> None:
     for which in implementations():
-        module = importlib.import_module("crdtsync._native" if which == "native" else "crdtsync.pure.entries")
+        module = importlib.import_module("crdtsync._native" if which == "native" else "crdtsync.kernels.pure.entries")
         entries = module.Entries()
         pairs = [(beginning + key, b"%d" % number * extra) for number, key in enumerate(keys)]
         half = len(pairs) // 2

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from crdtsync.datatypes import values
-from crdtsync.pure.feed import PrefixFilter
-from crdtsync.pure.table import LOG_KEY, encode_log, encode_row
+from crdtsync.kernels.pure.feed import PrefixFilter
+from crdtsync.kernels.pure.table import LOG_KEY, encode_log, encode_row
+from crdtsync.rows import values
 
 HEAD = b"\0\0\0\1"
 

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from crdtsync.pure.handles import Handles, Places
-from crdtsync.pure.state import HandleState, PlaceState
+from crdtsync.kernels.pure.handles import Handles, Places
+from crdtsync.kernels.pure.state import HandleState, PlaceState
 from tests.laws import implementations, load
 
 WAYS: dict[str, Any] = {

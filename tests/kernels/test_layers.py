@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from crdtsync.pure.layers import layer_find, layer_note, layer_put, layer_rows
-from crdtsync.pure.state import LayerState
+from crdtsync.kernels.pure.memtable import layer_find, layer_note, layer_put, layer_rows
+from crdtsync.kernels.pure.state import LayerState
 from tests.kernels.golden import IDS, images
 from tests.laws import implementations, load
 

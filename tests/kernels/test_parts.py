@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from crdtsync.datatypes import values
 from crdtsync.kernels import CELL, LATEST, VALUES
+from crdtsync.rows import values
 from tests.kernels.histories import IDS, KINDS, History, Step, row_key, steps
 from tests.kernels.test_columns import NAMES, actor_table
 from tests.lengths import cases

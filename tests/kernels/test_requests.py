@@ -13,11 +13,11 @@ from hypothesis import strategies as st
 
 from crdtsync.clocks.hybrid import HybridClock
 from crdtsync.config import ClusterSettings
-from crdtsync.datatypes import values
-from crdtsync.datatypes.keys import top
 from crdtsync.datatypes.registry import BY_NAME, VERBS
 from crdtsync.kernels import IMPLEMENTATION
-from crdtsync.pure import requests as pure
+from crdtsync.kernels.pure import requests as pure
+from crdtsync.rows import values
+from crdtsync.rows.keys import top
 from crdtsync.service.operations import NONE, Operations
 from crdtsync.service.places import Places
 from crdtsync.storage.txn import Txn

@@ -16,7 +16,9 @@ from tests.laws import implementations
 
 @pytest.fixture(scope="module", params=implementations())
 def sorter(request: pytest.FixtureRequest) -> Any:
-    return importlib.import_module("crdtsync._native" if request.param == "native" else "crdtsync.pure.sorting").Sorter
+    return importlib.import_module(
+        "crdtsync._native" if request.param == "native" else "crdtsync.kernels.pure.sorting"
+    ).Sorter
 
 
 def taken(sorter: Any, most: int) -> list[Any]:

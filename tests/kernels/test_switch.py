@@ -20,7 +20,7 @@ def run(code: str, forced: str) -> subprocess.CompletedProcess[str]:
 
 
 def test_pure_can_be_forced() -> None:
-    assert run(TELL, "pure").stdout.split() == ["pure", "crdtsync.pure.joins"]
+    assert run(TELL, "pure").stdout.split() == ["pure", "crdtsync.kernels.pure.joins"]
 
 
 @pytest.mark.skipif("native" not in implementations(), reason="built without a compiler: CRDTSYNC_PURE=1")
@@ -30,7 +30,7 @@ def test_native_is_taken_when_forced_or_found(forced: str) -> None:
 
 
 def test_pure_serves_when_native_is_missing() -> None:
-    assert run(WITHOUT_NATIVE + TELL, "").stdout.split() == ["pure", "crdtsync.pure.joins"]
+    assert run(WITHOUT_NATIVE + TELL, "").stdout.split() == ["pure", "crdtsync.kernels.pure.joins"]
 
 
 def test_native_forced_and_missing_is_an_error_at_once() -> None:

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from crdtsync.kernels import LOG_KEY, NUMBER, PLAIN_MAX, TableChanges, row_dead, row_log_dots, rows_digest
-from crdtsync.storage.table import decode_log, decode_row, physical
+from crdtsync.storage.table.encoding import decode_log, decode_row, physical
 from tests.kernels.golden import IDS, images
 from tests.laws import implementations, load
 from tests.lengths import cases
@@ -45,7 +45,7 @@ class Said(NamedTuple):
 
 
 def said(which: str, number: int, keys: list[bytes], rows: Any, origin: Any) -> tuple[Any, Said]:
-    module = importlib.import_module("crdtsync._native" if which == "native" else "crdtsync.pure.table")
+    module = importlib.import_module("crdtsync._native" if which == "native" else "crdtsync.kernels.pure.table")
     out = TableChanges(*(module.Entries() for _ in range(6)))
     counts = module.table_rows(number, [(key, rows[key]) for key in keys], origin, out, physical)
     pairs = [list(entries.pairs(0, len(entries))) for entries in out]
@@ -101,7 +101,7 @@ def answer_of(kernel: str, pairs: list[tuple[bytes, bytes]], most: int, kept: li
     """How far a reader gets, and what it adds to `kept`; the same on all kernels."""
     answers = []
     for which in implementations():
-        module = importlib.import_module("crdtsync._native" if which == "native" else "crdtsync.pure.table")
+        module = importlib.import_module("crdtsync._native" if which == "native" else "crdtsync.kernels.pure.table")
         found = list(kept)
         answers.append((getattr(module, kernel)(pairs, most, found), found))
     assert all(answer == answers[0] for answer in answers)
@@ -122,7 +122,9 @@ def test_both_read_the_same() -> None:
 
 @pytest.mark.parametrize("which", implementations())
 def test_pairs_are_taken_up_to_a_number_and_to_a_size(which: str) -> None:
-    take = importlib.import_module("crdtsync._native" if which == "native" else "crdtsync.pure.table").pairs_take
+    take = importlib.import_module(
+        "crdtsync._native" if which == "native" else "crdtsync.kernels.pure.table"
+    ).pairs_take
     pairs = [(b"k%d" % number, b"x" * 98) for number in range(10)]  # of 100 bytes
     rest = iter(pairs)
     assert take(rest, 3, 10_000) == (pairs[:3], True)
@@ -156,9 +158,9 @@ def test_both_read_one_row_alike() -> None:
         (pair,) = some_of(rng, [out.rows[at]], 6)
         number = rng.choice((9, 9, 9, 10))
         answers = [
-            importlib.import_module("crdtsync._native" if which == "native" else "crdtsync.pure.table").row_read(
-                number, keys[at], pair[1]
-            )
+            importlib.import_module(
+                "crdtsync._native" if which == "native" else "crdtsync.kernels.pure.table"
+            ).row_read(number, keys[at], pair[1])
             for which in implementations()
         ]
         good = number == 9 and len(keys[at]) <= PLAIN_MAX and decode_row(out.rows[at][0], pair[1]) is not None

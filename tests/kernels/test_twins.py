@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from crdtsync.datatypes.values import encode, encode_element
 from crdtsync.errors import InvalidValue, ValueTooLarge
+from crdtsync.rows.values import encode, encode_element
 from tests.kernels.histories import IDS, KINDS, History, Step, steps
 from tests.laws import KERNELS, implementations, load, outcome
 from tests.lengths import cases

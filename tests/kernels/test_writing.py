@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from crdtsync.pure.writing import Signal, Writer, wall_ms
+from crdtsync.kernels.pure.fast_write import Signal, Writer, wall_ms
 from tests.laws import implementations, load
 
 WAYS: dict[str, Any] = {"pure": SimpleNamespace(Signal=Signal, Writer=Writer, wall_ms=wall_ms)}

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from crdtsync.config import Config
-from crdtsync.ops.maelstrom.lines import Addresses, LineTransport
+from crdtsync.devtools.maelstrom.lines import Addresses, LineTransport
 from tests.transport.support import Owner, part, small
 
 NODES = ["n1", "n2", "n3"]

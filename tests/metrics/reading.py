@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from crdtsync.ops.metrics import MetricsServer
+from crdtsync.web.metrics import MetricsServer
 
 Labels = tuple[tuple[str, str], ...]
 

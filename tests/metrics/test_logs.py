@@ -17,8 +17,8 @@ import pytest
 
 import crdtsync
 from crdtsync import Node
+from crdtsync.daemon.logs import MESSAGE_MAX, configure
 from crdtsync.errors import ConfigError
-from crdtsync.ops.logs import MESSAGE_MAX, configure
 
 PACKAGE = Path(crdtsync.__file__).parent
 

@@ -12,9 +12,9 @@ import pytest
 import crdtsync
 from crdtsync import Node
 from crdtsync.errors import CrdtsyncError, NegativeStep
-from crdtsync.ops.metrics import MetricsServer, hub, reading
-from crdtsync.ops.metrics.collector import families
-from crdtsync.ops.metrics.table import HISTOGRAMS, METRICS
+from crdtsync.web.metrics import MetricsServer, hub, samples
+from crdtsync.web.metrics.collector import families
+from crdtsync.web.metrics.definitions import HISTOGRAMS, METRICS
 from tests.integration.waiting import until
 from tests.metrics.reading import Scrape, get
 
@@ -119,8 +119,8 @@ def test_every_counter_of_status_is_exported(node: Node) -> None:
         node.gcounter("n").increment(-1)
     node._store.counters["something_new"] += 3
     status = node.status() | {"version": "1", "ready": True}
-    refusals = dict(reading.refusals(status))
-    events = dict(reading.events(status))
+    refusals = dict(samples.refusals(status))
+    events = dict(samples.events(status))
     assert not refusals.keys() & events.keys(), "nothing is told twice"
     for name, value in status["counters"].items():
         assert {**refusals, **events}[name,] == value
@@ -178,9 +178,9 @@ def test_events_in_the_docs_are_counted_somewhere() -> None:
     table = text[text.index("Among the events:") : text.index("## Logs")]
     source = "\n".join(path.read_text() for path in (DOCS.parents[2] / "crdtsync").rglob("*.py"))
     names = [name for row in re.findall(r"^\| (`.*?) \|", table, re.MULTILINE) for name in re.findall(r"`(\w+)`", row)]
-    assert set(reading.ALWAYS) <= set(names)
+    assert set(samples.ALWAYS) <= set(names)
     for name in names:
-        counted = source.replace((DOCS.parents[2] / "crdtsync/ops/metrics/reading.py").read_text(), "")
+        counted = source.replace((DOCS.parents[2] / "crdtsync/web/metrics/samples.py").read_text(), "")
         assert f'"{name}"' in counted or name.startswith("transfers_"), name
 
 

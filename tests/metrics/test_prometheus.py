@@ -17,7 +17,7 @@ import pytest
 
 import crdtsync
 from crdtsync import Node
-from crdtsync.ops.metrics import MetricsServer
+from crdtsync.web.metrics import MetricsServer
 from tests.integration.waiting import until
 from tests.metrics.reading import get
 

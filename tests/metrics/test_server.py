@@ -11,8 +11,8 @@ import pytest
 
 from crdtsync import Node
 from crdtsync.errors import ConfigError, InsecureAddress, ListenFailed, Misuse
-from crdtsync.ops.metrics import MetricsServer
-from crdtsync.ops.metrics import server as module
+from crdtsync.web.metrics import MetricsServer
+from crdtsync.web.metrics import server as module
 from tests.integration.waiting import until
 from tests.metrics.reading import get
 
@@ -79,7 +79,7 @@ def test_a_node_that_is_not_ready_says_why(node: Node, server: MetricsServer) ->
 def test_a_busy_engine_does_not_hold_scrapes_up(
     node: Node, server: MetricsServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("crdtsync.ops.metrics.collector.STATUS_TIMEOUT", 0.05)
+    monkeypatch.setattr("crdtsync.web.metrics.collector.STATUS_TIMEOUT", 0.05)
     busy, go_on = threading.Event(), threading.Event()
     held = threading.Thread(target=lambda: node._network._loop.call(lambda now, wall: (busy.set(), go_on.wait(30))))
     held.start()

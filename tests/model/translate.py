@@ -7,11 +7,12 @@ from functools import lru_cache
 from msgspec.structs import replace
 
 from crdtsync import kernels
-from crdtsync.clocks.ballots import config_of
-from crdtsync.clocks.members import EVICTED, EXPIRED, JOINING, LEFT, MEMBER, Ballot, MemberRecord
-from crdtsync.datatypes import lwwregister, map, mvregister, orset, pncounter, values
-from crdtsync.datatypes.keys import parse, top
-from crdtsync.pure.image import decode
+from crdtsync.datatypes import lwwregister, map, mvregister, orset, pncounter
+from crdtsync.kernels.pure.row_codec import decode
+from crdtsync.membership.records import EVICTED, EXPIRED, JOINING, LEFT, MEMBER, Ballot, MemberRecord
+from crdtsync.membership.votes import config_of
+from crdtsync.rows import values
+from crdtsync.rows.keys import parse, top
 
 from . import members as records
 from .rows import CELL, LATEST, SET, VALUES, Row

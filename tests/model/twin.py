@@ -12,15 +12,15 @@ import pytest
 
 from crdtsync import kernels
 from crdtsync.config import ClusterSettings, Config
-from crdtsync.datatypes import values
 from crdtsync.datatypes.registry import TYPES
+from crdtsync.devtools.sim.disk import SimDisk, SimFile
 from crdtsync.errors import RowDamaged
 from crdtsync.replication import replica as verdicts
 from crdtsync.replication.replica import Incoming, Replica
-from crdtsync.sim.disk import SimDisk, SimFile
+from crdtsync.rows import values
 from crdtsync.storage.cache import Cache
 from crdtsync.storage.store import Store
-from crdtsync.storage.table import ROWS, physical
+from crdtsync.storage.table.encoding import ROWS, physical
 
 from .node import Node
 from .rows import CELL, LATEST, SET, covers

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from crdtsync.clocks import ballots as rules
+from crdtsync.membership import votes as rules
 
 from .members import is_counted
 from .translate import to_ballot, to_records

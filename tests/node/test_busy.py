@@ -89,7 +89,7 @@ def test_what_has_begun_goes_on_and_says_so(node: Node) -> None:
 def test_what_an_interrupted_caller_asked_for_is_not_done(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     done: list[float] = []
     with busy(node, monkeypatch):
-        monkeypatch.setattr("crdtsync.node.looping.Question.wait", interrupted)
+        monkeypatch.setattr("crdtsync.node.engine_thread.Question.wait", interrupted)
         with pytest.raises(KeyboardInterrupt):
             node._network._loop.call(lambda now, wall: done.append(now))
         monkeypatch.undo()

@@ -24,8 +24,8 @@ from crdtsync.errors import (
     TokenLost,
     WaitTimeout,
 )
-from crdtsync.node.looping import EngineLoop
-from crdtsync.replication.transfers import Transfers
+from crdtsync.node.engine_thread import EngineLoop
+from crdtsync.replication.sync.transfers import Transfers
 
 DEADLINE = 30.0  # s
 

@@ -16,7 +16,8 @@ import crdtsync
 from crdtsync import Change, Node
 from crdtsync.backup import restore
 from crdtsync.errors import InvalidToken, TokenTooOld
-from crdtsync.node import consumers, watching
+from crdtsync.node import consumers
+from crdtsync.node import watcher as watching
 from tests.node.test_cluster import until
 from tests.node.test_watching import drain
 

@@ -24,16 +24,16 @@ from crdtsync.datatypes.record import single
 from crdtsync.datatypes.registry import TYPES, meanings_of
 from crdtsync.errors import BatchTooLarge, Closed, CrdtsyncError, FieldTypeError, Forked, RowDamaged
 from crdtsync.handles import records
-from crdtsync.node.buckets import Bucket
-from crdtsync.node.writing import Local
-from crdtsync.pure.drafts import Draft
-from crdtsync.pure.records import FastRecords
+from crdtsync.kernels.pure.drafts import Draft
+from crdtsync.kernels.pure.records import FastRecords
+from crdtsync.node.bucket import Bucket
+from crdtsync.node.local import Local
 from crdtsync.storage import txn
 from crdtsync.storage.bucket import Bucket as Rows
-from crdtsync.storage.disk import MemoryDisk
-from crdtsync.storage.maps import MemoryMap
 from crdtsync.storage.store import Store
-from crdtsync.storage.table import ROWS, physical
+from crdtsync.storage.table.encoding import ROWS, physical
+from crdtsync.storage.table.kv import MemoryMap
+from crdtsync.storage.wal.disk import MemoryDisk
 from tests.lengths import cases
 from tests.storage.helpers import NOW, check_inner, on_seams, open_store, publish, pull, rows_of
 

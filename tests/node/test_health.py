@@ -11,7 +11,7 @@ import pytest
 import crdtsync
 from crdtsync import Node
 from crdtsync.errors import WaitTimeout
-from crdtsync.storage.timing import BOUNDS, Timing
+from crdtsync.storage.util.timing import BOUNDS, Timing
 from tests.integration.waiting import until
 
 

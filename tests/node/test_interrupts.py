@@ -15,8 +15,8 @@ import pytest
 import crdtsync
 from crdtsync import Change, Node, handles
 from crdtsync.errors import Closed, SignalMisuse
-from crdtsync.storage.journal import Cut
-from crdtsync.storage.layers import Layer
+from crdtsync.storage.memtable import Layer
+from crdtsync.storage.wal.journal import Cut
 from tests.node.test_cluster import until
 from tests.storage.interrupting import interrupted
 

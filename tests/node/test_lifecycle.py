@@ -18,9 +18,9 @@ import pytest
 import crdtsync
 from crdtsync import Node
 from crdtsync.config import make_config
-from crdtsync.datatypes import values
 from crdtsync.errors import Closed, ConfigError, CrdtsyncError, Forked, StoreInUse
 from crdtsync.node.status import _text
+from crdtsync.rows import values
 from tests.node.test_cluster import until
 
 

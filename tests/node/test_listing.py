@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from crdtsync import Node
-from crdtsync.datatypes.rows import Row
+from crdtsync.rows.packed import Row
 from crdtsync.storage import bucket
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.bulk import SCAN_SLICE

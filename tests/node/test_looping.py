@@ -8,7 +8,7 @@ from collections import Counter
 from typing import Any
 from unittest.mock import Mock
 
-from crdtsync.node.looping import LINK_HIGH, EngineLoop
+from crdtsync.node.engine_thread import LINK_HIGH, EngineLoop
 from crdtsync.replication.messages import Bye
 
 LINK, DEADLINE = 1, 10.0  # s

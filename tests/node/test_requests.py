@@ -13,12 +13,12 @@ from msgspec.msgpack import encode
 
 import crdtsync
 from crdtsync import Node
-from crdtsync.datatypes.keys import top
 from crdtsync.datatypes.registry import BY_NAME, VERBS
 from crdtsync.errors import BatchMisuse, Closed, InvalidKey, WaitTimeout
 from crdtsync.handles.batches import Operation
-from crdtsync.node.writing import digest_of
-from crdtsync.storage.requests import DIGEST_BYTES
+from crdtsync.node.local import digest_of
+from crdtsync.rows.keys import top
+from crdtsync.storage.idempotency_table import DIGEST_BYTES
 
 
 def sell(node: Node, id: str, number: int = 1) -> Any:

@@ -10,7 +10,7 @@ import pytest
 from crdtsync import Node
 from crdtsync.errors import CrdtsyncError, DiskFull, MembershipMisuse
 from crdtsync.replication import peers as states
-from crdtsync.storage.rescue import encode_rescue, rescue_name
+from crdtsync.storage.sync.rescue_file import encode_rescue, rescue_name
 from tests.node.test_cluster import converge, until
 from tests.storage.helpers import add, bucket_of, increment, open_store, publish, pull, set_values
 

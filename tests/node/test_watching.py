@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from crdtsync import Change, Node
-from crdtsync.datatypes.txn import SLICE
 from crdtsync.errors import Closed, Forked, InvalidKey, InvalidToken, RowDamaged, SlowConsumer
-from crdtsync.node import reading
+from crdtsync.node import chunked_read
+from crdtsync.rows.txn import SLICE
 from tests.storage.helpers import PART, add, open_store, publish
 
 
@@ -133,7 +133,7 @@ def test_changes_during_the_telling_are_told_afterwards(node: Node) -> None:
 def test_writers_get_in_while_a_large_set_is_read_and_one_state_of_it_is_told(
     open_node: Any, monkeypatch: pytest.MonkeyPatch, values: bool
 ) -> None:
-    monkeypatch.setattr(reading, "SCAN_SLICE", SLICE)
+    monkeypatch.setattr(chunked_read, "SCAN_SLICE", SLICE)
     node = open_node(collect_interval=1000.0)
     large, last, moved = node.orset("s"), "99999", list[str]()
     large.update([*(f"{number:05}" for number in range(3 * SLICE)), last])

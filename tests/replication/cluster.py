@@ -13,15 +13,15 @@ import pytest
 
 from crdtsync import kernels
 from crdtsync.config import Config
-from crdtsync.datatypes.values import decode as decode_value
-from crdtsync.datatypes.values import encode as encode_value
 from crdtsync.errors import DiskFull, RowDamaged
 from crdtsync.replication.driver import Driver
 from crdtsync.replication.engine import Engine
 from crdtsync.replication.messages import Message
-from crdtsync.storage.disk import MemoryDisk
-from crdtsync.storage.maps import MemoryMap
+from crdtsync.rows.values import decode as decode_value
+from crdtsync.rows.values import encode as encode_value
 from crdtsync.storage.store import Store
+from crdtsync.storage.table.kv import MemoryMap
+from crdtsync.storage.wal.disk import MemoryDisk
 from crdtsync.transport.wire import decode, encode
 
 DELAY = 0.001  # s that a message takes

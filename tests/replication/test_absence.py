@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from crdtsync.clocks.ballots import absences, propose
-from crdtsync.clocks.members import EVICTED, MEMBER
 from crdtsync.config import ClusterSettings, Config
 from crdtsync.errors import ConfigError
-from crdtsync.replication import absence
-from crdtsync.replication.eviction import VOTES_TIMEOUT
+from crdtsync.membership.records import EVICTED, MEMBER
+from crdtsync.membership.votes import absences, propose
+from crdtsync.replication.cluster import auto_evict
+from crdtsync.replication.cluster.eviction import VOTES_TIMEOUT
 from crdtsync.replication.messages import Announce
 from tests.replication.cluster import Cluster, Node
 from tests.replication.test_gossip import mesh
@@ -64,7 +64,7 @@ def test_two_that_are_away_are_evicted_one_after_the_other() -> None:
     cluster, nodes = policed(5)
     for node in nodes[3:]:
         node.kill()
-    cluster.run(AFTER + 2 * absence.TURN + MARGIN + 2 * VOTES_TIMEOUT)
+    cluster.run(AFTER + 2 * auto_evict.TURN + MARGIN + 2 * VOTES_TIMEOUT)
     assert [[state(node, name) for name in ("n3", "n4")] for node in nodes[:3]] == [[EVICTED, EVICTED]] * 3
 
 

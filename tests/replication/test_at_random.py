@@ -13,15 +13,15 @@ from collections.abc import Callable
 
 import pytest
 
-from crdtsync.clocks.members import MEMBER, MemberRecord
 from crdtsync.clocks.vector import Clock, covers
+from crdtsync.devtools.sim.disk import Gone, SimDisk
 from crdtsync.errors import DiskFull, RowDamaged
+from crdtsync.membership.records import MEMBER, MemberRecord
 from crdtsync.replication import replica as verdicts
 from crdtsync.replication.replica import Incoming, Replica, Scan
-from crdtsync.sim.disk import Gone, SimDisk
 from crdtsync.storage.bucket import HIDDEN
 from crdtsync.storage.store import Store
-from crdtsync.storage.table import decode_row
+from crdtsync.storage.table.encoding import decode_row
 from tests.replication.cluster import BUCKET
 from tests.storage.helpers import NOW, batch, bucket_of, check_inner, config, met_in
 

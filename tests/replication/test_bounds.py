@@ -14,10 +14,10 @@ from crdtsync.clocks.hybrid import stamp_of_ms
 from crdtsync.clocks.vector import covers
 from crdtsync.replication import messages as m
 from crdtsync.replication import replica as verdicts
-from crdtsync.replication import transfers
-from crdtsync.replication.answers import Reading
-from crdtsync.replication.parking import PARKED_MAX, Parked, Parking
 from crdtsync.replication.replica import Incoming, Outgoing
+from crdtsync.replication.sync import transfers
+from crdtsync.replication.sync.delta_cache import Reading
+from crdtsync.replication.sync.reorder_buffer import PARKED_MAX, Parked, Parking
 from tests.replication.cluster import BUCKET, Cluster, Node, linked, row_key
 from tests.replication.test_gossip import mesh, sent
 

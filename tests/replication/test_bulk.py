@@ -10,7 +10,7 @@ from crdtsync import kernels
 from crdtsync.config import KIB, MIB
 from crdtsync.errors import Overloaded
 from crdtsync.replication import messages as m
-from crdtsync.replication.ports import Answer
+from crdtsync.replication.store_protocol import Answer
 from crdtsync.storage.txn import Txn
 from tests.replication.cluster import Cluster, Node, row_key
 from tests.replication.test_gossip import mesh, sent

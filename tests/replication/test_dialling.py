@@ -8,9 +8,9 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from crdtsync.clocks.members import EVICTED, LEFT
+from crdtsync.membership.records import EVICTED, LEFT
 from crdtsync.replication import messages as m
-from crdtsync.replication.core import NEVER
+from crdtsync.replication.context import NEVER
 from tests.replication.cluster import SPARSE, Cluster, Node, linked
 from tests.replication.test_bounds import fill, parts_slowly
 from tests.replication.test_eviction import evict

@@ -7,11 +7,11 @@ from collections.abc import Callable, Iterable
 import msgspec
 import pytest
 
-from crdtsync.clocks.ballots import binding, proposal
-from crdtsync.clocks.members import EVICTED, MEMBER, MemberRecord
 from crdtsync.errors import MembershipMisuse, QuorumMissing
+from crdtsync.membership.records import EVICTED, MEMBER, MemberRecord
+from crdtsync.membership.votes import binding, proposal
 from crdtsync.replication import messages as m
-from crdtsync.replication.eviction import VOTES_TIMEOUT
+from crdtsync.replication.cluster.eviction import VOTES_TIMEOUT
 from tests.replication.cluster import Cluster, Node, no_room
 from tests.replication.test_gossip import mesh
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from crdtsync.replication.failure import Detector, Lateness
+from crdtsync.replication.links.failure_detector import Detector, Lateness
 
 
 def beating(beats: int, interval: float = 1.0) -> tuple[Detector, float]:

@@ -13,12 +13,12 @@ import msgspec
 import pytest
 
 from crdtsync import kernels
-from crdtsync.clocks.members import EXPIRED, MEMBER, MemberRecord, Roster, join_members
 from crdtsync.datatypes.features import SUPPORTED
-from crdtsync.datatypes.values import encode
 from crdtsync.errors import UnsupportedByMember
-from crdtsync.replication import compatibility
+from crdtsync.membership.records import EXPIRED, MEMBER, MemberRecord, Roster, join_members
 from crdtsync.replication import messages as m
+from crdtsync.replication.cluster import compatibility
+from crdtsync.rows.values import encode
 from crdtsync.storage.store import Store
 from tests.replication.cluster import BUCKET, SPARSE, Cluster, Node, linked
 from tests.replication.test_gossip import mesh, sent
@@ -105,7 +105,7 @@ def test_features_are_no_part_of_the_digest_and_survive_a_relay_that_drops_them(
 def test_joins_and_restarts_of_new_nodes_never_refuse_a_write(
     settings: dict[str, int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("crdtsync.storage.membership.Gaps", lambda missing: pytest.fail(f"guarded for {missing}"))
+    monkeypatch.setattr("crdtsync.storage.identity.Gaps", lambda missing: pytest.fail(f"guarded for {missing}"))
     cluster, nodes = mesh(8, **settings)
     for node in nodes[:3]:
         node.kill()

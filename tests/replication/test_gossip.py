@@ -7,9 +7,9 @@ from collections.abc import Callable
 import msgspec
 import pytest
 
-from crdtsync.clocks.members import Roster
+from crdtsync.membership.records import Roster
 from crdtsync.replication import messages as m
-from crdtsync.replication.announcer import WHOLE_EVERY
+from crdtsync.replication.links.heartbeat import WHOLE_EVERY
 from tests.replication.cluster import BUCKET, DELAY, Cluster, Node
 
 

@@ -7,11 +7,11 @@ from typing import Any
 import msgspec
 import pytest
 
-from crdtsync.clocks.members import EVICTED, LEFT, MEMBER, MemberRecord
-from crdtsync.datatypes.rows import NO_ROWS, PackedRows
+from crdtsync.membership.records import EVICTED, LEFT, MEMBER, MemberRecord
 from crdtsync.replication import messages as m
 from crdtsync.replication.effects import Effect, Send
 from crdtsync.replication.validate import ID_MAX, SEQ_MAX
+from crdtsync.rows.packed import NO_ROWS, PackedRows
 from tests.replication.cluster import BUCKET, Cluster, Node
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from crdtsync.replication.lags import MARKS, Lags
+from crdtsync.replication.sync.lag import MARKS, Lags
 from tests.replication.cluster import BUCKET
 from tests.replication.test_eviction import evict
 from tests.replication.test_gossip import mesh

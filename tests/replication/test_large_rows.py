@@ -6,11 +6,11 @@ import pytest
 
 from crdtsync import kernels
 from crdtsync.config import ClusterSettings
-from crdtsync.datatypes.rows import NO_ROWS, PackedRows
-from crdtsync.datatypes.values import encode
 from crdtsync.errors import BadTransfer
 from crdtsync.replication import messages as m
-from crdtsync.replication.pieces import Pieces
+from crdtsync.replication.sync.fragments import Pieces
+from crdtsync.rows.packed import NO_ROWS, PackedRows
+from crdtsync.rows.values import encode
 from tests.replication.cluster import Cluster, Node
 from tests.replication.test_gossip import losing, mesh, sent
 

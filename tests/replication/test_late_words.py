@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from crdtsync.clocks.members import EXPIRED
+from crdtsync.membership.records import EXPIRED
 from crdtsync.replication import messages as m
 from tests.replication.cluster import BUCKET, Cluster, Node
 from tests.replication.test_gossip import mesh

@@ -6,8 +6,8 @@ import msgspec
 import pytest
 
 from crdtsync import kernels
-from crdtsync.clocks.members import EVICTED, EXPIRED, JOINING, LEFT, MEMBER, MemberRecord
 from crdtsync.errors import MembershipMisuse, QuorumMissing
+from crdtsync.membership.records import EVICTED, EXPIRED, JOINING, LEFT, MEMBER, MemberRecord
 from crdtsync.replication import messages as m
 from crdtsync.replication.effects import Persist, Send
 from tests.replication.cluster import BUCKET, SPARSE, Cluster, Node

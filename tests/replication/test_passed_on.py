@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from crdtsync.clocks.members import MemberRecord
+from crdtsync.membership.records import MemberRecord
 from crdtsync.replication import messages as m
 from tests.replication.cluster import BUCKET, SPARSE, no_room
 from tests.replication.test_gossip import mesh, sent

@@ -8,7 +8,7 @@ import pytest
 
 from crdtsync import kernels
 from crdtsync.config import ClusterSettings
-from crdtsync.datatypes.values import encode
+from crdtsync.rows.values import encode
 from tests.replication.cluster import SPARSE, Cluster, Node, row_key
 from tests.replication.test_gossip import mesh
 from tests.replication.test_transfers import heal

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 import pytest
 
 from crdtsync import kernels
-from crdtsync.clocks.members import EVICTED, JOINING, LEFT, MEMBER, MemberRecord
 from crdtsync.config import Config
+from crdtsync.membership.records import EVICTED, JOINING, LEFT, MEMBER, MemberRecord
 from crdtsync.replication import replica as verdicts
 from crdtsync.replication.replica import Incoming, Replica
 from crdtsync.storage.store import Store

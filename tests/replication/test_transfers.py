@@ -6,7 +6,7 @@ import pytest
 
 from crdtsync.replication import messages as m
 from crdtsync.replication.effects import Send
-from crdtsync.replication.transfers import TURN_LATE, TURN_PAUSE
+from crdtsync.replication.sync.transfers import TURN_LATE, TURN_PAUSE
 from tests.replication.cluster import BUCKET, Cluster, Node
 from tests.replication.test_gossip import mesh, sent
 

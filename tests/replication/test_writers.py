@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from crdtsync.replication import messages as m
-from crdtsync.storage import writers
+from crdtsync.storage.feed import writers
 from tests.replication.cluster import BUCKET, SPARSE, Cluster, Node
 from tests.replication.test_gossip import mesh, sent
 

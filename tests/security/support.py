@@ -11,8 +11,8 @@ from typing import Any
 
 import crdtsync
 from crdtsync.security.identity import CLIENT, NODE, OPERATOR, Identity
-from crdtsync.security.making import Pair, issue, make_authority
-from crdtsync.security.material import Paths
+from crdtsync.security.issue import Pair, issue, make_authority
+from crdtsync.security.keypair import Paths
 
 DEADLINE = 20.0  # s before a condition counts as never met
 QUICK = {"heartbeat_interval": 0.1, "pull_interval": 0.1, "reconnect_max": 0.2, "close_timeout": 1.0}

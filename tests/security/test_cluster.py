@@ -8,7 +8,7 @@ import pytest
 
 import crdtsync
 from crdtsync.errors import JoinError, ListenFailed
-from crdtsync.security.material import Paths
+from crdtsync.security.keypair import Paths
 from tests.proxy import Proxy
 from tests.security.support import agree, closing, node_pair, open_node, settings, until, write
 

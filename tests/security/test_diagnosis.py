@@ -16,10 +16,10 @@ import pytest
 from crdtsync.security.credentials import ServerCredentials, caller, channel_credentials, name_options
 from crdtsync.security.diagnosis import diagnose
 from crdtsync.security.files import TlsFiles
-from crdtsync.security.handshake import client_context
 from crdtsync.security.identity import ANY_NODE, server_name
-from crdtsync.security.making import Pair
-from crdtsync.security.material import Material, Paths, load
+from crdtsync.security.issue import Pair
+from crdtsync.security.keypair import Material, Paths, load
+from crdtsync.security.selftest import client_context
 from tests.proxy import Proxy
 from tests.security.support import authority, client_pair, node_pair, write
 

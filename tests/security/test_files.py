@@ -19,8 +19,8 @@ import crdtsync
 from crdtsync.errors import CertificateError, ConfigError
 from crdtsync.security.files import DAY, TlsFiles
 from crdtsync.security.identity import CLIENT, NODE, Identity
-from crdtsync.security.making import Pair, issue, make_authority, read_pair
-from crdtsync.security.material import FILE_BYTES_MAX, Paths, load
+from crdtsync.security.issue import Pair, issue, make_authority, read_pair
+from crdtsync.security.keypair import FILE_BYTES_MAX, Paths, load
 from tests.security.support import (
     agree,
     authority,

@@ -19,7 +19,7 @@ from crdtsync.security.identity import (
     parse_uri,
     server_name,
 )
-from crdtsync.security.making import issue, make_authority, read_certificates
+from crdtsync.security.issue import issue, make_authority, read_certificates
 from crdtsync.security.validity import not_after
 from tests.security.support import authority
 

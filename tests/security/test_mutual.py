@@ -17,14 +17,14 @@ from grpc.experimental import session_cache
 import crdtsync
 from crdtsync.config import Config
 from crdtsync.errors import InsecureAddress, JoinError
-from crdtsync.node import shell
+from crdtsync.node import node as shell
 from crdtsync.security import credentials
 from crdtsync.security.credentials import channel_credentials, name_options
+from crdtsync.security.failed_handshakes import Handshakes
 from crdtsync.security.files import TlsFiles
-from crdtsync.security.handshakes import Handshakes
 from crdtsync.security.identity import ANY_NODE
-from crdtsync.security.making import Pair
-from crdtsync.security.material import Paths
+from crdtsync.security.issue import Pair
+from crdtsync.security.keypair import Paths
 from crdtsync.transport.encryption import Encryption
 from crdtsync.transport.grpc import EXCHANGE, INTRODUCE, GrpcTransport
 from crdtsync.transport.outages import LASTING

@@ -173,7 +173,7 @@ def test_sets_are_told_exactly_and_page_by_page(node: crdtsync.Node, caller: Cal
 
 
 def test_packed_answers_are_the_canonical_bytes(node: crdtsync.Node, caller: Caller) -> None:
-    from crdtsync.datatypes.values import encode
+    from crdtsync.rows.values import encode
 
     node.lwwregister("l").set({"a": (1, 2)})
     node.map("m").orset("s").add("x")

@@ -15,7 +15,7 @@ import pytest
 import crdtsync
 from crdtsync import errors
 from crdtsync.clocks.tokens import make_token
-from crdtsync.datatypes.values import encode
+from crdtsync.rows.values import encode
 from crdtsync.service.errors import STATUS, status_of
 from crdtsync.transport.pb import admin_pb2 as admin
 from crdtsync.transport.pb import data_pb2 as pb

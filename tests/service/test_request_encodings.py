@@ -13,9 +13,9 @@ import pytest
 
 from crdtsync import kernels
 from crdtsync.config import ClusterSettings
-from crdtsync.datatypes import values
 from crdtsync.errors import CrdtsyncError
-from crdtsync.pure import requests as pure
+from crdtsync.kernels.pure import requests as pure
+from crdtsync.rows import values
 from crdtsync.service.operations import Operations
 from crdtsync.service.places import Places
 from crdtsync.transport.pb import data_pb2 as pb

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 import crdtsync
-from crdtsync.storage.layout import RECEIVED
+from crdtsync.storage.filenames import RECEIVED
 from crdtsync.transport.pb import admin_pb2 as pb
 from tests.backup.helpers import opened
 from tests.backup.test_merge import lost_write

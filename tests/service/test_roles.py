@@ -12,7 +12,7 @@ import grpc
 import pytest
 
 import crdtsync
-from crdtsync.security.making import Pair
+from crdtsync.security.issue import Pair
 from crdtsync.transport.pb import admin_pb2 as admin
 from crdtsync.transport.pb import data_pb2 as pb
 from tests.security.support import client_pair, node_pair, operator_pair, settings, write

@@ -21,7 +21,7 @@ from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoRe
 import crdtsync
 from crdtsync.errors import Closed, ConfigError, InsecureAddress, ListenFailed
 from crdtsync.security.identity import ANY_NODE
-from crdtsync.security.making import Pair
+from crdtsync.security.issue import Pair
 from crdtsync.transport.pb import data_pb2 as pb
 from tests.integration.waiting import until
 from tests.security.support import authority, client_pair, node_pair, settings, write

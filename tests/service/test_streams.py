@@ -13,7 +13,7 @@ import pytest
 
 import crdtsync
 from crdtsync.errors import ServerBusy
-from crdtsync.service.calls import CallerGone, Calls
+from crdtsync.service.interceptor import CallerGone, Calls
 from crdtsync.transport.pb import admin_pb2 as admin
 from crdtsync.transport.pb import data_pb2 as pb
 from tests.integration.waiting import until

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 
-from crdtsync.client.answers import plain
-from crdtsync.datatypes.values import encode, features_of
+from crdtsync.client.core.decode import plain
 from crdtsync.errors import InvalidValue
+from crdtsync.rows.values import encode, features_of
 from crdtsync.service.values import Limits, from_payload, make_value, read_value
 from crdtsync.transport.pb import data_pb2 as pb
 from tests.datatypes.test_values import anything

@@ -10,10 +10,10 @@ import msgspec
 import pytest
 
 from crdtsync import kernels
-from crdtsync.sim import __main__ as program
-from crdtsync.sim import run, trial
-from crdtsync.sim.campaign import FAULTS, Report, campaign
-from crdtsync.sim.plan import draw, without
+from crdtsync.devtools.sim import __main__ as program
+from crdtsync.devtools.sim import run, runner
+from crdtsync.devtools.sim.campaign import FAULTS, Report, campaign
+from crdtsync.devtools.sim.plan import draw, without
 from tests.sim.test_planted_bugs import skip_a_delta
 
 pytestmark = pytest.mark.skipif(kernels.IMPLEMENTATION != "native", reason="what is counted is the same on both")
@@ -73,7 +73,7 @@ def test_a_failure_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_seed_that_failed_runs_again_when_the_campaign_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its judge may have been mended."""
     with monkeypatch.context() as hasty:
-        hasty.setattr(trial, "SETTLE_MAX", 0.0)
+        hasty.setattr(runner, "SETTLE_MAX", 0.0)
         report = campaign(5, 5, draw)
     assert list(report.failed) == ["5"]
     report = campaign(5, 6, draw, begun=report)

@@ -8,8 +8,8 @@ import sys
 
 import pytest
 
-from crdtsync.sim import run
-from crdtsync.sim.plan import draw
+from crdtsync.devtools.sim import run
+from crdtsync.devtools.sim.plan import draw
 
 SEEDS = range(500, 506)
 
@@ -23,7 +23,7 @@ def test_a_seed_replays_exactly(seed: int) -> None:
 
 
 def test_a_seed_replays_in_another_process() -> None:
-    program = "from crdtsync.sim import run\nprint([run(seed).trace_hash for seed in range(500, 502)])"
+    program = "from crdtsync.devtools.sim import run\nprint([run(seed).trace_hash for seed in range(500, 502)])"
     here = str([run(seed).trace_hash for seed in range(500, 502)])
     for hash_seed in ("1", "4711"):
         result = subprocess.run(

@@ -8,13 +8,13 @@ from functools import partial
 import pytest
 
 from crdtsync.datatypes import pncounter
-from crdtsync.datatypes.keys import top
+from crdtsync.devtools.sim.disk import SECTOR, Gone, SimDisk
+from crdtsync.devtools.sim.plan import draw
+from crdtsync.devtools.sim.settings import node_config
 from crdtsync.errors import DiskFull
-from crdtsync.sim.disk import SECTOR, Gone, SimDisk
-from crdtsync.sim.plan import draw
-from crdtsync.sim.settings import node_config
-from crdtsync.storage.maps import Changes
+from crdtsync.rows.keys import top
 from crdtsync.storage.store import Store
+from crdtsync.storage.table.kv import Changes
 
 
 @pytest.mark.parametrize("seed", range(50))

@@ -11,10 +11,10 @@ import pytest
 
 from crdtsync import kernels
 from crdtsync.datatypes import escrow, expiry, ledger, ranked, record, reservations
-from crdtsync.sim import __main__ as program
-from crdtsync.sim import run
-from crdtsync.sim.plan import Plan, basic, draw
-from crdtsync.sim.stock import StockAudit
+from crdtsync.devtools.sim import __main__ as program
+from crdtsync.devtools.sim import run
+from crdtsync.devtools.sim.plan import Plan, basic, draw
+from crdtsync.devtools.sim.stock import StockAudit
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.txn import Txn
 

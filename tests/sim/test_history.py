@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
+from crdtsync.devtools.sim.history import Fact, History
+from crdtsync.devtools.sim.world import Violation
 from crdtsync.kernels import CELL, LATEST, PRESENCE, VALUES
-from crdtsync.sim.history import Fact, History
-from crdtsync.sim.world import Violation
 
 ROW = b"key\0o"
 

@@ -9,23 +9,24 @@ from typing import Any
 import pytest
 
 from crdtsync import kernels
-from crdtsync.clocks.members import MEMBER, Roster
+from crdtsync.devtools.sim import run
+from crdtsync.devtools.sim.fast_path import ShortWay
+from crdtsync.devtools.sim.plan import Plan, basic
+from crdtsync.devtools.sim.runner import Verdict
+from crdtsync.membership.records import MEMBER, Roster
+from crdtsync.replication.cluster.membership import Membership
 from crdtsync.replication.engine import Engine
-from crdtsync.replication.membership import Membership
+from crdtsync.replication.lost_events import Tokens
 from crdtsync.replication.replica import APPLIED, STAGED, STALE_BASE, Incoming, Replica, split_rows
-from crdtsync.replication.tokens import Tokens
-from crdtsync.replication.transfers import Transfers
-from crdtsync.sim import run
-from crdtsync.sim.plan import Plan, basic
-from crdtsync.sim.shortway import ShortWay
-from crdtsync.sim.trial import Verdict
-from crdtsync.storage import receiving, recovery
-from crdtsync.storage.journal import Cut, Journal
-from crdtsync.storage.layers import Layer
-from crdtsync.storage.replacing import Replacing
-from crdtsync.storage.replay import Ending
+from crdtsync.replication.sync.transfers import Transfers
+from crdtsync.storage import recovery
+from crdtsync.storage.memtable import Layer
 from crdtsync.storage.store import Store
+from crdtsync.storage.sync import delta_apply
+from crdtsync.storage.sync.resync import Replacing
 from crdtsync.storage.txn import Txn
+from crdtsync.storage.wal.journal import Cut, Journal
+from crdtsync.storage.wal.replay import Ending
 
 pytestmark = pytest.mark.skipif(kernels.IMPLEMENTATION != "native", reason="what finds bugs is the same on both")
 Patch = pytest.MonkeyPatch
@@ -58,18 +59,18 @@ def claim_too_much(patch: Patch) -> None:
 
 def lose_removals_in_a_merge(patch: Patch) -> None:
     """A row that was removed elsewhere stays as it is."""
-    merge = receiving.rows_merge
+    merge = delta_apply.rows_merge
 
     def stubborn(keys: Any, current: list[Any], incoming: list[Any], *rest: Any) -> Any:
         pairs = zip(current, incoming, strict=True)
         return merge(keys, current, [m if m is not None and kernels.row_dead(row) else row for m, row in pairs], *rest)
 
-    patch.setattr(receiving, "rows_merge", stubborn)
+    patch.setattr(delta_apply, "rows_merge", stubborn)
 
 
 def decide_ties_by_arrival(patch: Patch) -> None:
     """Of two register writes with one stamp each replica keeps the one that it had first."""
-    merge = receiving.rows_merge
+    merge = delta_apply.rows_merge
 
     def tied(mine: Any, row: Any) -> bool:
         if mine is None or not kernels.row_kind(mine) == kernels.row_kind(row) == kernels.LATEST:
@@ -80,7 +81,7 @@ def decide_ties_by_arrival(patch: Patch) -> None:
         pairs = zip(current, incoming, strict=True)
         return merge(keys, current, [m if tied(m, row) else row for m, row in pairs], *rest)
 
-    patch.setattr(receiving, "rows_merge", partial)
+    patch.setattr(delta_apply, "rows_merge", partial)
 
 
 def apply_parts_as_they_come(patch: Patch) -> None:

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from crdtsync import kernels
-from crdtsync.sim import run
-from crdtsync.sim.plan import basic
+from crdtsync.devtools.sim import run
+from crdtsync.devtools.sim.plan import basic
 from tests.lengths import ALL_CASES, cases
 
 SEEDS = 200 if ALL_CASES and kernels.IMPLEMENTATION == "native" else 50  # the pure kernels are many times slower

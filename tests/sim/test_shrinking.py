@@ -6,11 +6,11 @@ import msgspec
 import pytest
 
 from crdtsync import kernels
-from crdtsync.sim import __main__ as program
-from crdtsync.sim import run
-from crdtsync.sim.faults import Nemesis
-from crdtsync.sim.plan import CLOCKS, STRIKES, TROUBLES, WEATHER, draw, without
-from crdtsync.sim.shrinking import Case, kind_of, shrink, simpler
+from crdtsync.devtools.sim import __main__ as program
+from crdtsync.devtools.sim import run
+from crdtsync.devtools.sim.faults import Nemesis
+from crdtsync.devtools.sim.plan import CLOCKS, STRIKES, TROUBLES, WEATHER, draw, without
+from crdtsync.devtools.sim.shrink import Case, kind_of, shrink, simpler
 from tests.lengths import cases
 from tests.sim.test_planted_bugs import skip_a_delta
 
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.skipif(kernels.IMPLEMENTATION != "native", reason="shri
 @pytest.mark.timeout(600)
 def test_a_failing_seed_is_shrunk(monkeypatch: pytest.MonkeyPatch) -> None:
     skip_a_delta(monkeypatch)
-    monkeypatch.setattr("crdtsync.sim.shrinking.SEEDS", cases(2))
+    monkeypatch.setattr("crdtsync.devtools.sim.shrink.SEEDS", cases(2))
     seed = next(seed for seed in range(5) if not run(seed).ok)
     lines: list[str] = []
     case = shrink(seed, told=lines.append)

@@ -7,9 +7,9 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from crdtsync.sim.__main__ import main
-from crdtsync.sim.plots import CURVES
-from crdtsync.sim.study import FILE, Figures, Study, measure
+from crdtsync.devtools.sim.__main__ import main
+from crdtsync.devtools.sim.plots import CURVES
+from crdtsync.devtools.sim.study import FILE, Figures, Study, measure
 
 COMMAND = ["--nodes", "3,5", "--loss", "0,20", "--seconds", "1", "--seed", "3", "--report"]
 

@@ -15,15 +15,15 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from crdtsync.clocks.members import MEMBER, MemberRecord
 from crdtsync.clocks.tokens import make_token
 from crdtsync.datatypes import cursor
 from crdtsync.kernels import cell_add, cell_at, row_cell
-from crdtsync.storage import facts
-from crdtsync.storage.facts import payload
-from crdtsync.storage.requests import DIGEST_BYTES, Entry, Request
+from crdtsync.membership.records import MEMBER, MemberRecord
+from crdtsync.storage.idempotency_table import DIGEST_BYTES, Entry, Request
 from crdtsync.storage.store import Store
 from crdtsync.storage.txn import Txn
+from crdtsync.storage.wal import record_types
+from crdtsync.storage.wal.record_types import payload
 from tests.storage.helpers import (
     add,
     increment,
@@ -85,7 +85,7 @@ def journal_run(store: Store) -> None:
     before = bucket.get(key)
     image = cell_add(before, actor, first, 1, 0)
     _, _, _, ups, downs, *_ = row_cell(image)
-    store.journal.tail.append_run(payload(facts.RUN, bucket.number, actor, key, image), first, ups, downs)
+    store.journal.tail.append_run(payload(record_types.RUN, bucket.number, actor, key, image), first, ups, downs)
     store.journal.tail.step(first + 1, ups + 10, downs)
     store.journal.tail.step(first + 5, ups + 10, downs + 4)
     after = cell_at(image, actor, first + 5, ups + 10, downs + 4)

@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Any
 
 from crdtsync.config import Config
-from crdtsync.datatypes import values
 from crdtsync.errors import DiskFull
 from crdtsync.kernels import (
     cell_add,
@@ -24,12 +23,13 @@ from crdtsync.kernels import (
     rows_digest,
     values_set,
 )
+from crdtsync.rows import values
 from crdtsync.storage.bucket import Bucket
-from crdtsync.storage.disk import Disk
-from crdtsync.storage.maps import Changes, MemoryMap
-from crdtsync.storage.requests import Entry
+from crdtsync.storage.idempotency_table import Entry
 from crdtsync.storage.store import Store
+from crdtsync.storage.table.kv import Changes, MemoryMap
 from crdtsync.storage.txn import Txn
+from crdtsync.storage.wal.disk import Disk
 
 PART = 1 << 20
 NO_BOUND = 1 << 40

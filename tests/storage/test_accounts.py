@@ -8,14 +8,14 @@ from typing import Any
 
 import pytest
 
-from crdtsync.clocks.members import MEMBER, MemberRecord
 from crdtsync.clocks.vector import covers
 from crdtsync.errors import Closed, DiskFull, RowDamaged, StoreDamaged
-from crdtsync.storage.disk import MemoryDisk, Segment
-from crdtsync.storage.maps import Changes, MemoryMap
-from crdtsync.storage.records import HEADER_SIZE, decode_header, segment_name, segment_number
+from crdtsync.membership.records import MEMBER, MemberRecord
 from crdtsync.storage.store import Store
-from crdtsync.storage.table import LOG, ROWS, physical
+from crdtsync.storage.table.encoding import LOG, ROWS, physical
+from crdtsync.storage.table.kv import Changes, MemoryMap
+from crdtsync.storage.wal.disk import MemoryDisk, Segment
+from crdtsync.storage.wal.framing import HEADER_SIZE, decode_header, segment_name, segment_number
 from tests.storage.helpers import (
     NO_BOUND,
     PART,

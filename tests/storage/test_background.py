@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from crdtsync.errors import JournalFailed, TableFailed
-from crdtsync.storage import lmdb_map
 from crdtsync.storage.background import Background
+from crdtsync.storage.table import lmdb_kv
 from tests.storage.helpers import add, bucket_of, check_inner, increment, open_store, rows_of
 
 
@@ -36,7 +36,7 @@ def test_writes_become_durable_and_reach_the_table(tmp_path: Path) -> None:
 
 
 def test_a_pause_of_writing_gives_memory_back(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(lmdb_map, "SWOLLEN", 100)
+    monkeypatch.setattr(lmdb_kv, "SWOLLEN", 100)
     store = open_store(tmp_path / "s", checkpoint_interval=0.05)
     store.transact("default", lambda txn: [add(txn, "s", number) for number in range(101)])
     rows = rows_of(store)
@@ -54,7 +54,7 @@ def test_a_pause_of_writing_gives_memory_back(tmp_path: Path, monkeypatch: pytes
 def test_many_threads_write_read_and_digest_while_checkpoints_run(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, swollen: int
 ) -> None:
-    monkeypatch.setattr(lmdb_map, "SWOLLEN", swollen)
+    monkeypatch.setattr(lmdb_kv, "SWOLLEN", swollen)
     store = open_store(tmp_path / "s", checkpoint_interval=0.01, segment_bytes=1 << 18, dirty_bytes_max=1 << 20)
     background, errors = Background(store), []
     background.start()

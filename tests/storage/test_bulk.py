@@ -7,9 +7,9 @@ from typing import Any, cast
 
 import pytest
 
-from crdtsync.datatypes.columns import keys_of
 from crdtsync.errors import RowDamaged
 from crdtsync.kernels import cell_add
+from crdtsync.rows.columns import keys_of
 from crdtsync.storage import bulk
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.cache import ROW_OVERHEAD, Cache

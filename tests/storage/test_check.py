@@ -11,8 +11,8 @@ import pytest
 
 from crdtsync.errors import ForeignDirectory, StoreDamaged, StoreInUse
 from crdtsync.kernels import encode_log, encode_row
-from crdtsync.storage.check import check, counted
-from crdtsync.storage.table import (
+from crdtsync.storage.integrity.check import check, counted
+from crdtsync.storage.table.encoding import (
     ACTORS,
     BUCKETS,
     DEAD,

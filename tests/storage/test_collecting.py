@@ -7,8 +7,8 @@ import random
 import pytest
 
 from crdtsync.kernels import LATEST, row_covered, row_dead, row_kind, row_latest
-from crdtsync.storage.disk import MemoryDisk
-from crdtsync.storage.maps import MemoryMap
+from crdtsync.storage.table.kv import MemoryMap
+from crdtsync.storage.wal.disk import MemoryDisk
 from tests.storage.helpers import (
     NOW,
     add,

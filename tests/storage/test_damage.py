@@ -10,12 +10,12 @@ import pytest
 
 from crdtsync.errors import RowDamaged, StoreDamaged
 from crdtsync.kernels import LOG_KEY
-from crdtsync.storage import serving
-from crdtsync.storage.disk import MemoryDisk
-from crdtsync.storage.maps import MemoryMap
 from crdtsync.storage.store import Store
-from crdtsync.storage.table import LOG, ROWS, decode_log, displaced, physical
+from crdtsync.storage.sync import delta_reader
+from crdtsync.storage.table.encoding import LOG, ROWS, decode_log, displaced, physical
+from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.view import View
+from crdtsync.storage.wal.disk import MemoryDisk
 from tests.storage.helpers import (
     NO_BOUND,
     PART,
@@ -249,13 +249,13 @@ def test_a_row_whose_key_is_damaged_can_be_read_again_once_the_journal_has_broug
     assert len(bucket_of(again).scan(b"s\0")) == 1
 
 
-@pytest.mark.parametrize("few", [serving.FEW, 0])
+@pytest.mark.parametrize("few", [delta_reader.FEW, 0])
 @pytest.mark.parametrize("item", [3, "x" * 600])
 def test_a_row_whose_key_is_damaged_is_missed_by_who_serves_it(
     item: Any, few: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Nobody had looked, and the others took the claim without the row: it was gone for good."""
-    monkeypatch.setattr(serving, "FEW", few)
+    monkeypatch.setattr(delta_reader, "FEW", few)
     a, b, (_, table) = damaged_pair([])
     a.transact("default", lambda txn: [add(txn, "t", item), add(txn, "t", 4)])
     a.checkpoint()

@@ -7,16 +7,16 @@ from typing import Any
 
 import pytest
 
-from crdtsync.datatypes.keys import object_prefix
 from crdtsync.errors import TokenTooOld
 from crdtsync.kernels import row_dead
-from crdtsync.storage import changes
-from crdtsync.storage.changes import LogScan, read_objects
-from crdtsync.storage.deletions import STATE
-from crdtsync.storage.disk import MemoryDisk
-from crdtsync.storage.maps import MemoryMap
+from crdtsync.rows.keys import object_prefix
+from crdtsync.storage.feed import changes
+from crdtsync.storage.feed.changes import LogScan, read_objects
+from crdtsync.storage.feed.deletion_log import STATE
 from crdtsync.storage.store import Store
-from crdtsync.storage.table import DELETIONS, LOG, META
+from crdtsync.storage.table.encoding import DELETIONS, LOG, META
+from crdtsync.storage.table.kv import MemoryMap
+from crdtsync.storage.wal.disk import MemoryDisk
 from tests.storage.helpers import NOW, PART, add, batch, on_seams, open_store, publish, pull, rows_of, set_register
 
 BUCKET = "default"

@@ -22,10 +22,10 @@ from crdtsync.errors import (
     StoreInUse,
     UnsupportedFormat,
 )
-from crdtsync.storage import lmdb_map
-from crdtsync.storage.check import check
 from crdtsync.storage.directory import Directory, check_marker, write_marker
-from crdtsync.storage.lmdb_map import LmdbSnapshot
+from crdtsync.storage.integrity.check import check
+from crdtsync.storage.table import lmdb_kv
+from crdtsync.storage.table.lmdb_kv import LmdbSnapshot
 from tests.storage.helpers import add, batch, open_store, rows_of, state_of
 
 NOBODY = 65_534
@@ -192,7 +192,7 @@ def test_pages_that_make_no_sense_are_damage(tmp_path: Path, monkeypatch: pytest
     for read in (lambda: snapshot.get("rows", b"k"), lambda: list(snapshot.range("rows", b""))):
         with pytest.raises(StoreDamaged, match="cannot read"):
             read()
-    monkeypatch.setattr(lmdb_map, "existing", fail)
+    monkeypatch.setattr(lmdb_kv, "existing", fail)
     with pytest.raises(StoreDamaged, match="cannot read"):
         open_store(tmp_path / "s")
     monkeypatch.undo()

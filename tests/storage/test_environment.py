@@ -12,14 +12,14 @@ import pytest
 
 import crdtsync
 from crdtsync.errors import StoreDamaged
-from crdtsync.storage.check import check
-from crdtsync.storage.lmdb_map import check_file
+from crdtsync.storage.integrity.check import check
+from crdtsync.storage.table.lmdb_kv import check_file
 
 # Writes a journal, a table, a salvaged table, a backup and every frame between two nodes into one directory.
 PROGRAM = """
 import pathlib, shutil, sys
 import crdtsync
-from crdtsync.storage.salvage import salvage
+from crdtsync.storage.integrity.salvage import salvage
 from crdtsync.transport.grpc import GrpcTransport
 
 root = pathlib.Path(sys.argv[1])

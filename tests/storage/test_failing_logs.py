@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from crdtsync.storage.maps import MemoryMap
+from crdtsync.storage.table.kv import MemoryMap
 from tests.storage.helpers import add, on_seams, open_store
 from tests.storage.test_runs import COMPILED
 from tests.storage.test_syncing import SlowDisk

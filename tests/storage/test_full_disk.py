@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from crdtsync.errors import CrdtsyncError, DiskFull
-from crdtsync.storage.disk import MemoryDisk
-from crdtsync.storage.maps import MemoryMap
 from crdtsync.storage.store import Store
+from crdtsync.storage.table.kv import MemoryMap
+from crdtsync.storage.wal.disk import MemoryDisk
 from tests.storage.helpers import (
     Refusing,
     add,

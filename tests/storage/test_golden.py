@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from crdtsync.errors import TokenTooOld
-from crdtsync.storage.check import check
+from crdtsync.storage.integrity.check import check
 from tests.integration.released import Released, ReleasedError, unpack_release
 from tests.storage.golden import GOLDEN, SETTINGS, described, make
 from tests.storage.helpers import add, check_inner, open_store

@@ -10,12 +10,12 @@ import pytest
 
 from crdtsync.errors import DiskFull
 from crdtsync.kernels import row_dead
-from crdtsync.storage import layers
-from crdtsync.storage.disk import MemoryDisk
-from crdtsync.storage.maps import MemoryMap
-from crdtsync.storage.requests import Request
+from crdtsync.storage import memtable
+from crdtsync.storage.idempotency_table import Request
 from crdtsync.storage.store import Store
+from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.txn import Txn
+from crdtsync.storage.wal.disk import MemoryDisk
 from tests.storage.helpers import (
     Refusing,
     add,
@@ -118,7 +118,7 @@ def test_an_interrupt_while_a_checkpoint_waits_for_the_lock_at_its_end_wakes_the
 
 
 def test_an_interrupt_of_a_digest_leaves_it_right(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(layers, "FOLD", 1)
+    monkeypatch.setattr(memtable, "FOLD", 1)
     for point in count(1):
         store = on_seams(MemoryDisk(), MemoryMap())
         write(store, 1)

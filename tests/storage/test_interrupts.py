@@ -17,17 +17,20 @@ from typing import Any
 import pytest
 
 import crdtsync
-from crdtsync import kernels, pure
-from crdtsync.datatypes import orset, values
-from crdtsync.datatypes.keys import top
+from crdtsync import kernels
+from crdtsync.datatypes import orset
 from crdtsync.errors import JournalFailed, SignalMisuse
-from crdtsync.node.listeners import Hub
-from crdtsync.storage import journal, layers
-from crdtsync.storage.disk import MemoryDisk
-from crdtsync.storage.files import full_disk
-from crdtsync.storage.maps import MemoryMap
-from crdtsync.storage.requests import Request
+from crdtsync.kernels import pure
+from crdtsync.node.notifier import Hub
+from crdtsync.rows import values
+from crdtsync.rows.keys import top
+from crdtsync.storage import memtable
+from crdtsync.storage.idempotency_table import Request
 from crdtsync.storage.store import Store
+from crdtsync.storage.table.kv import MemoryMap
+from crdtsync.storage.wal import journal
+from crdtsync.storage.wal.disk import MemoryDisk
+from crdtsync.storage.wal.mmap_disk import full_disk
 from tests.storage.helpers import (
     add,
     bucket_of,
@@ -500,14 +503,14 @@ def test_the_handler_of_a_signal_may_read_the_log_in_the_middle_of_a_reading(mon
     publish(store)
     server = with_much()
     pull(store, server)
-    bucket, enter = bucket_of(store), layers.layer_note
+    bucket, enter = bucket_of(store), memtable.layer_note
 
     def enter_interrupted(*part: Any) -> None:
         enter(*part)
         monkeypatch.undo()
         assert len(bucket.changed_since({})) == 3
 
-    monkeypatch.setattr(layers, "layer_note", enter_interrupted)
+    monkeypatch.setattr(memtable, "layer_note", enter_interrupted)
     assert len(bucket.changed_since({})) == 3
 
 

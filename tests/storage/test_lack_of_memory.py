@@ -12,9 +12,9 @@ from functools import partial
 import pytest
 
 from crdtsync.errors import JournalFailed
-from crdtsync.storage.disk import MemoryDisk
-from crdtsync.storage.maps import MemoryMap
 from crdtsync.storage.store import Store
+from crdtsync.storage.table.kv import MemoryMap
+from crdtsync.storage.wal.disk import MemoryDisk
 from tests.storage.helpers import add, check_inner, element, on_seams, publish, remove, rows_of, state_of
 from tests.storage.test_interrupts import found, merge_a_backup, take_all, with_a_floor, with_much
 from tests.storage.test_runs import COMPILED, counter, value

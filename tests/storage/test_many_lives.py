@@ -17,13 +17,14 @@ from typing import Any
 
 import pytest
 
-from crdtsync.datatypes import pncounter, values
-from crdtsync.datatypes.keys import top
+from crdtsync.datatypes import pncounter
+from crdtsync.devtools.sim.disk import Gone, SimDisk
 from crdtsync.errors import DiskFull, JournalFailed, TableFailed
 from crdtsync.handles import PNCounter
 from crdtsync.kernels import row_cell_value, row_dead, row_latest
-from crdtsync.sim.disk import Gone, SimDisk
-from crdtsync.storage.requests import DIGEST_BYTES, Request
+from crdtsync.rows import values
+from crdtsync.rows.keys import top
+from crdtsync.storage.idempotency_table import DIGEST_BYTES, Request
 from crdtsync.storage.store import Store
 from crdtsync.storage.txn import Txn
 from tests.storage.helpers import (

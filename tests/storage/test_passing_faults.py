@@ -13,11 +13,11 @@ from typing import Any
 import pytest
 
 from crdtsync.errors import CrdtsyncError, DiskFull, JournalFailed, RowDamaged, TableFailed
-from crdtsync.storage import trust
 from crdtsync.storage.background import Background
-from crdtsync.storage.disk import MemoryDisk
-from crdtsync.storage.maps import Changes, MemoryMap
+from crdtsync.storage.integrity import clean_shutdown
 from crdtsync.storage.store import Store
+from crdtsync.storage.table.kv import Changes, MemoryMap
+from crdtsync.storage.wal.disk import MemoryDisk
 from tests.storage.helpers import (
     add,
     begin_segment,
@@ -324,7 +324,7 @@ def test_a_store_lets_go_of_its_directory_whatever_goes_wrong_at_its_end(
 
     with monkeypatch.context() as patch:
         if where == "note":
-            patch.setattr(trust, "open", refuse, raising=False)
+            patch.setattr(clean_shutdown, "open", refuse, raising=False)
         else:
             patch.setattr(store.table, "commit", refuse)
         store.close()

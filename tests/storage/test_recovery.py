@@ -6,14 +6,14 @@ import random
 
 import pytest
 
+from crdtsync.devtools.sim.disk import SECTOR
 from crdtsync.errors import CrdtsyncError, JournalFailed, StoreDamaged
-from crdtsync.sim.disk import SECTOR
-from crdtsync.storage import journal
-from crdtsync.storage.disk import MemoryDisk, MemorySegment
-from crdtsync.storage.maps import MemoryMap
-from crdtsync.storage.records import HEADER_SIZE, decode_header, encode_header, segment_name, segment_number
-from crdtsync.storage.requests import DIGEST_BYTES, Request
+from crdtsync.storage.idempotency_table import DIGEST_BYTES, Request
 from crdtsync.storage.store import Store
+from crdtsync.storage.table.kv import MemoryMap
+from crdtsync.storage.wal import journal
+from crdtsync.storage.wal.disk import MemoryDisk, MemorySegment
+from crdtsync.storage.wal.framing import HEADER_SIZE, decode_header, encode_header, segment_name, segment_number
 from tests.storage.helpers import (
     add,
     batch,

@@ -6,15 +6,15 @@ from typing import Any
 
 import pytest
 
-from crdtsync.datatypes.rows import Applied
 from crdtsync.errors import BadTransfer, DiskFull, RowDamaged
 from crdtsync.kernels import row_context
+from crdtsync.rows.packed import Applied
 from crdtsync.storage.bucket import DROPPED
-from crdtsync.storage.disk import MemoryDisk
-from crdtsync.storage.maps import MemoryMap
-from crdtsync.storage.rescue import decode_rescue
 from crdtsync.storage.store import Store
-from crdtsync.storage.table import ROWS, physical
+from crdtsync.storage.sync.rescue_file import decode_rescue
+from crdtsync.storage.table.encoding import ROWS, physical
+from crdtsync.storage.table.kv import MemoryMap
+from crdtsync.storage.wal.disk import MemoryDisk
 from tests.storage.helpers import (
     NO_BOUND,
     PART,

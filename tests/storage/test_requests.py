@@ -11,15 +11,15 @@ from typing import Any
 import lmdb
 import pytest
 
+from crdtsync.devtools.sim.disk import Gone, SimDisk
 from crdtsync.errors import BatchMisuse, BatchTooLarge, JournalFailed, Overloaded, StoreDamaged, TableFailed
-from crdtsync.sim.disk import Gone, SimDisk
-from crdtsync.storage.check import check
-from crdtsync.storage.disk import MemoryDisk
-from crdtsync.storage.maps import Changes, MemoryMap
-from crdtsync.storage.requests import DIGEST_BYTES, OVERHEAD, Answer, Request
+from crdtsync.storage.idempotency_table import DIGEST_BYTES, OVERHEAD, Answer, Request
+from crdtsync.storage.integrity.check import check
 from crdtsync.storage.store import Store
-from crdtsync.storage.table import REQUESTS, encode_meta
+from crdtsync.storage.table.encoding import REQUESTS, encode_meta
+from crdtsync.storage.table.kv import Changes, MemoryMap
 from crdtsync.storage.txn import Txn
+from crdtsync.storage.wal.disk import MemoryDisk
 from tests.storage.helpers import (
     NOW,
     add,

@@ -11,19 +11,20 @@ from typing import Any
 import pytest
 
 from crdtsync import kernels
-from crdtsync.datatypes import gcounter, gset, lwwregister, mvregister, orset, pncounter, values
-from crdtsync.datatypes.keys import Place, top
-from crdtsync.datatypes.txn import Verb
+from crdtsync.datatypes import gcounter, gset, lwwregister, mvregister, orset, pncounter
 from crdtsync.errors import RowDamaged, StoreDamaged
 from crdtsync.handles import PNCounter
 from crdtsync.handles.batches import CURRENT
-from crdtsync.pure.tail import SLOT, SLOTS_SIZE
-from crdtsync.storage import records
-from crdtsync.storage.disk import MemoryDisk
-from crdtsync.storage.files import MappedDisk, PlainDisk
-from crdtsync.storage.maps import Changes, MemoryMap
+from crdtsync.kernels.pure.wal_tail import SLOT, SLOTS_SIZE
+from crdtsync.rows import values
+from crdtsync.rows.keys import Place, top
+from crdtsync.rows.txn import Verb
 from crdtsync.storage.store import Store
-from crdtsync.storage.table import ACTORS, BUCKETS, LOG, META, ROWS
+from crdtsync.storage.table.encoding import ACTORS, BUCKETS, LOG, META, ROWS
+from crdtsync.storage.table.kv import Changes, MemoryMap
+from crdtsync.storage.wal import framing
+from crdtsync.storage.wal.disk import MemoryDisk
+from crdtsync.storage.wal.mmap_disk import MappedDisk, PlainDisk
 from tests.laws import implementations
 from tests.storage.helpers import add, check_inner, element, increment, on_seams, open_store, state_of
 from tests.storage.test_damage import damaged_pair
@@ -65,7 +66,9 @@ def test_both_tails_write_the_same_bytes(make: Any, tmp_path: Path) -> None:
     rng, contents = random.Random(5), []
     script = [(rng.choice("arssss"), rng.randbytes(rng.randint(1, 90)), rng.getrandbits(40)) for _ in range(300)]
     for which in implementations():
-        tail_type = importlib.import_module("crdtsync._native" if which == "native" else "crdtsync.pure.tail").Tail
+        tail_type = importlib.import_module(
+            "crdtsync._native" if which == "native" else "crdtsync.kernels.pure.wal_tail"
+        ).Tail
         kinds: dict[str, Callable[[Path], Any]] = {"plain": PlainDisk, "mapped": MappedDisk}
         disk = kinds[make](tmp_path / which) if isinstance(make, str) else make()
         tail, segment = tail_type(7, 123, 3), disk.create("s", 1 << 17)
@@ -92,7 +95,9 @@ def test_both_tails_write_the_same_bytes(make: Any, tmp_path: Path) -> None:
 def test_the_crc_is_that_of_zlib() -> None:
     """Records of every length around the eight bytes that the compiled one takes at a time."""
     for which in implementations():
-        tail_type = importlib.import_module("crdtsync._native" if which == "native" else "crdtsync.pure.tail").Tail
+        tail_type = importlib.import_module(
+            "crdtsync._native" if which == "native" else "crdtsync.kernels.pure.wal_tail"
+        ).Tail
         seeds = []
         for size in range(1, 70):
             disk = MemoryDisk()
@@ -256,7 +261,7 @@ def test_a_slot_that_a_disk_has_zeroed_was_not_empty(steps: int, slot: int) -> N
 def test_slots_and_segments_that_journal_4_left_empty_are_no_damage(monkeypatch: pytest.MonkeyPatch) -> None:
     disk, table = MemoryDisk(), MemoryMap()
     with monkeypatch.context() as patch:
-        patch.setattr(records, "MAJOR", 4)
+        patch.setattr(framing, "MAJOR", 4)
         store, slots = stepped(disk, table, 3)
         store.flush()
         store.journal.prepare()

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from crdtsync.errors import RowDamaged, StoreDamaged
-from crdtsync.storage import trust
-from crdtsync.storage.check import check
-from crdtsync.storage.pages import HEADER, LEAF, NODE
+from crdtsync.storage.integrity import clean_shutdown
+from crdtsync.storage.integrity.check import check
+from crdtsync.storage.integrity.lmdb_pages import HEADER, LEAF, NODE
 from crdtsync.storage.store import Store
 from tests.storage.helpers import add, bucket_of, check_inner, garbage, open_store, publish, remove, rows_of, state_of
 
@@ -70,7 +70,7 @@ def test_what_can_be_read_is_kept_whichever_page_is_lost(tmp_path: Path) -> None
         assert not missing or b"" in named, "a row that is missing is named, or the bucket says that some are"
         assert all(image == rows[key] for key, image in found.items() if image is not None)
         store.close()
-        assert not trust.problems(path / "table.mdb")
+        assert not clean_shutdown.problems(path / "table.mdb")
         shutil.rmtree(path)
     assert min(outcomes.values()) > 0, outcomes
 

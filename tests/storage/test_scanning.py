@@ -13,9 +13,9 @@ import pytest
 from crdtsync.clocks.vector import covers, join
 from crdtsync.errors import BadTransfer, Overloaded, RowDamaged
 from crdtsync.storage.bucket import Bucket
-from crdtsync.storage.disk import MemoryDisk
-from crdtsync.storage.maps import MemoryMap
 from crdtsync.storage.store import Store
+from crdtsync.storage.table.kv import MemoryMap
+from crdtsync.storage.wal.disk import MemoryDisk
 from tests.storage.helpers import (
     NO_BOUND,
     PART,

@@ -12,13 +12,13 @@ from pathlib import Path
 import lmdb
 import pytest
 
+from crdtsync.devtools.bench.drivers.footprint import anonymous
 from crdtsync.errors import DiskFull, StoreDamaged
-from crdtsync.ops.bench.drivers.footprint import anonymous
-from crdtsync.storage.disk import Disk, MemoryDisk
-from crdtsync.storage.files import MappedDisk, PlainDisk, file_system, open_disk
-from crdtsync.storage.lmdb_map import SWOLLEN, LmdbMap
-from crdtsync.storage.maps import Changes, MemoryMap, OrderedMap, Snapshot
-from crdtsync.storage.memory import give_back
+from crdtsync.storage.table.kv import Changes, MemoryMap, OrderedMap, Snapshot
+from crdtsync.storage.table.lmdb_kv import SWOLLEN, LmdbMap
+from crdtsync.storage.util.malloc import give_back
+from crdtsync.storage.wal.disk import Disk, MemoryDisk
+from crdtsync.storage.wal.mmap_disk import MappedDisk, PlainDisk, file_system, open_disk
 from tests.storage.helpers import open_store, rows_of, set_register
 from tests.storage.interrupting import Interrupted, interrupted
 

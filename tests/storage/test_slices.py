@@ -13,15 +13,15 @@ from typing import Any
 import pytest
 
 from crdtsync.clocks.vector import covers, join
-from crdtsync.datatypes.rows import Row
+from crdtsync.rows.packed import Row
 from crdtsync.storage import view
 from crdtsync.storage.bucket import is_beyond
-from crdtsync.storage.disk import MemoryDisk
-from crdtsync.storage.maps import MemoryMap
 from crdtsync.storage.store import Store
-from crdtsync.storage.table import ROWS, physical
-from crdtsync.storage.turns import SORTED_AT_ONCE, in_order
+from crdtsync.storage.table.encoding import ROWS, physical
+from crdtsync.storage.table.kv import MemoryMap
+from crdtsync.storage.util.timeslice import SORTED_AT_ONCE, in_order
 from crdtsync.storage.view import View
+from crdtsync.storage.wal.disk import MemoryDisk
 from tests.storage.helpers import (
     NO_BOUND,
     PART,

@@ -8,11 +8,12 @@ import pytest
 
 from crdtsync import kernels
 from crdtsync.clocks.hybrid import STAMP_LAST, HybridClock
-from crdtsync.datatypes import lwwregister, values
-from crdtsync.datatypes.keys import top
-from crdtsync.storage.disk import MemoryDisk
-from crdtsync.storage.maps import MemoryMap
+from crdtsync.datatypes import lwwregister
+from crdtsync.rows import values
+from crdtsync.rows.keys import top
 from crdtsync.storage.store import Store
+from crdtsync.storage.table.kv import MemoryMap
+from crdtsync.storage.wal.disk import MemoryDisk
 from tests.storage.helpers import config
 
 TIMES = [-5, 0, 1_700_000_000_000, 2**47 - 1, 2**47, 2**47 + 1, (STAMP_LAST >> 16) - 1]

@@ -10,8 +10,8 @@ import pytest
 from crdtsync.errors import BatchTooLarge, Closed, InvariantViolated, Overloaded
 from crdtsync.kernels import presence_add, row_latest
 from crdtsync.storage.core import LONGEST_REST
-from crdtsync.storage.disk import MemoryDisk
-from crdtsync.storage.maps import MemoryMap
+from crdtsync.storage.table.kv import MemoryMap
+from crdtsync.storage.wal.disk import MemoryDisk
 from tests.storage.helpers import (
     NOW,
     add,

@@ -12,10 +12,10 @@ import pytest
 from crdtsync import kernels
 from crdtsync.errors import Closed, JournalFailed, StoreDamaged
 from crdtsync.storage.background import Background
-from crdtsync.storage.disk import MemoryDisk, MemorySegment
-from crdtsync.storage.maps import MemoryMap
-from crdtsync.storage.records import decode_header
 from crdtsync.storage.store import Store
+from crdtsync.storage.table.kv import MemoryMap
+from crdtsync.storage.wal.disk import MemoryDisk, MemorySegment
+from crdtsync.storage.wal.framing import decode_header
 from tests.storage.helpers import add, begin_segment, on_seams, open_store, rows_of, state_of
 from tests.storage.test_background import wait_for
 from tests.storage.test_recovery import copy_of

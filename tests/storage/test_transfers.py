@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from crdtsync.datatypes.rows import NO_ROWS, PackedRows
 from crdtsync.errors import BadTransfer, MembershipMisuse
 from crdtsync.kernels import presence_add, rows_pack
-from crdtsync.storage.disk import MemoryDisk
-from crdtsync.storage.maps import MemoryMap
+from crdtsync.rows.packed import NO_ROWS, PackedRows
 from crdtsync.storage.store import Store
+from crdtsync.storage.table.kv import MemoryMap
+from crdtsync.storage.wal.disk import MemoryDisk
 from tests.storage.helpers import (
     NO_BOUND,
     NOW,
@@ -337,7 +337,7 @@ def test_publishing_forgets_the_private_floor() -> None:
 
 
 def test_members_are_joined_and_kept(tmp_path: Path) -> None:
-    from crdtsync.clocks.members import EVICTED, MEMBER, MemberRecord
+    from crdtsync.membership.records import EVICTED, MEMBER, MemberRecord
 
     store = open_store(tmp_path / "s")
     old, new = MemberRecord("b", 1, EVICTED), MemberRecord("b", 2, MEMBER, "h:1", 3)
@@ -354,7 +354,7 @@ def test_members_are_joined_and_kept(tmp_path: Path) -> None:
 
 
 def test_every_state_and_ballot_of_a_member_is_kept(tmp_path: Path) -> None:
-    from crdtsync.clocks.members import RANK, Ballot, MemberRecord
+    from crdtsync.membership.records import RANK, Ballot, MemberRecord
 
     ballot = Ballot(proposer="a", epoch=2, start=3, number=4, victim="b", victim_epoch=5, config=2**64 - 1)
     records = {state: MemberRecord(state, 1, state, "h:1", 3) for state in RANK}

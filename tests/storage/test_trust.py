@@ -11,10 +11,10 @@ import pytest
 
 import crdtsync
 from crdtsync.errors import ConfigError, RowDamaged, StoreDamaged
-from crdtsync.storage import trust
-from crdtsync.storage.check import check
+from crdtsync.storage.integrity import clean_shutdown
+from crdtsync.storage.integrity.check import check
 from crdtsync.storage.store import Store
-from crdtsync.storage.table import prefix
+from crdtsync.storage.table.encoding import prefix
 from tests.storage.helpers import add, config, open_store, state_of
 
 PAGE = 4096
@@ -24,13 +24,13 @@ PAGE = 4096
 def verified(monkeypatch: pytest.MonkeyPatch) -> list[Path]:
     """Tables that were verified."""
     seen: list[Path] = []
-    problems = trust.problems
+    problems = clean_shutdown.problems
 
     def look(table: Path) -> list[str]:
         seen.append(table)
         return problems(table)
 
-    monkeypatch.setattr(trust, "problems", look)
+    monkeypatch.setattr(clean_shutdown, "problems", look)
     return seen
 
 
@@ -76,9 +76,9 @@ def test_a_table_that_changed_while_it_was_closed_is_verified(tmp_path: Path, ve
     assert opened(tmp_path, verified)
     assert not opened(tmp_path, verified)
     for garbled in (b'{"closed": true, "size": "', b'{"closed": true, "boot": "\xe1"}'):
-        (tmp_path / trust.NOTE).write_bytes(garbled)
+        (tmp_path / clean_shutdown.NOTE).write_bytes(garbled)
         assert opened(tmp_path, verified)
-    (tmp_path / trust.NOTE).unlink()  # as a store of an earlier version
+    (tmp_path / clean_shutdown.NOTE).unlink()  # as a store of an earlier version
     assert opened(tmp_path, verified)
     assert not opened(tmp_path, verified, verify_on_open="never")
 
@@ -105,7 +105,7 @@ def test_a_machine_that_stopped_has_the_table_verified(
     closed(tmp_path / "s")
     where = tmp_path / "boot_id"
     where.write_text("one\n")
-    monkeypatch.setattr(trust, "BOOT", where if boot else tmp_path / "nowhere")
+    monkeypatch.setattr(clean_shutdown, "BOOT", where if boot else tmp_path / "nowhere")
     crash(tmp_path / "s")
     if boot:
         where.write_text(boot)
@@ -152,7 +152,7 @@ def test_a_damaged_key_that_keeps_its_place_is_found(spoilt: bytes, tmp_path: Pa
             node.gcounter(name).increment(7)
     table, bucket = tmp_path / "table.mdb", prefix(1)
     table.write_bytes(table.read_bytes().replace(bucket + b"middle\0g", bucket + spoilt))
-    assert not trust.problems(table)
+    assert not clean_shutdown.problems(table)
     for when in ("always", "never"):  # what was found is remembered
         with crdtsync.open(tmp_path, verify_on_open=when) as node:
             with pytest.raises(RowDamaged):

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from hypothesis import strategies as st
 
-from crdtsync.clocks.members import RANK, Ballot, MemberRecord
-from crdtsync.datatypes.rows import NO_ROWS, PackedRows
+from crdtsync.membership.records import RANK, Ballot, MemberRecord
 from crdtsync.replication import messages as m
+from crdtsync.rows.packed import NO_ROWS, PackedRows
 
 U64 = st.integers(0, 2**64 - 1)
 NUMBER = st.integers(0, 2**63 - 1)

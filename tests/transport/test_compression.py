@@ -13,13 +13,13 @@ import zstandard
 
 import crdtsync
 from crdtsync.config import Config
-from crdtsync.datatypes.rows import PackedRows
 from crdtsync.errors import BadFrame, ConfigError
 from crdtsync.replication import messages as m
+from crdtsync.rows.packed import PackedRows
 from crdtsync.transport import compression
+from crdtsync.transport.field_codecs import DEFAULT_LIMITS, Limits
 from crdtsync.transport.outbox import Outbox
 from crdtsync.transport.pb import replication_pb2 as pb
-from crdtsync.transport.shapes import DEFAULT_LIMITS, Limits
 from crdtsync.transport.wire import decode, decode_all, encode
 from tests.transport.support import Net
 

@@ -12,13 +12,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from crdtsync.clocks.members import MemberRecord
 from crdtsync.config import Config
-from crdtsync.datatypes.rows import PackedRows
 from crdtsync.errors import BadFrame, InvariantViolated
+from crdtsync.membership.records import MemberRecord
 from crdtsync.replication import messages as m
+from crdtsync.rows.packed import PackedRows
+from crdtsync.transport.field_codecs import DEFAULT_LIMITS, Limits, varint
 from crdtsync.transport.pb import replication_pb2 as pb
-from crdtsync.transport.shapes import DEFAULT_LIMITS, Limits, varint
 from crdtsync.transport.wire import decode, decode_all, encode
 from tests.lengths import cases
 from tests.transport.strategies import ANY_MESSAGE, MESSAGES

@@ -1,1 +1,1 @@
-"""The `crdtsync` command: a file per command, loaded when it is called."""
+"""The released import path of `crdtsync.cli`."""

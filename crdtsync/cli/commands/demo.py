@@ -1,0 +1,76 @@
+"""`crdtsync demo`, which replays flights on three nodes, and `crdtsync demo shop`, which shows the hub."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import click
+
+from crdtsync.errors import EnvironmentFault
+
+SHOP_LINES, SHOP_PRODUCTS = 3_000, 300
+
+
+@click.group("demo", invoke_without_command=True, subcommand_metavar="[shop]")
+@click.option("--rows", type=click.IntRange(min=1), metavar="N", help="Replay the first N flights only.")
+@click.option(
+    "--keep",
+    type=click.Path(file_okay=False, path_type=Path),
+    metavar="DIR",
+    help="Keep the data in DIR; started again on it, the demo goes on where it was.",
+)
+@click.pass_context
+def command(context: click.Context, rows: int | None, keep: Path | None) -> int:
+    """Replay real data through failures: flights on three nodes, or a shop (`demo shop`).
+
+    By default, one process per New York airport replays its departures of 2013 into its own node.  Half-way one process
+    is killed and another is cut off; at the end every replica is compared with what the file alone says.
+    Exit status 1 on any difference.
+    """
+    if context.invoked_subcommand:
+        if rows or keep:
+            raise click.UsageError("Options before `shop` belong to the flights. See: crdtsync demo shop --help")
+        return 0
+    from crdtsync.devtools.demo.coordinator import run
+
+    return run(rows, keep)
+
+
+@command.command("shop")
+@click.option(
+    "--lines", type=click.IntRange(min=1), metavar="N", help=f"Replay the first N lines.  [default: {SHOP_LINES}]"
+)
+@click.option(
+    "--products",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help=f"Replay only lines of the N most often sold products.  [default: {SHOP_PRODUCTS}]",
+)
+@click.option("--full", is_flag=True, help="Replay all 1.45 million lines, of all products.")
+@click.option("--postgres", metavar="DSN", help="Keep the ERP's table in this PostgreSQL database instead of SQLite.")
+@click.option(
+    "--keep",
+    type=click.Path(file_okay=False, path_type=Path),
+    metavar="DIR",
+    help="Keep the hub file, the log and the data in DIR, which must be new or empty.",
+)
+def shop(lines: int | None, products: int | None, full: bool, postgres: str | None, keep: Path | None) -> int:
+    """Keep an ERP, two web shops and two tills in step while things fail.
+
+    Published grocery sales are replayed through stand-ins for Shopify and WooCommerce and two tills.  The hub is
+    killed, a till goes offline, a shop is down, webhooks are lost, and prices are edited in three places at once.
+    At the end each system is compared with values computed from the file.  Exit status 1 on any difference.
+    """
+    if full and (lines or products):
+        raise click.UsageError("--full does not go with --lines or --products.")
+    os.environ.setdefault("GRPC_VERBOSITY", "NONE")  # or gRPC prints every attempt of the offline till to connect
+    try:
+        from crdtsync.devtools.demo.shop.main import run
+    except ModuleNotFoundError as error:
+        hint = "Install the extra: pip install 'crdtsync[demo]'"
+        raise EnvironmentFault(f"The shop demo needs the module {error.name}.", hint=hint, changed="") from None
+
+    if full:
+        return run(None, None, postgres, keep)
+    return run(lines or SHOP_LINES, products or SHOP_PRODUCTS, postgres, keep)

@@ -1,0 +1,127 @@
+"""`crdtsync hub conflicts`: the queue of conflicts that wait for a person, and the log of the others."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from crdtsync.cli.commands.hub.common import (
+    Row,
+    details_of,
+    filter_option,
+    given,
+    limit_option,
+    lines_of,
+    list_output_option,
+    patience_option,
+    print_rows,
+    since_option,
+    user,
+    with_hub,
+)
+from crdtsync.cli.commands.hub.views import COLUMNS
+from crdtsync.cli.options import FilePath, json_option, output_option
+from crdtsync.cli.output import Printer, as_json, say
+from crdtsync.daemon.escape import safe
+
+if TYPE_CHECKING:
+    from crdtsync.hub.state import State
+
+QUEUE = ("id", "priority", "deadline", "level", "kind", "entity", "key", "field", "sides")
+DETAILS = (
+    "id", "status", "kind", "entity", "key", "field", "policy", "value", "winner", "time", "priority", "deadline",
+    "level", "closed", "by", "reason", "correlation",
+)  # fmt: skip
+
+
+@click.group("conflicts")
+def conflicts() -> None:
+    """List, show and resolve conflicts."""
+
+
+@conflicts.command("list")
+@filter_option("status", "Which conflicts to list.  [open]", ("open", "merged", "resolved", "lapsed", "all"))
+@filter_option("entity")
+@filter_option("key")
+@filter_option("system", "Only conflicts in which this system has a side.")
+@since_option
+@limit_option
+@with_hub
+@list_output_option
+def list_(store: State, output: str, status: str | None, limit: int | None, **filters: Any) -> None:
+    """List the open conflicts, by priority and then by deadline.
+
+    A policy has decided the merged ones, a person the resolved ones, and a later change the lapsed ones.
+    """
+    from crdtsync.hub.operations.views import conflict_log
+
+    status = status or "open"
+    rows = conflict_log(store, status="" if status == "all" else status, **given(filters))
+    if status == "open":
+        print_rows(output, rows, QUEUE, "There are no open conflicts. --status all lists the closed ones.", limit)
+    else:
+        print_rows(output, rows, COLUMNS["conflict_log"], "There are no such conflicts.", limit)
+
+
+@conflicts.command("show")
+@click.argument("id")
+@with_hub
+@output_option
+def show(store: State, output: str, id: str) -> None:
+    """Show a conflict, with each system's value."""
+    from crdtsync.hub.operations.views import conflict
+
+    row = conflict(store, id)
+    sides = [side | {"side": side["system"], "value": as_json(side["value"])} for side in row["sides"]]
+    Printer(output).one(row, [*details_of(row, DETAILS), "", *lines_of(sides, ("side", "time", "value"))])
+    if output == "table" and row["status"] == "open":
+        choice = "--value COUNT" if row["kind"] == "negative" else "(--side SIDE | --value VALUE)"
+        say()
+        say(f"To settle it: crdtsync hub conflicts resolve {id} {choice} --reason TEXT")
+
+
+@conflicts.command("resolve")
+@click.argument("id")
+@click.option("--side", metavar="SYSTEM", help="Take this system's value.")
+@click.option("--value", metavar="VALUE", help="Take this value. For a ledger it is a count.")
+@json_option
+@click.option("--reason", required=True, metavar="TEXT", help="Why; it goes into the conflict log.")
+@click.option("--by", metavar="NAME", help="Who decided.  [your user name]")
+@click.option(
+    "--hub", "file", type=FilePath(), metavar="FILE", help="The hub file, whose key encrypts a personal value."
+)
+@patience_option(10)
+@with_hub
+@output_option
+def resolve(
+    store: State, output: str, id: str, side: str | None, value: str | None, as_json: bool, reason: str, by: str | None,
+    file: Path | None, wait: float,
+) -> int:  # fmt: skip
+    """Settle a conflict with one side's value, or with another value.
+
+    The value then goes to every system.  The exit code is 3 if the hub has not applied it in time.
+    """
+    from crdtsync.hub import jsontext, load
+    from crdtsync.hub.operations import actions
+    from crdtsync.hub.pii import Cipher
+
+    if (side is None) == (value is None):
+        raise click.UsageError("Give either --side or --value.")
+    choice: Row = {"side": side}
+    if value is not None:
+        try:
+            choice = {"value": jsontext.loads(value) if as_json else actions.value_from_text(store, id, value)}
+        except ValueError as error:
+            raise click.UsageError(f"--value is not JSON: {error}.") from None
+    cipher = Cipher.of(load(file)) if file else None
+    row = actions.resolve(store, id, by=by or user(), reason=reason, cipher=cipher, wait=wait, **choice)
+    Printer(output).one(row, [_outcome(row)])
+    return 3 if row["status"] == "open" else 0
+
+
+def _outcome(row: Row) -> str:
+    if row["status"] == "open":
+        return "The resolution is queued, and no hub has applied it yet. See: crdtsync hub status"
+    return safe(f"Resolved {row['id']}: {row['field']} of {row['entity']}:{row['key']} is {as_json(row['value'])}.")

@@ -1,0 +1,142 @@
+"""`crdtsync hub status`, `backfill`, `pause` and `resume`."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+import click
+
+from crdtsync.cli.commands.hub.common import Row, lines_of, plural, progress_bar, user, with_hub
+from crdtsync.cli.options import output_option
+from crdtsync.cli.output import Printer, say
+from crdtsync.cli.status_report import duration
+from crdtsync.daemon.escape import safe
+
+if TYPE_CHECKING:
+    from crdtsync.hub.state import State
+
+name_argument = click.argument("name", metavar="FLOW|SYSTEM")
+
+
+@click.command("status")
+@click.option("--strict", is_flag=True, help="Exit with 1 on warnings too: dead letters, overdue conflicts, pauses.")
+@with_hub
+@output_option
+def status(store: State, output: str, strict: bool) -> int:
+    """Show nodes, systems and flows, and what needs attention.
+
+    The exit code is 1 if no hub is running, a system has no node, or a flow is failing.
+    """
+    from crdtsync.hub.operations.status import status as status_of
+
+    found = status_of(store)
+    Printer(output).one(found, _status_lines(found))
+    return 0 if found["healthy"] and not (strict and found["warnings"]) else 1
+
+
+def _status_lines(found: Row) -> Iterator[str]:
+    nodes = [row | {"node": row["name"], "merges": "yes" if row["merges"] else "no"} for row in found["nodes"]]
+    yield from lines_of(nodes, ("node", "state", "merges", "started", "webhooks"))
+    yield ""
+    yield from lines_of(
+        [row | {"system": row["name"]} for row in found["systems"]], ("system", "type", "node", "inbox")
+    )
+    yield ""
+    columns = ("flow", "direction", "state", "lag", "freshness", "backfill", "dead_letters")
+    yield from lines_of(map(_flow_row, found["flows"]), columns)
+    yield ""
+    yield from (f"Problem: {safe(text)}" for text in found["problems"])
+    yield from (f"Warning: {safe(text)}" for text in found["warnings"])
+    counts = f"{plural(found['open_conflicts'], 'open conflict')}, {plural(found['dead_letters'], 'dead letter')}"
+    yield f"The hub is {'healthy' if found['healthy'] else 'not healthy'}: {counts}."
+
+
+def _flow_row(row: Row) -> Row:
+    state = {"open": "breaker open", "waiting": "waits for backfill"}.get(row["state"], row["state"])
+    progress, backfill = row["backfill"], None
+    if progress and progress["state"] == "done":
+        backfill = f"done ({progress['done']:,})"
+    elif progress:
+        backfill = f"{progress['done']:,} of " + ("?" if progress["total"] is None else f"{progress['total']:,}")
+    return row | {
+        "flow": row["name"], "state": state + " (dry run)" * row["dry_run"], "backfill": backfill,
+        "freshness": None if row["freshness"] is None else duration(row["freshness"]),
+    }  # fmt: skip
+
+
+@click.command("backfill")
+@name_argument
+@click.option("--direction", type=click.Choice(("in", "out")), help="Only read, or only deliver.  [both]")
+@click.option("--detach", is_flag=True, help="Return at once. `crdtsync hub status` shows the progress.")
+@with_hub
+def backfill(store: State, output: str, name: str, direction: str | None, detach: bool) -> None:
+    """Read all records of a flow again, or deliver them all again.
+
+    The hub does the work, beside streaming, and resumes it after a restart.  ^C only stops following it.
+    """
+    from crdtsync.hub.operations import actions
+
+    for started in actions.backfill(store, name, direction or ""):
+        if detach:
+            say(f"Queued a backfill of {started['flow']} ({started['direction']}).")
+        else:
+            _follow(store, **started)
+
+
+def _follow(store: State, flow: str, direction: str, replaces: str | None) -> None:
+    from crdtsync.hub.operations.status import backfill_progress
+
+    seen, began, reported = None, time.monotonic(), ""
+    moved_at = began
+    with progress_bar() as show:
+        while True:
+            progress = backfill_progress(store, flow, direction)
+            if progress and progress["id"] != replaces:
+                show(f"{flow} ({direction})", progress["done"], progress["total"])
+                if progress["state"] == "done":
+                    break
+            if progress != seen:
+                seen, moved_at = progress, time.monotonic()
+            elif time.monotonic() > moved_at + 2:
+                moved_at, obstacle = time.monotonic(), _obstacle(store, flow, direction)
+                if obstacle not in ("", reported):
+                    say(f"Waiting for {flow}: {obstacle}")
+                reported = obstacle
+            time.sleep(0.1)
+    say(f"{flow} ({direction}): backfilled {plural(progress['done'], 'record')} in {time.monotonic() - began:.1f} s.")
+
+
+def _obstacle(store: State, flow: str, direction: str) -> str:
+    from crdtsync.hub.operations.status import status as status_of
+
+    for row in status_of(store)["flows"]:
+        if (row["name"], row["direction"]) == (flow, direction):
+            return "" if row["state"] == "running" else f"{_flow_row(row)['state']}. {row['error']}".strip()
+    raise click.ClickException(f"The hub no longer has the flow {flow}.")
+
+
+@click.command("pause")
+@name_argument
+@with_hub
+def pause(store: State, output: str, name: str) -> None:
+    """Pause a flow, or all flows of a system.
+
+    Nothing is lost: webhooks wait in the inbox, and changes in the store.  The pause outlasts restarts.  Pausing one
+    inbound flow stops reading for all flows of its system.
+    """
+    from crdtsync.hub.operations import actions
+
+    say(f"Paused {', '.join(actions.pause(store, name, by=user()))}.")
+
+
+@click.command("resume")
+@name_argument
+@with_hub
+def resume(store: State, output: str, name: str) -> None:
+    """Resume a paused flow, or all flows of a system."""
+    from crdtsync.hub.operations import actions
+
+    resumed = actions.resume(store, name)
+    say(f"Resumed {', '.join(resumed)}." if resumed else f"{name} was not paused.")

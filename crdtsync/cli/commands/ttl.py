@@ -1,0 +1,32 @@
+"""`crdtsync ttl KEY`: prints the time until a key or field expires."""
+
+from __future__ import annotations
+
+import click
+
+from crdtsync.cli.objects import absent
+from crdtsync.cli.options import Remote, after_option, bucket_option, field_option, remote_options
+
+
+@click.command("ttl")
+@click.argument("key")
+@field_option
+@bucket_option
+@after_option
+@remote_options
+def command(remote: Remote, key: str, field: tuple[str, ...], bucket: str, after: str | None) -> int:
+    """Print the seconds until a key expires.
+
+    Prints "never", or null in JSON, if it has no deadline.  A field expires no later than its map.  Exit status 1 if
+    there is nothing under the key.
+    """
+    from crdtsync.client.raw_writes import place_of
+
+    with remote.client() as client:
+        within = remote.bucket(client, bucket, after)
+        place = place_of(within, key, field)
+        left = within.view(place, "ttl")
+        if left is None and not within.exists(place):
+            return absent(key, field)
+    remote.printer.one({"key": key, "path": list(field), "ttl": left}, ["never" if left is None else f"{left:.3f}"])
+    return 0

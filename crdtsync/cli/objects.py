@@ -1,0 +1,69 @@
+"""What the data commands share: handles by their type's name, values from the command line, the print of objects."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import TYPE_CHECKING, Any
+
+from crdtsync.cli.options import Remote
+from crdtsync.cli.output import as_json, say
+from crdtsync.daemon.escape import safe
+
+if TYPE_CHECKING:
+    from crdtsync.client.sync.bucket import RemoteBucket
+
+
+def write(
+    remote: Remote, bucket: str, key: str, fields: Sequence[str], kind: str, act: Callable[[Any], None],
+    *, sync: bool, token: bool,
+) -> None:  # fmt: skip
+    """Carry out one write, and tell its token when it was asked for."""
+    from crdtsync.client.objects import handle
+
+    with remote.client() as client:
+        within = client.bucket(bucket)
+        write_in(remote, within, lambda: act(handle(within, key, fields, kind)), sync=sync, token=token)
+
+
+def write_in(remote: Remote, bucket: RemoteBucket, act: Callable[[], object], *, sync: bool, token: bool) -> None:
+    """Run writes to a bucket as one batch, and print its token if that was asked for."""
+    with bucket.batch(sync=sync) as scope:
+        act()
+    if token or remote.output != "table":
+        remote.printer.one({"token": scope.token}, [safe(scope.token)])
+
+
+def absent(key: str, fields: Sequence[str]) -> int:
+    """Report that a key or field holds nothing; returns the exit status."""
+    say(f"There is nothing under {'/'.join([key, *fields])}.")
+    return 1
+
+
+def given(text: str, as_json: bool) -> Any:
+    """A value from the command line.  Raises InvalidValue."""
+    from crdtsync.rows import jsonform
+
+    return jsonform.loads(text) if as_json else text
+
+
+def row(key: str, path: Sequence[str], kind: str, value: Any) -> dict[str, Any]:
+    """One object as a row of output; values are in their JSON form."""
+    from crdtsync.client.objects import SETS
+    from crdtsync.rows import jsonform
+
+    elements = jsonform.in_order(value) if kind in SETS and isinstance(value, set) else value
+    return {"key": key, "path": list(path), "type": kind, "value": jsonform.encode(elements)}
+
+
+def for_table(rows: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Rows with the fields of a map behind their key."""
+    return [{**each, "key": "/".join([each["key"], *each["path"]])} for each in rows]
+
+
+def bare(value: Any) -> list[str]:
+    """A value alone, for scripts: text as it is, a line for each element of a list."""
+    return [text for one in (value if isinstance(value, list) else [value]) for text in [_bare(one)]]
+
+
+def _bare(value: Any) -> str:
+    return safe(value) if isinstance(value, str) else as_json(value)

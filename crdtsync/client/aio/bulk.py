@@ -1,0 +1,147 @@
+"""Bulk calls for asyncio: those of `crdtsync.handles.bulk`, run on a bucket that notes down what they ask of it.
+
+So columns are checked by the same lines; what is awaited is only the way to the node.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, cast
+
+from crdtsync.client.core import rpcs
+from crdtsync.datatypes import pncounter
+from crdtsync.datatypes.record import single
+from crdtsync.datatypes.registry import TYPES, everything_under
+from crdtsync.errors import CrdtsyncError
+from crdtsync.handles import Item
+from crdtsync.handles.bulk import ROWS, Backend, BulkCalls, column_of, operations_of, page_of
+from crdtsync.handles.key_calls import expiry_of, places_of
+from crdtsync.rows import keys
+from crdtsync.rows.times import Duration
+from crdtsync.rows.txn import Verb
+
+if TYPE_CHECKING:
+    from crdtsync.client.aio.client import AsyncBucket
+    from crdtsync.handles.batches import Operation
+    from crdtsync.rows.columns import Arguments, Array, Columns, Texts
+
+P = ParamSpec("P")
+Written = Callable[Concatenate[Any, P], Coroutine[Any, Any, None]]
+
+
+class NotingColumns(BulkCalls):
+    """As much of a bucket as bulk calls need: keeps what they would write, or read."""
+
+    def __init__(self, bucket: AsyncBucket) -> None:
+        self.depth_max, self.key_bytes_max = bucket.depth_max, bucket.key_bytes_max
+        self.value_bytes_max = bucket.value_bytes_max
+        self.refused = bucket.refused
+        self.operations: list[Operation] = []
+        self.code, self.asked = b"", cast("Texts", ())
+
+    @property
+    def _bulk(self) -> Backend:
+        return cast(Backend, self)
+
+    def write_columns(self, verb: Verb, code: bytes, keys: Texts, arguments: Arguments) -> None:
+        self.operations = list(operations_of(verb, code, keys, arguments))
+
+    def write_all(self, operations: list[Operation]) -> None:
+        self.operations = operations
+
+    def read_columns(self, code: bytes, keys: Texts) -> None:
+        self.code, self.asked = code, keys
+
+    def scan_columns(self, prefix: str, code: bytes, rows: int) -> None:
+        self.code = code
+
+
+def awaited(call: Callable[Concatenate[Any, P], None]) -> Written[P]:
+    """The twin of a call that writes."""
+
+    async def twin(self: AsyncBulkCalls, /, *args: P.args, **kwargs: P.kwargs) -> None:
+        noted = NotingColumns(self._bulk)
+        call(noted, *args, **kwargs)
+        if noted.operations:
+            await self._bulk.write_all(noted.operations)
+
+    functools.update_wrapper(twin, call)
+    return twin
+
+
+class AsyncBulkCalls:
+    """Calls for many objects at once; of a client and its buckets."""
+
+    __slots__ = ()
+
+    @property
+    def _bulk(self) -> AsyncBucket:
+        """The bucket that they go to."""
+        raise NotImplementedError
+
+    increment_many = awaited(BulkCalls.increment_many)
+    add_many = awaited(BulkCalls.add_many)
+    set_many = awaited(BulkCalls.set_many)
+    update_many = awaited(BulkCalls.update_many)
+
+    async def get(self, key: str, default: Any = None) -> Any:
+        """As Client.get."""
+        return (await self.get_many([key], default))[0]
+
+    async def get_many(self, keys: Iterable[str], default: Any = None) -> list[Any]:
+        """As Client.get_many."""
+        bucket = self._bulk
+        return [single(found, default) for found in await bucket.ask(rpcs.values, bucket._checked(places_of, keys))]
+
+    async def contains(self, key: str) -> bool:
+        """Whether anything is stored under a key."""
+        bucket = self._bulk
+        return await bucket.ask(rpcs.exists, bucket._checked(everything_under, key))
+
+    async def expire(self, key: str, seconds: Duration | None) -> bool | None:
+        """As Client.expire."""
+        bucket = self._bulk
+        exists: bool | None = await bucket.call(*bucket._checked(expiry_of, key, seconds))
+        return exists
+
+    async def ttl(self, key: str) -> float | None:
+        """As Client.ttl."""
+        bucket = self._bulk
+        left: float | None = await bucket.ask(rpcs.view, bucket._checked(everything_under, key), "ttl")
+        return left
+
+    async def read_many(self, keys: Any, *, type: str = pncounter.NAME) -> Array:
+        """As Client.read_many."""
+        bucket = self._bulk
+        noted = NotingColumns(bucket)
+        noted.read_many(keys, type=type)
+        places = [_top(name, noted.code) for name in noted.asked.tolist()]
+        found = await bucket.ask(rpcs.values, places) if places else []
+        try:
+            return column_of(noted.code, found, noted.asked)
+        except CrdtsyncError as error:
+            raise bucket.refused(error) from None
+
+    def columns(self, prefix: str = "", *, type: str = pncounter.NAME, rows: int = ROWS) -> AsyncIterator[Columns]:
+        """As Client.columns, for `async for`."""
+        bucket = self._bulk
+        noted = NotingColumns(bucket)
+        noted.columns(prefix, type=type, rows=rows)
+        return _pages(bucket, bucket.items(prefix), noted.code, rows)
+
+
+_top = keys.top  # under a name that no argument has
+
+
+async def _pages(bucket: AsyncBucket, items: AsyncIterator[Item], code: bytes, rows: int) -> AsyncIterator[Columns]:
+    """Columns of the objects of one type among all."""
+    type, page = TYPES[code].name, list[Item]()
+    async for item in items:
+        if item.type == type:
+            page.append(item)
+        if len(page) == rows:
+            yield page_of(bucket.refused, code, page)
+            page = []
+    if page:
+        yield page_of(bucket.refused, code, page)

@@ -1,0 +1,159 @@
+"""The asyncio handles of the extension types: ranked registers, the ledger and the bounded counter."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import datetime
+from typing import Any, Generic
+
+from crdtsync.client.aio.handle_base import AsyncHandle, awaited, documented_as
+from crdtsync.handles import FWWRegister, Ledger, MaxRegister, MinRegister, RankedRegister
+from crdtsync.handles.backoff import patiently_async
+from crdtsync.handles.base import T
+from crdtsync.handles.bounded import RESERVATION_TTL, BoundedCounter, new_id, seconds_to_wait
+from crdtsync.rows.times import Duration, Instant
+
+
+class _AsyncRanked(AsyncHandle, Generic[T]):
+    """What all forms of the ranked register do."""
+
+    __slots__ = ()
+    clear = awaited(RankedRegister.clear)
+
+    async def value(self) -> T | None:
+        """The winning value; None also when there is none."""
+        value: T | None = await self._value()
+        return value
+
+
+class AsyncRankedRegister(_AsyncRanked[T]):
+    """One value; the one with the greatest rank wins."""
+
+    __slots__ = ()
+    KIND = RankedRegister
+
+    @documented_as(RankedRegister.set)
+    async def set(self, value: T, *, rank: Any, ttl: Duration | None = None) -> None:
+        await self._run(RankedRegister.set, value, rank=rank, ttl=ttl)
+
+    async def rank(self) -> Any:
+        """The rank of the value; None when there is none."""
+        return await self._view("rank")
+
+
+class _AsyncExtreme(_AsyncRanked[T]):
+    """A register whose values are their own ranks."""
+
+    __slots__ = ()
+
+    async def set(self, value: T, *, ttl: Duration | None = None) -> None:
+        """Write a value if it beats the present one."""
+        await self._run(MaxRegister.set, value, ttl=ttl)
+
+
+class AsyncMaxRegister(_AsyncExtreme[T]):
+    """The greatest value ever written."""
+
+    __slots__ = ()
+    KIND = MaxRegister
+
+
+class AsyncMinRegister(_AsyncExtreme[T]):
+    """The least value ever written."""
+
+    __slots__ = ()
+    KIND = MinRegister
+
+
+class AsyncFWWRegister(_AsyncRanked[T]):
+    """One value; the first write wins."""
+
+    __slots__ = ()
+    KIND = FWWRegister
+
+    @documented_as(FWWRegister.set)
+    async def set(self, value: T, *, at: Instant | None = None, ttl: Duration | None = None) -> None:
+        await self._run(FWWRegister.set, value, at=at, ttl=ttl)
+
+
+class AsyncLedger(AsyncHandle):
+    """A level: the latest count plus all movements after it."""
+
+    __slots__ = ()
+    KIND = Ledger
+    post = awaited(Ledger.post)
+    count = awaited(Ledger.count)
+
+    @documented_as(Ledger.fold)
+    async def fold(self, before: Instant) -> None:
+        cursor = None
+        while (cursor := await self._run(Ledger._fold_step, before, cursor)) is not None:
+            pass
+
+    async def value(self) -> int:
+        """The level; 0 for an empty ledger."""
+        return int(await self._value())
+
+    async def counted_at(self) -> datetime | None:
+        """The time of the latest count, if there is one."""
+        at: datetime | None = await self._view("counted_at")
+        return at
+
+
+class AsyncBoundedCounter(AsyncHandle):
+    """A counter that never goes below zero."""
+
+    __slots__ = ()
+    KIND = BoundedCounter
+    increment = awaited(BoundedCounter.increment)
+    commit = awaited(BoundedCounter.commit)
+    release = awaited(BoundedCounter.release)
+    reclaim = awaited(BoundedCounter.reclaim)
+
+    @documented_as(BoundedCounter.decrement)
+    async def decrement(self, n: int = 1, *, timeout: Duration | None = None) -> None:
+        await self._take(timeout, BoundedCounter._decrement, n)
+
+    @documented_as(BoundedCounter.reserve)
+    async def reserve(
+        self, n: int = 1, *, ttl: Duration = RESERVATION_TTL, id: str | None = None, timeout: Duration | None = None
+    ) -> AsyncReservation:
+        id = new_id(id)
+        await self._take(timeout, BoundedCounter._reserve, id, n, ttl)
+        return AsyncReservation(self, id)
+
+    async def _take(self, timeout: Duration | None, verb: Callable[..., None], *arguments: Any) -> None:
+        await patiently_async(lambda: self._run(verb, *arguments), self._bucket._checked(seconds_to_wait, timeout))
+
+    async def value(self) -> int:
+        """What is left on all nodes together, without what is reserved."""
+        return int(await self._value())
+
+    async def reserved(self) -> int:
+        """The sum of the open reservations."""
+        return int(await self._view("reserved"))
+
+    async def rights(self) -> dict[str, int]:
+        """{node name: what it can spend without asking}."""
+        return dict(await self._view("rights"))
+
+
+class AsyncReservation:
+    """As Reservation, for `async with`."""
+
+    def __init__(self, counter: AsyncBoundedCounter, id: str) -> None:
+        self._counter, self.id = counter, id
+
+    async def commit(self) -> None:
+        """See BoundedCounter.commit."""
+        await self._counter.commit(self.id)
+
+    async def release(self) -> None:
+        """See BoundedCounter.release."""
+        await self._counter.release(self.id)
+
+    async def __aenter__(self) -> AsyncReservation:
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        await (self.commit() if kind is None else self.release())

@@ -1,0 +1,307 @@
+"""The asyncio handles of counters, sets, registers, the flag and the map, and the list of all handles by name."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterable
+from typing import TYPE_CHECKING, Any, Generic
+
+from crdtsync.client.aio.extension_handles import (
+    AsyncBoundedCounter,
+    AsyncFWWRegister,
+    AsyncLedger,
+    AsyncMaxRegister,
+    AsyncMinRegister,
+    AsyncRankedRegister,
+)
+from crdtsync.client.aio.handle_base import AsyncHandle, Noting, awaited, documented_as
+from crdtsync.client.core import rpcs
+from crdtsync.datatypes.record import single
+from crdtsync.handles import (
+    Flag,
+    FWWRegister,
+    GCounter,
+    GSet,
+    Ledger,
+    LWWRegister,
+    Map,
+    MaxRegister,
+    MinRegister,
+    MVRegister,
+    ORSet,
+    PNCounter,
+    RankedRegister,
+)
+from crdtsync.handles.base import SLICE, R, T
+from crdtsync.handles.bounded import BoundedCounter
+from crdtsync.rows import values
+from crdtsync.rows.keys import Place
+from crdtsync.rows.times import Duration
+
+if TYPE_CHECKING:
+    from crdtsync.client.aio.client import AsyncBucket
+
+
+class AsyncGCounter(AsyncHandle):
+    """A counter that only grows."""
+
+    __slots__ = ()
+    KIND = GCounter
+    increment = awaited(GCounter.increment)
+    add = awaited(GCounter.add)
+
+    async def value(self) -> int:
+        """The sum over all nodes, as far as the node knows it."""
+        return int(await self._value())
+
+
+class AsyncPNCounter(AsyncHandle):
+    """A counter that goes up and down."""
+
+    __slots__ = ()
+    KIND = PNCounter
+    increment = awaited(PNCounter.increment)
+    decrement = awaited(PNCounter.decrement)
+    reset = awaited(PNCounter.reset)
+    add = awaited(PNCounter.add)
+
+    async def value(self) -> int:
+        """The sum over all nodes, as far as the node knows it."""
+        return int(await self._value())
+
+
+class _AsyncSet(AsyncHandle, Generic[T]):
+    """What both sets do."""
+
+    __slots__ = ()
+
+    async def add(self, element: T) -> None:
+        """Add an element; it is a new event also when it is present."""
+        await self._run(GSet.add, element)
+
+    async def update(self, elements: Iterable[T]) -> None:
+        """Add every element, all or none."""
+        await self._run(GSet.update, elements)
+
+    async def value(self) -> set[T]:
+        """The elements as a set.  Raises InvalidValue when Python takes two of them for equal."""
+        elements: set[T] = await self._value()
+        return elements
+
+    async def contains(self, element: Any) -> bool:
+        """Whether an element is present."""
+        encoded = self._on(Noting(self._bucket))._element(element)
+        return await self._bucket.ask(rpcs.contains, self._place, encoded)
+
+    async def count(self) -> int:
+        """Number of elements."""
+        return await self._bucket.ask(rpcs.count, self._place)
+
+    async def __aiter__(self) -> AsyncIterator[T]:
+        """The elements in the order of their canonical bytes, slice by slice, as in the handle of a node."""
+        after = b""
+        while True:
+            elements = await self._bucket.ask(rpcs.elements, self._place, after, SLICE)
+            for element in elements:
+                yield values.load(element)
+            if len(elements) < SLICE:
+                return
+            after = elements[-1]
+
+
+class AsyncGSet(_AsyncSet[T]):
+    """A set that only grows."""
+
+    __slots__ = ()
+    KIND = GSet
+
+
+class AsyncORSet(_AsyncSet[T]):
+    """A set whose elements come and go; an add survives a removal that has not seen it."""
+
+    __slots__ = ()
+    KIND = ORSet
+    discard = awaited(ORSet.discard)
+    remove = awaited(ORSet.remove)
+    clear = awaited(ORSet.clear)
+
+
+class AsyncLWWRegister(AsyncHandle, Generic[T]):
+    """One value; the last write stays."""
+
+    __slots__ = ()
+    KIND = LWWRegister
+    clear = awaited(LWWRegister.clear)
+
+    @documented_as(LWWRegister.set)
+    async def set(self, value: T, *, ttl: Duration | None = None) -> None:
+        await self._run(LWWRegister.set, value, ttl=ttl)
+
+    @documented_as(LWWRegister.compare_and_set)
+    async def compare_and_set(self, expected: T | None, new: T) -> bool:
+        return await self._run(LWWRegister.compare_and_set, expected, new)
+
+    async def value(self) -> T | None:
+        """The value; None also when there is none (`exists` tells)."""
+        value: T | None = await self._value()
+        return value
+
+
+class AsyncMVRegister(AsyncHandle, Generic[T]):
+    """All values that were written concurrently, until one is written that has seen them."""
+
+    __slots__ = ()
+    KIND = MVRegister
+    resolve = awaited(MVRegister.resolve)
+    clear = awaited(MVRegister.clear)
+
+    @documented_as(MVRegister.set)
+    async def set(self, value: T, *, ttl: Duration | None = None) -> None:
+        await self._run(MVRegister.set, value, ttl=ttl)
+
+    async def value(self) -> list[T]:
+        """The values, ordered by their canonical bytes; more than one is a conflict, none an empty register."""
+        known: list[T] = await self._value()
+        return known
+
+    values = value
+
+
+class AsyncFlag(AsyncHandle):
+    """On or off; on wins."""
+
+    __slots__ = ()
+    KIND = Flag
+    enable = awaited(Flag.enable)
+    disable = awaited(Flag.disable)
+
+    async def value(self) -> bool:
+        """Whether it is on."""
+        return bool(await self._value())
+
+
+class AsyncObjects:
+    """Handles by name.  A bucket's names are keys, a map's names are fields; both raise InvalidKey for a bad one."""
+
+    __slots__ = ()
+
+    def _at(self, name: str, code: bytes) -> tuple[AsyncBucket, Place]:
+        raise NotImplementedError
+
+    def gcounter(self, name: str) -> AsyncGCounter:
+        """The G-Counter `name`."""
+        return AsyncGCounter(*self._at(name, GCounter.CODE))
+
+    def pncounter(self, name: str) -> AsyncPNCounter:
+        """The PN-Counter `name`."""
+        return AsyncPNCounter(*self._at(name, PNCounter.CODE))
+
+    def gset(self, name: str) -> AsyncGSet[Any]:
+        """The G-Set `name`."""
+        return AsyncGSet(*self._at(name, GSet.CODE))
+
+    def orset(self, name: str) -> AsyncORSet[Any]:
+        """The OR-Set `name`."""
+        return AsyncORSet(*self._at(name, ORSet.CODE))
+
+    def lwwregister(self, name: str) -> AsyncLWWRegister[Any]:
+        """The LWW-Register `name`."""
+        return AsyncLWWRegister(*self._at(name, LWWRegister.CODE))
+
+    def mvregister(self, name: str) -> AsyncMVRegister[Any]:
+        """The MV-Register `name`."""
+        return AsyncMVRegister(*self._at(name, MVRegister.CODE))
+
+    def flag(self, name: str) -> AsyncFlag:
+        """The flag `name`."""
+        return AsyncFlag(*self._at(name, Flag.CODE))
+
+    def map(self, name: str) -> AsyncMap:
+        """The map `name`."""
+        return AsyncMap(*self._at(name, Map.CODE))
+
+    def rankedregister(self, name: str) -> AsyncRankedRegister[Any]:
+        """The ranked register `name`."""
+        return AsyncRankedRegister(*self._at(name, RankedRegister.CODE))
+
+    def maxregister(self, name: str) -> AsyncMaxRegister[Any]:
+        """The max register `name`."""
+        return AsyncMaxRegister(*self._at(name, MaxRegister.CODE))
+
+    def minregister(self, name: str) -> AsyncMinRegister[Any]:
+        """The min register `name`."""
+        return AsyncMinRegister(*self._at(name, MinRegister.CODE))
+
+    def fwwregister(self, name: str) -> AsyncFWWRegister[Any]:
+        """The first-write-wins register `name`."""
+        return AsyncFWWRegister(*self._at(name, FWWRegister.CODE))
+
+    def ledger(self, name: str) -> AsyncLedger:
+        """The ledger `name`."""
+        return AsyncLedger(*self._at(name, Ledger.CODE))
+
+    def boundedcounter(self, name: str) -> AsyncBoundedCounter:
+        """The bounded counter `name`."""
+        return AsyncBoundedCounter(*self._at(name, BoundedCounter.CODE))
+
+
+class AsyncMap(AsyncHandle, AsyncObjects):
+    """Objects of any type under field names."""
+
+    __slots__ = ()
+    KIND = Map
+    remove = awaited(Map.remove)
+    clear = awaited(Map.clear)
+    update = awaited(Map.update)
+    set = awaited(Map.__setitem__)  # an assignment cannot be awaited
+
+    def _at(self, name: str, code: bytes) -> tuple[AsyncBucket, Place]:
+        return self._bucket, self._on(Noting(self._bucket))._inside(name, code)
+
+    async def fields(self) -> list[str]:
+        """Names of the fields that hold something, in byte order."""
+        return await self._bucket.ask(rpcs.fields, self._place)
+
+    async def contains(self, field: str) -> bool:
+        """Whether a field holds something."""
+        encoded = self._on(Noting(self._bucket))._field(field)
+        return await self._bucket.ask(rpcs.exists, self._place.slot(encoded))
+
+    async def value(self) -> dict[str, Any]:
+        """A plain dict of one state: {field: value}; sets are Python sets, nested maps are dicts."""
+        plain: dict[str, Any] = await self._value()
+        return plain
+
+    async def __getitem__(self, field: str) -> Any:
+        """`await map[field]`: the plain value of a field, whatever its type.  Raises KeyError."""
+        objects = await self._lookup(field)
+        if not objects:
+            raise KeyError(field)
+        return single(objects)
+
+    @documented_as(Map.get)
+    async def get(self, field: str, default: Any = None) -> Any:
+        return single(await self._lookup(field), default)
+
+    async def _lookup(self, field: str) -> dict[str, Any]:
+        slot = self._place.slot(self._on(Noting(self._bucket))._field(field))
+        objects: dict[str, Any] = (await self._bucket.ask(rpcs.values, [slot]))[0]
+        return objects
+
+    @documented_as(Map.to)
+    async def to(self, kind: type[R]) -> R:
+        record: R = self._on(Noting(self._bucket))._convert(await self.value(), kind)
+        return record
+
+    @documented_as(Map.keys)
+    async def keys(self) -> list[str]:
+        return await self.fields()
+
+    @documented_as(Map.values)
+    async def values(self) -> list[Any]:
+        return list((await self.value()).values())
+
+    @documented_as(Map.items)
+    async def items(self) -> list[tuple[str, Any]]:
+        return list((await self.value()).items())
+
+    __iter__ = None  # or Python would iterate through `__getitem__`, without end

@@ -1,0 +1,53 @@
+"""Writes that handles do not offer: the deadline of any key or field, and loading the dump of an extension type."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING, Any
+
+from crdtsync.datatypes.expiry import EXPIRE
+from crdtsync.datatypes.registry import BY_NAME, everything_under
+from crdtsync.rows import keys, times, values
+
+if TYPE_CHECKING:
+    from crdtsync.handles.base import Backend
+
+ARRAY_BYTES = 5  # the longest header of a MessagePack array
+
+
+def place_of(bucket: Backend, key: str, path: Sequence[str], kind: str | None = None) -> keys.Place:
+    """The object of one type in a key or field; without `kind`, all that it holds.  Raises InvalidKey."""
+    if not path:
+        return everything_under(key) if kind is None else keys.top(key, BY_NAME[kind].code, bucket.key_bytes_max)
+    parent = place_of(bucket, key, path[:-1], "map")
+    if kind is None:
+        return parent.slot(keys.check_field(path[-1], bucket.key_bytes_max))
+    return parent.inside(path[-1], BY_NAME[kind].code, bucket.depth_max, bucket.key_bytes_max)
+
+
+def expire(bucket: Backend, key: str, path: Sequence[str], seconds: times.Duration | None) -> None:
+    """Let a key or field expire after so many seconds; None removes its deadline.  Raises InvalidKey, InvalidValue."""
+    ttl = None if seconds is None else times.duration_us(seconds) / 1e6
+    bucket.write(EXPIRE, place_of(bucket, key, path), values.encode(ttl))
+
+
+def load(bucket: Backend, key: str, path: Sequence[str], kind: str, entries: list[Any]) -> None:
+    """Write entries of an extension type's dump.  Raises InvalidKey, InvalidValue, ValueTooLarge."""
+    verb, place = BY_NAME[kind].load, place_of(bucket, key, path, kind)
+    assert verb is not None
+    for chunk in chunks(entries, bucket.value_bytes_max - ARRAY_BYTES):  # the verb's argument is bounded like a value
+        bucket.write(verb, place, values.encode(chunk, bucket.depth_max, bucket.value_bytes_max))
+
+
+def chunks(items: list[Any], bytes_max: int, overhead: int = 0) -> Iterator[list[Any]]:
+    """Consecutive lists of at most `bytes_max` encoded bytes, plus `overhead` per item.  A larger item is alone."""
+    chunk: list[Any] = []
+    size = 0
+    for item in items:
+        weight = overhead + len(values.encode(item, 64, 2**31))
+        if chunk and size + weight > bytes_max:
+            yield chunk
+            chunk, size = [], 0
+        chunk.append(item)
+        size += weight
+    yield chunk

@@ -1,0 +1,1 @@
+"""What `crdtsync start` runs: settings, signals and logs."""

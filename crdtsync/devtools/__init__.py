@@ -1,0 +1,1 @@
+"""Tools for developers and evaluators: simulator, benchmarks, demos and the Maelstrom adapter."""

@@ -1,0 +1,69 @@
+"""Systems behind one interface each: crdtsync itself, and its peers, which are skipped where they are not installed."""
+
+from __future__ import annotations
+
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, cast
+
+from crdtsync.errors import ConfigError
+
+if TYPE_CHECKING:
+    from crdtsync.devtools.bench.adapters.base import Adapter
+
+ADAPTERS = {
+    "crdtsync": ("crdtsync.devtools.bench.adapters.embedded", "Embedded"),
+    "crdtsync-batches": ("crdtsync.devtools.bench.adapters.embedded", "EmbeddedBatches"),
+    "crdtsync-columns": ("crdtsync.devtools.bench.adapters.embedded", "EmbeddedColumns"),
+    "crdtsync-elements": ("crdtsync.devtools.bench.adapters.embedded", "EmbeddedElements"),
+    "crdtsync-each": ("crdtsync.devtools.bench.adapters.embedded", "EmbeddedEach"),
+    "crdtsync-turns": ("crdtsync.devtools.bench.adapters.embedded", "EmbeddedTurns"),
+    "crdtsync-cold": ("crdtsync.devtools.bench.adapters.embedded", "EmbeddedCold"),
+    "crdtsync-remote": ("crdtsync.devtools.bench.adapters.remote", "RemoteNode"),
+    "grpc-empty": ("crdtsync.devtools.bench.adapters.remote", "EmptyCall"),
+    "crdtsync-store": ("crdtsync.devtools.bench.adapters.delta_apply", "StoreParts"),
+    "crdtsync-pair": ("crdtsync.devtools.bench.adapters.pairs", "NodePair"),
+    "redis-pair": ("crdtsync.devtools.bench.adapters.pairs", "RedisPair"),
+    "crdtsync-joined": ("crdtsync.devtools.bench.adapters.catch_up", "NodeJoined"),
+    "redis-joined": ("crdtsync.devtools.bench.adapters.catch_up", "RedisJoined"),
+    "crdtsync-sim": ("crdtsync.devtools.bench.adapters.simulated", "Simulated"),
+    "fdatasync": ("crdtsync.devtools.bench.adapters.raw_disk", "Fdatasync"),
+    "lmdb": ("crdtsync.devtools.bench.adapters.lmdb_raw", "Lmdb"),
+    "lmdb-rows": ("crdtsync.devtools.bench.adapters.lmdb_raw", "LmdbRows"),
+    "sqlite": ("crdtsync.devtools.bench.adapters.sqlite", "Sqlite"),
+    "redis": ("crdtsync.devtools.bench.adapters.redis_server", "Redis"),
+    "redis-pipelined": ("crdtsync.devtools.bench.adapters.redis_server", "RedisPipelined"),
+    "redis-always": ("crdtsync.devtools.bench.adapters.redis_server", "RedisAlways"),
+    "redis-driven": ("crdtsync.devtools.bench.adapters.redis_server", "RedisDriven"),
+    "sqlite-normal": ("crdtsync.devtools.bench.adapters.sqlite", "SqliteNormal"),
+    "redis-everysec": ("crdtsync.devtools.bench.adapters.redis_server", "RedisEverysec"),
+    "nats": ("crdtsync.devtools.bench.adapters.nats_kv", "NatsKv"),
+    "etcd": ("crdtsync.devtools.bench.adapters.etcd_kv", "Etcd"),
+    "crdts": ("crdtsync.devtools.bench.adapters.crdts_objects", "Crdts"),
+    "pycrdt": ("crdtsync.devtools.bench.adapters.pycrdt_doc", "Pycrdt"),
+    "loro": ("crdtsync.devtools.bench.adapters.loro_doc", "Loro"),
+    "crdtsync-records": ("crdtsync.devtools.bench.adapters.records", "EmbeddedRecords"),
+    "sqlite-records": ("crdtsync.devtools.bench.adapters.records", "SqliteRecords"),
+    "crdtsync-registers": ("crdtsync.devtools.bench.adapters.registers", "EmbeddedRegisters"),
+    "crdtsync-watched": ("crdtsync.devtools.bench.adapters.registers", "EmbeddedWatched"),
+    "lmdb-msgspec": ("crdtsync.devtools.bench.adapters.registers", "LmdbValues"),
+    "crdtsync-counters": ("crdtsync.devtools.bench.adapters.counters", "EmbeddedCounters"),
+    "loro-counters": ("crdtsync.devtools.bench.adapters.counters", "LoroCounters"),
+    "hub-postgres": ("crdtsync.devtools.bench.adapters.hubs", "PostgresToStore"),
+    "hub-postgres-redis": ("crdtsync.devtools.bench.adapters.hubs", "PostgresToRedis"),
+    "debezium": ("crdtsync.devtools.bench.adapters.debezium", "Debezium"),
+    "hub-webhooks": ("crdtsync.devtools.bench.adapters.webhook_servers", "HubWebhooks"),
+    "http-empty": ("crdtsync.devtools.bench.adapters.webhook_servers", "EmptyAnswers"),
+}
+
+
+def adapter(name: str) -> type[Adapter]:
+    """An adapter's class by the system's name.  Raises ConfigError."""
+    if name not in ADAPTERS:
+        raise ConfigError(f"There is no system {name!r}; there are {', '.join(ADAPTERS)}.")
+    module, kind = ADAPTERS[name]
+    return cast("type[Adapter]", getattr(import_module(module), kind))
+
+
+def open_adapter(name: str, directory: Any) -> Any:
+    """Open a system on a directory of its own; which capabilities it has, its class says."""
+    return adapter(name)(directory)

@@ -1,0 +1,175 @@
+"""The hub as users run it: `crdtsync start DIR --hub FILE` in a process of its own, with default settings."""
+
+from __future__ import annotations
+
+import importlib.util
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, closing
+from pathlib import Path
+from typing import Any
+
+import crdtsync
+from crdtsync.devtools.bench.adapters import postgres_server, redis_server
+from crdtsync.devtools.bench.adapters.base import Adapter
+from crdtsync.devtools.bench.adapters.postgres_server import TABLE, Postgres
+from crdtsync.devtools.bench.adapters.servers import LOOPBACK, free_port, program, wait_until
+from crdtsync.devtools.bench.datasets import FIELDS, Record
+from crdtsync.devtools.bench.results import Check
+from crdtsync.devtools.bench.timing import same
+
+ENTITY = "record"
+WAIT_SECONDS = 3600.0  # for the hub to finish; the timeout of a workload is mostly shorter
+CHECKED_IN_STORE = 1000  # records, spread evenly: each one takes a round trip
+
+
+def hub_missing() -> str:
+    """Why the hub cannot run here; "" when it can."""
+    absent = [name for name in ("jmespath", "msgpack", "uvicorn") if importlib.util.find_spec(name) is None]
+    return f"the package {absent[0]} is not installed (pip install 'crdtsync[hub]')" if absent else ""
+
+
+class HubProcess:
+    """A node with a hub.  `client` is connected to it."""
+
+    def __init__(self, directory: Path, hub_file: str) -> None:
+        (directory / "hub.toml").write_text(hub_file)
+        address = f"{LOOPBACK}:{free_port()}"
+        command = [sys.executable, "-P", "-m", "crdtsync", "start", str(directory / "node"), "--serve", address]
+        command += ["--hub", str(directory / "hub.toml")]
+        command += ["--listen", f"{LOOPBACK}:0", "--admin", f"{LOOPBACK}:0", "--metrics", "", "--log-level", "warning"]
+        environment = {name: value for name, value in os.environ.items() if not name.startswith("CRDTSYNC_")}
+        self.process = subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
+        try:
+            wait_until(lambda: self._connect(address), "The hub does not start.", self.process, 60)
+        except BaseException:
+            self.process.kill()
+            self.process.wait()
+            raise
+
+    def _connect(self, address: str) -> bool:
+        try:
+            self.client = crdtsync.connect(address)
+        except crdtsync.errors.Unreachable:
+            return False
+        return True
+
+    def wait_for(self, done: Callable[[], object], seconds: float = WAIT_SECONDS) -> None:
+        """Raises EnvironmentFault."""
+        wait_until(done, "The hub has ended, or makes no progress.", self.process, seconds)
+
+    def check_store(self, ids: Sequence[int], expected: Callable[[int], Record]) -> Check:
+        """Compare some of the records in the store."""
+        some = [*ids[:: len(ids) // CHECKED_IN_STORE + 1], ids[-1]]
+        found = [self.client.get(f"{ENTITY}:{id}") for id in some]
+        return same("the store has the records", found, list(map(expected, some)))
+
+    def count(self) -> int:
+        """Of the records in the store."""
+        return sum(1 for _ in self.client.keys(f"{ENTITY}:"))
+
+    def close(self) -> None:
+        """With SIGKILL."""
+        self.process.kill()
+        self.process.wait()
+        self.client.close()
+
+
+class PostgresToStore(Adapter):
+    """Fill `source`, then call `start`."""
+
+    title = "crdtsync hub, PostgreSQL to the store"
+    semantics = "mapped, merged per field and stored with its sync state"
+    durability = "synced before PostgreSQL gets the confirmation"
+    keeps = "disk"
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__(directory)
+        self._resources = ExitStack()
+        self.source = self._resources.enter_context(closing(Postgres(directory)))
+
+    @classmethod
+    def missing(cls) -> str:
+        return hub_missing() or postgres_server.missing()
+
+    @classmethod
+    def version(cls) -> str:
+        return crdtsync.__version__
+
+    def hub_file(self) -> str:
+        return f"""
+            entities.{ENTITY} = {{}}
+            systems.source = {{ type = "postgres", dsn = "{self.source.dsn}" }}
+            [[flows]]
+            name = "source"
+            system = "source"
+            entity = "{ENTITY}"
+            direction = "in"
+            resource = "{TABLE}"
+        """
+
+    def start(self) -> None:
+        self.hub = self._resources.enter_context(closing(HubProcess(self.directory, self.hub_file())))
+        self.process = self.hub.process
+
+    def backfill(self) -> dict[str, Any]:
+        """The hub's record of its backfill; empty before that begins."""
+        from crdtsync.hub import state
+
+        return dict(state.State(self.hub.client).rows.get(state.BACKFILLS + "source", {}))
+
+    def close(self) -> None:
+        self._resources.close()
+
+
+class PostgresToRedis(PostgresToStore):
+    title = "crdtsync hub, PostgreSQL to the store and Redis"
+    semantics = "mapped, merged per field, stored with its sync state, and written through to Redis"
+
+    @classmethod
+    def missing(cls) -> str:
+        if importlib.util.find_spec("redis") is None:
+            return "the package redis is not installed"
+        return super().missing() or ("" if program("redis-server") else "redis-server is not installed")
+
+    def hub_file(self) -> str:
+        target = f"""
+            [systems.cache]
+            type = "redis"
+            url = "redis://{LOOPBACK}:{self._redis.port}"
+            [[flows]]
+            system = "cache"
+            entity = "{ENTITY}"
+            direction = "out"
+            mode = "write-through"
+            tier = "critical"
+        """
+        return super().hub_file() + target
+
+    def start(self) -> None:
+        """Returns once the hub follows the changes, and has finished its backfill."""
+        self._redis = redis_server.Server(self.directory / "redis")
+        self._resources.callback(self._redis.stop)
+        self.cache = self._resources.enter_context(closing(self._redis.client()))
+        super().start()
+        self.hub.wait_for(lambda: self.backfill().get("state") == "done")
+
+    def await_changes(self, total: int, last: int, expected: Record) -> None:
+        """Wait until Redis has had `total` writes in all, and has the record that changed last."""
+        self.hub.wait_for(
+            lambda: (
+                self._cached([last]) == [expected]
+                and self.cache.info("persistence")["rdb_changes_since_last_save"] >= total
+            )
+        )
+
+    def _cached(self, ids: Sequence[int]) -> list[Record | None]:
+        documents = [text and json.loads(text) for text in self.cache.mget([f"{ENTITY}:{id}" for id in ids])]
+        return [document and {field: document.get(field) for field in FIELDS} for document in documents]
+
+    def checks(self, total: int, ids: range, expected: Callable[[int], Record]) -> list[Check]:
+        found = [each for start in range(0, len(ids), 1000) for each in self._cached(ids[start : start + 1000])]
+        return [same("Redis has every record", found, list(map(expected, ids))), self.hub.check_store(ids, expected)]

@@ -1,0 +1,95 @@
+"""LMDB without anything above it: what the row table would cost alone."""
+
+from __future__ import annotations
+
+import struct
+import time
+from collections.abc import Callable, Sequence
+from itertools import count
+from pathlib import Path
+
+import lmdb
+
+from crdtsync.devtools.bench.adapters.base import Adapter
+
+BATCH = 50_000  # rows of a transaction
+MAP_BYTES = 64 << 30
+
+
+class Lmdb(Adapter):
+    """py-lmdb, `putmulti` of sorted batches, each transaction synced.
+
+    Every row has one entry in a log, under the number of its last write, as ours have: writing over it moves the entry.
+    """
+
+    title = "py-lmdb"
+    semantics = "one process, transactions; filled by putmulti of 50,000 sorted rows"
+    durability = "synced by every transaction"
+    keeps = "disk"
+    package = "lmdb"
+    at_once = BATCH
+    context = bytes(12)  # in every row, as ours have one
+    logs = True
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__(directory)
+        self.environment = lmdb.open(str(directory / "lmdb"), map_size=MAP_BYTES, max_dbs=2)
+        self.rows = self.environment.open_db(b"rows")
+        self.log = self.environment.open_db(b"log")
+        self.numbers = count(1)
+        self.logged: dict[bytes, bytes] = {}  # row -> where its log entry is
+
+    def put_all(self, keys: Sequence[str], value: str) -> None:
+        """Rows of the same content as ours, and the same log."""
+        image = self.context + value.encode()
+        for first in range(0, len(keys), BATCH):
+            begin = time.perf_counter()
+            rows = sorted(key.encode() for key in keys[first : first + BATCH])
+            pairs = [(row, image) for row in rows]
+            outdated = sorted(self.logged[row] for row in rows if row in self.logged) if self.logs else []
+            entries = [(struct.pack(">IQ", 0, next(self.numbers)), row) for row in rows] if self.logs else []
+            self.logged.update((row, entry) for entry, row in entries)
+            self.aside += time.perf_counter() - begin
+            with self.environment.begin(write=True) as txn:
+                txn.cursor(self.rows).putmulti(pairs)
+                for entry in outdated:
+                    txn.delete(entry, db=self.log)
+                txn.cursor(self.log).putmulti(entries, append=True)
+
+    def make_durable(self) -> bool:
+        """Every transaction has done it."""
+        return True
+
+    def holds(self, keys: Sequence[str]) -> dict[str, object]:
+        """The values, without what stands for our contexts."""
+        with self.environment.begin(db=self.rows) as txn:
+            found = {key: txn.get(key.encode()) for key in keys}
+        return {key: image[len(self.context) :].decode() if image is not None else None for key, image in found.items()}
+
+    def committer(self, thread: int) -> Callable[[int], None]:
+        """A transaction, under LMDB's one lock for writers."""
+        numbers = count()
+
+        def commit(writes: int) -> None:
+            with self.environment.begin(write=True, db=self.rows) as txn:
+                for _ in range(writes):
+                    txn.put(struct.pack(">IQ", thread, next(numbers)), b"1")
+
+        return commit
+
+    def committed(self) -> int:
+        """Rows."""
+        with self.environment.begin(db=self.rows) as txn:
+            return int(txn.stat(self.rows)["entries"])
+
+    def close(self) -> None:
+        """Close the environment."""
+        self.environment.close()
+
+
+class LmdbRows(Lmdb):
+    """The keys and values alone: what they take in a file of LMDB."""
+
+    title = "py-lmdb, rows alone"
+    context = b""
+    logs = False

@@ -1,0 +1,139 @@
+"""Records of ten fields: as crdtsync maps, and as rows of a SQLite table.
+
+Each method that returns a loop prepares its arguments first, so the loop holds only the calls that are measured.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from crdtsync import Change
+from crdtsync.devtools.bench.adapters.embedded import Embedded
+from crdtsync.devtools.bench.adapters.sqlite import SqliteNormal
+from crdtsync.devtools.bench.datasets import FIELDS, Record
+from crdtsync.devtools.bench.timing import CHECKED_READS
+
+Operation = tuple[str, str | None, str]  # (key, field, value) updates a field; without a field it reads the record
+
+CONSUMER = "bench"
+CACHE_KIB = 256 * 1024  # as much as crdtsync's default dirty_bytes_max
+# A rowid table: for rows of 1 kB it is faster than WITHOUT ROWID.
+TABLE = f"CREATE TABLE IF NOT EXISTS records (key TEXT PRIMARY KEY, {', '.join(f'{name} TEXT' for name in FIELDS)})"
+UPSERT = (
+    f"INSERT INTO records VALUES (?{', ?' * len(FIELDS)}) "
+    f"ON CONFLICT (key) DO UPDATE SET {', '.join(f'{name} = excluded.{name}' for name in FIELDS)}"
+)
+SELECT = f"SELECT {', '.join(FIELDS)} FROM records WHERE key = ?"
+UPDATE = {name: f"UPDATE records SET {name} = ? WHERE key = ?" for name in FIELDS}
+
+
+class EmbeddedRecords(Embedded):
+    """A map for each record."""
+
+    title = "crdtsync, embedded, records as maps"
+
+    def load(self, records: Mapping[str, Record]) -> None:
+        """Store the records and move them from the memtable to the table on disk."""
+        self.writer(records)()
+        self.reopen()
+
+    def writer(self, records: Mapping[str, Record]) -> Callable[[], None]:
+        """A loop that writes each record with one call."""
+        node, pairs = self.node, list(records.items())
+
+        def loop() -> None:
+            for key, record in pairs:
+                node.map(key).update(record)
+
+        return loop
+
+    def mixer(self, operations: Sequence[Operation]) -> Callable[[], Iterable[Any]]:
+        """A loop that runs the operations and returns the last records that it read."""
+        node = self.node
+
+        def loop() -> Iterable[Any]:
+            last: deque[Any] = deque(maxlen=CHECKED_READS)
+            keep = last.append
+            for key, field, value in operations:
+                if field is None:
+                    keep(node.get(key))
+                else:
+                    node.map(key)[field] = value
+            return last
+
+        return loop
+
+    def backlog_reader(self, records: Mapping[str, Record]) -> Callable[[], list[Change]]:
+        """Store the records while a consumer is away; returns a loop in which it catches up and commits each batch."""
+        self.node.consumer(CONSUMER, records=True, snapshot=False).close()
+        self.load(records)
+
+        def loop() -> list[Change]:
+            changes: list[Change] = []
+            with self.node.consumer(CONSUMER, records=True) as consumer:
+                while (batch := consumer.next(timeout=0)) is not None:
+                    changes += batch
+                    consumer.commit()
+            return changes
+
+        return loop
+
+    def stored(self, keys: Iterable[str]) -> list[Record | None]:
+        """The records under these keys."""
+        return [self.node.get(key) for key in keys]
+
+
+class SqliteRecords(SqliteNormal):
+    """A column for each field, cached prepared statements, one transaction for each operation."""
+
+    title = "SQLite, WAL, synchronous=NORMAL, a column per field"
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__(directory)
+        self.connection.execute(f"PRAGMA cache_size=-{CACHE_KIB}")
+        self.connection.execute(TABLE)
+        self.connection.row_factory = sqlite3.Row  # the cheapest form of a record that has its field names
+        self.execute = self.connection.cursor().execute
+
+    def load(self, records: Mapping[str, Record]) -> None:
+        """Store the records and move them from the WAL to the database file."""
+        self.execute("BEGIN")
+        self.writer(records)()
+        self.execute("COMMIT")
+        self.make_durable()
+
+    def writer(self, records: Mapping[str, Record]) -> Callable[[], None]:
+        """A loop that upserts each record."""
+        execute, rows = self.execute, [(key, *record.values()) for key, record in records.items()]
+
+        def loop() -> None:
+            for row in rows:
+                execute(UPSERT, row)
+
+        return loop
+
+    def mixer(self, operations: Sequence[Operation]) -> Callable[[], Iterable[Any]]:
+        """A loop that runs the operations and returns the last records that it read."""
+        execute = self.execute
+        bound = [(None, (key,)) if field is None else (UPDATE[field], (value, key)) for key, field, value in operations]
+
+        def loop() -> Iterable[Any]:
+            last: deque[Any] = deque(maxlen=CHECKED_READS)
+            keep = last.append
+            for update, arguments in bound:
+                if update is None:
+                    keep(execute(SELECT, arguments).fetchone())
+                else:
+                    execute(update, arguments)
+            return last
+
+        return loop
+
+    def stored(self, keys: Iterable[str]) -> list[Record | None]:
+        """The records under these keys."""
+        rows = (self.execute(SELECT, (key,)).fetchone() for key in keys)
+        return [None if row is None else dict(row) for row in rows]

@@ -1,0 +1,49 @@
+"""Drivers: what is measured, each a module with `Params`, `UNITS`, `measure` and `verify`; see devtools/bench/sample.py."""
+
+from __future__ import annotations
+
+from importlib import import_module
+from typing import TYPE_CHECKING, cast
+
+from crdtsync.errors import ConfigError
+
+if TYPE_CHECKING:
+    from crdtsync.devtools.bench.sample import Driver
+
+DRIVERS = {
+    "curves": "crdtsync.devtools.bench.drivers.curves",
+    "micro": "crdtsync.devtools.bench.drivers.micro",
+    "ycsb": "crdtsync.devtools.bench.drivers.ycsb",
+    "catchup": "crdtsync.devtools.bench.drivers.catchup",
+    "footprint": "crdtsync.devtools.bench.drivers.footprint",
+    "lifetime": "crdtsync.devtools.bench.drivers.lifetime",
+    "gossip": "crdtsync.devtools.bench.drivers.gossip",
+    "merging": "crdtsync.devtools.bench.drivers.merge",
+    "sizes": "crdtsync.devtools.bench.drivers.sizes",
+    "visibility": "crdtsync.devtools.bench.drivers.visibility",
+    "wire": "crdtsync.devtools.bench.drivers.wire",
+    "calling": "crdtsync.devtools.bench.drivers.remote_calls",
+    "paced": "crdtsync.devtools.bench.drivers.paced",
+    "bulk": "crdtsync.devtools.bench.drivers.bulk",
+    "counting": "crdtsync.devtools.bench.drivers.hot_counters",
+    "filling": "crdtsync.devtools.bench.drivers.distinct_keys",
+    "sustaining": "crdtsync.devtools.bench.drivers.sustained",
+    "committing": "crdtsync.devtools.bench.drivers.durable_writes",
+    "record_writes": "crdtsync.devtools.bench.drivers.record_writes",
+    "record_feed": "crdtsync.devtools.bench.drivers.record_feed",
+    "record_mix": "crdtsync.devtools.bench.drivers.record_mix",
+    "register_reads": "crdtsync.devtools.bench.drivers.register_reads",
+    "register_writes": "crdtsync.devtools.bench.drivers.register_writes",
+    "counter_calls": "crdtsync.devtools.bench.drivers.counter_calls",
+    "hub_changes": "crdtsync.devtools.bench.drivers.hub_changes",
+    "hub_latency": "crdtsync.devtools.bench.drivers.hub_latency",
+    "hub_webhooks": "crdtsync.devtools.bench.drivers.hub_webhooks",
+    "hub_backfill": "crdtsync.devtools.bench.drivers.hub_backfill",
+}
+
+
+def driver(name: str) -> Driver:
+    """A driver by its name.  Raises ConfigError."""
+    if name not in DRIVERS:
+        raise ConfigError(f"There is no driver {name!r}; there are {', '.join(sorted(DRIVERS))}.")
+    return cast("Driver", import_module(DRIVERS[name]))

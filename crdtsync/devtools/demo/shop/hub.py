@@ -1,0 +1,128 @@
+"""The demo's hub file, and the hub as a `crdtsync start` process that can be killed."""
+
+from __future__ import annotations
+
+import json
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Mapping
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+from crdtsync.devtools.demo.process import STOP_TIMEOUT, environment
+from crdtsync.errors import EnvironmentFault
+
+HUB_FILE = """\
+[hub]
+listen = "{listen}"
+
+[entities.product.fields]
+title = "lww"
+price = {{ merge = "rank", order = ["erp", "shopify", "woo"], type = "decimal" }}
+stock = {{ merge = "ledger", min = 0 }}
+
+{systems}
+[[flows]]
+system = "erp"
+entity = "product"
+direction = "both"
+resource = "{table}"
+key = "sku"
+map = {{ title = "name", price = "list_price", stock = "stock" }}
+"""
+SHOP_FLOWS = """
+[[flows]]
+system = "{shop}"
+entity = "product"
+direction = "both"
+resource = "products"
+
+[[flows]]
+system = "{shop}"
+entity = "product"
+direction = "in"
+resource = "orders"
+movements = "stock"
+"""
+SHOPS = ("shopify", "woo")
+START_SECONDS = 120
+KEPT = ("CRDTSYNC_KERNELS", "CRDTSYNC_PURE")
+
+
+class HubProcess:
+    """It keeps its directory and its ports over restarts."""
+
+    def __init__(self, folder: Path, systems: Mapping[str, Mapping[str, Any]], table: str) -> None:
+        self.folder, self.log = folder, folder / "hub.log"
+        self.peers, self.webhooks, self.programs = _free_addresses(3)
+        self.process: subprocess.Popen[bytes] | None = None
+        self.environment = {  # settings meant for another node, such as CRDTSYNC_JOIN, must not reach this one
+            name: value for name, value in environment().items() if not name.startswith("CRDTSYNC_") or name in KEPT
+        }
+        tables = "\n".join(self._table(name, settings) for name, settings in systems.items())
+        text = HUB_FILE.format(listen=self.webhooks, systems=tables, table=table)
+        (folder / "hub.toml").write_text(text + "".join(SHOP_FLOWS.format(shop=shop) for shop in SHOPS))
+
+    def _table(self, name: str, settings: Mapping[str, Any]) -> str:
+        if "dsn" in settings:  # it may have a password, which stays out of the file
+            self.environment["ERP_DSN"], settings = settings["dsn"], {**settings, "dsn": "${ERP_DSN}"}
+        return f"[systems.{name}]\n" + "".join(f"{key} = {json.dumps(value)}\n" for key, value in settings.items())
+
+    def start(self) -> None:
+        """Returns once it receives webhooks.  Raises EnvironmentFault."""
+        flags = ["--name", "hub", "--listen", self.peers, "--serve", self.programs, "--hub", "hub.toml"]
+        with self.log.open("ab") as log:
+            self.process = subprocess.Popen(
+                [sys.executable, "-m", "crdtsync", "start", "hub", *flags],
+                cwd=self.folder,
+                env=self.environment,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+            )
+        deadline = time.monotonic() + START_SECONDS
+        while not self._listening():
+            self.check()
+            if time.monotonic() > deadline:
+                raise self._fault(f"The hub did not start within {START_SECONDS} seconds.")
+            time.sleep(0.1)
+
+    def _listening(self) -> bool:
+        host, _, port = self.webhooks.rpartition(":")
+        with socket.socket() as probe:
+            return probe.connect_ex((host, int(port))) == 0
+
+    def check(self) -> None:
+        """Raises EnvironmentFault if the hub has ended by itself."""
+        if self.process and self.process.poll() is not None:
+            raise self._fault(f"The hub ended with status {self.process.returncode}.")
+
+    def _fault(self, message: str) -> EnvironmentFault:
+        lines = self.log.read_text(errors="replace").splitlines()
+        return EnvironmentFault(message, hint=f"{self.log} ends with: {' '.join(lines[-3:])}", changed="")
+
+    def kill(self) -> None:
+        """SIGKILL."""
+        if self.process:
+            self.process.kill()
+            self.process.wait()
+            self.process = None
+
+    def close(self) -> None:
+        try:
+            if self.process:
+                self.process.terminate()
+                self.process.wait(STOP_TIMEOUT)
+        except subprocess.TimeoutExpired:
+            pass
+        finally:
+            self.kill()
+
+
+def _free_addresses(count: int) -> list[str]:
+    with ExitStack() as stack:
+        probes = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
+        return [f"127.0.0.1:{probe.getsockname()[1]}" for probe in probes]

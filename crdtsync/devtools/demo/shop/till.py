@@ -1,0 +1,41 @@
+"""A till: a program that embeds a node and books its sales there, with or without a network."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from pathlib import Path
+
+import crdtsync
+from crdtsync.devtools.demo.network import Roads
+from crdtsync.devtools.demo.shop.groceries import Basket, Product
+
+
+class Till:
+    def __init__(self, name: str, folder: Path, join: str, network: Roads) -> None:
+        """All its traffic goes through `network`, which can cut it."""
+        self.name = name
+        self.node = crdtsync.open(
+            folder / name,
+            name=name,
+            listen="127.0.0.1:0",
+            advertise=network.address(name),
+            connect_proxy=network.exit(name),
+            join=[join],
+        )
+        network.lead_to(name, self.node.address)
+
+    def sell(self, basket: Basket) -> None:
+        with self.node.batch():
+            for sku, units in basket.units.items():
+                self.node.map(f"product:{sku}").ledger("stock").post(f"{self.name}:{basket.id}", -units)
+
+    def products(self) -> dict[str, Product]:
+        found = {}
+        for item in self.node.items("product:"):
+            fields = item.value
+            price = None if fields.get("price") is None else Decimal(str(fields["price"]))
+            found[item.key.removeprefix("product:")] = Product(fields.get("title"), price, fields.get("stock"))
+        return found
+
+    def close(self) -> None:
+        self.node.close()

@@ -1,0 +1,132 @@
+"""The complete contents of listed objects, as an export writes them.
+
+A map becomes the objects in its fields, a set the list of its elements, and an extension type the entries of its dump.
+A deadline is an object of its own, after the data that it covers: only a key or field that exists can be given one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import UTC, datetime, timedelta
+from typing import TYPE_CHECKING, Any
+
+from crdtsync.client.core.decode import plain
+from crdtsync.client.objects import DEADLINE, SETS, Found, Object, ask, handle, has_dump, objects
+from crdtsync.datatypes.registry import BY_NAME
+from crdtsync.errors import InvalidValue, ValueTooLarge
+from crdtsync.transport.pb import data_pb2 as pb
+
+if TYPE_CHECKING:
+    from crdtsync.client.sync.bucket import RemoteBucket
+
+FIELDS_AT_ONCE = 64  # fields of a map that are read by one call, as long as their values fit into its response
+
+Path = tuple[str, ...]
+Slot = tuple[Path, Sequence[pb.Item]]  # a key or field, and its objects: several where it holds several types
+
+
+class Contents:
+    """Reads the contents of one bucket."""
+
+    def __init__(self, bucket: RemoteBucket) -> None:
+        self._bucket = bucket
+        self._timed = False  # whether the current page may have deadlines
+
+    def of(self, page: Found) -> Iterator[Object]:
+        """The objects of one page of a listing.
+
+        Raises ValueTooLarge for an MV-Register or a dump that is larger than one response may be.
+        """
+        self._timed = page.deadlines
+        return self._slots([((), [item]) for item in page.items])
+
+    def _slots(self, slots: list[Slot]) -> Iterator[Object]:
+        """The objects in some keys, or in some fields of a map."""
+        deadlines = self._deadlines([pb.Place(key=items[0].key, path=path) for path, items in slots])
+        dumped = [(path, item) for path, items in slots for item in items if has_dump(item.type)]
+        dumps = self._results([pb.Query(place=_place(item, path), view="dump") for path, item in dumped])
+        for (path, items), (exists, deadline) in zip(slots, deadlines, strict=True):
+            first = ""
+            for item in items:
+                found = _dumped(item, path, next(dumps)) if has_dump(item.type) else self._item(item, path)
+                for one in found if exists else ():
+                    yield one if first in ("", item.type) else one._replace(beside=first)
+                    first = first or item.type
+            if first and deadline is not None:
+                yield Object(items[0].key, path, DEADLINE, deadline)
+
+    def _item(self, item: pb.Item, path: Path) -> Iterator[Object]:
+        if item.type == "map":
+            yield from self._map(item.key, path)
+        elif not item.omitted:
+            value = [plain(each) for each in item.value.set.values] if item.type in SETS else plain(item.value)
+            yield Object(item.key, path, item.type, value)
+        elif item.type in SETS:
+            yield Object(item.key, path, item.type, list(handle(self._bucket, item.key, path, item.type)))
+        else:
+            yield from objects(self._bucket, item.key, path, item.type)  # none if deleted since it was listed
+
+    def _map(self, key: str, path: Path) -> Iterator[Object]:
+        names = handle(self._bucket, key, path, "map").fields()
+        for start in range(0, len(names), FIELDS_AT_ONCE):
+            paths = [(*path, name) for name in names[start : start + FIELDS_AT_ONCE]]
+            results = self._results([pb.Query(place=pb.Place(key=key, path=inner), value=True) for inner in paths])
+            slots: list[Slot] = [
+                (inner, self._types(key, inner) if result is None else result.objects.items)
+                for inner, result in zip(paths, results, strict=True)
+            ]
+            yield from self._slots([slot for slot in slots if slot[1]])
+
+    def _types(self, key: str, path: Path) -> list[pb.Item]:
+        """The objects, without their values, of a field that is too large for one response."""
+        return [pb.Item(key=key, type=kind, omitted=True) for kind in sorted(BY_NAME) if self._holds(key, path, kind)]
+
+    def _holds(self, key: str, path: Path, kind: str) -> bool:
+        try:
+            return ask(self._bucket, [pb.Query(place=pb.Place(key=key, path=path, type=kind), exists=True)])[0].truth
+        except InvalidValue:  # the node is of a version without this type
+            return False
+
+    def _deadlines(self, places: list[pb.Place]) -> list[tuple[bool, datetime | None]]:
+        """For each key or field, whether it still exists, and its deadline.
+
+        One that has expired since it was read has no time to live either, and must not be exported as permanent.
+        """
+        if not self._timed or not places:
+            return [(True, None)] * len(places)
+        queries = [pb.Query(place=place, view="own_ttl") for place in places]
+        queries += [pb.Query(place=place, exists=True) for place in places]
+        now, results = datetime.now(UTC), ask(self._bucket, queries)
+        lefts = (plain(result.value) for result in results[: len(places)])
+        return [
+            (exists.truth, None if left is None else now + timedelta(seconds=left))
+            for left, exists in zip(lefts, results[len(places) :], strict=True)
+        ]
+
+    def _results(self, queries: list[pb.Query]) -> Iterator[pb.Result | None]:
+        """The results of queries, in as many calls as their size needs; None for one that fits in no response."""
+        try:
+            results = ask(self._bucket, queries) if queries else ()
+        except ValueTooLarge:
+            if len(queries) == 1:
+                yield None
+                return
+            yield from self._results(queries[: len(queries) // 2])
+            yield from self._results(queries[len(queries) // 2 :])
+        else:
+            yield from results
+
+
+def _place(item: pb.Item, path: Path) -> pb.Place:
+    return pb.Place(key=item.key, path=path, type=item.type)
+
+
+def _dumped(item: pb.Item, path: Path, result: pb.Result | None) -> Iterator[Object]:
+    if result is None:
+        raise ValueTooLarge(
+            f"The {item.type} {'/'.join([item.key, *path])!r} is larger than one response may be.",
+            hint="Raise message_bytes_max on the node, or move the data in a backup.",
+        )
+    entries: list[Any] = plain(result.value)
+    if entries:  # none if deleted since it was listed
+        yield Object(item.key, path, item.type, entries)

@@ -1,0 +1,49 @@
+"""Objects of a node into a file, page by page; an export that was cut off goes on behind what its position names."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable
+from typing import TYPE_CHECKING, BinaryIO
+
+from crdtsync.client.objects import cursor_of, pages, text_of
+from crdtsync.files.dump.checkpoint import ExportPosition
+from crdtsync.files.dump.contents import Contents
+from crdtsync.files.dump.formats import COLUMNS, to_csv, to_ndjson
+
+if TYPE_CHECKING:
+    from crdtsync.client.sync.bucket import RemoteBucket
+
+PAGE_OBJECTS = 500  # objects that are asked for at a time
+SAVE_INTERVAL = 1.0  # s between saved positions
+
+
+def export(
+    bucket: RemoteBucket, file: BinaryIO, position: ExportPosition, save: Callable[[ExportPosition], None] | None,
+    told: Callable[[int], None],
+) -> int:  # fmt: skip
+    """Write every object behind the position; `save` keeps positions, `told` hears how many objects there are.
+
+    Each object is of one state; a map is read field by field.  Returns how many of them stand in a field beside another
+    type, which an import passes over.  Raises InvalidValue for what CSV has no place for.
+    """
+    line = to_csv if position.format == "csv" else to_ndjson
+    if position.format == "csv" and position.end == 0:
+        position.end += file.write(",".join(COLUMNS).encode() + b"\r\n")
+    saved_at, beside = time.monotonic(), 0
+    contents = Contents(bucket)
+    for found in pages(bucket, position.prefix, cursor_of(position.cursor), PAGE_OBJECTS):
+        for one in contents.of(found):
+            position.end += file.write(line(one).encode())
+            position.objects += 1
+            beside += bool(one.beside)
+        position.cursor = text_of(found.cursor)
+        told(position.objects)
+        if save is not None and found.cursor and time.monotonic() - saved_at > SAVE_INTERVAL:
+            file.flush()
+            os.fsync(file.fileno())
+            save(position)
+            saved_at = time.monotonic()
+    file.flush()
+    return beside

@@ -1,0 +1,104 @@
+"""Calls on keys of any type: reading without a handle, expiry, and many records at once."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
+
+from crdtsync.datatypes.expiry import EXPIRE
+from crdtsync.datatypes.record import single
+from crdtsync.datatypes.registry import everything_under
+from crdtsync.errors import CrdtsyncError, InvalidKey, InvalidValue
+from crdtsync.handles.base import Backend, R, expiry_operations
+from crdtsync.handles.batches import Operation
+from crdtsync.handles.records import record_operations
+from crdtsync.kernels import fast_key
+from crdtsync.rows import keys as row_keys
+from crdtsync.rows import values
+from crdtsync.rows.keys import MAP, Place
+from crdtsync.rows.times import Duration
+
+Records = Mapping[str, Any] | Iterable[tuple[str, Any]]
+
+
+class KeyCalls:
+    """Calls on the keys of a bucket; a node and a client offer those of their default bucket."""
+
+    __slots__ = ()
+
+    @property
+    def _bulk(self) -> Any:
+        """The bucket that they go to, a `Backend`."""
+        raise NotImplementedError
+
+    @fast_key
+    def get(self, key: str, default: Any = None) -> Any:
+        """The value under a key, whatever its type, or `default`.  A map is a dict.
+
+        Where several types share the key it is {type name: value}.  Raises InvalidKey.
+        """
+        return single(self._bulk.lookup([self._checked(everything_under, key)])[0], default)
+
+    def get_many(self, keys: Iterable[str], default: Any = None) -> list[Any]:
+        """As `get`, for each of the keys, in their order.  Each value is of one state."""
+        places = self._checked(places_of, keys)
+        if self._bulk.writer is not None:  # embedded: there is no round trip to save, and `get` is compiled
+            return [self.get(place.name, default) for place in places]
+        return [single(found, default) for found in self._bulk.lookup(places)]
+
+    def __contains__(self, key: str) -> bool:
+        return bool(self._bulk.exists(self._checked(everything_under, key)))
+
+    def update_many(self, records: Records, *, ttl: Duration | None = None) -> None:
+        """`map(key).update(record, ttl=ttl)` for each item of a mapping, or each (key, record), as one batch.
+
+        Raises what `Map.update` raises, and BatchTooLarge; then nothing is changed.
+        """
+        backend = self._bulk
+        backend.write_all(self._checked(_updates, backend, records, ttl))
+
+    def expire(self, key: str, seconds: Duration | None) -> bool | None:
+        """Let everything under a key expire after so many seconds; None removes its deadline.
+
+        Returns whether the key exists, or None inside a batch or stream.  Raises InvalidKey, InvalidValue.
+        """
+        exists: bool | None = self._bulk.call(*self._checked(expiry_of, key, seconds))
+        return exists
+
+    def ttl(self, key: str) -> float | None:
+        """Seconds until a key expires; None when it has no deadline, or is absent."""
+        left: float | None = self._bulk.view(self._checked(everything_under, key), "ttl")
+        return left
+
+    def _checked(self, check: Callable[..., R], *arguments: Any) -> R:
+        try:
+            return check(*arguments)
+        except CrdtsyncError as error:
+            raise self._bulk.refused(error) from error.__cause__
+
+
+def expiry_of(key: str, seconds: Duration | None) -> Operation:
+    """The operation of `expire`.  Raises InvalidKey, InvalidValue."""
+    place = everything_under(key)
+    return (EXPIRE, place, values.encode(None)) if seconds is None else expiry_operations(place, seconds)[0]
+
+
+def places_of(keys: Iterable[str]) -> list[Place]:
+    """The places without a type of some keys.  Raises InvalidKey."""
+    if isinstance(keys, str):
+        raise InvalidKey("keys is one str.", hint="Give a list of keys, or use get().")
+    return [everything_under(key) for key in keys]
+
+
+def _updates(backend: Backend, records: Records, ttl: Duration | None) -> list[Operation]:
+    operations: list[Operation] = []
+    for item in records.items() if isinstance(records, Mapping) else records:
+        if not isinstance(item, tuple | list) or len(item) != 2:
+            raise InvalidValue("A record comes without its key.", hint="Give {key: record}, or (key, record) pairs.")
+        place = row_keys.top(item[0], MAP, backend.key_bytes_max)
+        try:
+            operations += record_operations(backend, place, item[1])
+        except InvalidValue as error:
+            raise InvalidValue(f"Record {place.name!r}: {error.message}", hint=error.hint) from None
+        operations += expiry_operations(place, ttl)
+    return operations

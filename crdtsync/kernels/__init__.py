@@ -1,0 +1,332 @@
+"""The one switch between the compiled kernels (crdtsync._native) and the plain ones (crdtsync.kernels.pure).
+
+The compiled ones are used when they can be imported.  The environment variable CRDTSYNC_KERNELS=native|pure forces one;
+a forced choice that cannot be loaded is an ImportError.  `IMPLEMENTATION` names the one in use.
+
+A clock is {local actor index: seq}.  Malformed bytes raise ValueError with what and where; numbers beyond their range
+raise OverflowError.  See crdtsync.kernels.pure for the format and the rules.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from typing import TYPE_CHECKING
+
+from crdtsync.kernels.pure.fast_write import BY_ELEMENT, BY_GROWTH, BY_PRESENCE, BY_STEP, BY_VALUE, BY_VALUES, LONG_WAY
+from crdtsync.kernels.pure.requests import TAKES_GROWTH, TAKES_NOTHING, TAKES_STEP, TAKES_VALUE
+from crdtsync.kernels.pure.table import LENGTH, LOG_KEY, NUMBER, PLAIN, PLAIN_MAX, TableChanges, encode_log, encode_row
+from crdtsync.kernels.pure.wal_tail import RECORD, RUN, SEALED, SLOTS_SIZE, decode_slots
+
+PRESENCE, VALUES, LATEST, CELL = 0, 1, 2, 3
+
+_forced = os.environ.get("CRDTSYNC_KERNELS", "")
+if _forced not in ("", "native", "pure"):
+    raise ImportError(f"CRDTSYNC_KERNELS must be native or pure, not {_forced!r}")
+
+
+def _native_loads() -> bool:
+    """Whether to take the compiled kernels; ImportError when they are forced and missing."""
+    if _forced == "pure":
+        return False
+    try:
+        import crdtsync._native  # noqa: F401
+    except ImportError as error:
+        if _forced == "native":
+            raise ImportError(
+                "CRDTSYNC_KERNELS=native, but the compiled kernels cannot be loaded: "
+                f"{error}.  Build them with `python setup.py build_ext --inplace`."
+            ) from error
+        return False
+    return True
+
+
+IMPLEMENTATION = "native" if _native_loads() else "pure"
+if not getattr(sys, "_is_gil_enabled", lambda: True)():  # a free-threaded Python; loading the compiled ones turns it on
+    raise ImportError("crdtsync needs Python's global interpreter lock, which is off.  Set PYTHON_GIL=1.")
+
+if TYPE_CHECKING or IMPLEMENTATION == "pure":
+    from crdtsync.kernels.pure.batches import BatchState
+    from crdtsync.kernels.pure.bulk import (
+        BulkRows,
+        cells_gather,
+        cells_step,
+        cells_sum,
+        images_of,
+        latests_set,
+        listings_merge,
+        payloads_pack,
+        presences_add,
+        singles_gather,
+        texts_check,
+        texts_pack,
+    )
+    from crdtsync.kernels.pure.chunks import pairs_pack, part_check, part_distinct, part_rows, rows_merge
+    from crdtsync.kernels.pure.columns import rows_actors, rows_beyond, rows_newer, rows_pack, rows_remap, rows_unpack
+    from crdtsync.kernels.pure.digest import rows_digest
+    from crdtsync.kernels.pure.drafts import Draft
+    from crdtsync.kernels.pure.entries import Entries
+    from crdtsync.kernels.pure.fast_read import fast_field, fast_item, fast_key, fast_value
+    from crdtsync.kernels.pure.fast_write import Growing, Signal, Stepping, Writer, wall_ms
+    from crdtsync.kernels.pure.feed import PrefixFilter
+    from crdtsync.kernels.pure.handles import Handles, Places, fast_handle
+    from crdtsync.kernels.pure.joins import row_conflict, row_join, row_mend, rows_join
+    from crdtsync.kernels.pure.keys import keys_named, keys_pack, keys_remap, keys_unpack, name_prefix
+    from crdtsync.kernels.pure.memtable import layer_find, layer_note, layer_put, layer_rows
+    from crdtsync.kernels.pure.objects import ObjectCache, SetSize
+    from crdtsync.kernels.pure.operations import (
+        cell_add,
+        cell_at,
+        cell_reset,
+        latest_set,
+        presence_add,
+        presence_remove,
+        values_set,
+    )
+    from crdtsync.kernels.pure.records import FastRecords
+    from crdtsync.kernels.pure.requests import operations_read, operations_run
+    from crdtsync.kernels.pure.rows import (
+        row_cell,
+        row_cell_value,
+        row_context,
+        row_covered,
+        row_dead,
+        row_kind,
+        row_latest,
+        row_live_dots,
+        row_log_dots,
+        row_payloads,
+    )
+    from crdtsync.kernels.pure.sorting import Sorter
+    from crdtsync.kernels.pure.state import BucketState, CacheState, HandleState, LayerState, PlaceState
+    from crdtsync.kernels.pure.table import log_read, pairs_take, row_read, table_read, table_rows
+    from crdtsync.kernels.pure.tokens import token_unwrap, token_wrap
+    from crdtsync.kernels.pure.values import value_pack
+    from crdtsync.kernels.pure.varint import varint_decode, varint_encode
+    from crdtsync.kernels.pure.vectors import vector_covers, vector_join, vector_missing
+    from crdtsync.kernels.pure.wal_tail import Tail
+else:
+    from crdtsync._native import (
+        BatchState,
+        BucketState,
+        BulkRows,
+        CacheState,
+        Draft,
+        Entries,
+        FastRecords,
+        Growing,
+        Handles,
+        HandleState,
+        LayerState,
+        ObjectCache,
+        Places,
+        PlaceState,
+        PrefixFilter,
+        SetSize,
+        Signal,
+        Sorter,
+        Stepping,
+        Tail,
+        Writer,
+        cell_add,
+        cell_at,
+        cell_reset,
+        cells_gather,
+        cells_step,
+        cells_sum,
+        fast_field,
+        fast_handle,
+        fast_item,
+        fast_key,
+        fast_value,
+        images_of,
+        keys_named,
+        keys_pack,
+        keys_remap,
+        keys_unpack,
+        latest_set,
+        latests_set,
+        layer_find,
+        layer_note,
+        layer_put,
+        layer_rows,
+        listings_merge,
+        log_read,
+        name_prefix,
+        operations_read,
+        operations_run,
+        pairs_pack,
+        pairs_take,
+        part_check,
+        part_distinct,
+        part_rows,
+        payloads_pack,
+        presence_add,
+        presence_remove,
+        presences_add,
+        row_cell,
+        row_cell_value,
+        row_conflict,
+        row_context,
+        row_covered,
+        row_dead,
+        row_join,
+        row_kind,
+        row_latest,
+        row_live_dots,
+        row_log_dots,
+        row_mend,
+        row_payloads,
+        row_read,
+        rows_actors,
+        rows_beyond,
+        rows_digest,
+        rows_join,
+        rows_merge,
+        rows_newer,
+        rows_pack,
+        rows_remap,
+        rows_unpack,
+        singles_gather,
+        table_read,
+        table_rows,
+        texts_check,
+        texts_pack,
+        token_unwrap,
+        token_wrap,
+        value_pack,
+        values_set,
+        varint_decode,
+        varint_encode,
+        vector_covers,
+        vector_join,
+        vector_missing,
+        wall_ms,
+    )
+
+__all__ = [
+    "BY_ELEMENT",
+    "BY_GROWTH",
+    "BY_PRESENCE",
+    "BY_STEP",
+    "BY_VALUE",
+    "BY_VALUES",
+    "CELL",
+    "IMPLEMENTATION",
+    "LATEST",
+    "LENGTH",
+    "LOG_KEY",
+    "LONG_WAY",
+    "NUMBER",
+    "PLAIN",
+    "PLAIN_MAX",
+    "PRESENCE",
+    "RECORD",
+    "RUN",
+    "SEALED",
+    "SLOTS_SIZE",
+    "TAKES_GROWTH",
+    "TAKES_NOTHING",
+    "TAKES_STEP",
+    "TAKES_VALUE",
+    "VALUES",
+    "BatchState",
+    "BucketState",
+    "BulkRows",
+    "CacheState",
+    "Draft",
+    "Entries",
+    "FastRecords",
+    "Growing",
+    "HandleState",
+    "Handles",
+    "LayerState",
+    "ObjectCache",
+    "PlaceState",
+    "Places",
+    "PrefixFilter",
+    "SetSize",
+    "Signal",
+    "Sorter",
+    "Stepping",
+    "TableChanges",
+    "Tail",
+    "Writer",
+    "cell_add",
+    "cell_at",
+    "cell_reset",
+    "cells_gather",
+    "cells_step",
+    "cells_sum",
+    "decode_slots",
+    "encode_log",
+    "encode_row",
+    "fast_field",
+    "fast_handle",
+    "fast_item",
+    "fast_key",
+    "fast_value",
+    "images_of",
+    "keys_named",
+    "keys_pack",
+    "keys_remap",
+    "keys_unpack",
+    "latest_set",
+    "latests_set",
+    "layer_find",
+    "layer_note",
+    "layer_put",
+    "layer_rows",
+    "listings_merge",
+    "log_read",
+    "name_prefix",
+    "operations_read",
+    "operations_run",
+    "pairs_pack",
+    "pairs_take",
+    "part_check",
+    "part_distinct",
+    "part_rows",
+    "payloads_pack",
+    "presence_add",
+    "presence_remove",
+    "presences_add",
+    "row_cell",
+    "row_cell_value",
+    "row_conflict",
+    "row_context",
+    "row_covered",
+    "row_dead",
+    "row_join",
+    "row_kind",
+    "row_latest",
+    "row_live_dots",
+    "row_log_dots",
+    "row_mend",
+    "row_payloads",
+    "row_read",
+    "rows_actors",
+    "rows_beyond",
+    "rows_digest",
+    "rows_join",
+    "rows_merge",
+    "rows_newer",
+    "rows_pack",
+    "rows_remap",
+    "rows_unpack",
+    "singles_gather",
+    "table_read",
+    "table_rows",
+    "texts_check",
+    "texts_pack",
+    "token_unwrap",
+    "token_wrap",
+    "value_pack",
+    "values_set",
+    "varint_decode",
+    "varint_encode",
+    "vector_covers",
+    "vector_join",
+    "vector_missing",
+    "wall_ms",
+]

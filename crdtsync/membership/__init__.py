@@ -1,0 +1,1 @@
+"""Member records and eviction votes, as pure values."""

@@ -1,0 +1,506 @@
+"""One bucket of a node: where handles write and read, and the listing of its keys.
+
+Values of one object are of one state (see large.py).  Listings and the iteration of sets and maps go slice by slice, so
+that they neither hold up writers nor keep old snapshots alive: what changes meanwhile may or may not be returned,
+everything else is returned once, in order.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+from functools import partial
+from itertools import chain, groupby
+from typing import TYPE_CHECKING, Any
+
+from crdtsync.datatypes import bounded, expiry
+from crdtsync.datatypes.field_guard import FieldGuard
+from crdtsync.datatypes.registry import DELETE, TYPES, everything_under, meanings_of
+from crdtsync.errors import BatchTooLarge, CounterOverflow, CrdtsyncError, InvalidKey, InvalidValue
+from crdtsync.handles import Item, Objects
+from crdtsync.handles.batches import CURRENT, BatchScope, Operation, is_batched
+from crdtsync.handles.bulk import BulkCalls, column_of, operations_of, scan_items, write_each
+from crdtsync.handles.removal import remove_in_steps
+from crdtsync.kernels import Handles, row_dead
+from crdtsync.node import large_reads
+from crdtsync.replication.peers import MEMBER
+from crdtsync.rows import keys
+from crdtsync.rows.keys import Place
+from crdtsync.rows.packed import Row
+from crdtsync.rows.txn import SLICE, Txn, Verb, first_live, rows_below
+from crdtsync.storage import bulk
+from crdtsync.storage.deadlines import NEVER
+from crdtsync.storage.summaries import SUMMARIZED
+
+if TYPE_CHECKING:
+    from crdtsync.node.consumers import Consumer
+    from crdtsync.node.local import Local
+    from crdtsync.node.watcher import Watcher
+    from crdtsync.rows.columns import Arguments, Array, Columns, Texts
+    from crdtsync.storage.txn import Txn as StoreTxn
+
+SINGLE = (b"f", b"l", b"v")  # types whose objects are one row
+COUNTERS = (b"g", b"p")
+READ_SLICE = 16_384  # objects that a bulk read looks for under one hold of the lock: about 2 ms
+
+
+class Bucket(Objects, BulkCalls):
+    """A named group of keys: all handles, in this bucket.  It comes into being with its first write."""
+
+    __slots__ = (
+        "_guard", "_local", "_object", "_store", "_waits", "depth_max", "key_bytes_max", "name", "value_bytes_max",
+        "writer",
+    )  # fmt: skip
+
+    def __init__(self, local: Local, name: str) -> None:
+        self.name = name
+        self._local = local
+        self._store = local.store
+        self._waits = local.config.durability == "each"
+        self.writer = local.store.writer
+        self.writer.batch_owner = local
+        self._guard = FieldGuard()
+        self.depth_max = local.config.cluster.depth_max
+        self.key_bytes_max = local.config.cluster.key_bytes_max
+        self.value_bytes_max = local.config.cluster.value_bytes_max
+        self._object = Handles(self, local.places).make
+
+    def _place(self, name: str, code: bytes) -> Place:
+        """The object of type `code` under a key.  Raises InvalidKey."""
+        try:
+            return keys.top(name, code, self.key_bytes_max)
+        except InvalidKey as error:
+            raise self.refused(error) from None
+
+    def refused(self, error: CrdtsyncError) -> CrdtsyncError:
+        """Count and log a refusal."""
+        return self._local.refused(error)
+
+    # -- writing
+
+    def write(self, verb: Verb, place: Place, argument: Any) -> None:
+        """Do it now, or, inside a batch, note it down for the batch's end."""
+        batch = CURRENT.get()
+        if batch is not None and (batch := batch.of(self._local)) is not None:
+            try:
+                batch.add(self.name, verb, place, argument)
+            except CrdtsyncError as error:
+                raise self.refused(error) from None
+            return
+        local = self._local
+        if verb.bulk or verb.durable or local.write_refusal is not None:
+            try:
+                self._carry_out(verb, place, argument)
+            except BatchTooLarge as error:
+                remove_in_steps(self, error, (verb, place, argument))
+            return
+        record = self.writer.write(self.name, verb, place, argument)
+        if not record:  # as Local.change, without its frames
+            run = self.run
+            self._store.transact(self.name, lambda txn: run(txn, verb, place, argument))
+        elif self._waits:
+            self._store.wait_durable(record)
+        if local.written is not None:
+            local.written()
+
+    def write_all(self, operations: list[Operation]) -> None:
+        """As `write`, for operations that take effect together."""
+        batch = CURRENT.get()
+        if batch is not None and (batch := batch.of(self._local)) is not None:
+            try:
+                batch.add_all(self.name, operations)
+            except CrdtsyncError as error:
+                raise self.refused(error) from None
+        elif self._local.write_refusal is None and (record := self.writer.write_all(self.name, operations)):
+            if self._waits and record > 0:
+                self._store.wait_durable(record)
+            if self._local.written is not None:
+                self._local.written()
+        elif len(operations) == 1:
+            self.write(*operations[0])
+        else:
+            write_each(self, operations)
+
+    def call(self, verb: Verb, place: Place, argument: Any) -> Any:
+        """Run a verb and return its result.  See Backend.call."""
+        if is_batched(self._local, verb):
+            self.write(verb, place, argument)
+            return None
+        result = self._carry_out(verb, place, argument)
+        if verb.bulk:  # one step of many
+            self._store.let_others_in()
+        return result
+
+    def _carry_out(self, verb: Verb, place: Place, argument: Any) -> Any:
+        answer = self._local.carry_out(self.name, [(verb, place, argument)])
+        if verb.durable:
+            self._local.wait_durable()
+        return answer.result
+
+    def run(self, txn: Txn, verb: Verb, place: Place, argument: Any) -> None:
+        """One operation inside a transaction."""
+        try:
+            self._check_state()
+            self._run(txn, verb, place, argument, place.name in self._expiring())
+        except CrdtsyncError as error:
+            raise self.refused(error) from None
+
+    def _run(self, txn: Txn, verb: Verb, place: Place, argument: Any, has_deadline: bool) -> Any:
+        if has_deadline:
+            expiry.settle(txn, place, verb)
+        if place.levels and verb.writes:
+            self._guard.check(txn, place)
+        run = partial(expiry.run, verb) if has_deadline else verb.run
+        if place.code != bounded.CODE:
+            return run(txn, place, argument)
+        with self._local.escrow.operation(self.name, verb, place, argument):
+            return run(txn, place, argument)
+
+    def _expiring(self) -> Collection[str]:
+        """The keys that have a deadline."""
+        rows = self._store.named.get(self.name)
+        return () if rows is None else rows.expiring
+
+    def _check_state(self) -> None:
+        engine = self._local.engine
+        if engine is not None and engine.core.state != MEMBER:
+            self._local.check_state(engine.core.state)
+
+    def run_all(self, txn: StoreTxn, measured: Txn, operations: list[Operation]) -> Any:
+        """Several operations inside a transaction, as `run`; returns what the last one returns.
+
+        What may put many rows does it through `measured`; what puts one is measured in time by the store itself.
+        """
+        expiring = self._expiring()
+        # The keys of this batch that have a deadline.  The compiled loop knows nothing of deadlines.
+        timed = {place.name for _, place, _ in operations if place.name in expiring} if expiring else set()
+        try:
+            self._check_state()
+            number, count = 0, len(operations)
+            while (number := number if timed else txn.run_fast(operations, number)) < count:
+                verb, place, argument = operations[number]
+                result = self._run(measured if verb.bulk else txn, verb, place, argument, place.name in timed)
+                if verb is expiry.EXPIRE:
+                    timed.add(place.name)
+                number += 1
+                if number == count:
+                    return result
+        except CrdtsyncError as error:
+            raise self.refused(error) from None
+        return None
+
+    @property
+    def _bulk(self) -> Bucket:
+        return self
+
+    def write_columns(self, verb: Verb, code: bytes, keys: Texts, arguments: Arguments) -> None:
+        """One operation for each key, all or none: by the kernels, unless it goes into a batch that is open."""
+        batch = CURRENT.get()
+        batched = batch is not None and batch.of(self._local) is not None
+        if verb.way not in bulk.KERNELS or batched:
+            write_each(self, operations_of(verb, code, keys, arguments))
+            return
+        given = arguments if isinstance(arguments, tuple) else (arguments,)
+
+        def run(txn: StoreTxn) -> None:
+            if self._any_expiring(keys):
+                self.run_all(txn, txn, list(operations_of(verb, code, keys, arguments)))
+                return
+            try:
+                self._check_state()
+                bulk.write_columns(txn, verb.way, code, keys.buffers, given, self._local.batch_bytes_max)
+            except CrdtsyncError as error:
+                raise self.refused(error) from None
+
+        self._local.change(self.name, run)
+
+    def _any_expiring(self, keys: Texts) -> bool:
+        expiring = self._expiring()
+        return bool(expiring) and any(key in expiring for key in keys.tolist())
+
+    def batch(self, *, sync: bool = False, request_id: str | None = None) -> BatchScope:
+        """A context manager: all writes in it take effect together at its end, or none.  See Node.batch."""
+        return BatchScope(self._local, self.name, sync, request_id)
+
+    def delete(self, key: str, type: str | None = None) -> None:
+        """Remove every object under a key that is known here, or only that of one type; nothing happens if absent.
+
+        It is one batch, or several for more rows than a batch may have.  Raises InvalidKey, and InvalidValue for an
+        unknown type.
+        """
+        try:
+            place = everything_under(key, type)
+        except CrdtsyncError as error:
+            raise self.refused(error) from None
+        self.write(DELETE, place, None)
+
+    # -- reading one object
+
+    def value(self, place: Place) -> Any:
+        """The object's value, of one state."""
+        return TYPES[place.code].value(self.rows(place), len(place.prefix))
+
+    def lookup(self, places: list[Place]) -> list[dict[str, Any]]:
+        """{type name: value} of what lives at each of these places without a type."""
+        live = ([row for row in self.rows(place) if not row_dead(row[1])] for place in places)
+        return [meanings_of(rows, len(place.prefix)) for place, rows in zip(places, live, strict=True)]
+
+    def view(self, place: Place, name: str) -> Any:
+        """One of the views of the object's type, "ttl" or "own_ttl".  Raises InvalidValue for another name."""
+        if name in ("ttl", "own_ttl"):
+            return self._ttl(place, inherited=name == "ttl")
+        read = TYPES[place.code].views.get(name) if place.code else None
+        if read is None:
+            raise self.refused(InvalidValue(f"The object has no view {name!r:.64}.", hint="See docs/guide/types.md."))
+        rows = list(chain.from_iterable(self.slices(place.prefix, b""))) if name == "dump" else self.rows(place)
+        return read(rows, len(place.prefix))
+
+    @property
+    def uses_expiry(self) -> bool:
+        """Whether anything in this bucket has had a deadline since the node was opened."""
+        rows = self._store.named.get(self.name)
+        return rows is not None and rows.deadlines.used
+
+    def _ttl(self, place: Place, inherited: bool) -> float | None:
+        with self._store.lock:
+            bucket = self._local.read(self.name)
+            if bucket is None:
+                return None
+            scopes = expiry.scopes_around(place.prefix) if inherited else [expiry.scope_of(place)]
+            at = bucket.deadlines.first_of(scopes)
+            if at == NEVER or not self.exists(place):
+                return None
+            return max(0, at - self._store.hybrid.now_us()) / 1e6
+
+    def rows(self, place: Place, limit: int | None = None) -> list[Row]:
+        """The object's rows, dead ones among them, of one state; with `limit` it stops at about so many.
+
+        An object with a summary is represented by the summary's rows.
+        """
+        if limit is None and place.code not in SINGLE:
+            rows = large_reads.read_rows(self._local, self.name, place)
+            if rows is not None:
+                return rows
+        with self._store.lock:  # from the look-up on: a long transfer may put another bucket in its place
+            bucket = self._local.read(self.name)
+            if bucket is None:
+                return []
+            if place.code not in SINGLE:
+                prefix = place.prefix
+                if place.code in SUMMARIZED:
+                    return bucket.summarized(prefix, limit)
+                return list(rows_below(bucket, prefix)) if limit is None else bucket.scan(prefix, b"", limit)
+            image = bucket.get(place.prefix)
+        return [] if image is None else [(place.prefix, image)]
+
+    def exists(self, place: Place) -> bool:
+        """Whether any row of the object is live."""
+        if place.code in SINGLE:
+            return self.contains(place, b"")
+        found = large_reads.has_live_row(self._local, self.name, place.prefix)
+        if found is not None:
+            return found
+        with self._store.lock:
+            bucket = self._local.read(self.name)
+            return bucket is not None and first_live(bucket, place.prefix) is not None
+
+    def contains(self, place: Place, element: bytes) -> bool:
+        """Whether a set element is present."""
+        with self._store.lock:
+            bucket = self._local.read(self.name)
+            image = None if bucket is None else bucket.get(place.prefix + element)
+        return image is not None and not row_dead(image)
+
+    def count(self, place: Place) -> int:
+        """Number of a set's elements."""
+        size = large_reads.set_size(self._local, self.name, place.prefix)
+        if size is not None:
+            return size
+        slices = self.slices(place.prefix, b"")
+        return sum(not row_dead(image) for rows in slices for _, image in rows)
+
+    def elements(self, place: Place, after: bytes, limit: int) -> list[bytes]:
+        """At most `limit` elements beyond `after`, in byte order; fewer only at the end."""
+        skip, found = len(place.prefix), list[bytes]()
+        for rows in self.slices(place.prefix, place.prefix + after if after else b""):
+            found += [rowkey[skip:] for rowkey, image in rows if not row_dead(image)]
+            if len(found) >= limit:
+                break
+        return found[:limit]
+
+    def slices(self, prefix: bytes, after: bytes) -> Iterator[list[Row]]:
+        """Rows that start with `prefix`, beyond the row key `after`; each slice is of one state."""
+        more = True
+        while more:
+            rows, more = self._slice(prefix, after)
+            yield rows
+            after = rows[-1][0] if rows else after
+
+    def _slice(self, prefix: bytes, after: bytes) -> tuple[list[Row], bool]:
+        """Some rows, none only at the end, and whether there may be more."""
+        with self._store.lock:
+            bucket = self._local.read(self.name)
+            if bucket is None:
+                return [], False
+            rows, going_on = bucket.stretch(prefix, max(after, keys.AFTER_SYSTEM) + b"\0", SLICE)
+            return rows, going_on is not None
+
+    def fields(self, place: Place) -> list[str]:
+        """Names of a map's visible fields, in byte order."""
+        start = len(place.prefix)
+        return [name[start:].decode() for name in self.names(place.prefix, start=start)]
+
+    # -- reading many
+
+    def read_columns(self, code: bytes, keys: Texts) -> Array:
+        """Values of objects of one type, each of one state, in slices between which writers get their turn."""
+        if code not in COUNTERS or self._any_expiring(keys):
+            return column_of(code, self.values_of(code, keys), keys)
+        from crdtsync.rows import columns
+
+        found = columns.numbers((), keys)
+        for first, last in _slices(len(keys)):
+            with self._store.lock:
+                bucket = self._local.read(self.name)
+                bad = -1 if bucket is None else bulk.read_counters(bucket, code, keys.buffers, first, last, found)
+            if bad >= 0:
+                raise self.refused(columns.beyond(bad, keys))
+        return found
+
+    def values_of(self, code: bytes, names: Texts) -> Iterator[Any]:
+        """The same one by one."""
+        if code not in SINGLE or self._any_expiring(names):
+            plain = TYPES[code].plain
+            for key in names.tolist():
+                place = keys.top(key, code, self.key_bytes_max)
+                yield plain(self.rows(place), len(place.prefix))
+            return
+        for first, last in _slices(len(names)):
+            with self._store.lock:
+                bucket = self._local.read(self.name)
+                if bucket is None:
+                    images: list[bytes | None] = [None] * (last - first)
+                else:
+                    images = bulk.read_images(bucket, code, names.buffers, first, last)
+            yield from _meanings(code, images)
+
+    def scan_columns(self, prefix: str, code: bytes, rows: int) -> Iterator[Columns]:
+        """All objects of one type, in the order of their keys, so many at a time."""
+        start = self._prefix(prefix)
+        if code in COUNTERS or code in SINGLE:
+            return self._scan(start, code, rows)
+        return scan_items(self, prefix, code, rows)
+
+    def _scan(self, prefix: bytes, code: bytes, rows: int) -> Iterator[Columns]:
+        """Slices of objects of at most a few rows, put together to columns."""
+        from crdtsync.rows import columns
+
+        take = bulk.scan_counters if code in COUNTERS else bulk.scan_singles
+        page, after, going_on = columns.Page(), keys.AFTER_SYSTEM, True
+        while going_on:
+            with self._store.lock:
+                bucket = self._local.read(self.name)
+                if bucket is None:
+                    return
+                try:
+                    found, told, after = take(bucket, prefix, after, code, rows - len(page))
+                except CounterOverflow as error:
+                    raise self.refused(error) from None
+            if take is bulk.scan_counters:
+                page.add(found, columns.int64s(told))
+            else:
+                page.add(found, column_of(code, _meanings(code, told), told))
+            going_on = after != b""
+            if len(page) == rows or (len(page) and not going_on):
+                yield page.columns()
+                page = columns.Page()
+
+    # -- listing
+
+    def keys(self, prefix: str = "") -> Iterator[str]:
+        """Names that start with `prefix` and hold something, each once, in the order of their UTF-8 bytes."""
+        start = self._prefix(prefix)
+        return (name.decode() for name in self.names(start))
+
+    def names(self, prefix: bytes, after: bytes = b"", start: int = 0) -> Iterator[bytes]:
+        """Names that hold something, beyond the row key `after` (see keys.after_name), in order.
+
+        With `start`, the length of a map's prefix: names of its fields, each behind that prefix.
+        """
+        more = True
+        while more:
+            rows, more = self._slice(prefix, after)
+            for name, below in groupby(rows, lambda row: keys.name_of(row[0], start)):
+                after = keys.after_name(name) if any(not row_dead(image) for _, image in below) else b""
+                if after:
+                    yield name
+            if more:
+                after = after or rows[-1][0]
+
+    def items(self, prefix: str = "") -> Iterator[Item]:
+        """(key, type, value) of every object whose key starts with `prefix`, in the order of keys, then of types."""
+        start = self._prefix(prefix)
+        return (_item(head, rows) for head, rows in self.objects(start))
+
+    def objects(self, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, list[Row]]]:
+        """(prefix of an object, its rows) of what holds something, beyond `after` (see keys.after_object), in order."""
+        more = True
+        while more:
+            rows, more = self._slice(prefix, after)
+            for head, below in groupby(rows, lambda row: row[0][: row[0].index(0) + 2]):
+                whole = list(below)
+                if more and whole[-1] is rows[-1]:  # the slice may end inside this object
+                    whole = self.rows(Place("", (), b"", head, ()))
+                after = keys.after_object(head)
+                if any(not row_dead(image) for _, image in whole):
+                    yield head, whole
+
+    def _prefix(self, prefix: str) -> bytes:
+        try:
+            return keys.check_prefix(prefix)
+        except InvalidKey as error:
+            raise self.refused(error) from None
+
+    # -- where this replica stands
+
+    def clock(self) -> dict[int, int]:
+        """{actor id: number of its events} that this replica holds of the bucket."""
+        self._local.check()
+        return dict(self._store.clock(self.name))
+
+    def digest(self) -> str:
+        """32 hex digits: equal for equal contents, whoever wrote them in whatever order."""
+        with self._store.lock:
+            bucket = self._local.read(self.name)
+            return f"{0 if bucket is None else bucket.digest():032x}"
+
+    def token(self) -> str:
+        """Where this replica stands in this bucket, for `wait_for` and `watch` on any node."""
+        return self._local.sessions.token([self.name])
+
+    def watch(
+        self, prefix: str = "", *, after: str | None = None, values: bool = True, records: bool = False
+    ) -> Watcher:
+        """Changes in this bucket.  See Node.watch."""
+        return self._local.watch(self.name, prefix, after, values, records)
+
+    def consumer(self, name: str, prefix: str = "", **options: Any) -> Consumer:
+        """A durable cursor over this bucket's changes.  See Node.consumer."""
+        return self._local.consumer(self.name, name, prefix=prefix, **options)
+
+    def __repr__(self) -> str:
+        return f"<bucket {self.name!r} of {self._store.node!r}>"
+
+
+def _meanings(code: bytes, images: Iterable[bytes | None]) -> Iterator[Any]:
+    """Values of objects that are one row, or none."""
+    value = TYPES[code].value
+    return (value([] if image is None else [(b"", image)], 0) for image in images)
+
+
+def _slices(count: int) -> Iterator[tuple[int, int]]:
+    return ((first, min(first + READ_SLICE, count)) for first in range(0, count, READ_SLICE))
+
+
+def _item(head: bytes, rows: list[Row]) -> Item:
+    info = TYPES[head[-1:]]
+    return Item(head[:-2].decode(), info.name, info.plain(rows, len(head)))

@@ -1,0 +1,125 @@
+"""Reads of objects that may be large.  They hold the store's lock for one slice at a time, and give one state.
+
+Each function returns None for a key with a deadline that has passed: its rows must be read through the view that hides
+them, until the background thread has removed them.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from crdtsync.datatypes.registry import TYPES
+from crdtsync.kernels import SetSize, row_dead
+from crdtsync.node.chunked_read import Reading
+from crdtsync.rows.keys import Place, is_extension, name_of, object_prefix
+from crdtsync.rows.packed import Row
+from crdtsync.rows.txn import SLICE
+from crdtsync.storage.summaries import SUMMARIZED
+
+if TYPE_CHECKING:
+    from crdtsync.node.local import Local
+    from crdtsync.storage.bucket import Bucket
+
+FEW = 16  # rows in which a first live one is looked for; also the size up to which a set is counted each time
+
+
+def read_rows(local: Local, name: str, place: Place) -> list[Row] | None:
+    """All rows of an object in the bucket `name`, tombstones included; a summary may stand for a ledger's rows."""
+    prefix = place.prefix
+    with local.store.lock:
+        bucket = _unexpired(local, name, prefix)
+        if bucket is None:
+            return None
+        summarized = place.code in SUMMARIZED and name_of(prefix) in bucket.summaries.by_name
+        rows = None if summarized or is_extension(place.code) else bucket.objects.scan(bucket, prefix, b"", SLICE)
+        if rows is not None and not _needs_summary(rows):
+            return rows
+        if place.code in SUMMARIZED:
+            rows = bucket.summarized(prefix, SLICE)
+            complete = len(rows) < SLICE
+        else:
+            rows, rest = bucket.stretch(prefix, b"", SLICE)
+            complete = rest is None
+    return rows if complete else _read_in_slices(local, name, prefix, True)
+
+
+def _needs_summary(rows: list[Row]) -> bool:
+    """Whether more than a few of the rows belong to a ledger; one in every FEW is looked at."""
+    return any(TYPES[object_prefix(rowkey)[-1:]].summary is not None for rowkey, _ in rows[FEW::FEW])
+
+
+def has_live_row(local: Local, name: str, prefix: bytes) -> bool | None:
+    """Whether an object exists."""
+    with local.store.lock:
+        bucket = _unexpired(local, name, prefix)
+        if bucket is None:
+            return None
+        size = bucket.objects.set_sizes.get(prefix)
+        if size is not None and size.start is None:
+            return size.live > 0
+        rows, rest = bucket.objects.scan(bucket, prefix, b"", FEW), None
+        if rows is None or (len(rows) == FEW and not _any_live(rows)):
+            rows, rest = bucket.stretch(prefix, b"", FEW)
+    if rest is not None and not _any_live(rows):
+        rows = _read_in_slices(local, name, prefix, False)
+    return None if rows is None else _any_live(rows)
+
+
+def set_size(local: Local, name: str, prefix: bytes) -> int | None:
+    """The number of a set's elements.  The first call counts them; from then on every write keeps the number current.
+
+    None also when the number cannot be kept: the bucket has damaged rows, or the count was dropped before its end.
+    """
+    size = None
+    while True:
+        with local.store.lock:
+            bucket = _unexpired(local, name, prefix)
+            if bucket is None or bucket.damaged:
+                return None
+            known = bucket.objects.set_sizes.get(prefix)
+            if size is not None and known is not size:
+                return None
+            size = SetSize(0, b"") if known is None else known
+            if size.start is not None:
+                rows, rest = bucket.stretch(prefix, size.start, SLICE)
+                size.live, size.start = size.live + sum(not row_dead(image) for _, image in rows), rest
+                if known is None and (rest is not None or len(rows) > FEW):
+                    bucket.cache.keep_size(prefix, size)
+            if size.start is None:
+                return size.live
+        local.store.let_others_in()
+
+
+def _read_in_slices(local: Local, name: str, prefix: bytes, complete: bool) -> list[Row] | None:
+    store, reading = local.store, Reading(name, prefix, complete)
+    try:
+        with store.lock:
+            store.on_change.append(reading.note)
+        while True:
+            with store.lock:
+                bucket = _unexpired(local, name, prefix)
+                if bucket is None:
+                    return None
+                if reading.read_on(bucket):
+                    break
+            store.let_others_in()
+    finally:
+        with store.lock:
+            if reading.note in store.on_change:
+                store.on_change.remove(reading.note)
+    return reading.rows()
+
+
+def _unexpired(local: Local, name: str, prefix: bytes) -> Bucket | None:
+    """The bucket, if it exists and no deadline in the key of `prefix` has passed.  Raises Closed, Forked."""
+    local.check()
+    bucket = local.store.bucket(name)
+    if bucket is not None and bucket.expiring and (scopes := bucket.expiring.get(name_of(prefix).decode())):
+        now = local.store.hybrid.now_us()
+        if bucket.deadlines.earliest() <= now and any(deadline.at <= now for deadline in scopes.values()):
+            return None
+    return bucket
+
+
+def _any_live(rows: list[Row]) -> bool:
+    return any(not row_dead(image) for _, image in rows)

@@ -1,0 +1,95 @@
+"""The hub: passes the store's change notifications on to the watchers and waiters of a node.
+
+Subscribers are indexed by key prefix, so a write costs the same however many of them watch other keys.  While there are
+only subscribers, the store's compiled write path asks the same filter and skips the hub altogether.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from crdtsync.kernels import PrefixFilter
+
+if TYPE_CHECKING:
+    from crdtsync.node.watcher import Watcher
+    from crdtsync.storage.store import Store
+
+Listener = Callable[[str, list[bytes], bool], None]  # bucket, changed row keys, whether the change is local
+
+
+class Hub:
+    """All watchers and waiters of a node.  The store calls it only while there is one, under the store's lock."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self._listeners: list[Listener] = []
+        self._subscribers: dict[bytes, dict[Listener, None]] = {}  # by prefix
+        self._filter = PrefixFilter()
+        self.watchers: list[Watcher] = []
+        self.closed = False
+
+    def listen(self, listener: Listener) -> None:
+        """Have `listener` called after every change, also one of system rows or of no row."""
+        with self._store.lock:
+            self._listeners.append(listener)
+            self._connect()
+
+    def forget(self, listener: Listener) -> None:
+        """Undo `listen`; nothing happens without one."""
+        with self._store.lock:
+            if listener in self._listeners:
+                self._listeners.remove(listener)
+                self._connect()
+
+    def subscribe(self, prefix: bytes, listener: Listener) -> None:
+        """Have `listener` called with the changed rows that start with `prefix`, and with none when the node closes."""
+        with self._store.lock:
+            if prefix not in self._subscribers:
+                self._filter.add(prefix)
+            self._subscribers.setdefault(prefix, {})[listener] = None
+            self._connect()
+
+    def unsubscribe(self, prefix: bytes, listener: Listener) -> None:
+        """Undo `subscribe`; nothing happens without one."""
+        with self._store.lock:
+            listeners = self._subscribers.get(prefix, {})
+            if listener in listeners:
+                del listeners[listener]
+                if not listeners:
+                    del self._subscribers[prefix]
+                    self._filter.remove(prefix)
+                self._connect()
+
+    def _connect(self) -> None:
+        """Register with the store for as much as is wanted now."""
+        on_change, wanted = self._store.on_change, bool(self._listeners or self._subscribers)
+        self._store.writer.interest = None
+        if wanted and self._notify not in on_change:
+            on_change.append(self._notify)
+        elif not wanted and self._notify in on_change:
+            on_change.remove(self._notify)
+        if self._subscribers and not self._listeners:
+            self._store.writer.interest = self._filter
+
+    @property
+    def listening(self) -> int:
+        """Watchers and waiters that hear of changes."""
+        with self._store.lock:
+            return len(self._listeners) + sum(map(len, self._subscribers.values()))
+
+    def _notify(self, bucket: str, changed: list[bytes], local: bool) -> None:
+        for listener in tuple(self._listeners):  # copies, because a finalizer may end a watcher meanwhile
+            listener(bucket, changed, local)
+        for prefix, rowkeys in self._filter.matches(changed).items():
+            for listener in tuple(self._subscribers.get(prefix, ())):
+                listener(bucket, rowkeys, local)
+
+    def close(self) -> None:
+        """End all watchers and wake all subscribers; no more watchers can begin."""
+        with self._store.lock:
+            self.closed = True
+            for listener in [each for listeners in self._subscribers.values() for each in listeners]:
+                listener("", [], True)
+        for watcher in list(self.watchers):
+            watcher.close()

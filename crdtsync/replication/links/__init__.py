@@ -1,0 +1,1 @@
+"""Connections to peers: dialing, handshake, heartbeats and failure detection."""

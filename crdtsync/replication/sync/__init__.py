@@ -1,0 +1,1 @@
+"""Moving data between replicas: pushes, anti-entropy, snapshots and repair."""

@@ -1,0 +1,122 @@
+"""Consume and Consumers: the feed's durable cursors for remote programs.
+
+A request carries the caller's position, so it can be repeated, and sent to any member.  The server keeps the last
+reader of each consumer only to save work.  A commit is an ordinary operation of Apply, and so can be part of a batch.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from functools import partial
+from typing import TYPE_CHECKING
+
+from crdtsync.datatypes import cursor
+from crdtsync.datatypes.cursor import Cursor
+from crdtsync.errors import BadRequest, InvalidToken, ServerBusy, Unavailable
+from crdtsync.handles.batches import DEFAULT_BUCKET, Operation
+from crdtsync.handles.feed import BATCH_SIZE, ChangeBatch, ConsumerOptions
+from crdtsync.node.aio import Wake, next_batch
+from crdtsync.node.consumers import FeedReader, list_consumers
+from crdtsync.rows import values
+from crdtsync.service.encode import PACKED, PLAIN
+from crdtsync.service.operations import Operations
+from crdtsync.service.watch import Rows, encode_change
+from crdtsync.transport.pb import data_pb2 as pb
+
+if TYPE_CHECKING:
+    from crdtsync.config import ServeConfig
+    from crdtsync.node.node import Node
+    from crdtsync.service.interceptor import Calls
+    from crdtsync.service.workers import Workers
+
+CHANGE_BYTES = 512  # room that a change gets in a response for its names
+
+
+class FeedOperations(Operations):
+    """Also reads the verbs of cursors, the only system rows that callers may write."""
+
+    def _untyped(self, message: pb.Operation) -> Operation:
+        verb = next((verb for verb in cursor.VERBS if verb.name == message.verb), None)
+        if verb is None:
+            return super()._untyped(message)
+        if message.place.type != cursor.NAME or message.place.path:
+            raise BadRequest(f"{verb.name} takes a place of type cursor, without a path.")
+        return verb, cursor.place_of(message.place.key), self._readers[verb.takes](message)
+
+
+class Consumers:
+    """The consumer calls of one server.  Its methods run on the event loop."""
+
+    def __init__(self, node: Node, config: ServeConfig, calls: Calls, workers: Workers) -> None:
+        self._node, self._config, self._calls, self._workers = node, config, calls, workers
+        self._readers: dict[ConsumerOptions, tuple[int, FeedReader]] = {}  # idle ones with their ids, the oldest first
+        self._ids = itertools.count(1)
+        self._running = 0
+
+    async def consume(self, request: pb.ConsumeRequest) -> bytes:
+        """The next batch, after waiting up to `wait_ms` for one; without a cursor, the committed position."""
+        if self._running >= self._config.watchers_max:
+            raise ServerBusy(f"{self._running:,} consumers are being served already.")
+        self._running += 1
+        try:
+            reader = await self._reader(request)
+            batch = await self._next(reader, request.wait_ms / 1000) if request.cursor else None
+            number = next(self._ids)
+            response = await self._workers.run(self._encode, reader, number, batch, request.packed)
+        finally:
+            self._running -= 1
+        self._readers[reader.options] = number, reader
+        if len(self._readers) > self._config.watchers_max:
+            del self._readers[next(iter(self._readers))]
+        return response
+
+    async def _reader(self, request: pb.ConsumeRequest) -> FeedReader:
+        options = ConsumerOptions(
+            request.bucket or DEFAULT_BUCKET, request.name, request.prefix, request.records, not request.no_values,
+            not request.no_snapshot, request.batch_size or BATCH_SIZE,
+        ).checked()  # fmt: skip
+        most = self._config.message_bytes_max // (8 * CHANGE_BYTES)
+        options = options._replace(batch_size=min(options.batch_size, most))
+        position, delivered = await self._workers.sized(request.ByteSize(), _cursors_of, request)
+        number, reader = self._readers.pop(options, (0, None))
+        if reader is not None and number == request.reader and reader.position == position:
+            return reader
+        make = partial(FeedReader, value_of=Rows, bytes_max=self._config.page_bytes)
+        return await self._workers.run(make, self._node.local, self._node.hub, options, position, delivered)
+
+    async def _next(self, reader: FeedReader, wait: float) -> ChangeBatch | None:
+        wake, calls = Wake(asyncio.get_running_loop()), self._calls
+        reader.more = False
+        calls.on_stop.add(wake.set)
+        try:
+            read, timeout = partial(self._workers.run, reader.read), min(wait, self._config.wait_max)
+            batch = await next_batch(reader, read, wake, timeout, lambda: reader.more or calls.stopping)
+        finally:
+            calls.on_stop.discard(wake.set)
+        if batch is None and calls.stopping:
+            raise Unavailable("The server is stopping.", hint="Go on at another node, with the same cursor.")
+        return batch
+
+    def _encode(self, reader: FeedReader, number: int, batch: ChangeBatch | None, packed: bool) -> bytes:
+        response = pb.ConsumeResponse(cursor=reader.position.encode(), reader=number, more=reader.more)
+        if batch is not None:
+            response.batch, response.snapshot = True, batch.snapshot
+            response.snapshot_start, response.snapshot_end = batch.snapshot_start, batch.snapshot_end
+            for change in batch:
+                encode_change(response.changes.add(), change, PACKED if packed else PLAIN, self._config)
+        return self._calls.fitting(response)
+
+    async def list(self, request: pb.ConsumersRequest) -> bytes:
+        """The consumers of one bucket or of all, or one of them."""
+        self._node.local.check()
+        bucket = self._node.bucket(request.bucket).name if request.bucket else None
+        found = await self._workers.run(list_consumers, self._node.local, bucket, request.name or None)
+        return self._calls.fitting(pb.ConsumersResponse(consumers=[pb.Consumer(**info._asdict()) for info in found]))
+
+
+def _cursors_of(request: pb.ConsumeRequest) -> list[Cursor | None]:
+    try:
+        return [cursor.cursor_of(values.decode(each)) if each else None for each in (request.cursor, request.delivered)]
+    except (TypeError, ValueError):
+        raise InvalidToken("A cursor is cut off or altered.", hint="Pass on a response's cursor unchanged.") from None

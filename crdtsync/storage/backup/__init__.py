@@ -1,0 +1,1 @@
+"""The store's side of backups: consistent snapshots, restores and merges."""

@@ -1,0 +1,1 @@
+"""The store's side of the change feed: changed objects, their writers and the deletion log."""

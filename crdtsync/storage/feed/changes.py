@@ -1,0 +1,320 @@
+"""Which objects of a bucket have changed, and their rows: what the change feed reads from a store.
+
+`LogScan` lists the objects that changed after a version vector, `KeyScan` all objects.  Both work in bounded steps
+under the store's lock, hold no snapshot between steps, and know a position from which a new scan would go on.  An
+object is named by its *head*, the prefix that its row keys share.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from bisect import bisect_right
+from collections.abc import Sequence
+from contextlib import suppress
+from itertools import chain, islice
+from operator import itemgetter
+from typing import TYPE_CHECKING, NamedTuple
+
+import lmdb
+
+from crdtsync.clocks.hybrid import ms_of_stamp
+from crdtsync.clocks.vector import Clock
+from crdtsync.errors import StoreDamaged, TokenTooOld
+from crdtsync.kernels import LATEST, LOG_KEY, PrefixFilter, row_context, row_kind, row_latest, row_log_dots
+from crdtsync.rows.keys import after_object
+from crdtsync.rows.packed import Row
+from crdtsync.storage.bucket import Bucket
+from crdtsync.storage.feed.deletion_log import Deletion
+from crdtsync.storage.memtable import Layer
+from crdtsync.storage.summaries import SUMMARIZED
+from crdtsync.storage.table.encoding import KEY_MAX, LOG, ROWS, decode_log, prefix, rowkey_of, seeker
+from crdtsync.storage.table.kv import BYTES_AT_ONCE
+
+if TYPE_CHECKING:
+    from crdtsync.storage.store import Store
+
+WINDOW = 2500  # log entries or rows that one step reads: about a millisecond
+Object = tuple[list[Row], int, bool]  # rows, their bytes, whether they are all that the object has
+Entries = tuple[list[int], list[bytes]]  # ascending seqs of one actor, and the row key of each
+
+
+class Origin(NamedTuple):
+    """Who made a change, and when."""
+
+    actor: int  # index
+    ms: int
+    exact: bool  # `ms` is the writer's timestamp; else a local time at or after the write
+
+
+Changed = tuple[bytes, bytes, Origin]  # head, key of a changed row, origin unless that row has a timestamp
+
+
+class Scan(ABC):
+    """Objects that were found and not yet passed.  `fill` finds more."""
+
+    def __init__(self, store: Store, name: str, key_prefix: bytes, records: bool) -> None:
+        """With `records` a top-level map counts as one object."""
+        self._store, self.name, self._prefix, self._records = store, name, key_prefix, records
+        self.found: list[Changed] = []
+
+    @property
+    @abstractmethod
+    def done(self) -> bool:
+        """Whether everything has been passed."""
+
+    @abstractmethod
+    def fill(self) -> None:
+        """Take one step, which may find nothing.  Call it under the store's lock, while `found` is empty."""
+
+    @abstractmethod
+    def advance(self, count: int) -> None:
+        """Pass the first `count` of `found`."""
+
+
+class LogScan(Scan):
+    """The objects that changed between a position and the start of the scan, actor by actor in the order of events.
+
+    An object is listed once, unless more than `seen_max` others come between two of its events.  That is enough,
+    because whoever reads it now sees all of those events.
+    """
+
+    def __init__(self, store: Store, name: str, key_prefix: bytes, records: bool, after: Clock, seen_max: int) -> None:
+        """`after` has actor ids.  Call it under the store's lock.  Raises TokenTooOld."""
+        super().__init__(store, name, key_prefix, records)
+        bucket = store.bucket(name)
+        self._end = {} if bucket is None else dict(bucket.clock)
+        self._position = store.actors.inward(after)
+        self._check(self._end)
+        # Events that this replica lacks are reported when they arrive, so the position must not claim them.
+        self._position = {a: min(seq, self._end[a]) for a, seq in self._position.items() if a in self._end}
+        self._actors = [a for a, seq in sorted(self._end.items(), reverse=True) if seq > self._position.get(a, 0)]
+        self._seen: set[bytes] = set()
+        self._seen_max = seen_max
+        self._seqs: list[int] = []  # of `found`
+        self._window_end = 0
+        self._bucket: Bucket | None = None  # for which `_memory` holds the entries of the current actor
+        self._memory: list[Entries] = []
+        self._use_table = True
+        self.scanned = 0  # log entries read, apart from steps that met only system rows
+
+    @property
+    def done(self) -> bool:
+        return not self._actors
+
+    def position(self) -> Clock:
+        """The events whose objects have been passed, by actor id."""
+        return self._store.actors.outward(self._position)
+
+    def unread(self) -> int:
+        """The number of events between the position and the end."""
+        return sum(self._end[actor] - self._position.get(actor, 0) for actor in self._actors)
+
+    def _check(self, clock: Clock) -> None:
+        if not self._store.deletions.reaches(self.name, self._position, clock):
+            raise TokenTooOld(
+                f"This node no longer knows all deletions in bucket {self.name!r} since the token was taken.",
+                hint="Use a consumer, which then starts from a snapshot, or raise feed_retention and feed_bytes_max.",
+            )
+
+    def fill(self) -> None:
+        """See Scan.  Raises TokenTooOld when retention has overtaken the scan."""
+        bucket, actor = self._store.named[self.name], self._actors[-1]
+        self._check(bucket.clock)
+        after, until = self._position.get(actor, 0), self._end[actor]
+        if bucket is not self._bucket:
+            layers = [layer for layer in (bucket.frozen, bucket.active) if layer is not None]
+            self._memory = [_layer_entries(layer, actor, after) for layer in layers]
+            self._bucket, self._use_table = bucket, True
+        deleted = self._deleted(bucket, actor, after, until)
+        sources = [self._table_entries(bucket, actor, after, until)]
+        sources += [_slice(entries, after, until) for entries in self._memory]
+        sources.append(([entry.seq for entry in deleted], [entry.head for entry in deleted]))
+        seqs, rowkeys, self._window_end = _merge(sources, until)
+        if len(self._seen) >= self._seen_max:
+            self._seen.clear()
+        objects = PrefixFilter.new_objects(rowkeys, self._prefix, self._records, self._seen)
+        origin = Origin(actor, self._store.now_ms(), False)
+        origins = {entry.head: Origin(actor, entry.ms, entry.exact) for entry in deleted}
+        self._seqs = [seqs[at] for _, at in objects]
+        self.found = [(head, rowkeys[at], origins.get(rowkeys[at], origin)) for head, at in objects]
+        if rowkeys and max(rowkeys)[0]:
+            self.scanned += len(rowkeys)
+        self.advance(0)
+
+    def advance(self, count: int) -> None:
+        del self.found[:count], self._seqs[:count]
+        actor = self._actors[-1]
+        seq = self._seqs[0] - 1 if self._seqs else self._window_end
+        if seq:
+            self._position[actor] = seq
+        if seq == self._end[actor]:
+            self._bucket, self._memory = None, []
+            self._actors.pop()
+            if not self._actors:
+                self._seen.clear()
+
+    def _deleted(self, bucket: Bucket, actor: int, after: int, until: int) -> list[Deletion]:
+        store = self._store
+        try:
+            return store.deletions.read(store.reader(), self.name, actor, after, until, WINDOW)
+        except StoreDamaged as error:
+            store.counters["deletion_log_damaged"] += 1
+            store.deletions.distrust(self.name, bucket.floor)
+            raise TokenTooOld(f"The deletion log of bucket {self.name!r} is corrupt: {error.message}") from error
+
+    def _table_entries(self, bucket: Bucket, actor: int, after: int, until: int) -> Entries:
+        seqs: list[int] = []
+        rowkeys: list[bytes] = []
+        if not self._use_table or not bucket.table_dirty:
+            return seqs, rowkeys
+        snapshot = self._store.reader()
+        start, stop = LOG_KEY.pack(bucket.number, actor, after + 1), LOG_KEY.pack(bucket.number, actor, until + 1)
+        try:
+            pairs = seeker(snapshot, LOG)(start)
+            while (odd := PrefixFilter.log_entries(pairs, stop, WINDOW, seqs, rowkeys)) is not None:
+                row = decode_log(*odd)
+                stored = snapshot.get(ROWS, row) if row is not None and len(row) == KEY_MAX else None  # has a long key
+                rowkey = None if row is None else rowkey_of(row, stored or b"")
+                if rowkey is None:
+                    break
+                seqs.append(LOG_KEY.unpack(odd[0])[2])
+                rowkeys.append(rowkey)
+            else:
+                return seqs, rowkeys
+        except lmdb.Error:
+            pass
+        # The log is corrupt, but the rows name their events, too.
+        self._memory, self._use_table = [_row_entries(bucket, actor, after)], False
+        return [], []
+
+
+def _layer_entries(layer: Layer, actor: int, after: int) -> Entries:
+    """A copy of the end of an actor's log in a memtable: at least the entries beyond `after`."""
+    if next(layer.beyond(actor, after), None) is None:  # also brings the log up to date and into order
+        return [], []
+    log = layer.log[actor]
+    count = min(len(log), next(reversed(log)) - after)
+    return list(islice(reversed(log), count))[::-1], list(islice(reversed(log.values()), count))[::-1]
+
+
+def _row_entries(bucket: Bucket, actor: int, after: int) -> Entries:
+    rows = bucket.all_rows()
+    found = sorted((seq, key) for key, image in rows for a, seq in row_log_dots(image) if a == actor and seq > after)
+    return [seq for seq, _ in found], [key for _, key in found]
+
+
+def _slice(entries: Entries, after: int, until: int) -> Entries:
+    seqs, rowkeys = entries
+    first = bisect_right(seqs, after)
+    last = min(first + WINDOW, bisect_right(seqs, until))
+    return seqs[first:last], rowkeys[first:last]
+
+
+def _merge(sources: list[Entries], until: int) -> tuple[list[int], list[bytes], int]:
+    """The entries of all sources in order, up to the seq to which every source is complete; and that seq."""
+    sources = [source for source in sources if source[0]]
+    end = min((seqs[-1] for seqs, _ in sources if len(seqs) == WINDOW), default=until)
+    if len(sources) == 1:
+        return *sources[0], end
+    merged = dict(chain.from_iterable(zip(*_slice(source, 0, end), strict=True) for source in sources))
+    seqs = sorted(merged)
+    return seqs, list(map(merged.__getitem__, seqs)), end
+
+
+class KeyScan(Scan):
+    """All objects from a row key on, in key order.  Some may consist of tombstones."""
+
+    def __init__(self, store: Store, name: str, key_prefix: bytes, records: bool, start: bytes) -> None:
+        super().__init__(store, name, key_prefix, records)
+        self.start: bytes | None = start  # row key at which the objects not yet passed begin; None: there are none
+        self._next: bytes | None = start
+
+    @property
+    def done(self) -> bool:
+        return self.start is None
+
+    def fill(self) -> None:
+        """See Scan.  Raises RowDamaged."""
+        bucket, now = self._store.bucket(self.name), self._store.now_ms()
+        start = max(self.start or b"", b"\1")  # system rows sort first
+        rows, more = ([], None) if bucket is None else bucket.stretch(self._prefix, start, WINDOW)
+        objects = PrefixFilter.new_objects([key for key, _ in rows], self._prefix, self._records, set())
+        self.found = [(head, rows[at][0], origin_of(rows[at][1], {}, now)) for head, at in objects]
+        self._next = None if more is None else after_object(objects[-1][0])
+        self.advance(0)
+
+    def advance(self, count: int) -> None:
+        del self.found[:count]
+        self.start = self.found[0][0] if self.found else self._next
+
+
+def origin_of(image: bytes, known: Clock, now_ms: int) -> Origin:
+    """The origin of a row's state.  Of several writers it names one with an event beyond `known`, if there is one."""
+    if row_kind(image) == LATEST:
+        stamp, actor = row_latest(image)[:2]
+        return Origin(actor, ms_of_stamp(stamp), True)
+    dots = row_context(image)
+    return Origin(next((actor for actor, seq in dots if seq > known.get(actor, 0)), dots[-1][0]), now_ms, False)
+
+
+def read_objects(
+    store: Store, name: str, heads: Sequence[bytes], rows_max: int, bytes_max: int = BYTES_AT_ONCE
+) -> list[Object]:
+    """The rows of objects, tombstones included, for each head in order.
+
+    Reads up to `rows_max` rows of each, and no further object once it has `bytes_max` bytes.  Call it under the
+    store's lock.  Raises RowDamaged.
+    """
+    bucket = store.bucket(name)
+    if bucket is None:
+        return [([], 0, True)] * len(heads)
+    first, stop = min(heads), after_object(max(heads))
+    layers = [layer for layer in (bucket.frozen, bucket.active) if layer and any(layer.keys(first, stop))]
+    objects: list[Object] = [([], 0, not bucket.table_dirty)] * len(heads)
+    if bucket.table_dirty and not bucket.damaged:
+        with suppress(lmdb.Error):  # `stretch` meets it again, and raises StoreDamaged
+            seek = seeker(store.reader(), ROWS)
+            objects = PrefixFilter.table_objects(seek, prefix(bucket.number), heads, rows_max, bytes_max)
+    if not layers and all(map(itemgetter(2), objects)):
+        return objects
+    total = 0
+    for at, read in enumerate(objects):
+        for layer in layers:
+            read = _overlay(read, layer, heads[at], rows_max)
+        if not read[2] and (summarized := _summarized(bucket, heads[at], rows_max)) is not None:
+            read = summarized, size_of(summarized), True
+        elif not read[2]:
+            rows, more = bucket.stretch(heads[at], b"", rows_max)
+            read = rows, size_of(rows), more is None
+        objects[at] = read
+        total += read[1]
+        if total >= bytes_max:
+            return objects[: at + 1]
+    return objects
+
+
+def _summarized(bucket: Bucket, head: bytes, most: int) -> list[Row] | None:
+    """The rows of a large ledger, or a record with one, by its summary; None if they are still more than `most`."""
+    if head[-1:] not in SUMMARIZED:
+        return None
+    rows = bucket.summarized(head, most)
+    return rows if len(rows) < most else None
+
+
+def _overlay(below: Object, layer: Layer, head: bytes, most: int) -> Object:
+    """An object's rows with those of a memtable on top; incomplete if that has more than `most`."""
+    keys = list(islice(layer.keys(head, after_object(head)), most + 1)) if below[2] else []
+    if not keys:
+        return below
+    if len(keys) > most:
+        return [], 0, False
+    pairs = list(zip(keys, map(layer.rows.__getitem__, keys), strict=True))
+    if below[0]:
+        pairs = sorted({**dict(below[0]), **dict(pairs)}.items())
+    rows = [(key, image) for key, image in pairs if image is not None]
+    return rows, size_of(rows), True
+
+
+def size_of(rows: list[Row]) -> int:
+    """The bytes of keys and images."""
+    return sum(map(len, chain.from_iterable(rows)))

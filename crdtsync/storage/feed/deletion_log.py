@@ -1,0 +1,292 @@
+"""The deletion log: which objects lost rows to garbage collection, kept for the change feed.
+
+The event log leads only to rows that exist.  When a tombstone is collected, its events move here, so a reader that has
+not seen them still learns that the object changed.  The log is local to one store and never delays collection.
+
+Each bucket has a *horizon*: a version vector beyond which its log is complete.  The horizon rises when old entries are
+dropped, and when the store takes over state from which tombstones were collected elsewhere.  A reader whose position
+does not cover it may have missed a deletion.  Version vectors here use actor indexes.  docs/reference/store-format.md has the bytes.
+"""
+
+from __future__ import annotations
+
+import struct
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import Any, NamedTuple
+
+from crdtsync.clocks.hybrid import ms_of_stamp
+from crdtsync.clocks.vector import Clock, covers, join
+from crdtsync.errors import StoreDamaged
+from crdtsync.kernels import LATEST, row_kind, row_latest, row_log_dots
+from crdtsync.rows.keys import SYSTEM, object_prefix
+from crdtsync.rows.packed import Row
+from crdtsync.storage.actors import PRIVATE
+from crdtsync.storage.table.encoding import DELETIONS, META, decode_meta, encode_meta, flat, unflat
+from crdtsync.storage.table.kv import Changes, Snapshot
+
+MARK = b"deletions"  # meta key: how many buckets have a state; absent before format 1.5
+STATE = MARK + b"\0"  # meta key of one bucket's state, before the bucket's name
+DOT = struct.Struct(">IQ")
+PERIODS = 64  # retention is enforced in steps of this fraction of its time and bytes
+ENTRY_BYTES = 40  # what an entry takes in the table besides its bucket name and object prefix
+SWEEP_MAX = 100_000  # expired entries that one checkpoint deletes per bucket
+
+
+class Deletion(NamedTuple):
+    """One entry, under the event (actor, `seq`)."""
+
+    seq: int
+    head: bytes  # row key prefix of the object
+    ms: int  # when it was deleted if `exact`, else when it was collected
+    exact: bool
+
+
+class Period(NamedTuple):
+    """Entries that were added at about the same time and expire together."""
+
+    first_ms: int
+    last_ms: int
+    size: int
+    clock: Clock  # covers the entries
+
+
+@dataclass
+class BucketLog:
+    """The state of one bucket's log."""
+
+    horizon: Clock = field(default_factory=dict)
+    lost: list[int] = field(default_factory=list)  # actors of which a full resync discarded events
+    private: int = 0  # last event that was collected before the store had a peer
+    periods: list[Period] = field(default_factory=list)
+    version: int = 1  # differs from `saved` while a checkpoint has something to do
+    saved: int = 0
+
+    def encode(self) -> list[Any]:
+        """The value under the bucket's meta key."""
+        periods = [[*period[:3], flat(period.clock)] for period in self.periods]
+        return [flat(self.horizon), self.lost, self.private, periods]
+
+
+Added = tuple[str, dict[int, list[Deletion]]]  # one collection: bucket name, entries by actor in the order of seq
+
+
+class DeletionCut(NamedTuple):
+    """What one checkpoint saves."""
+
+    added: list[Added]
+    states: list[tuple[str, int, Clock, list[Any]]]  # bucket name, version, horizon, encoded state
+    buckets: int  # that have a state, changed or not
+    corrupt: list[bytes]  # meta keys to delete
+
+    def write(self, snapshot: Snapshot, changes: Changes) -> list[tuple[str, int]]:
+        """Add the cut to a commit.  Returns name and version of the buckets that have nothing left to sweep."""
+        horizons = {name: horizon for name, _, horizon, _ in self.states}
+        pairs = {}
+        for name, by_actor in self.added:
+            for actor, entries in by_actor.items():
+                expired = horizons[name].get(actor, 0)
+                for entry in entries:
+                    if entry.seq > expired:
+                        key = entry_key(name, actor, entry.seq)
+                        pairs[key] = encode_meta(key, entry[1:])
+        changes.put(DELETIONS, list(pairs.items()))
+        changes.put(META, [(MARK, encode_meta(MARK, self.buckets))])
+        changes.delete(META, self.corrupt)
+        finished = []
+        for name, version, horizon, state in self.states:
+            key = STATE + name.encode()
+            changes.put(META, [(key, encode_meta(key, state))])
+            stale = list(islice(_keys_within(snapshot, name, horizon), SWEEP_MAX))
+            changes.delete(DELETIONS, stale)
+            if len(stale) < SWEEP_MAX:
+                finished.append((name, version))
+        return finished
+
+
+class DeletionLog:
+    """The deletion logs of all buckets of a store, by bucket name.  The store's lock guards it."""
+
+    def __init__(self, retention: float, bytes_max: int) -> None:
+        """`retention` is in seconds; `bytes_max` bounds all buckets together."""
+        self._retention_ms, self._bytes_max = int(retention * 1000), bytes_max
+        self._logs: dict[str, BucketLog] = {}
+        self._added: list[Added] = []  # not in the table yet
+        self._corrupt: list[bytes] = []  # meta keys of states that failed their checksum
+        self.bytes = 0
+
+    def _changing(self, name: str) -> BucketLog:
+        log = self._logs.setdefault(name, BucketLog())
+        log.version += 1
+        return log
+
+    # -- writing
+
+    def add(self, name: str, entries: dict[int, list[Deletion]], now_ms: int) -> None:
+        """Log one collection; `entries` come from `entries_of`.  Repeating the last call changes nothing."""
+        if not entries or (self._added and self._added[-1][1] is entries):
+            return
+        periods = self._changing(name).periods
+        size = sum(ENTRY_BYTES + len(name) + len(entry.head) for some in entries.values() for entry in some)
+        new = Period(now_ms, now_ms, size, {actor: some[-1].seq for actor, some in entries.items()})
+        if periods and self._is_open(last := periods[-1], now_ms):
+            clock = join(last.clock, new.clock)
+            periods[-1] = Period(last.first_ms, max(last.last_ms, now_ms), last.size + size, clock)
+        else:
+            periods.append(new)
+        self.bytes += size
+        self._added.append((name, entries))
+
+    def _is_open(self, period: Period, now_ms: int) -> bool:
+        return PERIODS * (now_ms - period.first_ms) < self._retention_ms and PERIODS * period.size < self._bytes_max
+
+    def expire(self, name: str, now_ms: int) -> None:
+        """Drop a bucket's entries that are past the retention time, then the oldest of any bucket down to the bound."""
+        log = self._logs.get(name)
+        while log is not None and log.periods and log.periods[0].last_ms + self._retention_ms < now_ms:
+            self._drop_oldest(name)
+        while self.bytes > self._bytes_max:
+            oldest = [(held.periods[0].last_ms, other) for other, held in self._logs.items() if held.periods]
+            if not oldest:
+                break
+            self._drop_oldest(min(oldest)[1])
+
+    def _drop_oldest(self, name: str) -> None:
+        log = self._changing(name)
+        log.horizon = join(log.horizon, log.periods[0].clock)
+        self.bytes -= log.periods.pop(0).size
+
+    def raise_horizon(self, name: str, clock: Clock) -> None:
+        """Deletions within `clock` may be missing from the log."""
+        if not covers(self.horizon(name), clock):
+            log = self._changing(name)
+            log.horizon = join(log.horizon, clock)
+
+    def distrust(self, name: str, floor: Clock) -> None:
+        """Any entry may be missing: the horizon rises to all that was ever collected, the GC horizon `floor`."""
+        private = self.private(name)
+        self.raise_horizon(name, join(floor, {PRIVATE: private}) if private else floor)
+
+    def note_resync(self, name: str, before: Clock, clock: Clock, floor: Clock) -> None:
+        """A member's state (`clock`, `floor`) has replaced a bucket that was at `before`."""
+        self.raise_horizon(name, floor)
+        lost = {actor for actor, seq in before.items() if seq > clock.get(actor, 0)}
+        if lost:  # rows vanished without an event, so no earlier position can be continued
+            self.raise_horizon(name, clock)
+            log = self._changing(name)
+            log.lost = sorted(lost.union(log.lost))
+
+    def note_private(self, name: str, seq: int) -> None:
+        """The store gets its first peer, which will never hear that events up to `seq` were collected."""
+        if seq:
+            self._changing(name).private = seq
+
+    # -- reading
+
+    def horizon(self, name: str) -> Clock:
+        """The version vector beyond which the bucket's log is complete."""
+        log = self._logs.get(name)
+        return {} if log is None else log.horizon
+
+    def private(self, name: str) -> int:
+        """See `note_private`."""
+        log = self._logs.get(name)
+        return 0 if log is None else log.private
+
+    def reaches(self, name: str, position: Clock, clock: Clock) -> bool:
+        """Whether every deletion after `position` is still known, in a bucket that is at `clock`."""
+        log = self._logs.get(name)
+        if log is None:
+            return True
+        if any(position.get(actor, 0) > clock.get(actor, 0) for actor in log.lost):
+            return False
+        return all(position.get(actor, 0) >= min(seq, clock.get(actor, 0)) for actor, seq in log.horizon.items())
+
+    def read(self, snapshot: Snapshot, name: str, actor: int, after: int, until: int, most: int) -> list[Deletion]:
+        """An actor's first `most` entries with `after` < seq <= `until`, in order.  Raises StoreDamaged."""
+        if name not in self._logs:
+            return []
+        pairs = snapshot.range(DELETIONS, entry_key(name, actor, after + 1), entry_key(name, actor, until + 1))
+        found = [decode_entry(key, value) for key, value in islice(pairs, most)]
+        for other, by_actor in self._added:
+            if other == name and (entries := by_actor.get(actor)):
+                first = bisect_left(entries, (after + 1,))
+                found += entries[first : min(first + most, bisect_left(entries, (until + 1,)))]
+        return sorted(set(found))[:most]
+
+    # -- checkpoints and recovery
+
+    def is_dirty(self) -> bool:
+        """Whether a checkpoint has something to write or to sweep."""
+        return any(log.version != log.saved for log in self._logs.values())
+
+    def cut(self) -> DeletionCut:
+        """The unsaved part of the log as of now."""
+        names = {name for name, _ in self._added}
+        dirty = [(name, log) for name, log in self._logs.items() if log.version != log.saved or name in names]
+        states = [(name, log.version, log.horizon, log.encode()) for name, log in dirty]
+        return DeletionCut(list(self._added), states, len(self._logs), self._corrupt)
+
+    def saved(self, cut: DeletionCut, finished: list[tuple[str, int]]) -> None:
+        """The cut is in the table.  May be called again with the same cut."""
+        written = {id(added) for added in cut.added}
+        self._added = [added for added in self._added if id(added) not in written]
+        self._corrupt = []
+        for name, version in finished:
+            self._logs[name].saved = version
+
+    def load(self, snapshot: Snapshot) -> bool:
+        """Read the states from the table.  Returns False if it has no deletion log.
+
+        Raises StoreDamaged after reading all that is intact; the next checkpoint deletes the rest.
+        """
+        for key, value in snapshot.range(META, STATE, MARK + b"\1"):
+            try:
+                horizon, lost, private, periods = decode_meta(key, value, "state of the deletion log")
+            except StoreDamaged:
+                self._corrupt.append(key)
+                continue
+            kept = [Period(first, last, size, unflat(clock)) for first, last, size, clock in periods]
+            self._logs[key[len(STATE) :].decode()] = BucketLog(unflat(horizon), lost, private, kept)
+            self.bytes += sum(period.size for period in kept)
+        mark = snapshot.get(META, MARK)
+        if mark is not None and decode_meta(MARK, mark, "mark of the deletion log") != len(self._logs):
+            raise StoreDamaged("The state of a bucket's deletion log is missing or fails its checksum.")
+        return mark is not None
+
+
+def entries_of(rows: Iterable[Row], now_ms: int) -> dict[int, list[Deletion]]:
+    """The entries for tombstones that are collected at `now_ms`: for each object, the last event of each actor."""
+    last: dict[tuple[int, bytes], Deletion] = {}
+    for rowkey, image in rows:
+        if rowkey.startswith(SYSTEM):
+            continue
+        head, exact = object_prefix(rowkey), row_kind(image) == LATEST
+        ms = ms_of_stamp(row_latest(image)[0]) if exact else now_ms
+        for actor, seq in row_log_dots(image):
+            known = last.get((actor, head))
+            if known is None or known.seq < seq:
+                last[actor, head] = Deletion(seq, head, ms, exact)
+    entries: dict[int, list[Deletion]] = {}
+    for (actor, _), entry in last.items():
+        entries.setdefault(actor, []).append(entry)
+    return {actor: sorted(some) for actor, some in entries.items()}
+
+
+def entry_key(name: str, actor: int, seq: int) -> bytes:
+    """The key of an entry in the table."""
+    return name.encode() + b"\0" + DOT.pack(actor, seq)
+
+
+def decode_entry(key: bytes, value: bytes) -> Deletion:
+    """An entry from the table.  Raises StoreDamaged."""
+    head, ms, exact = decode_meta(key, value, "entry of the deletion log")
+    return Deletion(int.from_bytes(key[-8:], "big"), head, ms, exact)
+
+
+def _keys_within(snapshot: Snapshot, name: str, horizon: Clock) -> Iterator[bytes]:
+    for actor, seq in horizon.items():
+        for key, _ in snapshot.range(DELETIONS, entry_key(name, actor, 0), entry_key(name, actor, seq) + b"\0"):
+            yield key

@@ -1,0 +1,1 @@
+"""Detecting, quarantining and repairing corrupt data."""

@@ -1,0 +1,1 @@
+"""The row table: the LMDB file that checkpoints write, and its encoding."""

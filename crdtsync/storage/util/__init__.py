@@ -1,0 +1,1 @@
+"""Small helpers of the store that know nothing about rows."""

@@ -1,0 +1,133 @@
+"""The metrics of a hub.  Counters and histograms are this node's; gauges come from the store, so all nodes agree."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import accumulate
+from typing import TYPE_CHECKING, Any
+
+from prometheus_client.core import HistogramMetricFamily, Metric
+from prometheus_client.registry import Collector
+
+from crdtsync.hub.operations.status import FAILING, status
+from crdtsync.hub.stats import BOUNDS, Totals
+from crdtsync.web.metrics import definitions
+from crdtsync.web.metrics.collector import simple_families
+from crdtsync.web.metrics.definitions import COUNTER, GAUGE
+from crdtsync.web.metrics.samples import Read
+
+if TYPE_CHECKING:
+    from crdtsync.hub import Hub
+
+FLOW = ("flow", "direction")
+LATENCY, LATENCY_LABELS = "crdtsync_hub_latency_seconds", ("flow", "stage", "tier")
+OUTCOMES = {"in": ("applied", "quarantined", "failed"), "out": ("delivered", "retried", "dead", "failed")}
+
+
+def _counted(name: str) -> Read:
+    return lambda found: ((tuple(map(str, labels)), number) for labels, number in found[name].items())
+
+
+def _per_flow(read: Any) -> Read:
+    return lambda found: (
+        ((row["name"], row["direction"]), value) for row in found["flows"] if (value := read(row)) is not None
+    )
+
+
+def _backfilled(row: dict[str, Any]) -> float | None:
+    progress = row["backfill"]
+    if progress is None or progress["state"] == "done":
+        return progress and 1
+    return min(progress["done"] / progress["total"], 1) if progress["total"] else 0
+
+
+METRICS = (
+    definitions.Metric(
+        "crdtsync_hub_events_total", COUNTER, "Events read and records written, by outcome.", _counted("outcomes"),
+        (*FLOW, "outcome"),
+    ),
+    definitions.Metric(
+        "crdtsync_hub_webhooks_total", COUNTER, "Webhooks answered, by HTTP status.", _counted("webhooks"),
+        ("system", "status"),
+    ),
+    definitions.Metric(
+        "crdtsync_hub_conflicts_total", COUNTER, "Conflicts that arose.", _counted("conflicts"), ("entity", "kind")
+    ),
+    definitions.Metric(
+        "crdtsync_hub_healthy", GAUGE, "1 when every system has a node and no flow fails.",
+        lambda found: [((), found["healthy"])],
+    ),
+    definitions.Metric(
+        "crdtsync_hub_system_running", GAUGE, "1 when a node runs the system.",
+        lambda found: (((row["name"],), bool(row["node"])) for row in found["systems"]), ("system",),
+    ),
+    definitions.Metric(
+        "crdtsync_hub_inbox_events", GAUGE, "Events that were received and wait to be applied.",
+        lambda found: (((row["name"],), row["inbox"]) for row in found["systems"]), ("system",),
+    ),
+    definitions.Metric(
+        "crdtsync_hub_lag_changes", GAUGE, "Changes that an outbound flow has yet to go through.",
+        _per_flow(lambda row: row["lag"] if row["direction"] == "out" else None), FLOW,
+    ),
+    definitions.Metric(
+        "crdtsync_hub_freshness_seconds", GAUGE, "Time since a flow last was up to date or made progress.",
+        _per_flow(lambda row: row["freshness"]), FLOW,
+    ),
+    definitions.Metric(
+        "crdtsync_hub_flow_failing", GAUGE, "1 when a flow's last attempt failed.",
+        _per_flow(lambda row: row["state"] in FAILING), FLOW,
+    ),
+    definitions.Metric(
+        "crdtsync_hub_breaker_open", GAUGE, "1 when a flow's circuit breaker is open.",
+        _per_flow(lambda row: row["state"] in ("open", "fallback")), FLOW,
+    ),
+    definitions.Metric(
+        "crdtsync_hub_flow_paused", GAUGE, "1 when a flow is paused.", _per_flow(lambda row: row["state"] == "paused"),
+        FLOW,
+    ),
+    definitions.Metric(
+        "crdtsync_hub_backfill_ratio", GAUGE, "The share of a flow's latest backfill that is done.",
+        _per_flow(_backfilled), FLOW,
+    ),
+    definitions.Metric(
+        "crdtsync_hub_dead_letters", GAUGE, "Dead letters that wait for a replay or a drop.",
+        lambda found: (((row["name"],), row["dead_letters"]) for row in found["systems"]), ("system",),
+    ),
+    definitions.Metric(
+        "crdtsync_hub_open_conflicts", GAUGE, "Conflicts that wait for a person.",
+        lambda found: (((name,), number) for name, number in found["conflicts_by_entity"].items()), ("entity",),
+    ),
+    definitions.Metric(
+        "crdtsync_hub_overdue_conflicts", GAUGE, "Open conflicts that are past their deadline.",
+        lambda found: [((), found["overdue_conflicts"])],
+    ),
+)  # fmt: skip
+
+
+class HubCollector(Collector):
+    def __init__(self, hub: Hub) -> None:
+        self._pipeline = hub.pipeline
+        self._tiers = {flow.name: flow.tier for flow in hub.config.flows}
+
+    def describe(self) -> list[Metric]:
+        return []
+
+    def collect(self) -> Iterator[Metric]:
+        """Raises Closed."""
+        found, totals = status(self._pipeline.state), self._pipeline.stats.totals()
+        # These start at 0, because Prometheus does not count the first sample of a series as an increase.
+        zeros = {
+            (row["name"], row["direction"], each): 0 for row in found["flows"] for each in OUTCOMES[row["direction"]]
+        }
+        counts = {"outcomes": zeros | totals.outcomes, "webhooks": totals.webhooks, "conflicts": totals.conflicts}
+        yield from simple_families(METRICS, found | counts)
+        if totals.latencies:
+            yield self._latencies(totals)
+
+    def _latencies(self, totals: Totals) -> Metric:
+        family = HistogramMetricFamily(LATENCY, "The time that each stage of a flow takes.", labels=LATENCY_LABELS)
+        bounds = [*(str(float(bound)) for bound in BOUNDS), "+Inf"]
+        for (flow, stage), histogram in totals.latencies.items():
+            buckets = list(zip(bounds, accumulate(histogram.counts), strict=True))
+            family.add_metric((flow, stage, self._tiers[flow]), buckets=buckets, sum_value=histogram.total)
+        return family

@@ -1,0 +1,295 @@
+# The fast path of reads.  crdtsync/kernels/pure/fast_read.py is the contract.
+
+cdef enum:
+    FIELD_NAMES = 512  # slots; a power of two
+    KEPT_VALUE_MAX = 1024  # bytes of the row of a register whose decoded value is cached
+
+cdef tuple IMMUTABLE = (str, int, float, bool, bytes, type(None))
+cdef object DECLINED = object()  # the fast path has no answer
+cdef object INVISIBLE = object()  # a key or field without a live row
+cdef list field_names = [""] * FIELD_NAMES  # recently decoded ASCII names, so that records share them and their hashes
+
+
+def fast_value(getter):
+    def value(HandleState self not None):
+        cdef Writer writer = self._hot
+        cdef uint64_t epoch
+        if writer is None:
+            return getter(self)
+        if self.read_epoch == writer.epoch and not writer.shut and writer.forks == FORKS:
+            return self.read
+        epoch = 0 if writer.held else writer.epoch
+        found = DECLINED
+        if self.code is not None and text_of(self.code)[0] == c"l":
+            found = read_register(writer, self.bucket, self.key_name)
+        if found is DECLINED:
+            found = read_value(writer, self.bucket, self.place())
+        if found is DECLINED:
+            return getter(self)
+        if epoch == writer.epoch and (type(found) is int or type(found) is bool):  # immutable, and small
+            self.read, self.read_epoch = found, epoch
+        return found
+
+    return _update_wrapper(value, getter)
+
+
+def fast_key(method):
+    def get(self, key, default=None):
+        cdef Handles handles = handles_of(self)
+        cdef bytes packed = None
+        if handles is not None and handles.writer is not None and type(key) is str:
+            packed = read_key(handles.writer, handles.bucket, <str>key)
+        found = DECLINED if packed is None else field_value(handles.writer, walk_rows(packed), 0)
+        if found is DECLINED:
+            return method(self, key, default)
+        return default if found is INVISIBLE else found
+
+    return _update_wrapper(get, method)
+
+
+def fast_field(method):
+    def get(HandleState self not None, field, default=None):
+        found = read_field(self, field)
+        if found is DECLINED:
+            return method(self, field, default)
+        return default if found is INVISIBLE else found
+
+    return _update_wrapper(get, method)
+
+
+def fast_item(method):
+    def __getitem__(HandleState self not None, field):
+        found = read_field(self, field)
+        return method(self, field) if found is DECLINED or found is INVISIBLE else found
+
+    return _update_wrapper(__getitem__, method)
+
+
+cdef object read_field(HandleState handle, field):
+    """The value of a field of a map, whatever its type; INVISIBLE or DECLINED."""
+    cdef bytes level = None if handle._hot is None else field_prefix(handle.place().prefix, field, NAME_MAX)
+    cdef bytes packed = None if level is None else read_key(handle._hot, handle.bucket, handle.place().name)
+    if packed is None:
+        return DECLINED
+    return field_value(handle._hot, rows_of(packed, level), PyBytes_GET_SIZE(level) - name_size(level))
+
+
+cdef inline int enter_to_read(Writer writer) except -1:
+    """Take the store's lock without changing the epoch, so that what other handles have read stays valid."""
+    writer.lock.enter()
+    writer.epoch -= 1
+    return 0
+
+
+cdef BucketState readable(Writer writer, str name, str key):
+    """The bucket `name` if the fast path may read `key` in it, else None; under the store's lock."""
+    cdef PyObject* found
+    cdef BucketState bucket
+    if writer.shut or writer.tail is None or writer.tail.segment is None:
+        return None
+    found = PyDict_GetItemWithError(writer.named, name)
+    if found == NULL:
+        return None
+    bucket = <BucketState?><object>found
+    return None if bucket.expiring and key in bucket.expiring else bucket
+
+
+cdef object read_value(Writer writer, str name, PlaceState place):
+    """The value of a register, a flag, a counter or a map; or DECLINED."""
+    cdef unsigned char code = text_of(place.code)[0]
+    cdef bytes data
+    cdef Rows rows
+    if code == c"l" or code == c"f":
+        found = read_row(writer, name, place)
+        if found is DECLINED:
+            return DECLINED
+        data = <bytes>found
+        if code == c"f":
+            return <bint>is_live(data)
+        return None if data is None else register_value(writer, text_of(data), PyBytes_GET_SIZE(data))
+    data = read_key(writer, name, place.name)
+    if data is None:
+        return DECLINED
+    rows = rows_of(data, place.prefix)
+    if code == c"m":
+        return map_value(writer, rows, PyBytes_GET_SIZE(place.prefix) - name_size(place.prefix))
+    return counter_value(rows) if code == c"p" or code == c"g" else DECLINED
+
+
+cdef object read_register(Writer writer, str name, str key):
+    """The value of a top-level lwwregister, or DECLINED.  The object cache keeps it from the second read on."""
+    cdef BucketState bucket
+    cdef _Cached entry
+    cdef bytes packed
+    cdef Rows rows
+    if writer.forks != FORKS:
+        return DECLINED
+    enter_to_read(writer)
+    try:
+        bucket = readable(writer, name, key)
+        if bucket is None:
+            return DECLINED
+        entry = bucket.objects.lookup(bucket, key)
+        if entry is not None and entry.value_bytes:
+            return entry.value
+        packed = bucket.objects.get(bucket, key, True)
+        if packed is None:
+            return DECLINED
+        rows = rows_under(packed, <const unsigned char*>b"l", 1)
+        value = register_value(writer, rows.image, rows.image_size) if next_row(&rows) else None
+        if entry is not None and rows.image_size <= KEPT_VALUE_MAX and type(value) in IMMUTABLE:
+            bucket.objects.keep_value(entry, value, rows.image_size)
+        return value
+    finally:
+        writer.lock.leave()
+
+
+cdef object read_row(Writer writer, str name, PlaceState place):
+    """The image of a single-row object, None if it has none, or DECLINED."""
+    cdef BucketState bucket
+    if writer.forks != FORKS:
+        return DECLINED
+    enter_to_read(writer)
+    try:
+        bucket = readable(writer, name, place.name)
+        return DECLINED if bucket is None else writer.find(bucket, place.prefix, True)
+    finally:
+        writer.lock.leave()
+
+
+cdef bytes read_key(Writer writer, str name, str key):
+    """The packed rows of a key, or None.  They are decoded without the lock."""
+    cdef BucketState bucket
+    if writer.forks != FORKS:
+        return None
+    enter_to_read(writer)
+    try:
+        bucket = readable(writer, name, key)
+        return None if bucket is None else bucket.objects.get(bucket, key, True)
+    finally:
+        writer.lock.leave()
+
+
+cdef object counter_value(Rows rows):
+    cdef Image row
+    cdef int128 total = 0
+    while next_row(&rows):
+        parse_at(rows.image, rows.image_size, &row)
+        if row.kind != CELL:
+            return DECLINED
+        total += <int128>row.cell.p - <int128>row.cell.n - <int128>row.cell.base_p + <int128>row.cell.base_n
+    return <long long>total if <long long>total == total else DECLINED
+
+
+cdef object register_value(Writer writer, const unsigned char* image, Py_ssize_t size):
+    cdef Image row
+    parse_register(image, size, &row)
+    if row.kind != LATEST:
+        return DECLINED
+    return None if row.latest.deleted else unpacked_value(writer, row.latest.payload, row.latest.length)
+
+
+cdef object map_value(Writer writer, Rows rows, Py_ssize_t skip):
+    """As registry.map_value, for rows whose tails continue with a field name after `skip` bytes; or DECLINED."""
+    cdef dict found = {}
+    cdef Rows field
+    cdef Py_ssize_t size = 0
+    while rows.at < rows.end:
+        field = take_field(&rows, skip, &size)
+        value = field_value(writer, field, skip + size + 1)
+        if value is DECLINED:
+            return DECLINED
+        if value is not INVISIBLE:
+            found[field_name(field.at + ROW_HEAD + skip, size)] = value
+    return found
+
+
+cdef Rows take_field(Rows* rows, Py_ssize_t skip, Py_ssize_t* size) except *:
+    """Split the rows of the next field off a walk; `size` receives the length of its name."""
+    cdef Rows field = rows[0], ahead
+    cdef const unsigned char* name
+    cdef const unsigned char* end = NULL
+    next_row(rows)
+    name = rows.tail + skip
+    if rows.tail_size > skip:
+        end = <const unsigned char*>memchr(name, 0, rows.tail_size - skip - 1)
+    if end == NULL:
+        raise ValueError("row key has no type")
+    size[0] = end - name
+    ahead = rows[0]
+    while next_row(&ahead) and starts_with(ahead.tail + skip, ahead.tail_size - skip - 1, name, size[0] + 1):
+        rows[0] = ahead
+    field.end = rows.at
+    return field
+
+
+cdef object field_value(Writer writer, Rows rows, Py_ssize_t at):
+    """The value of one key or field, whose rows have their type byte at offset `at`; INVISIBLE or DECLINED."""
+    cdef Rows live = rows
+    cdef Image row, first
+    cdef unsigned char code = 0
+    cdef bint gap = False  # a tombstone lies between two live rows
+    while next_row(&rows):
+        parse_register(rows.image, rows.image_size, &row)
+        if dead(&row):
+            continue
+        if code == 0:
+            code, first = rows.tail[at], row
+            live.at = rows.tail - ROW_HEAD
+        elif rows.tail[at] != code:
+            return DECLINED
+        elif live.end != rows.tail - ROW_HEAD:
+            gap = True
+        live.end = rows.at
+    if code == 0:
+        return INVISIBLE
+    if code == c"l" and first.kind == LATEST:
+        return unpacked_value(writer, first.latest.payload, first.latest.length)
+    if code == c"m":
+        return map_value(writer, live, at + 1)
+    if (code == c"p" or code == c"g") and not gap:
+        return counter_value(live)
+    return True if code == c"f" else DECLINED
+
+
+cdef str field_name(const unsigned char* name, Py_ssize_t size):
+    cdef size_t slot = size
+    cdef Py_ssize_t at
+    cdef str text
+    for at in range(size):
+        slot = slot * 31 + name[at]
+    slot &= FIELD_NAMES - 1
+    text = <str>PyList_GET_ITEM(field_names, slot)
+    if PyUnicode_GET_LENGTH(text) == size and memcmp(PyUnicode_DATA(text), name, size) == 0:
+        return text
+    text = PyUnicode_DecodeUTF8(<const char*>name, size, NULL)
+    if PyUnicode_GET_LENGTH(text) == size:
+        field_names[slot] = text
+    return text
+
+
+cdef object unpacked_value(Writer writer, const unsigned char* data, Py_ssize_t size):
+    """As values.load, which decodes all but the most common types itself."""
+    cdef unsigned char lead = data[0] if size else 0xC1
+    cdef uint64_t bits
+    cdef double number
+    if 0xA0 <= lead <= 0xBF and size == 1 + (lead & 31):
+        return PyUnicode_DecodeUTF8(<const char*>data + 1, size - 1, NULL)
+    if lead == 0xD9 and size >= 2 and size == 2 + data[1]:
+        return PyUnicode_DecodeUTF8(<const char*>data + 2, size - 2, NULL)
+    if lead == 0xDA and size >= 3 and size == 3 + <Py_ssize_t>big(data + 1, 2):
+        return PyUnicode_DecodeUTF8(<const char*>data + 3, size - 3, NULL)
+    if size == 1:
+        if lead < 0x80 or lead >= 0xE0:
+            return <signed char>lead
+        if lead == 0xC0:
+            return None
+        if lead == 0xC2 or lead == 0xC3:
+            return lead == 0xC3
+    if 0xCC <= lead <= 0xCF and size == 1 + (1 << (lead - 0xCC)):
+        return big(data + 1, <int>size - 1)
+    if lead == 0xCB and size == 9:
+        bits = big(data + 1, 8)
+        memcpy(&number, &bits, 8)
+        return number
+    return writer.load(PyBytes_FromStringAndSize(<const char*>data, size))

@@ -1,0 +1,817 @@
+# The way of a single write: one verb, one row.  crdtsync/kernels/pure/fast_write.py is the contract.
+
+cdef enum:
+    LONG_WAY = 0  # only Verb.run knows how
+    BY_GROWTH = 1
+    BY_STEP = 2
+    BY_ELEMENT = 3
+    BY_PRESENCE = 4
+    BY_VALUE = 5
+    BY_VALUES = 6
+    WRITE_FACT = 1  # of storage.facts
+    RUN_FACT = 13
+    ROW_OVERHEAD = 300  # of storage.layers
+    ELEMENT_KEY_MAX = 65536  # datatypes.keys.ROW_KEY_MAX
+    COUNTER_BITS = 16  # of clocks.hybrid
+
+cdef long long MS_NEAR = 1LL << 47  # ms since the epoch, the year 6429: far from clocks.hybrid.STAMP_LAST
+
+cdef uint64_t FORKS = 0  # that lead to this process
+
+
+def _forked():
+    global FORKS
+    FORKS += 1
+
+
+_register_at_fork(after_in_child=_forked)
+
+
+def wall_ms():
+    return wall()
+
+
+cdef long long wall() except? -1:
+    cdef timespec now
+    if clock_gettime(CLOCK_REALTIME, &now):
+        raise OSError("the system has no clock")
+    return <long long>now.tv_sec * 1000 + now.tv_nsec // 1_000_000
+
+
+cdef class Signal:
+    cdef public bint up
+    cdef object raised
+
+    def __cinit__(self):
+        self.raised = _SimpleQueue()
+
+    def set(self):
+        self.up = True
+        self.raised.put(None)
+
+    def clear(self):
+        while not self.raised.empty():
+            self.raised.get()
+        self.up = False
+
+    def wait(self):
+        self.raised.put(self.raised.get())
+
+
+@cython.final
+cdef class Writer:
+    cdef public object core
+    cdef public object engine
+    cdef public object batches
+    cdef public object batch_owner
+    cdef public object told
+    cdef public object seek
+    cdef public object guard
+    cdef public object load
+    cdef public PrefixFilter interest
+    cdef public bint shut
+    cdef public Tail tail
+    cdef public long long own
+    cdef public Py_ssize_t dirty
+    cdef public bint syncing
+    cdef readonly StoreLock lock
+    cdef object hybrid
+    cdef Signal appended
+    cdef dict named
+    cdef list listeners
+    cdef Py_ssize_t dirty_max
+    cdef Py_ssize_t value_max
+    cdef Py_ssize_t batch_max
+    cdef bint each
+    cdef uint64_t forks
+    cdef object verb  # of the last write
+    cdef int way  # of that verb
+    # Grows whenever somebody takes the lock who may write.  A step without the lock is no exception: a read closes the
+    # run, and only a write under the lock opens one.
+    cdef uint64_t epoch
+    cdef int held  # of the store's lock, by whoever has it
+    # What the last record was, when that was a counter's step.
+    cdef BucketState last_bucket
+    cdef bytes last_row
+    cdef uint64_t last_record
+    # The open run, and the cell that it is about.
+    cdef PlaceState place  # of the counter, in the bucket `name`; None: its next step goes through the lock
+    cdef str name
+    cdef BucketState bucket
+    cdef bytes rowkey
+    cdef bytes image  # with the last step that the layer knows
+    cdef uint64_t actor
+    cdef uint64_t seq
+    cdef uint64_t ups
+    cdef uint64_t downs
+    cdef bint pending  # steps have been made that the layer does not know
+
+    def __init__(self, core, Py_ssize_t dirty_max, Py_ssize_t batch_max, Py_ssize_t value_max, bint each):
+        self.core = core
+        self.hybrid = core.hybrid
+        self.appended = core.appended
+        self.named = core.named
+        self.listeners = core.on_change
+        self.own = -1
+        self.epoch = 1
+        self.dirty_max = dirty_max
+        self.batch_max = batch_max
+        self.value_max = value_max
+        self.each = each
+        self.forks = FORKS
+        self.lock = StoreLock(self)
+
+    # -- the lock has been taken
+
+    cdef int entered(self) except -1:
+        self.held += 1
+        self.epoch += 1
+        if self.place is not None or self.pending:
+            self.settle()
+        return 0
+
+    cdef int settle(self) except -1:
+        """Whoever holds the lock finds all steps in the layer.  Where memory is short nobody gets it before they are."""
+        cdef bytes before = self.image, image
+        cdef Image row
+        self.place = None
+        if not self.pending:
+            return 0
+        self.pending = False
+        self.epoch += 1
+        try:
+            parse_kind_of(before, CELL, &row)
+            row.cell.seq = self.seq
+            row.cell.p = self.ups
+            row.cell.n = self.downs
+            image = with_cell(&row, self.actor, self.seq)
+            self.install(self.bucket, None, self.actor, self.seq, self.rowkey, before, image, 0)
+        except BaseException:
+            self.pending = True
+            raise
+        self.image = image
+        if self.listeners:
+            self.tell(self.bucket, self.rowkey)
+        return 0
+
+    # -- without the lock
+
+    cdef int again(self, str name, PlaceState place, uint64_t up, uint64_t down) except -1:
+        """One more step of the cell whose run is open.  False: it must go the long way.
+
+        The GIL is kept all the while and nobody holds the lock, so nobody else is anywhere in the store.
+        """
+        if self.place is not place or self.name is not name or self.held or self.forks != FORKS:
+            return False
+        if up > COUNT_MAX - self.ups or down > COUNT_MAX - self.downs:
+            return False
+        if not self.stepped(self.seq + 1, self.ups + up, self.downs + down):
+            return False
+        self.pending = True
+        return True
+
+    cdef int stepped(self, uint64_t seq, uint64_t ups, uint64_t downs) except -1:
+        """Put a step into the open run.  False: it is not known to be there, and the long way says why."""
+        try:
+            self.tail.put_step(seq, ups, downs)
+        except OSError as error:
+            self.core.journal.fail(error)
+            return False
+        except Exception:
+            return False
+        self.seq = seq
+        self.ups = ups
+        self.downs = downs
+        return True
+
+    # -- with the lock
+
+    cdef int direct(self, str name, verb, PlaceState place, argument) except -1:
+        """`write` where nothing else has to be asked or waited for, and what follows a write.  False: not done.
+
+        Inside a batch it notes the operation there.
+        """
+        if not self.unbatched():
+            return note_operation(self, name, verb, place, argument)
+        if self.shut or self.each or not self.write(name, verb, place, argument):
+            return False
+        if self.told is not None:
+            self.told()
+        return True
+
+    cdef int unbatched(self) except -1:
+        """Whether no batch is open in this context."""
+        cdef PyObject* batch = NULL
+        if PyContextVar_Get(self.batches, NULL, &batch) < 0:
+            return -1
+        if batch == NULL:
+            return True
+        Py_DECREF(<object>batch)
+        return <object>batch is None
+
+    cpdef uint64_t write(self, str name, verb, PlaceState place, argument) except? 0:
+        cdef int way
+        if verb is not self.verb:
+            self.way = verb.way
+            self.verb = verb
+        way = self.way
+        if way == LONG_WAY or self.forks != FORKS or self.lock.owned():
+            return 0
+        self.lock.enter()
+        try:
+            return self.row(name, way, place, argument)
+        finally:
+            self.lock.leave()
+
+    def write_all(self, str name, list operations not None):
+        return write_operations(self, name, operations)
+
+    cdef BucketState writable(self, str name):
+        """The bucket `name` if the fast path may write to it, else None; under the lock."""
+        cdef PyObject* found
+        if self.own < 0 or self.tail is None or self.tail.segment is None or self.dirty >= self.dirty_max:
+            return None
+        if self.engine is not None and self.engine.state != "member":
+            return None
+        found = PyDict_GetItemWithError(self.named, name)
+        return None if found == NULL else <BucketState?><object>found
+
+    cdef uint64_t row(self, str name, int way, PlaceState place, argument) except? 0:
+        """Number of the record; 0: the long way must be taken, and nothing has changed."""
+        cdef BucketState bucket = self.writable(name)
+        cdef bytes rowkey, before, image
+        cdef uint64_t actor, seq, record
+        cdef Py_ssize_t journaled = 0
+        if bucket is None:
+            return 0
+        if (bucket.expiring and place.name in bucket.expiring) or (self.guard is not None and type(argument) is bytes):
+            return 0
+        actor = <uint64_t>self.own
+        try:
+            seq = sought(bucket.clock, actor) + 1
+            if seq == 1:  # is there room for another actor in this clock?
+                return 0
+            rowkey = row_of(way, place, argument, actor)
+            before = self.find(bucket, rowkey, False)
+            if place.levels and not is_live(before):  # a live row shows that the field has this type
+                if not fits_field(bucket.objects.get(bucket, place.name, True), place.prefix, NULL):
+                    return 0
+            image = written(way, self.hybrid, bucket.stamp_floor, before, actor, seq, argument)
+            if way <= BY_STEP and self.goes_on(bucket, rowkey, actor):
+                record = self.step_on(image, seq)
+            else:
+                record = self.append(bucket, actor, seq, rowkey, image, way <= BY_STEP, &journaled)
+        except self.core.FAULTS:
+            return 0
+        if record == 0:
+            return 0
+        try:
+            self.install(bucket, place.name, actor, seq, rowkey, before, image, journaled)
+        except BaseException:  # for want of memory
+            self.core.journal.get_ahead()
+            raise
+        if journaled and not self.appended.up:
+            self.appended.set()
+        if self.listeners:
+            self.tell(bucket, rowkey)
+        # Listeners may have written: then the last record is another one.
+        if way <= BY_STEP and self.goes_on(bucket, rowkey, actor) and self.tail.alone and not self.each and self.held == 1:
+            self.place, self.name = place, name
+        return record
+
+    cdef int tell(self, BucketState bucket, bytes rowkey) except -1:
+        """Tell the listeners of a row, also when the handler of a signal raises as that begins."""
+        if self.interest is not None and len(self.listeners) == 1 and not self.interest.wants(rowkey):
+            return 0
+        return self.tell_all(bucket, [rowkey])
+
+    cdef int tell_all(self, BucketState bucket, list rowkeys) except -1:
+        try:
+            self.core.tell(bucket, rowkeys, True)
+        except BaseException:
+            self.core.tell(bucket, rowkeys, True)
+            raise
+        return 0
+
+    cdef bytes find(self, BucketState bucket, bytes rowkey, bint keep):
+        """Image of a row, or None.  `keep`: put it into the row cache; pointless for one that is about to be written."""
+        cdef bytes image
+        cdef PyObject* found = PyDict_GetItemWithError(bucket.active.rows, rowkey)
+        if found != NULL:
+            return <object>found
+        if bucket.frozen is not None:
+            found = PyDict_GetItemWithError((<LayerState?>bucket.frozen).rows, rowkey)
+            if found != NULL:
+                return <object>found
+        if not bucket.table_dirty:
+            return None
+        young, old = bucket.cache.generations
+        found = PyDict_GetItemWithError(<dict?>young, rowkey)
+        if found != NULL:
+            return <object>found
+        found = PyDict_GetItemWithError(<dict?>old, rowkey)
+        image = self.in_table(bucket, rowkey) if found == NULL else <object>found
+        if keep:
+            (<object>bucket.cache).put(rowkey, image)
+        return image
+
+    cdef bytes in_table(self, BucketState bucket, bytes rowkey):
+        """As Bucket.in_table, which is asked itself about long keys and damage."""
+        cdef bytes key, value, image
+        cdef Py_ssize_t size = PyBytes_GET_SIZE(rowkey)
+        if size <= PLAIN_MAX and not bucket.damaged:
+            if self.seek is None:
+                self.seek = self.core.reader().finder("rows")
+            key = PyBytes_FromStringAndSize(NULL, PREFIX + size)
+            big32(<unsigned char*>PyBytes_AS_STRING(key), <uint32_t>bucket.number)
+            memcpy(PyBytes_AS_STRING(key) + PREFIX, PyBytes_AS_STRING(rowkey), size)
+            try:
+                value = self.seek(key)
+            except Exception:  # of the table: it comes again, and says what is wrong; or from the handler of a signal
+                (<object>bucket).in_table(rowkey)
+                raise
+            if value is None:
+                return None
+            image = checked_image(<uint32_t>bucket.number, rowkey, value)
+            if image is not None:
+                return image
+        return (<object>bucket).in_table(rowkey)
+
+    # -- the journal
+
+    cdef int goes_on(self, BucketState bucket, bytes rowkey, uint64_t actor) except -1:
+        """Whether the open run is about this cell."""
+        return self.tail.run and self.bucket is bucket and self.actor == actor and self.rowkey == rowkey
+
+    cdef uint64_t step_on(self, bytes image, uint64_t seq) except? 0:
+        cdef Image row
+        parse_kind_of(image, CELL, &row)
+        if not self.stepped(seq, row.cell.p, row.cell.n):
+            return 0
+        self.image = image
+        return self.tail.next - 1
+
+    cdef uint64_t append(
+        self, BucketState bucket, uint64_t actor, uint64_t seq, bytes rowkey, bytes image, bint step,
+        Py_ssize_t* journaled,
+    ) except? 0:
+        """Journal the row.  The second step of a cell that comes right after its first opens a run."""
+        cdef Buffer out
+        cdef Image row
+        cdef uint64_t record
+        cdef bint run = (
+            step and self.last_row is not None and self.last_record == self.tail.next - 1
+            and self.last_bucket is bucket and self.last_row == rowkey
+        )
+        open_buffer(&out)
+        try:
+            reserve(&out, PyBytes_GET_SIZE(rowkey) + PyBytes_GET_SIZE(image) + 64)
+            put_byte(&out, 0x95)  # an array of five
+            put_number(&out, RUN_FACT if run else WRITE_FACT)
+            put_number(&out, bucket.number)
+            put_number(&out, actor)
+            if not run:
+                put_number(&out, seq)
+                put_byte(&out, 0x92)  # an array of two
+            put_binary(&out, rowkey)
+            put_binary(&out, image)
+            journaled[0] = RECORD_SIZE + out.size + (2 * SLOT_SIZE if run else 0)
+            if out.size > self.batch_max or self.tail.offset + journaled[0] > self.tail.size:
+                return 0
+            if run:
+                parse_kind_of(image, CELL, &row)
+                record = self.tail.add_run(out.data, out.size, seq, row.cell.p, row.cell.n)
+                self.bucket, self.rowkey, self.image, self.actor = bucket, rowkey, image, actor
+                self.seq, self.ups, self.downs = seq, row.cell.p, row.cell.n
+            else:
+                record = self.tail.add(out.data, out.size, 0)
+        except OSError as error:
+            self.core.journal.fail(error)
+            return 0
+        finally:
+            close_buffer(&out)
+        self.last_row = rowkey if step else None
+        self.last_bucket = bucket
+        self.last_record = record
+        return record
+
+    cpdef bint sync(self) except -1:
+        cdef Tail tail = self.tail
+        cdef BucketState bucket
+        cdef object segment
+        cdef list moved = []
+        cdef uint64_t last
+        cdef Py_ssize_t offset
+        cdef int file, failure = 0
+        cdef double began
+        cdef object interrupt = None, early = None
+        if self.forks != FORKS or tail is None:
+            return False
+        self.lock.enter()
+        try:
+            if self.syncing or tail.file < 0 or tail.synced_offset == 0:
+                return False
+            tail.seal()
+            segment, file, offset, last = tail.segment, tail.file, tail.offset, tail.next - 1
+            for found in self.core.numbered.values():
+                bucket = <BucketState?>found
+                if bucket.unsynced:
+                    moved.append((bucket, bucket.unsynced))
+                    bucket.unsynced = {}
+            self.syncing = True
+            self.core._syncer = PyThread_get_thread_ident()
+        finally:
+            self.lock.leave()
+        began = _monotonic()
+        with nogil:
+            if fdatasync(file):
+                failure = errno
+        while failure:
+            try:
+                error = self.core.sync_failed(OSError(failure, _strerror(failure)), moved)
+            except BaseException as raised:  # as in Core.flush
+                interrupt = raised
+                continue
+            raise error if interrupt is None else interrupt
+        try:
+            PyErr_CheckSignals()  # while the lock is free: a handler that came during the sync may write
+        except BaseException as raised:
+            early = raised
+        self.lock.take_surely()
+        self.held += 1  # what is ended here is the journal's: an open run may stay open
+        try:
+            self.syncing = False
+            self.core._syncer = 0
+            tail.synced = max(tail.synced, last)
+            if tail.segment is segment:
+                tail.synced_offset = offset
+            for found, entries in moved:
+                found.synced = vector_join(found.synced, entries)  # a checkpoint may have come further meanwhile
+            while True:
+                try:  # Python from here on: a signal that came during the sync has its handler called now
+                    if self.lock.waiting or not (self.each and self.appended.up):
+                        self.core.sync_ended()
+                    self.core.sync_times.add(_monotonic() - began)
+                    break
+                except BaseException as raised:
+                    if interrupt is not None:
+                        raise
+                    interrupt = raised  # whoever waits has to be told all the same
+        finally:
+            self.lock.leave()
+        if interrupt is not None or early is not None:
+            raise early if interrupt is None else interrupt
+        return True
+
+    # -- the layer
+
+    cdef int install(
+        self, BucketState bucket, str key, uint64_t actor, uint64_t seq, bytes rowkey, bytes before, bytes image,
+        Py_ssize_t journaled,
+    ) except -1:
+        """Put the row of one event into the active memtable, and advance the clock.  Raises MemoryError."""
+        cdef object who = actor, number = seq  # first: no row may be beyond the clock for lack of memory
+        journaled += self.install_row(bucket, key, actor, seq, rowkey, before, image)
+        return self.advance(bucket, who, number, journaled)
+
+    cdef Py_ssize_t install_row(
+        self, BucketState bucket, str key, uint64_t actor, uint64_t seq, bytes rowkey, bytes before, bytes image
+    ) except -1:
+        """Returns the dirty bytes that the row adds beyond its journal record.
+
+        Raises MemoryError, most likely for the dict of rows, which must not leave a key in their order without a row.
+        """
+        cdef LayerState layer = bucket.active
+        cdef Image row
+        cdef Py_ssize_t held = PyDict_GET_SIZE(layer.rows)
+        cdef bint fresh
+        layer.log_event(actor, seq, rowkey)
+        if layer.pending is not None:
+            PyDict_SetDefault(layer.pending, rowkey, before)
+        layer.rows[rowkey] = image
+        fresh = PyDict_GET_SIZE(layer.rows) != held
+        if fresh:
+            try:
+                if before is not None:
+                    layer.origin[rowkey] = before
+                layer._fresh.append(rowkey)
+            except BaseException:
+                del layer.rows[rowkey]
+                raise
+        if not bucket.objects.is_empty():
+            bucket.objects.installed(key, rowkey, before, image)
+        if not fresh and before is not None:  # the log names a row once for an actor
+            parse_context(before, &row)
+            layer.unlog_event(context_of(&row, actor), rowkey)
+        return ROW_OVERHEAD if fresh else 0
+
+    cdef int advance(self, BucketState bucket, object who, object number, Py_ssize_t dirty) except -1:
+        bucket.clock[who] = number
+        bucket.unsynced[who] = number
+        bucket.outward = None
+        bucket.active.size += dirty
+        self.dirty += dirty
+        return 0
+
+
+cdef bytes row_of(int way, PlaceState place, argument, uint64_t actor):
+    """The key of the one row that is put."""
+    cdef bytes rowkey
+    if way <= BY_STEP:
+        return place.cell(<uint32_t>actor)
+    if way != BY_ELEMENT:
+        return place.prefix
+    rowkey = place.prefix + <bytes?>argument
+    if PyBytes_GET_SIZE(rowkey) > ELEMENT_KEY_MAX:
+        raise ValueError("the element is too large")
+    return rowkey
+
+
+cdef bytes written(int way, hybrid, uint64_t floor, bytes before, uint64_t actor, uint64_t seq, argument):
+    """The row after the event; `floor` is that of the bucket's stamps."""
+    cdef uint64_t step
+    if way <= BY_STEP:
+        if step := simple(argument):
+            return cell_moved(before, actor, seq, step, 0)
+        return cell_moved(before, actor, seq, 0, -argument)
+    if way <= BY_PRESENCE:
+        return present(before, actor, seq)
+    if way == BY_VALUES:
+        return values_set(before, actor, seq, argument)
+    return register_set(hybrid, floor, before, actor, seq, argument)
+
+
+cdef bytes register_set(hybrid, uint64_t floor, bytes before, uint64_t actor, uint64_t seq, bytes payload):
+    """As datatypes.lwwregister.write."""
+    cdef Image row
+    cdef Latest latest
+    cdef uint64_t after = floor
+    before_event(before, LATEST, actor, seq, &row)
+    if before is not None and row.latest.stamp > after:
+        after = row.latest.stamp
+    latest.stamp = stamp_after(hybrid, after)
+    latest.actor = actor
+    latest.seq = seq
+    latest.expiry = 0
+    latest.deleted = payload is None
+    latest.payload = NULL if payload is None else <unsigned char*>PyBytes_AS_STRING(payload)
+    latest.length = 0 if payload is None else PyBytes_GET_SIZE(payload)
+    return with_latest(&row, &latest)
+
+
+cdef uint64_t stamp_after(hybrid, uint64_t after) except? 0:
+    """As HybridClock.stamp, which is asked itself where the end of all stamps may be near."""
+    cdef object now = hybrid._now_ms
+    cdef long long ms = wall() if now is wall_ms else now()
+    if ms > MS_NEAR or after > <uint64_t>MS_NEAR << COUNTER_BITS:
+        return hybrid.stamp(after)
+    return max(<uint64_t>max(ms, 0) << COUNTER_BITS, after + 1)
+
+
+cdef inline uint64_t sought(dict clock, object actor) except? 0:
+    """An entry of a clock, or 0."""
+    cdef PyObject* found = PyDict_GetItemWithError(clock, actor)
+    return 0 if found == NULL else PyLong_AsUnsignedLongLong(<object>found)
+
+
+cdef inline void put_number(Buffer* out, uint64_t value) noexcept nogil:
+    """An unsigned int as MessagePack has it.  Room must have been made."""
+    if value < 0x80:
+        put_byte(out, <unsigned char>value)
+    elif value <= 0xFF:
+        put_byte(out, 0xCC)
+        put_bits(out, value, 8)
+    elif value <= 0xFFFF:
+        put_byte(out, 0xCD)
+        put_bits(out, value, 16)
+    elif value <= <uint64_t>0xFFFFFFFF:
+        put_byte(out, 0xCE)
+        put_bits(out, value, 32)
+    else:
+        put_byte(out, 0xCF)
+        put_bits(out, value, 64)
+
+
+cdef inline void put_binary(Buffer* out, bytes data) noexcept:
+    """Bytes as MessagePack has them.  Room must have been made."""
+    cdef Py_ssize_t size = PyBytes_GET_SIZE(data)
+    if size <= 0xFF:
+        put_byte(out, 0xC4)
+        put_bits(out, size, 8)
+    elif size <= 0xFFFF:
+        put_byte(out, 0xC5)
+        put_bits(out, size, 16)
+    else:
+        put_byte(out, 0xC6)
+        put_bits(out, size, 32)
+    put_bytes(out, <const unsigned char*>PyBytes_AS_STRING(data), size)
+
+
+cdef inline void put_bits(Buffer* out, uint64_t value, int bits) noexcept nogil:
+    """The greatest byte first."""
+    while bits:
+        bits -= 8
+        put_byte(out, <unsigned char>(value >> bits & 0xFF))
+
+
+@cython.final
+cdef class StoreLock:
+    """As threading.RLock, but cheaper.  The GIL guards its fields; the system's lock is used only under contention."""
+
+    cdef PyThread_type_lock inner
+    cdef unsigned long owner  # thread
+    cdef Py_ssize_t holds  # of the owner
+    cdef Py_ssize_t waiting  # threads that have let go of it to wait on a condition
+    cdef Py_ssize_t contenders  # threads that wait for `inner`
+    cdef bint inner_held  # for the owner; always, while there are contenders
+    cdef Writer writer
+
+    def __cinit__(self):
+        self.inner = PyThread_allocate_lock()
+        if self.inner == NULL:
+            raise MemoryError
+
+    def __init__(self, Writer writer not None):
+        self.writer = writer
+
+    def __dealloc__(self):
+        if self.inner != NULL:
+            if self.inner_held:
+                PyThread_release_lock(self.inner)
+            PyThread_free_lock(self.inner)
+
+    cdef bint owned(self) noexcept:
+        return self.holds > 0 and self.owner == PyThread_get_thread_ident()
+
+    cdef void take_surely(self) noexcept:
+        """Take it, whatever signals come meanwhile: their handlers run when the caller is done."""
+        if self.take_at_once():
+            return
+        self.contenders += 1
+        with nogil:
+            PyThread_acquire_lock_timed(self.inner, -1, 0)
+        self.contenders -= 1
+        self.owner, self.holds, self.inner_held = PyThread_get_thread_ident(), 1, True
+
+    cdef inline bint take_at_once(self) noexcept:
+        """False: another thread has it, and `inner` is locked until that one is done."""
+        cdef unsigned long me = PyThread_get_thread_ident()
+        if self.holds:
+            if self.owner == me:
+                self.holds += 1
+                return True
+            if not self.inner_held:  # on behalf of the owner; nobody else can have it
+                PyThread_acquire_lock_timed(self.inner, 0, 0)
+                self.inner_held = True
+            return False
+        if self.contenders:  # one of them may have `inner` already, and wait for the GIL
+            if PyThread_acquire_lock_timed(self.inner, 0, 0) != PY_LOCK_ACQUIRED:
+                return False
+            self.inner_held = True
+        self.owner, self.holds = me, 1
+        return True
+
+    cdef int take(self, long long us) except -1:
+        """Take it within so many microseconds; -1: however long it takes.  False: others have it."""
+        if self.take_at_once():
+            return True
+        self.contenders += 1
+        try:
+            if us == 0 or not self.wait(us):
+                return False
+        finally:
+            self.contenders -= 1
+        self.owner, self.holds, self.inner_held = PyThread_get_thread_ident(), 1, True
+        return True
+
+    cdef int wait(self, long long us) except -1:
+        """Wait for it without the GIL.  A signal's handler may run meanwhile, and raise."""
+        cdef double end = _monotonic() + us / 1e6
+        cdef PyLockStatus status
+        while True:
+            with nogil:
+                status = PyThread_acquire_lock_timed(self.inner, us, 1)
+            if status != PY_LOCK_INTR:
+                return status == PY_LOCK_ACQUIRED
+            PyErr_CheckSignals()
+            if us > 0:
+                us = max(<long long>((<double>end - <double>_monotonic()) * 1e6), 0)
+
+    cdef int give(self, Py_ssize_t holds) except -1:
+        if self.holds < holds or self.owner != PyThread_get_thread_ident():
+            raise RuntimeError("cannot release un-acquired lock")
+        self.holds -= holds
+        if self.holds == 0 and self.inner_held:
+            self.inner_held = False
+            PyThread_release_lock(self.inner)
+        return 0
+
+    cdef int enter(self) except -1:
+        self.take(-1)
+        return self.entered()
+
+    cdef int entered(self) except -1:
+        try:
+            self.writer.entered()
+        except BaseException:
+            self.leave()
+            raise
+        return 0
+
+    cdef int leave(self) except -1:
+        self.give(1)  # keeps the GIL: whoever comes next counts itself in after this
+        self.writer.held -= 1
+        return 0
+
+    def acquire(self, bint blocking=True, timeout=-1):
+        cdef long long us = -1 if blocking else 0
+        if timeout != -1:
+            if not blocking:
+                raise ValueError("can't specify a timeout for a non-blocking call")
+            if timeout < 0:
+                raise ValueError("timeout value must be a non-negative number")
+            us = <long long>min(<double>timeout * 1e6, 1e15)
+        if not self.take(us):
+            return False
+        self.entered()
+        return True
+
+    def release(self):
+        self.leave()
+
+    def locked(self):  # conditions of Python 3.14 ask for it
+        return self.holds > 0
+
+    def __enter__(self):
+        self.enter()
+        return True
+
+    def __exit__(self, kind, error, trace):
+        self.leave()
+
+    def _is_owned(self):
+        return self.owned()
+
+    def _release_save(self):
+        cdef Py_ssize_t holds = self.holds
+        if holds == 0:
+            raise RuntimeError("cannot release un-acquired lock")
+        self.waiting += 1
+        self.give(holds)
+        self.writer.held -= holds
+        return holds
+
+    def _acquire_restore(self, Py_ssize_t holds):
+        self.take_surely()  # a condition's `wait` gives it back right after, also when ^C has ended that
+        self.waiting -= 1
+        self.holds = holds
+        self.writer.held += <int>holds - 1
+        self.writer.entered()
+
+
+cdef class Growing(HandleState):
+    cdef object step_verb  # `_STEP`, once it has been looked up
+
+    cdef inline object stepper(self):
+        if self.step_verb is None:
+            self.step_verb = self._STEP
+        return self.step_verb
+
+    @cython.binding(False)
+    def increment(self, n=1):
+        """Add `n`, magnitude up to 2^63 - 1; 0 changes nothing, and a gcounter takes no negative ones.
+
+        A node's cell holds up to 2^63 - 1 of ups, and as much of downs.  A reset makes room again only when the cell is
+        collected: every member must have the reset, and nothing may have been added here since.  Raises NegativeStep,
+        CounterOverflow, InvalidValue.
+        """
+        cdef uint64_t step = simple(n)
+        if step and self._hot is not None and self._hot.unbatched() and self._hot.again(self.bucket, self.located, step, 0):
+            return
+        if step:
+            self.put(self.stepper(), self.place(), n)
+        else:
+            self._increment(n)
+
+
+cdef class Stepping(Growing):
+    @cython.binding(False)
+    def decrement(self, n=1):
+        """Subtract `n`; as `increment`."""
+        cdef uint64_t step = simple(n)
+        if step and self._hot is not None and self._hot.unbatched() and self._hot.again(self.bucket, self.located, 0, step):
+            return
+        if step:
+            self.put(self.stepper(), self.place(), -n)
+        else:
+            self._decrement(n)
+
+
+cdef inline uint64_t simple(object n) noexcept:
+    """A plain int from 1 to 2^63 - 1; 0 for all that needs a closer look."""
+    cdef int beyond = 0
+    cdef long long step
+    if type(n) is not int:
+        return 0
+    step = PyLong_AsLongLongAndOverflow(n, &beyond)
+    return 0 if beyond or step < 0 else <uint64_t>step
