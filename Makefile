@@ -78,7 +78,7 @@ collect: $(VENV)/.kernels $(VENV)/.packages
 # Everything on the compiled kernels, some of it again on the pure ones: what meets them most.  That both give the same
 # bytes is tested in the first run; `make test-long` has everything on both.  Fails when the compiled ones are missing.
 # Many tests wait for processes: four at a time keep two cores busy.
-ON_PURE := clocks datatypes $(foreach name,bulk damage golden store,storage/test_$(name).py) node/test_batches.py
+ON_PURE := clocks membership rows datatypes $(foreach name,bulk damage golden store,storage/test_$(name).py) node/test_batches.py
 ALONE := tests/storage/test_lack_of_memory.py
 test:
 	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels $(VENV)/.flights $(VENV)/.groceries lint types proto-check collect
@@ -105,10 +105,10 @@ test-sanitized: env
 	rm -f $(SANITIZED)/crdtsync/_native*.so $(SANITIZED)/native/*.c
 	cd $(SANITIZED) && CRDTSYNC_SANITIZE=1 $(CURDIR)/$(BIN)/python setup.py -q build_ext --inplace
 	cd $(SANITIZED) && LD_PRELOAD="$(PRELOAD)" ASAN_OPTIONS=detect_leaks=0 PYTHONMALLOC=malloc CRDTSYNC_KERNELS=native \
-		$(CURDIR)/$(BIN)/python -m pytest -q tests/kernels tests/datatypes tests/fuzz tests/hostile --timeout 3600
+		$(CURDIR)/$(BIN)/python -m pytest -q tests/kernels tests/rows tests/datatypes tests/system/fuzz tests/system/hostile --timeout 3600
 
 # On the pure kernels without whole processes under load, which slower kernels only stretch.
-NOT_PURE := abuse bench cli client demo hub integration maelstrom metrics nemesis power security
+NOT_PURE := cli client daemon hub security web $(addprefix devtools/,bench demo maelstrom) $(addprefix system/,floods integration nemesis power)
 test-long: $(VENV)/.flights $(VENV)/.groceries test-sanitized
 	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -m 'long or not long' --timeout 7200
 	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest -n 2 --dist worksteal $(NOT_PURE:%=--ignore tests/%) --ignore $(ALONE)

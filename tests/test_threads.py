@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from crdtsync.threads import ThreadPool, run_in_thread
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 
 def test_calls_run_in_parallel_up_to_the_size() -> None:

@@ -12,7 +12,7 @@ from typing import Any
 
 from crdtsync import Node
 from tests.backup.helpers import SECONDS, clean, contents, fill, opened
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 GOLDEN = Path(__file__).parents[1] / "golden" / "backup-v1"
 

@@ -13,7 +13,7 @@ from crdtsync.backup import restore
 from crdtsync.errors import MembershipMisuse, StartingOver
 from crdtsync.membership.records import EVICTED, JOINING, MemberRecord
 from tests.backup.helpers import SECONDS, clean, contents, fill, opened
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 
 def listening(path: Path, *join: Node, **settings: object) -> Node:

@@ -15,7 +15,7 @@ from crdtsync.backup import content, framing, restore, verify
 from crdtsync.backup.reader import Backup
 from crdtsync.errors import BackupDamaged, BackupMismatch, UnsupportedFormat
 from tests.backup.helpers import SECONDS, clean, opened
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 
 @pytest.fixture(scope="module")

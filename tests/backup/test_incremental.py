@@ -20,7 +20,7 @@ from crdtsync.storage.backup import restore as loading
 from crdtsync.storage.backup import snapshot
 from crdtsync.storage.table import encoding
 from tests.backup.helpers import SECONDS, clean, contents, fill, opened
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 
 def restored(tmp_path: Path, name: str, *files: Path) -> Node:

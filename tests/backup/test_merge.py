@@ -19,7 +19,7 @@ from crdtsync.storage.integrity.check import check
 from tests.backup.helpers import SECONDS, clean, contents, fill, opened
 from tests.backup.test_cluster import agree, listening
 from tests.backup.test_incremental import act
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 
 @contextmanager

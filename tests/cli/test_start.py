@@ -14,8 +14,8 @@ import pytest
 
 import crdtsync
 from tests.cli.running import PATIENCE, Process, call, command, started
-from tests.integration.waiting import until
 from tests.service.caller import Caller, add
+from tests.system.integration.waiting import until
 
 
 def test_it_says_where_it_is_and_stops_on_sigterm(tmp_path: Path) -> None:

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 import crdtsync
-from tests.proxy import Proxy
+from crdtsync.devtools.demo.proxy import Proxy
 
 DEADLINE = 30.0  # s before a condition counts as never met
 QUICK = {"heartbeat_interval": 0.1, "pull_interval": 0.1, "reconnect_max": 0.2, "close_timeout": 1.0}

@@ -18,6 +18,7 @@ from crdtsync.client.aio.driver import hop
 from crdtsync.client.aio.watcher import AsyncWatcher
 from crdtsync.clocks.tokens import make_token
 from crdtsync.datatypes.registry import BY_NAME
+from crdtsync.devtools.demo.proxy import FROM_TARGET
 from crdtsync.errors import (
     BatchMisuse,
     Closed,
@@ -34,8 +35,7 @@ from crdtsync.errors import (
 )
 from crdtsync.transport.loop import shared_loop
 from tests.client.conftest import DEADLINE, Served, until
-from tests.contract.conftest import reached
-from tests.proxy import FROM_TARGET
+from tests.handles.conftest import reached
 
 
 def run(work: Coroutine[Any, Any, Any]) -> Any:

@@ -23,6 +23,7 @@ from crdtsync.client.core.retry import Caller
 from crdtsync.client.sync.driver import Blocking
 from crdtsync.client.sync.watcher import RemoteWatcher
 from crdtsync.config import KIB, ConnectConfig
+from crdtsync.devtools.demo.proxy import FROM_TARGET, Proxy
 from crdtsync.errors import (
     CrdtsyncError,
     DeadlineExceeded,
@@ -34,7 +35,6 @@ from crdtsync.errors import (
 from crdtsync.service.workers import Workers
 from crdtsync.transport.pb import data_pb2 as data
 from tests.client.conftest import QUICK, Process, Served, until
-from tests.proxy import FROM_TARGET, Proxy
 
 
 class Account:

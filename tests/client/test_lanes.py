@@ -21,10 +21,10 @@ from crdtsync.client.sync.bidi_stream import Flow
 from crdtsync.client.sync.cygrpc_stream import Direct
 from crdtsync.client.sync.sticky_stream import IN_A_ROW, REQUEST_BYTES, TIMEOUT_MIN, Lane
 from crdtsync.config import ConnectConfig
+from crdtsync.devtools.demo.proxy import FROM_TARGET
 from crdtsync.errors import CrdtsyncError, FieldTypeError, OutcomeUnknown, StartingOver
 from crdtsync.transport.pb import data_pb2 as pb
 from tests.client.conftest import Served, until
-from tests.proxy import FROM_TARGET
 
 NODE = Node("127.0.0.1:1", ConnectConfig())
 

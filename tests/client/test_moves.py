@@ -12,9 +12,9 @@ import crdtsync
 from crdtsync.client.aio.client import AsyncClient
 from crdtsync.client.aio.driver import hop
 from crdtsync.client.core.effects import Ask
+from crdtsync.devtools.demo.proxy import FROM_TARGET
 from crdtsync.errors import InvalidToken, OutcomeUnknown
 from tests.client.conftest import Process, Served, until
-from tests.proxy import FROM_TARGET
 
 
 def move(client: Any, served: Served, target: Served) -> None:

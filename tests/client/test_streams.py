@@ -13,9 +13,9 @@ import crdtsync
 from crdtsync.client.aio.write_stream import AsyncWriteStream
 from crdtsync.client.sync.bidi_stream import Flow
 from crdtsync.client.sync.write_stream import WriteStream
+from crdtsync.devtools.demo.proxy import FROM_TARGET
 from crdtsync.errors import Closed, CrdtsyncError, OutcomeUnknown, Overloaded, ServerBusy, StartingOver
 from tests.client.conftest import Served, until
-from tests.proxy import FROM_TARGET
 
 BATCHES = 200
 QUICK_RETRIES = {"stream_operations": 1, "stream_window": 8, "backoff_min": 0.001, "backoff_max": 0.002}

@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 import crdtsync
+from crdtsync.devtools.demo.proxy import Proxy
 from crdtsync.errors import CertificateError, Denied
 from crdtsync.security.keypair import Paths
 from tests.client.conftest import until
-from tests.proxy import Proxy
 from tests.security.support import client_pair, node_pair, settings, write
 
 Secured = tuple[crdtsync.Node, crdtsync.Server]

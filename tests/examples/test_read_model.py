@@ -8,7 +8,7 @@ import pytest
 import crdtsync
 from examples import read_model
 from examples.read_model import Catalog
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 
 def fill(node, numbers):

@@ -12,7 +12,7 @@ import pytest
 import crdtsync
 from examples import saga
 from examples.saga import Checkout, Order, Refused
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 KEY = "order:1"
 

@@ -16,7 +16,7 @@ import pytest
 
 import crdtsync
 from crdtsync.testing import Cluster
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 ROOT = Path(__file__).parents[2]
 BUYERS = 40

@@ -4,7 +4,7 @@ A connector's test file subclasses these and supplies a `target` or `origin` fix
 a text `title` and an integer `quantity`.
 """
 
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 ENTITY = """
 [hub]

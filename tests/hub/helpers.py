@@ -4,7 +4,7 @@ import time
 
 from crdtsync.hub import merging, state
 from crdtsync.hub.routes import consumer_name
-from tests.integration import waiting
+from tests.system.integration import waiting
 
 
 def until(condition):

@@ -11,7 +11,7 @@ from contextlib import closing
 import pytest
 
 from tests.cli.running import call, started
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 
 @pytest.fixture(scope="module")

@@ -23,7 +23,7 @@ from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.hub.servers import free_port
 from tests.hub.servers.postgres import execute, postgres_dsn, postgres_server  # noqa: F401
 from tests.hub.servers.redis import redis_server  # noqa: F401
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 SOLD = [f"S{number}" for number in range(5)]
 OPENING_STOCK = 100_000

@@ -10,8 +10,8 @@ from crdtsync.hub.operations.report import report
 from crdtsync.hub.stats import Histogram, Stats
 from crdtsync.web.metrics import MetricsServer
 from tests.hub.test_sync import start
-from tests.integration.waiting import until
-from tests.metrics.reading import Scrape
+from tests.system.integration.waiting import until
+from tests.web.reading import Scrape
 
 NOON = datetime(2999, 3, 2, 12, tzinfo=UTC).timestamp()  # in the future, where retention does not reach
 

@@ -19,7 +19,7 @@ from crdtsync.hub.operations.status import backfill_progress, status
 from crdtsync.hub.operations.why import why
 from crdtsync.hub.pii import Cipher
 from tests.hub import fakes
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 KEY = base64.b64encode(bytes(32)).decode()
 FILE = f"""

@@ -5,7 +5,7 @@ from crdtsync.testing.shopify import ShopifyStandIn
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.hub.connectors.test_woocommerce import table
 from tests.hub.test_operations import found, settle
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 ENTITY = '[entities.product.fields]\ntitle = "lww"\nprice = { type = "decimal" }\n'
 

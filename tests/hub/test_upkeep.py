@@ -14,7 +14,7 @@ from crdtsync.hub.upkeep.retention import Retainer
 from crdtsync.hub.worker import Worker
 from tests.hub.test_operations import KEY
 from tests.hub.test_sync import TWO_WAY
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 DAY = 86_400
 

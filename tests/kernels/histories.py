@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from crdtsync.clocks.vector import Clock, covers, join
 from crdtsync.kernels import CELL, LATEST, PRESENCE, VALUES
-from tests.model import rows as model
+from tests.system.model import rows as model
 
 KINDS = (PRESENCE, VALUES, LATEST, CELL)
 TYPE = {PRESENCE: model.SET, VALUES: model.VALUES, LATEST: model.LATEST, CELL: model.CELL}

@@ -1,4 +1,4 @@
-"""Batches that wait for the disk; for all else see tests/contract."""
+"""Batches that wait for the disk; for all else see tests/handles."""
 
 from __future__ import annotations
 

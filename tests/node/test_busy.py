@@ -16,7 +16,7 @@ from crdtsync import Node
 from crdtsync.clocks.tokens import make_token
 from crdtsync.errors import Closed, CrdtsyncError, JoinError, WaitTimeout
 from tests.cli.running import call as command
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 SECONDS = 30.0
 

@@ -7,7 +7,7 @@ import crdtsync
 from crdtsync.datatypes import ledger
 from crdtsync.rows.txn import rows_below
 from crdtsync.storage.bucket import Bucket
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 
 def expired(node):

@@ -9,7 +9,7 @@ import pytest
 import crdtsync
 from crdtsync.backup import restore
 from crdtsync.errors import Insufficient, MembershipMisuse, ReservationElsewhere, RightsElsewhere
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 
 def stocked(crdtsync_cluster, nodes, amount):

@@ -12,7 +12,7 @@ import crdtsync
 from crdtsync import Node
 from crdtsync.errors import WaitTimeout
 from crdtsync.storage.util.timing import BOUNDS, Timing
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 
 def test_an_open_node_is_alive_and_ready_until_it_is_closed(node: Node) -> None:

@@ -1,7 +1,7 @@
 """Members know each other's features, and no node is given rows that it cannot read.
 
 An old node here is this version without features, whose messages lose the fields that the first release does not know.
-tests/integration/test_mixed_versions.py runs the real one.
+tests/system/integration/test_mixed_versions.py runs the real one.
 """
 
 from __future__ import annotations

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 import crdtsync
+from crdtsync.devtools.demo.proxy import Proxy
 from crdtsync.errors import JoinError, ListenFailed
 from crdtsync.security.keypair import Paths
-from tests.proxy import Proxy
 from tests.security.support import agree, closing, node_pair, open_node, settings, until, write
 
 

@@ -13,6 +13,7 @@ import grpc
 import msgspec
 import pytest
 
+from crdtsync.devtools.demo.proxy import Proxy
 from crdtsync.security.credentials import ServerCredentials, caller, channel_credentials, name_options
 from crdtsync.security.diagnosis import diagnose
 from crdtsync.security.files import TlsFiles
@@ -20,7 +21,6 @@ from crdtsync.security.identity import ANY_NODE, server_name
 from crdtsync.security.issue import Pair
 from crdtsync.security.keypair import Material, Paths, load
 from crdtsync.security.selftest import client_context
-from tests.proxy import Proxy
 from tests.security.support import authority, client_pair, node_pair, write
 
 

@@ -15,8 +15,8 @@ import pytest
 import crdtsync
 from crdtsync.errors import JoinError, MembershipMisuse, StartingOver
 from crdtsync.transport.pb import admin_pb2 as pb
-from tests.integration.waiting import until
 from tests.service.caller import Caller, Refused
+from tests.system.integration.waiting import until
 
 QUICK = {"heartbeat_interval": 0.1, "pull_interval": 0.1, "reconnect_max": 0.2, "close_timeout": 1.0}
 

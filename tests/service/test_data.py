@@ -12,8 +12,8 @@ import crdtsync
 from crdtsync.datatypes.registry import VERBS
 from crdtsync.service.values import make_value
 from crdtsync.transport.pb import data_pb2 as pb
-from tests.integration.waiting import until
 from tests.service.caller import Caller, Refused, add, operation, place, value
+from tests.system.integration.waiting import until
 
 SET = [1, "x", b"y"]
 

@@ -19,8 +19,8 @@ from crdtsync.rows.values import encode
 from crdtsync.service.errors import STATUS, status_of
 from crdtsync.transport.pb import admin_pb2 as admin
 from crdtsync.transport.pb import data_pb2 as pb
-from tests.integration.waiting import until
 from tests.service.caller import Caller, Refused, add, operation, place, value
+from tests.system.integration.waiting import until
 
 Code = grpc.StatusCode
 ONE = pb.ApplyRequest(operations=[add("hostile", 7)]).SerializeToString()

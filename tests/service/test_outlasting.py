@@ -12,8 +12,8 @@ import pytest
 import crdtsync
 from crdtsync.errors import MembershipMisuse
 from crdtsync.transport.pb import admin_pb2 as pb
-from tests.integration.waiting import until
 from tests.service.caller import Caller
+from tests.system.integration.waiting import until
 
 SECONDS = 30.0
 CHANGES = {

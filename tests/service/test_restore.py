@@ -17,8 +17,8 @@ from crdtsync.storage.filenames import RECEIVED
 from crdtsync.transport.pb import admin_pb2 as pb
 from tests.backup.helpers import opened
 from tests.backup.test_merge import lost_write
-from tests.integration.waiting import until
 from tests.service.caller import Caller
+from tests.system.integration.waiting import until
 
 SECONDS = 30.0
 SEND = """

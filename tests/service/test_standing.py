@@ -23,9 +23,9 @@ from crdtsync.errors import Closed, ConfigError, InsecureAddress, ListenFailed
 from crdtsync.security.identity import ANY_NODE
 from crdtsync.security.issue import Pair
 from crdtsync.transport.pb import data_pb2 as pb
-from tests.integration.waiting import until
 from tests.security.support import authority, client_pair, node_pair, settings, write
 from tests.service.caller import Caller, add
+from tests.system.integration.waiting import until
 
 SERVING = health_pb2.HealthCheckResponse.SERVING
 NOT_SERVING = health_pb2.HealthCheckResponse.NOT_SERVING

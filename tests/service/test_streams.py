@@ -16,8 +16,8 @@ from crdtsync.errors import ServerBusy
 from crdtsync.service.interceptor import CallerGone, Calls
 from crdtsync.transport.pb import admin_pb2 as admin
 from crdtsync.transport.pb import data_pb2 as pb
-from tests.integration.waiting import until
 from tests.service.caller import Caller, Refused, add, operation
+from tests.system.integration.waiting import until
 
 SMALL_PAGES = 4096
 

@@ -12,8 +12,8 @@ from crdtsync.errors import InvalidValue
 from crdtsync.rows.values import encode, features_of
 from crdtsync.service.values import Limits, from_payload, make_value, read_value
 from crdtsync.transport.pb import data_pb2 as pb
-from tests.datatypes.test_values import anything
 from tests.lengths import cases
+from tests.rows.test_values import anything
 
 LIMITS = Limits(16, 1 << 20)
 

@@ -17,10 +17,10 @@ import grpc
 import pytest
 
 from crdtsync.config import KIB, MIB
+from crdtsync.devtools.demo.proxy import TO_TARGET, Proxy
 from crdtsync.replication import messages as m
 from crdtsync.transport.grpc import METHOD, SERVICE, GrpcTransport
 from crdtsync.transport.wire import encode
-from tests.proxy import TO_TARGET, Proxy
 from tests.transport.support import Net, Owner, part, small
 
 PATH = f"/{SERVICE}/{METHOD}"

@@ -16,7 +16,7 @@ import crdtsync
 from crdtsync.config import Config
 from crdtsync.transport import outages
 from crdtsync.transport.outages import LASTING, Outages
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 ADDRESS = "127.0.0.1:1"
 

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.proxy import FROM_TARGET, TO_TARGET, Proxy
+from crdtsync.devtools.demo.proxy import FROM_TARGET, TO_TARGET, Proxy
 
 DEADLINE = 10.0
 

@@ -12,7 +12,7 @@ from crdtsync.hub.config_checks import new_connector
 from crdtsync.hub.connector import Write
 from crdtsync.hub.connectors import messages
 from tests.hub.contract import ENTITY, SECONDS, items
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 AWKWARD = 'é "x" 100%41,\r\nSet-Cookie: a=b\x00\uffff'
 FORMATS = ["json", "cloudevents"]

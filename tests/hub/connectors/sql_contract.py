@@ -3,7 +3,7 @@
 import pytest
 
 from tests.hub.contract import ENTITY, SECONDS, SinkContract, SourceContract, items
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 
 class Items:

@@ -20,7 +20,7 @@ from tests.hub.contract import ENTITY, SECONDS, SourceContract, items
 from tests.hub.servers import absent, installed, program, sample
 from tests.hub.servers.kafka import confluent_kafka, kafka  # noqa: F401
 from tests.hub.servers.postgres import execute, postgres_dsn, postgres_server  # noqa: F401
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 # ruff: noqa: F811
 

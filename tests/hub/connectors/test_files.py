@@ -13,7 +13,7 @@ import pytest
 
 from crdtsync.hub import codec, state
 from tests.hub.contract import ENTITY, SECONDS, SinkContract, SourceContract, items
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 ROOT = Path(__file__).parents[3]
 PAGE = (ROOT / "docs/reference/connectors/files.md").read_text()

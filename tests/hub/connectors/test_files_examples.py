@@ -12,7 +12,7 @@ import pytest
 from tests.hub.connectors.test_files import current
 from tests.hub.servers import absent, installed, program
 from tests.hub.servers.kafka import kafka  # noqa: F401
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 pytestmark = pytest.mark.long
 

@@ -29,7 +29,7 @@ from tests.hub.connectors.messaging import (
 from tests.hub.contract import ENTITY, SECONDS, SinkContract, SourceContract, items
 from tests.hub.servers import sample
 from tests.hub.servers.relay import Relay
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 # ruff: noqa: F811
 

@@ -30,7 +30,7 @@ from tests.hub.servers.certificate import self_signed
 from tests.hub.servers.opensearch import opensearch_server  # noqa: F401
 from tests.hub.servers.postgres import execute, postgres_dsn, postgres_server  # noqa: F401
 from tests.hub.servers.redis import redis_server  # noqa: F401
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 NUMBERS = itertools.count()
 

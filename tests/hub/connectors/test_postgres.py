@@ -20,7 +20,7 @@ from crdtsync.hub.connector import Unavailable, Write
 from tests.hub.connectors.sql_contract import Items, SqlContract
 from tests.hub.contract import ENTITY, SECONDS, SinkContract, SourceContract, items
 from tests.hub.servers.postgres import PostgresServer, execute, postgres_dsn, postgres_server  # noqa: F401
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 psycopg2 = pytest.importorskip("psycopg2")
 

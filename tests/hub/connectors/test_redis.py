@@ -19,7 +19,7 @@ from tests.hub.contract import ENTITY, SECONDS, SinkContract, SourceContract, it
 from tests.hub.servers import free_port
 from tests.hub.servers.certificate import self_signed
 from tests.hub.servers.redis import RedisServer, redis_server  # noqa: F401
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 
 @pytest.fixture

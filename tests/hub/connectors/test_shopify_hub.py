@@ -11,7 +11,7 @@ from crdtsync.testing.webhooks import post
 from tests.hub.connectors import shopify_support
 from tests.hub.connectors.shopify_support import CUSTOMERS, MOVEMENTS, ORDERS, PRODUCTS, captured, hub_file
 from tests.hub.contract import SECONDS, SinkContract, SourceContract
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 shop = shopify_support.shop
 

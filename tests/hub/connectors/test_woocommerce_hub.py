@@ -9,7 +9,7 @@ import pytest
 from crdtsync.testing.woocommerce import WooCommerceStandIn
 from tests.hub.connectors.test_woocommerce import CUSTOMERS, ORDERS, PRODUCTS, hub_file, table
 from tests.hub.contract import SECONDS, SinkContract, SourceContract
-from tests.integration.waiting import until
+from tests.system.integration.waiting import until
 
 POLLING = {"poll_interval": 0.2, "overlap": 2}
 ITEMS = """

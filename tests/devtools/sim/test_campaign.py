@@ -1,0 +1,119 @@
+"""A campaign counts what its seeds met, in one process or in several, and keeps the figures."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections import Counter
+
+import msgspec
+import pytest
+
+from crdtsync import kernels
+from crdtsync.devtools.sim import __main__ as program
+from crdtsync.devtools.sim import run, runner
+from crdtsync.devtools.sim.campaign import FAULTS, Report, campaign
+from crdtsync.devtools.sim.plan import draw, without
+from tests.devtools.sim.test_planted_bugs import skip_a_delta
+
+pytestmark = pytest.mark.skipif(kernels.IMPLEMENTATION != "native", reason="what is counted is the same on both")
+
+
+@pytest.mark.long
+def test_the_figures_are_those_of_the_seeds(tmp_path, capsys) -> None:
+    assert program.main(["--seeds", "3..6", "--report", str(tmp_path)]) == 0
+    report = msgspec.json.decode((tmp_path / "campaign.json").read_bytes(), type=Report)
+    verdicts = [run(seed) for seed in range(3, 7)]
+    assert report.seeds == 4 and not report.failed and not report.without_faults
+    assert report.values["operations"] == Counter(f"{verdict.operations}" for verdict in verdicts)
+    assert min(map(int, report.values["operations"])) >= 300
+    for name, count in report.met.items():
+        assert count == sum(verdict.counters[name] for verdict in verdicts)
+        assert report.seeds_with[name] == sum(verdict.counters[name] > 0 for verdict in verdicts)
+    assert report.inside["rows_collected"] == sum(verdict.inside["rows_collected"] for verdict in verdicts) > 0
+    assert (tmp_path / "campaign.txt").read_text() == capsys.readouterr().out
+
+
+def test_a_campaign_goes_on_where_it_ended(tmp_path, capsys) -> None:
+    """With the same figures as in one go; but not with other code, or other troubles."""
+    parts = ["--report", str(tmp_path), "--resume"]
+    for seeds in ("3..3", "3..4", "3..4"):
+        assert program.main(["--seeds", seeds, *parts]) == 0
+    found = msgspec.json.decode((tmp_path / "campaign.json").read_bytes(), type=Report)
+    whole = campaign(3, 4, draw)
+    found.processor_seconds = whole.processor_seconds = 0.0
+    assert found == whole and (found.seeds, len(found.traces)) == (2, 2)
+    others = {"begins with seed 3": ["--seeds", "4..7"], "otherwise": ["--seeds", "3..7", "--without", "kill"]}
+    for named, arguments in others.items():
+        with pytest.raises(SystemExit):
+            program.main([*arguments, *parts])
+        assert named in capsys.readouterr().err
+
+
+def test_a_report_by_which_nothing_can_be_known_again_is_not_gone_on_with(tmp_path, capsys) -> None:
+    (tmp_path / "campaign.json").write_text('{"first": 3, "last": 4, "seeds": 2, "met": {"kill": 1}}')
+    with pytest.raises(SystemExit):
+        program.main(["--seeds", "3..4", "--report", str(tmp_path), "--resume"])
+    assert "older version" in capsys.readouterr().err
+
+
+@pytest.mark.long
+def test_two_processes_find_the_same_as_one() -> None:
+    one, two = campaign(1, 3, draw), campaign(1, 3, draw, jobs=2)
+    one.processor_seconds = two.processor_seconds = 0.0
+    assert one == two
+
+
+def test_a_failure_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    skip_a_delta(monkeypatch)
+    report = campaign(0, 3, draw)
+    assert report.failed and f"{len(report.failed)} failed" in report.text()
+
+
+def test_a_seed_that_failed_runs_again_when_the_campaign_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its judge may have been mended."""
+    with monkeypatch.context() as hasty:
+        hasty.setattr(runner, "SETTLE_MAX", 0.0)
+        report = campaign(5, 5, draw)
+    assert list(report.failed) == ["5"]
+    report = campaign(5, 6, draw, begun=report)
+    assert (report.seeds, report.failed, list(report.passing)) == (2, {}, ["5"])
+    assert "seed 5 failed, and passes since a mend: liveness" in report.text()
+
+
+def test_a_seed_without_a_fault_does_not_count() -> None:
+    def calm(seed: int):
+        plan = draw(seed)
+        for name in ("loss", "doubled", "reordered", "breaks", "late", "stale", *plan.rates):
+            plan = without(plan, name)
+        return plan
+
+    report = campaign(0, 0, calm)
+    assert report.without_faults == [0] and not FAULTS & set(report.met)
+
+
+@pytest.mark.parametrize(
+    "arguments, named",
+    [
+        (["--seeds", "3"], "A..B"),
+        (["--seeds", "5..3"], "5..3"),
+        (["--seeds", "3..5", "--jobs", "0"], "--jobs"),
+        (["--seeds", "3..5", "--report", __file__], "test_campaign.py"),
+        (["--seeds", "3..5", "--resume"], "--resume goes with"),
+        (["--seeds", "3..5", "--shrink"], "--shrink goes with --seed"),
+        (["--seed", "3", "--report", "nowhere"], "--seeds N..N"),
+        (["--case", "nowhere.json"], "nowhere.json"),
+        (["--case", __file__], "is not a case"),
+    ],
+)
+def test_what_cannot_be_run_is_refused_by_name(arguments: list[str], named: str, capsys) -> None:
+    with pytest.raises(SystemExit) as ended:
+        program.main(arguments)
+    assert ended.value.code == 2 and named in capsys.readouterr().err
+
+
+def test_the_module_runs_seeds_side_by_side() -> None:
+    """As people start it: then its own module has no name by which other processes could find what is in it."""
+    args = [sys.executable, "-m", "crdtsync.sim", "--seeds", "0..1", "--jobs", "2", "--without", "power"]
+    done = subprocess.run(args, capture_output=True, text=True, timeout=120)
+    assert done.returncode == 0 and "seeds 0 to 1: " in done.stdout, done.stderr

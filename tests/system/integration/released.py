@@ -1,0 +1,71 @@
+"""A node of the first release, in a process of its own, from this repository's history."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+COMMIT = "5e1624e"
+ROOT = Path(__file__).parents[3]
+# Evaluates one expression a line, and answers with one line of JSON.
+WORKER = """
+import json, sys
+import crdtsync
+names = {"crdtsync": crdtsync}
+for line in sys.stdin:
+    try:
+        answer = {"value": eval(line, names)}
+    except crdtsync.errors.CrdtsyncError as error:
+        answer = {"error": f"{type(error).__name__}: {error}"}
+    print(json.dumps(answer, default=repr), flush=True)
+"""
+
+
+class ReleasedError(Exception):
+    """An error that the released version raised: its class name and text."""
+
+
+def unpack_release(target: Path) -> Path:
+    """Put the released package into `target`; skips the test in a source tree without the history."""
+    try:
+        subprocess.run(["git", "cat-file", "-e", f"{COMMIT}^{{commit}}"], cwd=ROOT, capture_output=True, check=True)
+    except (FileNotFoundError, subprocess.CalledProcessError):
+        pytest.skip(f"commit {COMMIT} is not in the git history of this source tree")
+    archive = subprocess.run(["git", "archive", COMMIT, "crdtsync"], cwd=ROOT, capture_output=True, check=True)
+    subprocess.run(["tar", "-x", "-C", str(target)], input=archive.stdout, check=True)
+    return target
+
+
+class Released:
+    """An interpreter that has imported the released package, with the pure kernels."""
+
+    def __init__(self, source: Path) -> None:
+        environment = os.environ | {"PYTHONPATH": str(source), "CRDTSYNC_KERNELS": "pure"}
+        self._process = subprocess.Popen(
+            [sys.executable, "-c", WORKER], cwd=source, env=environment, text=True,
+            stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+        )  # fmt: skip
+
+    def __call__(self, expression: str) -> Any:
+        """The value of an expression, as JSON gives it back.  Raises ReleasedError."""
+        assert self._process.stdin is not None and self._process.stdout is not None
+        print(expression, file=self._process.stdin, flush=True)
+        answer = json.loads(self._process.stdout.readline())
+        if "error" in answer:
+            raise ReleasedError(answer["error"])
+        return answer["value"]
+
+    def open(self, path: Path, **settings: object) -> str:
+        """Open a node, which expressions know as `node`; returns its address."""
+        return str(self(f"(node := crdtsync.open({str(path)!r}, listen='127.0.0.1:0', **{settings!r})).address"))
+
+    def stop(self) -> None:
+        """End the process."""
+        self._process.kill()
+        self._process.communicate()
