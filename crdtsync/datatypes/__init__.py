@@ -1,1 +1,11 @@
-"""Data types: what an operation does to rows, and what rows mean as a value.  One type per file."""
+"""The CRDTs: how each operation changes rows, and how rows are read as a value.
+
+Each type is one module that defines its operations (`Verb`) and a `TypeInfo`, and is listed in `registry`. A type never
+merges anything itself: it is built from the row kinds whose joins `crdtsync.kernels` implements. Operations run against
+`crdtsync.rows.txn.Txn` and do no I/O of their own.
+
+- Basic types: `gcounter`, `pncounter`, `gset`, `orset`, `flag`, `lwwregister`, `mvregister`, `map` (with `record`).
+- Extension types: `ranked`, `ledger`, `bounded` (with `escrow`).
+- System rows, hidden from users: `expiry`, `cursor`, `reservations`, `rights`.
+- Shared rules: `removal`, `field_guard`, `features`.
+"""

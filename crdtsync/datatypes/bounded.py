@@ -23,15 +23,15 @@ CODE = b"B"
 
 
 def increment(txn: Txn, place: Place, amount: int) -> None:
-    """Add to the counter; this node gets the rights."""
+    """Add to the counter. This node receives the rights to the amount."""
     rights.register(txn, place)
     escrow.book(txn, place, escrow.OWN, txn.node, amount)
 
 
 def reclaim(txn: Txn, place: Place, payload: bytes) -> int:
-    """Take over the rights and open reservations of a node that is gone for good; returns their amount.
+    """Take over the rights and open reservations of a permanently removed node, and return their total.
 
-    The caller makes sure that the node is not a member.
+    The caller must ensure that the node is not a member.
     """
     name = values.load(payload)
     check_name(name, "A node name")
@@ -48,7 +48,7 @@ def reclaim(txn: Txn, place: Place, payload: bytes) -> int:
 
 
 def load(txn: Txn, place: Place, payload: bytes) -> None:
-    """Add the amounts of `dump`."""
+    """Add the amounts that the "dump" view returned."""
     entries = values.load(payload)
     if type(entries) is not list:
         raise InvalidValue("A bounded counter's state is a list of amounts.", hint="")
@@ -57,7 +57,7 @@ def load(txn: Txn, place: Place, payload: bytes) -> None:
 
 
 def value(rows: Sequence[Row], skip: int) -> int:
-    """What is left to spend, on all nodes together; open reservations are not part of it."""
+    """Return the amount left to spend on all nodes together, excluding open reservations."""
     return Accounts(rows, skip).value
 
 

@@ -1,6 +1,6 @@
 """Cursor: the committed position of a feed consumer, a system row in the bucket that the consumer reads.
 
-The row is a last-writer-wins register under the consumer's name.  Its value is [key prefix, token, resume key].
+The row is a last-writer-wins register under the consumer's name. Its value is [key prefix, token, resume key].
 """
 
 from __future__ import annotations
@@ -20,33 +20,33 @@ from crdtsync.rows.txn import VALUE, Txn, Verb
 
 NAME = "cursor"
 CODE = b"C"
-ROWS = SYSTEM + CODE + bytes((LATEST,))  # what the row keys of all cursors start with
+ROWS = SYSTEM + CODE + bytes((LATEST,))  # prefix of all cursor rows
 
 
 class Cursor(NamedTuple):
     """A consumer's position."""
 
     prefix: str
-    token: str  # the changes up to here have been delivered, or are part of the snapshot under way
-    resume: bytes | None  # row key at which that snapshot goes on; b"": it has not begun; None: there is none
+    token: str  # changes up to here have been delivered, or are part of the snapshot in progress
+    resume: bytes | None  # row key at which that snapshot resumes; b"": not started; None: no snapshot
 
     def encode(self) -> bytes:
-        """The register's payload."""
+        """Return the register's payload."""
         return values.encode(list(self))
 
 
 def place_of(name: str) -> Place:
-    """The place of a consumer's cursor.  Raises InvalidKey."""
+    """Return the place of a consumer's cursor. Raises InvalidKey."""
     return Place(name, (), CODE, ROWS + keys.check_name(name, "A consumer name") + b"\0", ())
 
 
 def name_of(rowkey: bytes) -> str:
-    """The consumer's name in a row key."""
+    """Return the consumer name in a cursor's row key."""
     return rowkey[len(ROWS) : -1].decode()
 
 
 def cursor_of(value: Any) -> Cursor:
-    """A decoded payload as a cursor.  Raises ValueError or TypeError if it is none."""
+    """Convert a decoded payload to a cursor. Raises ValueError or TypeError if it is malformed."""
     prefix, token, resume = value
     if type(value) is not list or type(token) is not str or not (resume is None or type(resume) is bytes):
         raise TypeError("a cursor is a list of prefix, token and resume key")
@@ -56,13 +56,13 @@ def cursor_of(value: Any) -> Cursor:
 
 
 def read(image: bytes | None) -> Cursor | None:
-    """The cursor in a row; None if there is no row or it was deleted."""
+    """Return the cursor in a row, or None if the row is absent or deleted."""
     payload = None if image is None else row_latest(image)[3]
     return None if payload is None else Cursor(*values.load(payload))
 
 
 def commit(txn: Txn, place: Place, payload: bytes) -> None:
-    """Store a position.  Storing the same one again makes no event.  Raises InvalidValue."""
+    """Store a position. Storing the same position again creates no event. Raises InvalidValue."""
     try:
         cursor_of(values.load(payload))
     except (TypeError, ValueError) as error:  # peers would refuse the row
@@ -81,7 +81,7 @@ def renew(txn: Txn, place: Place, nothing: None) -> None:
 
 
 def value(rows: Sequence[Row], skip: int) -> dict[str, Any]:
-    """All cursors by consumer name."""
+    """Return all cursors by consumer name."""
     return {name_of(key): list(cursor) for key, image in rows if (cursor := read(image)) is not None}
 
 
@@ -98,5 +98,5 @@ VERBS = (
     COMMIT := Verb("cursor.commit", commit, VALUE),
     DELETE := Verb("cursor.delete", lwwregister.clear, writes=False),
 )
-RENEW = Verb("cursor.renew", renew)  # only the node itself does this
+RENEW = Verb("cursor.renew", renew)  # internal to the node
 TYPE = TypeInfo(NAME, CODE, VERBS, value, value, feature="consumer", system=True, check=check)

@@ -1,4 +1,4 @@
-"""The accounts of a bounded counter (Balegas et al., 2015): who holds the right to spend how much of it.
+"""The escrow accounts of a bounded counter (Balegas et al., 2015): how much of it each node may spend.
 
 Each node name has three accounts, and each account is a set of counter cells, one per actor that wrote to it:
 
@@ -6,7 +6,7 @@ Each node name has three accounts, and each account is a set of counter cells, o
           3 "t" name actor      what it was given, less what it gave away; these add up to zero
           3 "r" name actor      what it has reserved
 
-A node's *rights* are the sum of its first two accounts.  Only the node itself lowers them, and never below zero, so the
+A node's *rights* are the sum of its first two accounts. Only the node itself lowers them, and never below zero, so the
 sum over all nodes is never negative either, whatever a replica has seen of the others.
 """
 
@@ -42,17 +42,17 @@ class Accounts:
 
     @classmethod
     def of(cls, txn: Txn, place: Place) -> Accounts:
-        """Those of the counter at a place."""
+        """Read the accounts of the counter at `place`."""
         return cls(rows_below(txn, place.prefix), len(place.prefix))
 
     @property
     def value(self) -> int:
-        """What is left.  The sum is negative only after a deletion raced with a decrement, or an old copy was run."""
+        """The amount left. The sum is negative only if a deletion raced with a decrement, or a stale store was run."""
         return max(0, self.rights.total())
 
 
 def book(txn: Txn, place: Place, account: bytes, name: str, amount: int) -> None:
-    """Add an amount, positive or negative, to an account of a node.  Raises CounterOverflow."""
+    """Add an amount, positive or negative, to an account of a node. Raises CounterOverflow."""
     actor, seq = txn.next_event()
     rowkey = place.prefix + account + name.encode() + actor.to_bytes(ACTOR_BYTES, "big")
     try:
@@ -63,31 +63,31 @@ def book(txn: Txn, place: Place, account: bytes, name: str, amount: int) -> None
 
 
 def spend(txn: Txn, place: Place, amount: int) -> None:
-    """Take an amount out of this node's rights.  Raises Insufficient, RightsElsewhere."""
+    """Take an amount out of this node's rights. Raises Insufficient or RightsElsewhere."""
     accounts = Accounts.of(txn, place)
     name = " / ".join((place.name, *place.fields))
-    about = place.name, place.fields, amount, accounts.value
+    details = place.name, place.fields, amount, accounts.value
     if accounts.value < amount:
         text = f"The bounded counter {name!r} holds {accounts.value:,}, which is less than {amount:,}."
-        raise Insufficient(text).about(*about)
+        raise Insufficient(text).about(*details)
     if (mine := accounts.rights[txn.node]) < amount:
         raise RightsElsewhere(
             f"Node {txn.node!r} holds the rights to {max(mine, 0):,} of the {accounts.value:,} in the bounded counter "
             f"{name!r}, and needs {amount:,}."
-        ).about(*about)
+        ).about(*details)
     book(txn, place, OWN, txn.node, -amount)
 
 
 def transfer(txn: Txn, place: Place, giver: str, receiver: str, amount: int) -> None:
     """Move rights from one node to another."""
-    # If the receiver saw this and a power cut then took it from the giver, both would spend the same rights.
+    # If the receiver saw the transfer and the giver lost it in a power cut, both would spend the same rights.
     txn.sync_before_publishing()
     book(txn, place, TRANSFERS, giver, -amount)
     book(txn, place, TRANSFERS, receiver, amount)
 
 
 def check(tail: bytes, payloads: list[Any]) -> None:
-    """Validate a row from elsewhere."""
+    """Validate a row from a peer or a file."""
     if not tail.startswith((OWN, TRANSFERS, RESERVED)):
         raise ValueError("malformed boundedcounter row")
     check_name(tail[len(OWN) : -ACTOR_BYTES].decode(), "A node name")

@@ -1,11 +1,11 @@
 """Expiry: a deadline for a key, or for a field of a map.
 
-A deadline is a system row whose tail is the *scope*, the common prefix of all rows that it covers.  Its payload is a
-`Deadline`.  Once it has passed, readers hide the scope, and its rows are removed by ordinary events: by the node's
-background thread, or by the next write to the scope.  So a write that a removing node had not seen survives, as with
+A deadline is a system row whose tail is the *scope*, the common prefix of all rows that it covers. Its payload is a
+`Deadline`. Once it has passed, readers hide the scope, and its rows are removed by ordinary events: by the node's
+background thread, or by the next write to the scope. So a write that a removing node had not seen survives, as with
 any deletion.
 
-The deadline of a last-write-wins register belongs to the value that it was set for.  If a concurrent write of another
+The deadline of a last-write-wins register belongs to the value that it was set for. If a concurrent write of another
 value wins, the deadline is void.
 """
 
@@ -38,34 +38,34 @@ from crdtsync.rows.txn import (
 
 NAME = "deadline"
 CODE = b"E"
-HEAD = SYSTEM + CODE + bytes([VALUES])  # then the scope
-SETTLED_MAX = 10_000  # expired rows that a write removes by itself
-Get = Callable[[bytes], bytes | None]  # finds the image of a row
+HEAD = SYSTEM + CODE + bytes([VALUES])  # followed by the scope
+SETTLED_MAX = 10_000  # the most expired rows that a write removes inline
+Get = Callable[[bytes], bytes | None]  # looks up an encoded row by its key
 
 
 class Deadline(NamedTuple):
-    """When a scope expires.  Of concurrent ones the greatest wins: that of the latest value, then the latest."""
+    """The expiry time of a scope. Among concurrent deadlines, that of the newest value wins, then the latest."""
 
-    stamp: int  # of the scope's register when it was set; 0: there was none
+    stamp: int  # timestamp of the scope's register when the deadline was set; 0 if there was no register
     at: int  # microseconds since 1970
-    node: str  # that set it
-    checksum: int  # of that register's value, which unlike its stamp survives a join and a rescue; -1: there was none
+    node: str  # the node that set the deadline
+    checksum: int  # of the register's value, which unlike its stamp survives a first join and a rescue; -1 if none
 
 
 def deadline_of(image: bytes | None) -> Deadline | None:
-    """What the image of a deadline's row says."""
+    """Decode a deadline row. Returns None if it is absent or a tombstone."""
     return max((Deadline(*payload) for payload in siblings(image)), default=None)
 
 
 def _register_in(get: Get, scope: bytes) -> tuple[int, int]:
-    """(stamp, checksum of the value) of the register that a scope holds."""
+    """Return the (timestamp, value checksum) of the LWW register in a scope."""
     image = get(scope + lwwregister.CODE)
     stamp, _, _, payload, _ = (0, 0, 0, None, 0) if image is None else row_latest(image)
     return (0, -1) if payload is None else (stamp, zlib.crc32(payload))
 
 
 def is_void(deadline: Deadline, get: Get, scope: bytes) -> bool:
-    """Whether the scope's register has been given another value than the deadline was set for."""
+    """Return whether the scope's register holds a different value from the one the deadline was set for."""
     return _register_in(get, scope)[1] not in (-1, deadline.checksum)
 
 
@@ -75,12 +75,12 @@ def _put(txn: Txn, scope: bytes, at: int) -> None:
 
 
 def scope_of(place: Place) -> bytes:
-    """The key or field that a place is, or lives in."""
+    """Return the prefix of the key or field that holds `place`."""
     return place.prefix[:-1] if place.code else place.prefix
 
 
 def scopes_around(rowkey: bytes) -> list[bytes]:
-    """The key and the fields that a row key, or the beginning of one, lies in; the outermost first."""
+    """Return the prefixes of the key and fields that enclose a (partial) row key, outermost first."""
     ends = [rowkey.index(0) + 1]
     while rowkey[ends[-1] : ends[-1] + 1] == b"m" and (end := rowkey.find(0, ends[-1] + 1)) >= 0:
         ends.append(end + 1)
@@ -88,7 +88,7 @@ def scopes_around(rowkey: bytes) -> list[bytes]:
 
 
 def expire(txn: Txn, place: Place, payload: bytes) -> bool:
-    """Give the key or field a deadline so many seconds from now, or none for None.  Returns whether it exists."""
+    """Set the time to live of a key or field in seconds, or clear it with None. Returns whether the scope exists."""
     seconds, scope = values.load(payload), scope_of(place)
     at = None if seconds is None else txn.now_us() + times.duration_us(seconds)
     exists = first_live(txn, scope) is not None
@@ -100,7 +100,7 @@ def expire(txn: Txn, place: Place, payload: bytes) -> bool:
 
 
 def run(verb: Verb, txn: Txn, place: Place, argument: Any) -> Any:
-    """Run a verb on a key that has deadlines, after `settle`."""
+    """Run an operation on a key that has deadlines. Call `settle` first."""
     scope = scope_of(place)
     if verb.replaces:
         remove_if_live(txn, HEAD + scope)
@@ -108,15 +108,15 @@ def run(verb: Verb, txn: Txn, place: Place, argument: Any) -> Any:
         remove_below(txn, HEAD + place.prefix)
     result = verb.run(cast(Txn, _Stamped(txn, writing=True)), place, argument)
     deadline = deadline_of(txn.get(HEAD + scope)) if place.code == lwwregister.CODE else None
-    if deadline is not None and is_void(deadline, txn.get, scope):  # this verb keeps it for the new value
+    if deadline is not None and is_void(deadline, txn.get, scope):  # carry the deadline over to the new value
         _put(txn, scope, deadline.at)
     return result
 
 
 def settle(txn: Txn, place: Place, verb: Verb | None = None) -> None:
-    """Before a write: remove what has expired around the place, and deadlines that no longer apply.
+    """Prepare a write: remove expired scopes that enclose `place`, and deadlines that no longer apply.
 
-    Raises Overloaded while a key too large for that is still being removed.
+    Raises Overloaded while an expired key that is too large to remove inline is still being removed.
     """
     for scope in () if verb in (DELETE, DELETE_STEP) else scopes_around(place.prefix):
         deadline = deadline_of(txn.get(HEAD + scope))
@@ -133,9 +133,9 @@ def settle(txn: Txn, place: Place, verb: Verb | None = None) -> None:
 
 
 def reap(txn: Txn, scope: bytes, cursor: bytes | None = None, final: bool = True) -> bytes | None:
-    """One step of removing a scope, if its deadline has passed.  Returns the next step's cursor, or None at the end.
+    """Run one step of removing an expired scope. Returns the next step's cursor, or None when done.
 
-    Unless `final`, the deadline stays, for the writes that other nodes made just before it and that are on their way.
+    Unless `final`, the deadline is kept, to cover writes that other nodes made just before it and that are in flight.
     """
     deadline = deadline_of(txn.get(HEAD + scope))
     if deadline is None or deadline.at > txn.now_us():
@@ -148,18 +148,18 @@ def reap(txn: Txn, scope: bytes, cursor: bytes | None = None, final: bool = True
 
 
 class _Stamped:
-    """A transaction that stamps registers so that expiry never beats a write that its node had not seen.
+    """A transaction wrapper that timestamps registers so that expiry never beats a concurrent write.
 
-    Say a session is renewed on one side of a partition and expires on the other.  Stamped with the local time, the
-    removal would be the last write.  So a removal gets the stamp right after the value that expired, and a write to a
-    key with a deadline leaves that stamp free.
+    Suppose a session is renewed on one side of a partition and expires on the other. With the local time as its
+    timestamp, the removal would be the last write. So a removal gets the timestamp right after that of the expired
+    value, and writes to a key with a deadline skip that timestamp.
     """
 
     def __init__(self, txn: Txn, writing: bool) -> None:
         self._txn, self._writing = txn, writing
 
     def stamp(self, after: int) -> int:
-        later = self._txn.stamp(after + self._writing)  # raises when no stamp is left
+        later = self._txn.stamp(after + self._writing)  # raises if timestamps are exhausted
         return later if self._writing else after + 1
 
     def __getattr__(self, name: str) -> Any:
@@ -167,13 +167,13 @@ class _Stamped:
 
 
 def value(rows: Sequence[Row], skip: int) -> dict[str, Any]:
-    """{key and fields: deadline}, as a rescue file shows them."""
+    """Return {key and fields: deadline in seconds since 1970}, for rescue files."""
     found = ((rowkey[len(HEAD) : -1].decode(), deadline_of(image)) for rowkey, image in rows)
     return {scope.replace("\0m", " / "): deadline and deadline.at / 1e6 for scope, deadline in found}
 
 
 def check(tail: bytes, payloads: list[Any]) -> None:
-    """Validate a row from elsewhere."""
+    """Validate a row from a peer or a file."""
     scope = parse(tail[1:] + CODE)
     if tail[0] != VALUES or not scope.name or scope.prefix != tail[1:] + CODE:
         raise ValueError("malformed deadline row")

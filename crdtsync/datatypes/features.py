@@ -23,13 +23,13 @@ _SETS = b"so"  # type bytes of the rows whose key ends with an encoded element
 
 
 class Need(NamedTuple):
-    """A row, and a feature without which it cannot be read."""
+    """A row key, and a feature that is required to read that row."""
 
     rowkey: bytes
     feature: str
 
     def describe(self) -> str:
-        """For a message: "a date value in key 'order'"."""
+        """Describe the row for an error message, such as "a date value in key 'order'"."""
         place = parse(self.rowkey)
         if self.feature in values.FEATURES:
             what = f"a {self.feature.removeprefix('value.')} value"
@@ -41,7 +41,7 @@ class Need(NamedTuple):
 
 
 def of_row(rowkey: bytes, image: bytes) -> frozenset[str]:
-    """The features that a row needs.  A tombstone needs those of its key."""
+    """Return the features that a row needs. A tombstone needs those of its key."""
     tail = len(object_prefix(rowkey))
     code = rowkey[tail - 1]
     if code in _SETS:
@@ -56,7 +56,7 @@ def of_row(rowkey: bytes, image: bytes) -> frozenset[str]:
 
 
 def first_need(rows: Iterable[tuple[bytes, bytes | None]], features: Set[str]) -> Need | None:
-    """The first of the rows that needs one of `features`."""
+    """Return the first row that needs one of `features`, or None."""
     for rowkey, image in rows:
         if image is not None and (needs := of_row(rowkey, image)) and not needs.isdisjoint(features):
             # The type's feature is named before that of a value in it.
@@ -65,7 +65,7 @@ def first_need(rows: Iterable[tuple[bytes, bytes | None]], features: Set[str]) -
 
 
 def first_packed_need(rows: PackedRows, features: Set[str]) -> Need | None:
-    """`first_need` of the rows of a part."""
+    """Apply `first_need` to the rows of a chunk."""
     return first_need(rows_unpack(rows.count, rows.keys, rows.images, len(rows.actors)), features)
 
 
@@ -73,18 +73,18 @@ class Gaps:
     """The features that some members lack."""
 
     def __init__(self, missing: Mapping[str, Set[str]]) -> None:
-        """`missing`: features by the name of the member that lacks them."""
+        """`missing` maps each member's name to the features that it lacks."""
         self._missing = missing
         self.features: frozenset[str] = frozenset().union(*missing.values())
 
     def explain(self, need: Need) -> str:
-        """For a message: "'old' cannot read a date value in key 'order'"."""
+        """Return a clause for an error message, such as "'old' cannot read a date value in key 'order'"."""
         names = [repr(node) for node, features in self._missing.items() if need.feature in features]
         more = f" and {len(names) - NAMES_SHOWN} more" if len(names) > NAMES_SHOWN else ""
         return f"{', '.join(names[:NAMES_SHOWN])}{more} cannot read {need.describe()}"
 
     def refuse(self, need: Need | None) -> None:
-        """Raise UnsupportedByMember if there is a need."""
+        """Raise UnsupportedByMember unless `need` is None."""
         if need is not None:
             raise UnsupportedByMember(
                 f"The member {self.explain(need)}: it has not advertised the feature {need.feature!r}.",
@@ -92,5 +92,5 @@ class Gaps:
             )
 
     def guard(self, rowkeys: Sequence[bytes], images: Sequence[bytes | None]) -> None:
-        """Raise UnsupportedByMember if a member could not read one of these rows; a store's `writer.guard`."""
+        """Raise UnsupportedByMember if a member could not read one of these rows. Serves as `writer.guard`."""
         self.refuse(first_need(zip(rowkeys, images, strict=True), self.features))

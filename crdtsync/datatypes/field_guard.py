@@ -1,7 +1,7 @@
-"""One type to a map field: a field written with a second type where one is visible is a FieldTypeError.
+"""The rule that a map field has one type: writing another type to a visible field raises FieldTypeError.
 
-A field is visible while a row below it is live.  Two types can still meet on a field when two nodes write it at
-the same time; both stay, and each may be written on.
+A field is visible while it has a live row. Concurrent writes on two nodes can still give a field two types. Both are
+then kept, and both remain writable.
 """
 
 from __future__ import annotations
@@ -14,21 +14,21 @@ from crdtsync.kernels import row_dead
 from crdtsync.rows.keys import MAP, Place, after_object
 from crdtsync.rows.txn import Txn, first_live, remove_if_live
 
-WITNESSES_MAX = 16_384  # fields whose witness is remembered; then all are forgotten
+WITNESSES_MAX = 16_384  # cache size; the cache is cleared when it is full
 
 
 class FieldGuard:
-    """Checks the fields that an object lives in.
+    """Checks the types of the fields that enclose an object.
 
-    For a field that it has passed it remembers one live row, the witness: while that row is live, the field is visible
-    with its type, and a hot field costs one read.
+    For each field that passed, the guard caches one live row, the witness. While that row is live, the field is visible
+    with its type, so checking a hot field costs one read.
     """
 
     def __init__(self) -> None:
         self._witness: dict[bytes, bytes] = {}
 
     def check(self, txn: Txn, place: Place) -> None:
-        """Raise FieldTypeError when a field on the way to `place` is visible with other types only."""
+        """Raise FieldTypeError if a field on the path to `place` is visible with other types only."""
         witness = self._witness.get(place.prefix)
         if witness is not None and _is_live(txn, witness):
             return
@@ -36,7 +36,7 @@ class FieldGuard:
         for level in place.levels:
             witness = _visible(txn, level, code)
             if witness is not None:
-                # The rows of an inner field are rows of the fields around it: those are maps, and visible as maps.
+                # An inner field's rows also belong to the enclosing fields, so those are visible as maps.
                 if level is place.levels[0]:
                     self._remember(place.prefix, witness)
                 return
@@ -54,7 +54,10 @@ def _is_live(txn: Txn, rowkey: bytes) -> bool:
 
 
 def _visible(txn: Txn, level: bytes, code: bytes) -> bytes | None:
-    """A live row of type `code` in the field `level`, None for a field that is not visible; FieldTypeError else."""
+    """Return the key of a live row of type `code` in the field `level`, or None if the field is not visible.
+
+    Raises FieldTypeError if the field holds only other types.
+    """
     other, after = b"", b""
     while (rowkey := first_live(txn, level, after)) is not None:
         kind = rowkey[len(level) : len(level) + 1]
@@ -64,7 +67,7 @@ def _visible(txn: Txn, level: bytes, code: bytes) -> bytes | None:
             remove_if_live(txn, rowkey)
         else:
             other = kind
-        after = after_object(level + kind)  # one live row tells all of its type
+        after = after_object(level + kind)  # one live row per type is enough
     if other:
         name = level[:-1].decode().replace("\0m", " / ")
         raise FieldTypeError(

@@ -1,4 +1,4 @@
-"""Flag: on or off, and on wins: an enable survives a disable that has not seen it."""
+"""Enable-wins flag: an enable survives a concurrent disable."""
 
 from __future__ import annotations
 
@@ -15,18 +15,18 @@ CODE = b"f"
 
 
 def enable(txn: Txn, place: Place, nothing: None) -> None:
-    """Switch on, with a new event even when it is on."""
+    """Enable the flag. Creates an event even if it is already enabled."""
     actor, seq = txn.next_event()
     txn.put(place.prefix, presence_add(txn.get(place.prefix), actor, seq))
 
 
 def disable(txn: Txn, place: Place, nothing: None) -> None:
-    """Switch off; no event when it is off."""
+    """Disable the flag. Creates no event if it is already disabled."""
     remove_below(txn, place.prefix)
 
 
 def value(rows: Sequence[Row], skip: int) -> bool:
-    """Whether it is on."""
+    """Return whether the flag is enabled."""
     return any(not row_dead(image) for _, image in rows)
 
 

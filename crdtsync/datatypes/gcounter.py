@@ -1,7 +1,7 @@
-"""G-Counter: a sum that only grows; one cell per actor that ever incremented it.
+"""G-Counter: a sum that only grows, with one cell per actor that has incremented it.
 
-Cells hold up to 2^63 - 1 each.  Steps are ints from 0 (bool is refused, whatever else has ``__index__`` is taken).
-There is no reset: only deleting the object, or the field it lives in, takes the sum back, by what the deleter saw.
+Each cell holds up to 2^63 - 1. Steps are non-negative integers: any type with ``__index__`` except bool. There is no
+reset, but deleting the object or its field subtracts the increments that the deleting node has seen.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ CODE = b"g"
 
 
 def increment(txn: Txn, place: Place, step: int) -> None:
-    """Add `step` (1 to steps.STEP_MAX) to the own cell.  Raises CounterOverflow."""
+    """Add `step` (1 to `amounts.STEP_MAX`) to this actor's cell. Raises CounterOverflow."""
     actor, seq = txn.next_event()
     rowkey = place.cell(actor)
     try:
@@ -31,18 +31,18 @@ def increment(txn: Txn, place: Place, step: int) -> None:
 
 
 def add_and_get(txn: Txn, place: Place, step: int) -> int:
-    """As `increment`; returns the new sum."""
+    """Increment the counter and return its new value."""
     increment(txn, place, step)
     return value(list(rows_below(txn, place.prefix)), 0)
 
 
 def overflow(place: Place) -> CounterOverflow:
-    """The error of a cell that is full."""
+    """Return the error for a cell that would overflow."""
     return CounterOverflow(f"The counter {place.name!r} would pass 2^63 - 1 in this node's cell.")
 
 
 def value(rows: Sequence[Row], skip: int) -> int:
-    """The sum over the cells."""
+    """Return the sum of the cells."""
     return sum(row_cell_value(image) for _, image in rows)
 
 

@@ -1,7 +1,7 @@
-"""G-Set: a set that only grows; one presence row per element.
+"""G-Set: a set that only grows, with one presence row per element.
 
-Elements have no removal.  Deleting the object, or the field it lives in, removes every element that the deleter has
-seen; adding one again makes it present again.
+Single elements cannot be removed. Deleting the object or its field removes every element that the deleting node has
+seen. Such an element can be added again.
 """
 
 from __future__ import annotations
@@ -22,46 +22,46 @@ CODE = b"s"
 
 
 def add(txn: Txn, place: Place, element: bytes) -> None:
-    """Make an element present, with a new event even when it is: that is what survives a concurrent deletion."""
+    """Add an element. Creates an event even if it is present, so that the add survives a concurrent deletion."""
     rowkey = place.element(element)
     actor, seq = txn.next_event()
     txn.put(rowkey, presence_add(txn.get(rowkey), actor, seq))
 
 
 def update(txn: Txn, place: Place, elements: Sequence[bytes]) -> None:
-    """Add each element, all or none."""
+    """Add all elements atomically."""
     for element in elements:
         add(txn, place, element)
 
 
 def members(rows: Sequence[Row], skip: int) -> list[bytes]:
-    """Canonical bytes of the present elements, in their order; `skip` is the length of the object's prefix."""
+    """Return the encoded elements that are present, in order. `skip` is the length of the object's prefix."""
     return [rowkey[skip:] for rowkey, image in rows if not row_dead(image)]
 
 
 def value(rows: Sequence[Row], skip: int) -> set[Any]:
-    """The elements as a Python set.  Raises InvalidValue when Python takes two of them for one."""
+    """Return the elements as a Python set. Raises InvalidValue if two of them are equal in Python."""
     return exact_set([values.load(element) for element in members(rows, skip)])
 
 
 def exact_set(present: list[Any]) -> set[Any]:
-    """A Python set of these elements.  Raises InvalidValue when Python takes two of them for one."""
+    """Convert distinct elements to a Python set. Raises InvalidValue if two of them are equal in Python."""
     elements = set(present)
     if len(elements) != len(present):
         raise InvalidValue(
-            f"A set holds {len(present)} elements, but Python takes some of them for equal (as 1, 1.0 and True).",
+            f"A set holds {len(present)} elements, but some of them are equal in Python (such as 1, 1.0 and True).",
             hint="Iterate over the set, or use len() and `in`: they are exact.",
         )
     return elements
 
 
 def plain(rows: Sequence[Row], skip: int) -> set[Any] | list[Any]:
-    """As `value`, but a list where a Python set cannot hold the elements apart: one such set spoils no listing."""
+    """Like `value`, but return a list instead of raising, so that one such set cannot make a listing fail."""
     return set_or_list([values.load(element) for element in members(rows, skip)])
 
 
 def set_or_list(present: list[Any]) -> set[Any] | list[Any]:
-    """A Python set of these elements, or the list itself when Python takes two of them for one."""
+    """Convert distinct elements to a Python set, or return the list if two of them are equal in Python."""
     elements = set(present)
     return elements if len(elements) == len(present) else present
 

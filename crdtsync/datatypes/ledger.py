@@ -1,7 +1,7 @@
 """Ledger: a level made of the latest count plus all movements after it.
 
-A movement is a multi-value row under its id, so an id counts once wherever and however often it is posted.  Posting it
-again with another amount or time revises it.  Of concurrent versions the most often revised wins, then the earliest.
+A movement is a multi-value row under its id, so an id counts once wherever and however often it is posted. Posting it
+again with another amount or time revises it. Of concurrent versions the most often revised wins, then the earliest.
 A count is a level at a time; the latest count supersedes the movements up to and including its time.
 
     tail                payload
@@ -39,8 +39,8 @@ from crdtsync.rows.txn import (
 NAME = "ledger"
 CODE = b"L"
 COUNT_TAIL, MOVEMENT_TAIL = bytes([VALUES]) + b"c", bytes([VALUES]) + b"m"
-SUM_TAIL = bytes([VALUES]) + b"s"  # never stored: the row by which `Total` stands in for the movements
-NEVER = times.SECONDS_MIN * 1_000_000  # before every time
+SUM_TAIL = bytes([VALUES]) + b"s"  # never stored: the synthetic row in which `Total` sums up the movements
+NEVER = times.SECONDS_MIN * 1_000_000  # earlier than every valid time
 
 
 class Count(NamedTuple):
@@ -68,12 +68,12 @@ def _movement_of(image: bytes | None) -> Movement | None:
 
 
 def check_id(id: Any) -> bytes:
-    """UTF-8 of a movement's id.  Raises InvalidKey."""
+    """Validate a movement's id and return its UTF-8 bytes. Raises InvalidKey."""
     return check_name(id, "A movement's id")
 
 
 def check_amount(amount: Any, what: str) -> int:
-    """A whole number within 64 bits.  Raises InvalidValue."""
+    """Return `amount` if it is an int that fits in 64 bits. Raises InvalidValue otherwise."""
     if type(amount) is not int or abs(amount) > STEP_MAX:
         raise InvalidValue(
             f"The {what} of a ledger is {amount!r:.40}; it must be an int within 64 bits.",
@@ -86,39 +86,39 @@ def check_amount(amount: Any, what: str) -> int:
 
 
 def post(txn: Txn, place: Place, arguments: list[bytes]) -> None:
-    """Record a movement; no event when it is known as it is."""
+    """Record a movement. Creates no event if it is already stored with the same amount and time."""
     _post(txn, place, *arguments_of(arguments, "id", "amount", "at"))
 
 
 def _post(txn: Txn, place: Place, id: Any, amount: Any, at: Any) -> None:
     rowkey, amount = place.prefix + MOVEMENT_TAIL + check_id(id), check_amount(amount, "amount")
-    known = _movement_of(txn.get(rowkey))
-    when = times.instant_us(at) if at is not None else _now(txn, place) if known is None else known.at
-    if known is None or (known.at, known.amount) != (when, amount):
-        put_value(txn, rowkey, values.encode([0 if known is None else known.revision + 1, when, amount]))
+    stored = _movement_of(txn.get(rowkey))
+    when = times.instant_us(at) if at is not None else _now(txn, place) if stored is None else stored.at
+    if stored is None or (stored.at, stored.amount) != (when, amount):
+        put_value(txn, rowkey, values.encode([0 if stored is None else stored.revision + 1, when, amount]))
 
 
 def count(txn: Txn, place: Place, arguments: list[bytes]) -> None:
-    """Record a count; no event when a later one is known."""
+    """Record a count. Creates no event if a later count is stored."""
     _count(txn, place, *arguments_of(arguments, "level", "at"))
 
 
 def _count(txn: Txn, place: Place, level: Any, at: Any) -> None:
     new = Count(_now(txn, place) if at is None else times.instant_us(at), check_amount(level, "level"))
-    known = _count_of(txn.get(place.prefix + COUNT_TAIL))
-    if new.at >= known.at and new != known:
+    stored = _count_of(txn.get(place.prefix + COUNT_TAIL))
+    if new.at >= stored.at and new != stored:
         put_value(txn, place.prefix + COUNT_TAIL, values.encode(list(new)))
 
 
 def _now(txn: Txn, place: Place) -> int:
-    """The default time.  It is after the latest count even if that node's clock is ahead, or the write would vanish."""
+    """Return the default time. It follows the latest count, even one from a fast clock, or the write would vanish."""
     return max(txn.now_us(), _count_of(txn.get(place.prefix + COUNT_TAIL)).at + 1)
 
 
 def fold(txn: Txn, place: Place, arguments: list[bytes]) -> str | None:
-    """One step of replacing the movements up to a time by a count.
+    """Run one step of replacing the movements up to a given time with a count.
 
-    The first step (cursor None) writes the count.  Returns the cursor for the next step, or None at the end.
+    The first step (cursor None) writes the count. Returns the cursor for the next step, or None when done.
     """
     before, cursor = arguments_of(arguments, "before", "cursor")
     until, head = times.instant_us(before, "before"), place.prefix + MOVEMENT_TAIL
@@ -140,7 +140,7 @@ def fold(txn: Txn, place: Place, arguments: list[bytes]) -> str | None:
 
 
 def load(txn: Txn, place: Place, payload: bytes) -> None:
-    """Write entries of `dump`."""
+    """Write the entries that `dump` returned."""
     entries = values.load(payload)
     for entry in entries if type(entries) is list else [None]:
         match entry:
@@ -162,19 +162,19 @@ class Total:
         self._count_image: bytes | None = None
         self.count = Count()
         self.moved = 0
-        self._live = 0  # movements
+        self._live = 0  # number of live movements
         self._latest = NEVER  # no movement is later
         for rowkey, image in rows:  # the count comes first
             self.apply(rowkey[skip:], None, image)
 
     def apply(self, tail: bytes, before: bytes | None, after: bytes | None) -> bool:
-        """Take in the change of one row.  False: the summary has to be built again from the rows."""
+        """Update the summary for one changed row. Returns False if it must be rebuilt from the rows."""
         if tail == COUNT_TAIL:
-            known, self.count, self._count_image = self.count, _count_of(after), after
+            stored, self.count, self._count_image = self.count, _count_of(after), after
             if self.count.at >= self._latest:
                 self.moved = 0
                 return True
-            return self.count.at == known.at
+            return self.count.at == stored.at
         if tail == SUM_TAIL:
             self.moved += siblings(after)[0]
             return True
@@ -186,7 +186,7 @@ class Total:
         return True
 
     def rows(self, prefix: bytes) -> list[Row]:
-        """At most two rows with the same value as all of the ledger's."""
+        """Return at most two rows that have the same value as the complete ledger."""
         rows = [] if self._count_image is None else [(prefix + COUNT_TAIL, self._count_image)]
         if self._live:
             rows.append((prefix + SUM_TAIL, values_set(None, 0, 1, values.encode(self.moved))))
@@ -194,19 +194,19 @@ class Total:
 
 
 def value(rows: Sequence[Row], skip: int) -> int:
-    """The level."""
+    """Return the level."""
     total = Total(rows, skip)
     return total.count.level + total.moved
 
 
 def counted_at(rows: Sequence[Row], skip: int) -> Any:
-    """The time of the latest count, or None."""
+    """Return the time of the latest count, or None."""
     at = Total(rows[:1], skip).count.at
     return None if at == NEVER else times.datetime_of(at)
 
 
 def dump(rows: Sequence[Row], skip: int) -> list[dict[str, Any]]:
-    """The count, then the movements in the order of their ids."""
+    """Return the count, followed by the movements in the order of their ids."""
     entries: list[dict[str, Any]] = []
     for rowkey, image in rows:
         if rowkey[skip:] == COUNT_TAIL:
@@ -219,7 +219,7 @@ def dump(rows: Sequence[Row], skip: int) -> list[dict[str, Any]]:
 
 
 def check(tail: bytes, payloads: list[Any]) -> None:
-    """Validate a row from elsewhere."""
+    """Validate a row from a peer or a file."""
     if tail != COUNT_TAIL:
         if not tail.startswith(MOVEMENT_TAIL):
             raise ValueError("malformed ledger row")
@@ -228,7 +228,7 @@ def check(tail: bytes, payloads: list[Any]) -> None:
         entry = Count(*payload) if tail == COUNT_TAIL else Movement(*payload)
         if type(payload) is not list or len(payload) != len(entry) or any(type(item) is not int for item in entry):
             raise ValueError("malformed ledger row")
-        if not NEVER < entry.at < times.SECONDS_MAX * 1_000_000 * 1.1:  # default times may step beyond the bound
+        if not NEVER < entry.at < times.SECONDS_MAX * 1_000_000 * 1.1:  # default times may exceed SECONDS_MAX
             raise ValueError("a ledger's time is out of range")
 
 

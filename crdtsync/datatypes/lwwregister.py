@@ -1,6 +1,6 @@
-"""LWW-Register: one value; of concurrent writes the one with the greater (stamp, actor) stays, the same everywhere.
+"""Last-writer-wins register: among concurrent writes, the one with the greatest (timestamp, actor) wins.
 
-A register set to None holds None; a cleared one holds nothing.  Setting the value that it has is a write, too.
+A register set to None holds None, whereas a cleared one holds nothing. Setting the current value again is a write.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ CODE = b"l"
 
 
 def write(txn: Txn, place: Place, payload: bytes | None) -> None:
-    """Put a value, stamped after the one that it replaces; None deletes."""
+    """Store a value with a timestamp later than that of the value it replaces. A `payload` of None deletes."""
     image = txn.get(place.prefix)
     stamp = txn.stamp(row_latest(image)[0] if image is not None else 0)
     actor, seq = txn.next_event()
@@ -28,7 +28,7 @@ def write(txn: Txn, place: Place, payload: bytes | None) -> None:
 
 
 def compare_and_set(txn: Txn, place: Place, arguments: list[bytes]) -> bool:
-    """Write the second argument if the value equals the first; an empty register equals None.  Returns whether."""
+    """Write `new` if the value equals `expected`, and return whether it did. An empty register equals None."""
     expected, _ = arguments_of(arguments, "expected", "new")
     image = txn.get(place.prefix)
     if value([] if image is None else [(place.prefix, image)], 0) != expected:
@@ -38,14 +38,14 @@ def compare_and_set(txn: Txn, place: Place, arguments: list[bytes]) -> bool:
 
 
 def clear(txn: Txn, place: Place, nothing: None) -> None:
-    """Delete the value; no event when there is none."""
+    """Delete the value. Creates no event if the register is empty."""
     image = txn.get(place.prefix)
     if image is not None and not row_dead(image):
         write(txn, place, None)
 
 
 def value(rows: Sequence[Row], skip: int) -> Any:
-    """The value; None when there is none, too."""
+    """Return the value, or None if the register is empty."""
     for _, image in rows:
         payload = row_latest(image)[3]
         return None if payload is None else values.load(payload)

@@ -1,7 +1,7 @@
-"""Map: objects of any type under field names; it has no row of its own.
+"""Map: objects of any type under field names. The map itself has no row.
 
-A field exists while a row below it is live.  Its value is the value of the object in it; when objects of several types
-live there, after concurrent writes, it is a dict from type name to value.
+A field exists while it has a live row, and its value is that of the object in it. If concurrent writes left objects of
+several types in a field, its value is a dict from type name to value.
 """
 
 from __future__ import annotations
@@ -18,24 +18,24 @@ CODE = MAP
 
 
 def remove(txn: Txn, place: Place, field: bytes) -> None:
-    """Observed-remove of everything in a field; no event when it is not there."""
+    """Remove everything in a field (observed-remove). Creates no event if the field is absent."""
     remove_below(txn, place.field(field))
 
 
 def delete_field(txn: Txn, place: Place, field: bytes) -> None:
-    """As `remove`.  Raises KeyError when the field is not there."""
+    """Like `remove`, but raise KeyError if the field is absent."""
     if first_live(txn, place.field(field)) is None:
         raise KeyError(field.decode())
     remove(txn, place, field)
 
 
 def clear(txn: Txn, place: Place, nothing: None) -> None:
-    """Observed-remove of everything in all fields."""
+    """Remove everything in all fields (observed-remove)."""
     remove_below(txn, place.prefix)
 
 
 def by_field(rows: Sequence[Row], skip: int) -> Iterator[tuple[bytes, list[Row], int]]:
-    """(field, its rows, length of their common prefix up to before the type byte) for the rows of one map."""
+    """Group the rows of a map by field. Yields (field, its rows, offset of the type byte in their row keys)."""
     for field, below in groupby(rows, lambda row: row[0][skip : row[0].index(0, skip)]):
         yield field, list(below), skip + len(field) + 1
 

@@ -1,6 +1,6 @@
-"""MV-Register: keeps every value that no later write has seen, for a person or a program to resolve.
+"""Multi-value register: keeps all concurrently written values, for the application to resolve.
 
-Its value is the list of those values, ordered by their canonical bytes; equal values written concurrently are one.
+Its value is the list of those values, ordered by their canonical encoding and without duplicates.
 """
 
 from __future__ import annotations
@@ -20,27 +20,27 @@ CODE = b"v"
 
 
 def write(txn: Txn, place: Place, payload: bytes | None) -> None:
-    """Replace all values seen here by one; None: by nothing."""
+    """Replace all locally visible values with one, or with none if `payload` is None."""
     actor, seq = txn.next_event()
     txn.put(place.prefix, values_set(txn.get(place.prefix), actor, seq, payload))
 
 
 def resolve(txn: Txn, place: Place, payload: bytes) -> None:
-    """As `write`, but no event when this value stands alone already."""
+    """Like `write`, but create no event if this is already the only value."""
     image = txn.get(place.prefix)
     if image is None or row_payloads(image) != [payload]:
         write(txn, place, payload)
 
 
 def clear(txn: Txn, place: Place, nothing: None) -> None:
-    """Remove all values seen here; no event when there is none."""
+    """Remove all locally visible values. Creates no event if the register is empty."""
     image = txn.get(place.prefix)
     if image is not None and not row_dead(image):
         write(txn, place, None)
 
 
 def value(rows: Sequence[Row], skip: int) -> list[Any]:
-    """The values that stand beside each other."""
+    """Return the concurrent values."""
     return [values.load(payload) for _, image in rows for payload in dict.fromkeys(row_payloads(image))]
 
 

@@ -1,4 +1,4 @@
-"""OR-Set: a set whose elements come and go; one presence row per element, add wins over a concurrent removal."""
+"""OR-Set (observed-remove set), with one presence row per element. An add wins over a concurrent removal."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ CODE = b"o"
 
 
 def discard(txn: Txn, place: Place, element: bytes) -> None:
-    """Remove an element if it is present; no event if not."""
-    _take(txn, place, element)
+    """Remove an element. Creates no event if it is absent."""
+    _remove_element(txn, place, element)
 
 
 def remove(txn: Txn, place: Place, element: bytes) -> None:
-    """Remove an element.  Raises KeyError when it is absent."""
-    if not _take(txn, place, element):
+    """Remove an element. Raises KeyError when it is absent."""
+    if not _remove_element(txn, place, element):
         raise KeyError(values.load(element))
 
 
-def _take(txn: Txn, place: Place, element: bytes) -> bool:
+def _remove_element(txn: Txn, place: Place, element: bytes) -> bool:
     rowkey = place.element(element)
     image = txn.get(rowkey)
     if image is None or row_dead(image):
@@ -35,7 +35,7 @@ def _take(txn: Txn, place: Place, element: bytes) -> bool:
 
 
 def clear(txn: Txn, place: Place, nothing: None) -> None:
-    """Remove every element seen here."""
+    """Remove every locally visible element."""
     remove_below(txn, place.prefix)
 
 

@@ -1,7 +1,7 @@
-"""PN-Counter: a sum that goes up and down; one cell per actor with all its steps up and all its steps down.
+"""PN-Counter: a sum that can rise and fall, with one cell per actor for its total increments and decrements.
 
-Both sums of a cell hold up to 2^63 - 1.  A reset writes into every live cell how much of it has been seen; increments
-that it has not seen survive it.
+Each of a cell's two totals holds up to 2^63 - 1. A reset records in every live cell how much of it was observed, so
+concurrent increments survive.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ CODE = b"p"
 
 
 def add(txn: Txn, place: Place, step: int) -> None:
-    """Add `step` (not 0, magnitude up to STEP_MAX) to the own cell.  Raises CounterOverflow."""
+    """Add `step` (non-zero, magnitude up to STEP_MAX) to this actor's cell. Raises CounterOverflow."""
     actor, seq = txn.next_event()
     rowkey = place.cell(actor)
     try:
@@ -31,13 +31,13 @@ def add(txn: Txn, place: Place, step: int) -> None:
 
 
 def add_and_get(txn: Txn, place: Place, step: int) -> int:
-    """As `add`; returns the new sum."""
+    """Add `step` and return the counter's new value."""
     add(txn, place, step)
     return value(list(rows_below(txn, place.prefix)), 0)
 
 
 def reset(txn: Txn, place: Place, nothing: None) -> None:
-    """Write the base of every live cell: the sum becomes 0, and what others add meanwhile stays."""
+    """Set the counter to 0 by recording a base in every live cell. Concurrent changes survive."""
     remove_below(txn, place.prefix)
 
 

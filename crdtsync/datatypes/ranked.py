@@ -1,4 +1,4 @@
-"""Ranked register: of all values written, the one with the greatest rank wins.  And three thin forms of it.
+"""Ranked register, in which the value with the greatest rank wins, and three variants of it.
 
     rankedregister   the caller gives the rank; a write with the rank of the present value replaces it
     maxregister      the value is its own rank
@@ -6,8 +6,8 @@
     fwwregister      the rank is the time of the write, and the earliest wins
 
 The state is one multi-value row, so there is no join of its own: a write replaces the values that it has seen only if
-it beats them, concurrent values stay side by side, and reading picks the winner.  Concurrent values of equal rank are
-ordered by their canonical bytes.  A payload is [rank, value], or the value alone where it is its own rank.
+it beats them, concurrent values stay side by side, and reading picks the winner. Concurrent values of equal rank are
+ordered by their canonical bytes. A payload is [rank, value], or the value alone where it is its own rank.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ KINDS: dict[type, int] = {
 
 
 def order_of(rank: Any) -> tuple[int, Any]:
-    """A sort key under which all ranks are comparable.  Raises InvalidValue for what has no order."""
+    """Return a sort key under which all ranks are comparable. Raises InvalidValue for an unordered type."""
     kind = KINDS.get(type(rank))
     if kind is None:
         raise InvalidValue(
@@ -50,15 +50,15 @@ def order_of(rank: Any) -> tuple[int, Any]:
 
 
 def _comparable(one: tuple[int, Any], other: tuple[int, Any]) -> bool:
-    """Whether two results of `order_of` are of the same kinds."""
+    """Return whether two results of `order_of` have the same kinds."""
     return one[0] == other[0] and (one[0] != KINDS[tuple] or all(map(_comparable, one[1], other[1])))
 
 
 class Ranked:
-    """One form of the ranked register."""
+    """One variant of the ranked register."""
 
     def __init__(self, name: str, code: bytes, *, least: bool, paired: bool) -> None:
-        """`least`: the least rank wins.  `paired`: a payload holds a rank beside the value."""
+        """Define a variant. With `least`, the lowest rank wins. With `paired`, a payload is [rank, value]."""
         self._least, self._paired = least, paired
         run = self._set_alone if not paired else self._set_first if least else self._set_ranked
         self.set = Verb(f"{name}.set", run, ARGUMENTS if paired else VALUE)
@@ -85,32 +85,32 @@ class Ranked:
     def _set_first(self, txn: Txn, place: Place, arguments: list[bytes]) -> bool:
         _, at = arguments_of(arguments, "value", "at")
         if at is None and self._winner(txn.get(place.prefix + TAIL)) is not None:
-            return False  # it was written before, whatever the clocks say
+            return False  # the stored value was written first, regardless of clock skew
         rank = times.datetime_of(txn.now_us() if at is None else times.instant_us(at))
         return self._offer(txn, place, rank, PAIR + values.encode(rank) + arguments[0])
 
     def _set_with_ttl(self, txn: Txn, place: Place, arguments: list[bytes]) -> None:
-        """The arguments of `set`, then seconds; a write that loses leaves the deadline alone."""
+        """Run `set` with a time to live in seconds as last argument. A losing write leaves the deadline unchanged."""
         arguments_of(arguments, *(("value", "rank or time") if self._paired else ("value",)), "ttl")
         if self.set.run(txn, place, arguments[:2] if self._paired else arguments[0]):
             expiry.expire(txn, place, arguments[-1])
 
     def _offer(self, txn: Txn, place: Place, rank: Any, payload: bytes) -> bool:
-        """Write a payload unless the present one beats it; returns whether it is the winner now."""
+        """Write a payload unless the stored one beats it. Returns whether `payload` is now the winner."""
         order, rowkey = order_of(rank), place.prefix + TAIL
         winner = self._winner(txn.get(rowkey))
         if winner is not None:
             present = self._entry(winner)[0]
-            standing = order_of(present)
-            if not _comparable(order, standing):
+            present_order = order_of(present)
+            if not _comparable(order, present_order):
                 raise InvalidValue(
                     f"The {self.type.name} {place.name!r} holds {present!r:.60}; {rank!r:.60} does not compare to it.",
                     hint="Use ranks of one kind, or clear the register first.",
                 )
-            if order == standing:
+            if order == present_order:
                 wins = self._paired and not self._least and payload != winner
             else:
-                wins = (order < standing) == self._least
+                wins = (order < present_order) == self._least
             if not wins:
                 return payload == winner
         put_value(txn, rowkey, payload)
@@ -128,7 +128,7 @@ class Ranked:
     # -- reading
 
     def _entry(self, payload: bytes) -> tuple[Any, Any]:
-        """(rank, value)."""
+        """Decode a payload to (rank, value)."""
         stored = values.load(payload)
         return (stored[0], stored[1]) if self._paired else (stored, stored)
 

@@ -1,10 +1,10 @@
 """Records: a mapping written to a map, field by field.
 
-A nested mapping becomes a nested map, and any other value a last-write-wins register.  A field that already holds the
-value makes no event.  A register and a map replace each other, as in a dict.  A field of any other type (a counter, a
+A nested mapping becomes a nested map, and any other value a last-write-wins register. A field that already holds the
+value makes no event. A register and a map replace each other, as in a dict. A field of any other type (a counter, a
 set, ...) is never overwritten by accident: it accepts the value that it has, and raises FieldTypeError for another.
 
-A map without fields does not exist, so an empty mapping is stored as a register that holds `{}`.  That placeholder
+A map without fields does not exist, so an empty mapping is stored as a register that holds `{}`. That placeholder
 gives way to a map in the same field: a write inside the field removes it, and beside a concurrent map it is not shown.
 """
 
@@ -26,7 +26,7 @@ EMPTY = values.encode({})
 
 
 class Records:
-    """The verbs of records.  They look at fields of every type, so they are given the registry's types."""
+    """The operations on records. They inspect fields of every type, so they receive the registry's types."""
 
     def __init__(self, types: Mapping[bytes, TypeInfo]) -> None:
         self._types = types
@@ -36,7 +36,7 @@ class Records:
         self.retain = Verb("map.retain", _retain, ARGUMENTS, writes=False, bulk=True)
 
     def _assign(self, txn: Txn, place: Place, payload: bytes) -> None:
-        """Make a field a register with this value, and the fields around it maps."""
+        """Store a value in a field as a register, and turn the enclosing fields into maps."""
         for level in place.levels[:0:-1]:
             self._make_room(txn, level, MAP, None)
         if place.levels and not self._make_room(txn, place.levels[0], lwwregister.CODE, payload):
@@ -53,7 +53,10 @@ class Records:
             self._assign(txn, register, EMPTY)
 
     def _make_room(self, txn: Txn, level: bytes, code: bytes, payload: bytes | None) -> bool:
-        """Remove from a field what type `code` replaces.  False: another type there has the value `payload` already."""
+        """Remove from a field the objects that type `code` replaces.
+
+        Returns False if an object of another type in the field already has the value `payload`.
+        """
         codes = list(_codes_in(txn, level))
         for other in codes:
             if other == code:
@@ -74,12 +77,12 @@ class Records:
 
 
 def is_placeholder(image: bytes | None) -> bool:
-    """Whether the row of a register holds `{}`."""
+    """Return whether a register's row holds `{}`."""
     return image is not None and row_latest(image)[3] == EMPTY
 
 
 def _codes_in(txn: Txn, level: bytes) -> Iterator[bytes]:
-    """Type bytes of the objects that are live in a field."""
+    """Yield the type bytes of the live objects in a field."""
     after = b""
     while (rowkey := first_live(txn, level, after)) is not None:
         code = rowkey[len(level) : len(level) + 1]
@@ -88,7 +91,7 @@ def _codes_in(txn: Txn, level: bytes) -> Iterator[bytes]:
 
 
 def _retain(txn: Txn, place: Place, arguments: list[bytes]) -> None:
-    """Remove every field of a map but those named."""
+    """Remove every field of a map except those named."""
     names = [values.load(argument) for argument in arguments]
     if not all(type(name) is str for name in names):
         raise InvalidValue("The arguments of map.retain are field names.", hint="")
@@ -100,7 +103,7 @@ def _retain(txn: Txn, place: Place, arguments: list[bytes]) -> None:
 
 
 def single(objects: dict[str, Any], default: Any = None) -> Any:
-    """The value of a key or field from {type name: value}: that dict itself only where several types share the name."""
+    """Reduce {type name: value} to the value of a key or field. Returns the dict itself if it has several types."""
     if MAP_NAME in objects and objects.get(lwwregister.NAME) == {}:
         objects = {name: value for name, value in objects.items() if name != lwwregister.NAME}
     return objects if len(objects) > 1 else next(iter(objects.values()), default)

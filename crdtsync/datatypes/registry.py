@@ -1,4 +1,7 @@
-"""The only list of data types: types by name and by type byte, verbs by name, and the value of a map."""
+"""The registry of data types (by name and by type byte) and of operations (by name).
+
+Reading a map's value needs every type, so that is here too.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +37,7 @@ from crdtsync.rows.packed import Row
 
 
 def map_value(rows: Sequence[Row], skip: int) -> dict[str, Any]:
-    """A map as a plain dict: {field: value}, or {field: {type name: value}} where several types live on one field."""
+    """Return a map as a dict: {field: value}, or {field: {type name: value}} where a field has several types."""
     plain = {}
     for field, below, start in map.by_field([row for row in rows if not row_dead(row[1])], skip):
         plain[field.decode()] = single(meanings_of(below, start))
@@ -42,7 +45,7 @@ def map_value(rows: Sequence[Row], skip: int) -> dict[str, Any]:
 
 
 def meanings_of(rows: Sequence[Row], start: int) -> dict[str, Any]:
-    """{type name: value} of the objects whose type byte stands at `start` in their row keys."""
+    """Return {type name: value} for the objects whose type byte is at offset `start` of their row keys."""
     return {
         TYPES[code].name: TYPES[code].plain(list(below), start + 1)
         for code, below in groupby(rows, lambda row: row[0][start : start + 1])
@@ -73,12 +76,15 @@ _ALL = (
 )
 TYPES.update((info.code, info) for info in _ALL)
 BY_NAME = {info.name: info for info in _ALL if not info.system}  # the types that users can name
-UNTYPED = {verb.name: verb for verb in (DELETE, DELETE_STEP, expiry.EXPIRE)}  # for a place of any type, or none
+UNTYPED = {verb.name: verb for verb in (DELETE, DELETE_STEP, expiry.EXPIRE)}  # valid for any place, typed or not
 VERBS = {verb.name: verb for info in BY_NAME.values() for verb in info.verbs} | UNTYPED
 
 
 def everything_under(key: str, type: str | None = None) -> Place:
-    """Where `DELETE` removes all objects of a key, or the one of a type.  Raises InvalidKey, InvalidValue."""
+    """Return the place at which `DELETE` removes all objects of a key, or only the one of `type`.
+
+    Raises InvalidKey or InvalidValue.
+    """
     prefix = check_name(key) + b"\0"
     if type is None:
         return Place(key, (), b"", prefix, ())

@@ -1,4 +1,4 @@
-"""Deleting a key, a field or an object: at once, or in steps when it has more rows than one batch may."""
+"""Deletion of a key, a field or an object: atomically, or in steps if it is too large for one batch."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ from crdtsync.rows import values
 from crdtsync.rows.keys import Place
 from crdtsync.rows.txn import ROW_BYTES, SLICE, VALUE, Txn, Verb, bound_of, remove_below, remove_row
 
-STEP_BYTES = 128 * 1024  # of tombstones that one step writes, about
+STEP_BYTES = 128 * 1024  # approximate size of the tombstones that one step writes
 
 
 def delete_step(txn: Txn, place: Place, payload: bytes) -> bytes | None:
-    """Remove some rows behind a cursor (None: the beginning).  Returns the next cursor, or None at the end."""
+    """Remove some rows after a cursor (None to start). Returns the next cursor, or None when done."""
     cursor = values.load(payload)
     if cursor is not None and type(cursor) is not bytes:
-        raise InvalidValue("The argument of delete_step is None, or what the step before returned.", hint="")
+        raise InvalidValue("The argument of delete_step must be None or the previous step's result.", hint="")
     return remove_some(txn, place.prefix, cursor)
 
 
 def remove_some(txn: Txn, prefix: bytes, cursor: bytes | None) -> bytes | None:
-    """As `delete_step`, for the rows below a prefix."""
+    """Like `delete_step`, for the rows under a prefix."""
     rows, size = txn.scan(prefix, b"" if cursor is None else prefix + cursor, SLICE), 0
     budget = min(STEP_BYTES, bound_of(txn) // 2)
     for rowkey, image in rows:
@@ -40,7 +40,7 @@ DELETE_STEP = Verb("delete_step", delete_step, VALUE, writes=False, bulk=True, r
 
 
 def removed_by(verb: Verb, place: Place, argument: Any) -> Place | None:
-    """The place that an operation empties, if that is all it does; DELETE_STEP there has the same effect."""
+    """Return the place that an operation empties if it does nothing else, so DELETE_STEP can replace it; or None."""
     if verb in (map.REMOVE, map.DELETE_FIELD):
         return place.slot(argument)
     return place if verb in (DELETE, map.CLEAR, orset.CLEAR, pncounter.RESET) else None

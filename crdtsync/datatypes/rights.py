@@ -1,13 +1,13 @@
-"""How the rights of a bounded counter move between nodes.  It needs no message: requests are rows.
+"""Rebalancing of a bounded counter's rights between nodes. Requests are replicated rows, not messages.
 
-A request is a system row whose tail is the counter's prefix and a node's name, with the payload
-[amount, since, until], times in microseconds.  A node that sees one change runs `rebalance` on that counter:
+A request is a system row whose tail is the counter's prefix and a node's name, with the payload [amount, since, until],
+times in microseconds. A node that sees a request change runs `rebalance` on that counter:
 
-- An amount above 0 is needed at once.  Such requests are served oldest first, with all that the giver has, so two nodes
-  that each need more than half do not pass their rights back and forth.
-- An amount of 0 only draws attention, ahead of need: a node with more than an equal share tops up the reachable nodes
-  that hold less than half a share.  These rows are also the index of all bounded counters of a bucket.
-- LEAVING says that the node wants no rights.
+- An amount above 0 is needed now. Such requests are served oldest first, with all that the giver has, so two nodes that
+  each need more than half do not pass their rights back and forth.
+- An amount of 0 only triggers proactive rebalancing: a node with more than an equal share tops up the reachable nodes
+  that hold less than half a share. These rows are also the index of all bounded counters of a bucket.
+- LEAVING means that the node wants no rights.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ from crdtsync.rows.txn import Txn, first_live, put_value, remove_below, rows_bel
 CODE = b"W"
 HEAD = SYSTEM + CODE + bytes([VALUES])
 LEAVING = -1
-LINKED_MAX = 32  # members up to which, by default, each has a link to every other that it can reach
-VALID_US = 30 * 1_000_000  # of a request whose node does not withdraw it; far more than clocks usually differ
+LINKED_MAX = 32  # up to this cluster size, the default topology is a full mesh
+VALID_US = 30 * 1_000_000  # lifetime of a request that is not withdrawn; far above the usual clock skew
 
 
 class Request(NamedTuple):
-    """What one node wants of one counter."""
+    """One node's request for rights to one counter."""
 
     amount: int = 0
     since: int = 0
@@ -39,29 +39,29 @@ class Request(NamedTuple):
 
 
 def requests_of(txn: Txn, place: Place) -> dict[str, Request]:
-    """The requests for a counter, by node name."""
+    """Return the requests for a counter, by node name."""
     head = HEAD + place.prefix
     found = ((rowkey[len(head) :].decode(), siblings(image)) for rowkey, image in rows_below(txn, head))
     return {name: Request(*max(payloads)) for name, payloads in found if payloads}
 
 
 def request(txn: Txn, place: Place, amount: int) -> None:
-    """Write this node's request.  One that is repeated keeps its turn."""
-    now, known = txn.now_us(), requests_of(txn, place).get(txn.node, Request())
-    since = known.since if known.amount > 0 and known.until > now else now
+    """Write this node's request. A repeated request keeps its position in the queue."""
+    now, stored = txn.now_us(), requests_of(txn, place).get(txn.node, Request())
+    since = stored.since if stored.amount > 0 and stored.until > now else now
     put_value(txn, HEAD + place.prefix + txn.node.encode(), values.encode([amount, since, now + VALID_US]))
 
 
 def register(txn: Txn, place: Place) -> None:
-    """Before an increment: enter the counter into the index.  Entries from before a deletion are about to go."""
+    """Add the counter to the index before an increment. Entries that predate a deletion are about to be removed."""
     if escrow.OWN not in escrow.Accounts.of(txn, place).live or first_live(txn, HEAD + place.prefix) is None:
         request(txn, place, 0)
 
 
 def rebalance(txn: Txn, place: Place, members: Collection[str], reachable: Collection[str]) -> escrow.Accounts:
-    """Give away what other members need, or will; returns the accounts after that.
+    """Transfer rights that other members need now or soon, and return the resulting accounts.
 
-    `members` includes this node.  Only `reachable` members are given what they have not asked for.
+    `members` includes this node. Only `reachable` members receive rights that they did not request.
     """
     accounts, me, now = escrow.Accounts.of(txn, place), txn.node, txn.now_us()
     if accounts.live <= {escrow.TRANSFERS}:  # deleted; a transfer that raced with that must not keep the key alive
@@ -75,11 +75,11 @@ def rebalance(txn: Txn, place: Place, members: Collection[str], reachable: Colle
             escrow.transfer(txn, place, me, receiver, amount)
             rights.update({me: -amount, receiver: amount})
 
-    def within_reach(asker: str) -> int:
-        """What can be gathered.  A request for more must not drain the nodes that could still sell."""
+    def within_reach(requester: str) -> int:
+        """Return how much `requester` can gather. A larger request must not drain nodes that could still spend."""
         if len(members) > LINKED_MAX:
             return accounts.value
-        return min(accounts.value, sum(rights[name] for name in {me, asker, *reachable}))
+        return min(accounts.value, sum(rights[name] for name in {me, requester, *reachable}))
 
     keep = 0
     for name, wanted in sorted(requests.items(), key=lambda item: (item[1].since, item[0])):
@@ -96,13 +96,13 @@ def rebalance(txn: Txn, place: Place, members: Collection[str], reachable: Colle
 
 
 def runs_low(accounts: escrow.Accounts, node: str, members: Collection[str], reachable: Collection[str]) -> bool:
-    """Whether a reachable member would top a node up if its attention were drawn."""
+    """Return whether a request from `node` would make a reachable member top it up."""
     share, rights = accounts.value // len(members), accounts.rights
     return 2 * rights[node] < share and any(rights[name] > share for name in reachable)
 
 
 def hand_over(txn: Txn, place: Place, receiver: str) -> None:
-    """Give all rights of this node to another, and ask for no more.  Its open reservations are released."""
+    """Release this node's open reservations, transfer all its rights to `receiver`, and decline further rights."""
     reservations.release_all(txn, place)
     mine = escrow.Accounts.of(txn, place).rights[txn.node]
     if mine > 0:
@@ -111,12 +111,12 @@ def hand_over(txn: Txn, place: Place, receiver: str) -> None:
 
 
 def value(rows: Sequence[Row], skip: int) -> list[str]:
-    """The keys of the counters, as a rescue file shows them."""
+    """Return the keys of the counters, for rescue files."""
     return sorted({parse(rowkey[len(HEAD) :]).name for rowkey, _ in rows})
 
 
 def check(tail: bytes, payloads: list[Any]) -> None:
-    """Validate a row from elsewhere."""
+    """Validate a row from a peer or a file."""
     check_name(parse(tail[1:]).tail.decode(), "A node name")
     if tail[0] != VALUES or any(type(each) is not list or list(map(type, each)) != [int] * 3 for each in payloads):
         raise ValueError("malformed request for rights")

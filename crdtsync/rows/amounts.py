@@ -1,4 +1,4 @@
-"""Steps of counters, checked the same way whoever asks: a handle, or a request from the network."""
+"""Validation of counter increments (steps), shared by handles and network requests."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from crdtsync.errors import CounterOverflow, InvalidValue, NegativeStep
 STEP_MAX = 2**63 - 1
 
 
-def check_step(n: Any, least: int = -STEP_MAX) -> int:
-    """A step that is not simply a positive int: whatever counts as an integer, but bool.
+def check_step(n: Any, minimum: int = -STEP_MAX) -> int:
+    """Return a counter step as an int. Accepts any integer type except bool.
 
-    Raises InvalidValue, CounterOverflow, and NegativeStep below `least`.
+    Raises InvalidValue, CounterOverflow, or NegativeStep if the step is below `minimum`.
     """
     if isinstance(n, bool) or not hasattr(type(n), "__index__"):
         raise InvalidValue(
@@ -21,15 +21,15 @@ def check_step(n: Any, least: int = -STEP_MAX) -> int:
         )
     step = operator.index(n)
     if not -STEP_MAX <= step <= STEP_MAX:
-        raise CounterOverflow("A counter's step is beyond 2^63 - 1.", hint="Take several steps.")
-    if step < least:
+        raise CounterOverflow("A counter's step exceeds 2^63 - 1.", hint="Split it into smaller steps.")
+    if step < minimum:
         raise NegativeStep(f"A gcounter cannot go down by {-step}.")
     return step
 
 
 def check_amount(n: Any) -> int:
-    """An amount of a bounded counter: a step of 0 or more.  Raises as `check_step`."""
+    """Return a bounded counter's amount, which must be 0 or more, as an int. Raises like `check_step`."""
     amount = check_step(n)
     if amount < 0:
-        raise NegativeStep(f"The amount is {amount}.", hint="Give increment and decrement an amount of 0 or more.")
+        raise NegativeStep(f"The amount is {amount}.", hint="Pass 0 or more to increment and decrement.")
     return amount

@@ -1,7 +1,7 @@
 """Conversion of ordinary Python objects to the exact types that `values` stores.
 
 An Enum becomes its value; a subclass of a storable type, or a numpy scalar, its base type; a Mapping, dataclass,
-msgspec Struct or pydantic model a dict.  A conversion that would lose precision is refused.
+msgspec Struct or pydantic model a dict. A conversion that would lose precision is refused.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ FINE_UNITS = ("ns", "ps", "fs", "as")  # numpy's units of time below a microseco
 
 
 class Unstorable(Exception):
-    """A value cannot be stored.  Each container adds its step to `steps` as the exception passes, innermost first."""
+    """A value cannot be stored. While it propagates, each enclosing container appends its index or key to `steps`."""
 
     def __init__(self, what: str, why: str = "", hint: str | None = None) -> None:
         super().__init__(what)
@@ -29,13 +29,13 @@ class Unstorable(Exception):
 
 
 def type_name(value: Any) -> str:
-    """The name of a value's type, with its module unless it is built in."""
+    """Return the name of a value's type, qualified by its module unless it is built in."""
     kind = type(value)
     return kind.__name__ if kind.__module__ == "builtins" else f"{kind.__module__}.{kind.__qualname__}"
 
 
 def coerce(value: Any) -> Any:
-    """What is stored for an object whose own type is not storable.  Items of containers are not converted.
+    """Convert an object of a non-storable type to a storable one. Items of containers are not converted.
 
     Raises Unstorable.
     """
@@ -50,7 +50,7 @@ def coerce(value: Any) -> Any:
     numpy = sys.modules.get("numpy")  # a numpy scalar implies that numpy is imported
     if isinstance(value, getattr(numpy, "generic", ())):
         return _numpy_scalar(value)
-    if type(value).__module__.startswith("pydantic") and hasattr(value, "unicode_string"):  # HttpUrl and its kin
+    if type(value).__module__.startswith("pydantic") and hasattr(value, "unicode_string"):  # HttpUrl and similar types
         return str(value)
     fields = fields_of(value)
     if fields is None:
@@ -63,7 +63,7 @@ def _unstorable(value: Any, why: str = "", hint: str | None = None) -> Unstorabl
 
 
 def _exact(value: Any, base: Any) -> Any:
-    """`base`, if it equals the object that it was made from: pandas keeps nanoseconds in its subclasses."""
+    """Return `base` if it equals `value`, which it was converted from. pandas subclasses can hold nanoseconds."""
     if value != base:
         raise _unstorable(value, f"a {type(base).__name__} cannot hold {value} exactly", "Round it to microseconds.")
     return base
@@ -87,7 +87,7 @@ def _mapping(value: Mapping[Any, Any]) -> dict[Any, Any]:
     return plain
 
 
-# The base type's own method is used where a subclass may override str() or int().  A datetime is also a date.
+# The base type's own method is used where a subclass may override str() or int(). A datetime is also a date.
 _BASES: tuple[tuple[Any, Callable[[Any], Any]], ...] = (
     (str, str.__str__),
     (int, int.__int__),
@@ -122,7 +122,7 @@ def _numpy_scalar(value: Any) -> Any:
 
 
 def _numpy_time(value: Any) -> Any:
-    """A datetime64 or timedelta64.  `item()` returns a bare int for units and ranges that Python's types lack."""
+    """Convert a datetime64 or timedelta64. `item()` returns an int for units and ranges that Python's types lack."""
     item = value.item()
     if item is None:
         raise _unstorable(value, "NaT does not equal itself", "Use None, or leave the value out.")

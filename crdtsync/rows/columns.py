@@ -1,7 +1,7 @@
-"""Columns of bulk calls: what callers give as lists or arrays, as the buffers that the kernels take.
+"""Conversion between the lists or arrays of bulk calls and the buffers that the kernels take.
 
-Loaded by the first bulk call, since it needs numpy.  A bad entry is refused by its column's name, its place in it, and
-what it is: "keys[17] ('') is empty".
+This module needs numpy, so the first bulk call imports it. An error names the column, the index and the invalid entry:
+"keys[17] ('') is empty".
 """
 
 from __future__ import annotations
@@ -26,33 +26,33 @@ Array = NDArray[Any]
 
 
 class Texts:
-    """A column of texts, laid out as in Arrow: text i is `data[offsets[i]:offsets[i + 1]]`, in UTF-8.
+    """A column of strings in Arrow's layout: string i is `data[offsets[i]:offsets[i + 1]]`, in UTF-8.
 
-    `offsets` (int64) has one entry more than there are texts.  pyarrow takes both as they are: a LargeStringArray.
+    `offsets` (int64) has one more entry than there are strings. pyarrow can wrap both buffers as a LargeStringArray.
     """
 
     __slots__ = ("data", "offsets")
 
     def __init__(self, offsets: Any, data: Any) -> None:
-        """`offsets`: integers, ascending; `data`: anything with a buffer of bytes.  Raises InvalidValue.
+        """Wrap ascending integer `offsets` and `data`, any buffer of bytes. Raises InvalidValue.
 
-        What the texts are is looked at by the call that takes the column.
+        The strings themselves are validated by the call that receives the column.
         """
-        self.offsets: Int64s = _plain(np.asarray(offsets), "offsets", np.int64)
+        self.offsets: Int64s = _as_int64(np.asarray(offsets), "offsets", np.int64)
         self.data: Bytes = np.frombuffer(data, np.uint8)
         if not len(self.offsets):
-            raise InvalidValue("offsets is empty; it has one entry more than there are texts.", hint="")
+            raise InvalidValue("offsets is empty; it needs one more entry than there are texts.", hint="")
 
     @property
     def buffers(self) -> tuple[Int64s, Bytes]:
-        """What the kernels take."""
+        """The (offsets, data) pair that the kernels take."""
         return self.offsets, self.data
 
     def __len__(self) -> int:
         return len(self.offsets) - 1
 
     def tolist(self) -> list[str]:
-        """The texts."""
+        """Return the strings as a list."""
         data, ends = self.data.tobytes(), self.offsets.tolist()
         return [data[start:end].decode() for start, end in pairwise(ends)]
 
@@ -61,13 +61,13 @@ class Texts:
 
 
 class Packed(NamedTuple):
-    """A column of canonical bytes, laid out in the same way."""
+    """A column of canonically encoded values, in the same layout as `Texts`."""
 
     offsets: Int64s
     data: Bytes
 
     def tolist(self) -> list[bytes]:
-        """The entries."""
+        """Return the encoded values as a list."""
         data, ends = self.data.tobytes(), self.offsets.tolist()
         return [data[start:end] for start, end in pairwise(ends)]
 
@@ -76,14 +76,14 @@ Arguments = Int64s | Packed
 
 
 class Columns(NamedTuple):
-    """Some objects of one type, in the order of their keys: `values[i]` is the value of the one under key i."""
+    """Objects of one type, in key order: `values[i]` is the value of the object under key i."""
 
     keys: Texts
     values: Array
 
 
-def _plain(array: Array, what: str, dtype: type) -> Array:
-    """A contiguous column of integers as int64.  Raises InvalidValue."""
+def _as_int64(array: Array, what: str, dtype: type) -> Array:
+    """Return an integer column as a contiguous int64 array. Raises InvalidValue."""
     if array.ndim != 1 or array.dtype.kind not in "iu":
         raise InvalidValue(
             f"{what} is an array of {array.dtype} with {array.ndim} dimensions; it must be a column of integers.",
@@ -92,18 +92,18 @@ def _plain(array: Array, what: str, dtype: type) -> Array:
     return np.require(array, dtype, ["C", "A"])
 
 
-def _listed(column: Any, what: str) -> list[Any]:
-    """A column as a list of Python objects.  Raises InvalidValue."""
+def _as_list(column: Any, what: str) -> list[Any]:
+    """Return a column as a list of Python objects. Raises InvalidValue."""
     if type(column) is list:
         return column
     if isinstance(column, (str, bytes, bytearray, dict, set)) or not isinstance(column, Iterable):
         raise InvalidValue(
-            f"{what} is of type {type(column).__name__}; it must be a column.", hint="A list or an array is one."
+            f"{what} is of type {type(column).__name__}; it must be a column.", hint="Pass a list or an array."
         )
     if _is_masked(column):
         raise InvalidValue(
-            f"{what} is a masked array; what is masked would be written, too.",
-            hint="Leave those entries out of all columns, or give what stands in their place: column.filled(value).",
+            f"{what} is a masked array; the masked entries would be written too.",
+            hint="Drop those entries from all columns, or replace them with column.filled(value).",
         )
     if hasattr(column, "__array__"):
         array = np.asarray(column)
@@ -114,31 +114,31 @@ def _listed(column: Any, what: str) -> list[Any]:
 
 
 def _is_masked(column: Any) -> bool:
-    """Whether it is one of numpy's masked arrays; numpy loads what they are, in 30 ms, when first asked."""
+    """Return whether `column` is a masked array. `np.ma` is checked last, because its lazy import takes 30 ms."""
     return isinstance(column, np.ndarray) and type(column) is not np.ndarray and isinstance(column, np.ma.MaskedArray)
 
 
 def _objects(array: Array, what: str) -> list[Any]:
-    """What `tolist` makes of an array.  Raises InvalidValue for times that Python's types cannot hold exactly."""
-    listed = cast("list[Any]", array.tolist())
-    if array.dtype.kind in "mM":  # `tolist` makes bare numbers of units and ranges that Python's types lack
+    """Return `array.tolist()`. Raises InvalidValue for times that Python's types cannot hold exactly."""
+    entries = cast("list[Any]", array.tolist())
+    if array.dtype.kind in "mM":  # `tolist` returns ints for units and ranges that Python's types lack
         if np.datetime_data(array.dtype)[0] in FINE_UNITS:
             coarse = array.astype(f"{array.dtype.kind}8[us]")
             exact = (coarse == array).tolist()
-            listed = [new if same else old for new, old, same in zip(coarse.tolist(), listed, exact, strict=True)]
-        for number, entry in enumerate(listed):
+            entries = [new if same else old for new, old, same in zip(coarse.tolist(), entries, exact, strict=True)]
+        for number, entry in enumerate(entries):
             if type(entry) is int:
                 raise InvalidValue(
                     f"{what}[{number}] ({array[number]}) is a {array.dtype} that Python's datetime cannot hold.",
-                    hint=f'Round them with column.astype("{array.dtype.kind}8[us]"), or give numbers.',
+                    hint=f'Round them with column.astype("{array.dtype.kind}8[us]"), or pass numbers.',
                 )
-    return listed
+    return entries
 
 
-def _at(what: str, number: int, entry: Any) -> str:
+def _describe(what: str, number: int, entry: Any) -> str:
     try:
         shown = reprlib.repr(entry)
-    except ValueError:  # Python does not write out an int of more than 4,300 digits
+    except ValueError:  # Python refuses to format an int of more than 4,300 digits
         shown = f"an {type(entry).__name__} too long to write out"
     return f"{what}[{number}] ({shown})"
 
@@ -146,24 +146,24 @@ def _at(what: str, number: int, entry: Any) -> str:
 # ---- keys
 
 
-def keys_of(column: Any, most: int = NAME_MAX) -> Texts:
-    """A column of keys: Texts, or a list or array of str; arrays of fixed-width bytes ("S") hold UTF-8.
+def keys_of(column: Any, bytes_max: int = NAME_MAX) -> Texts:
+    """Validate a column of keys: Texts, or a list or array of str. Fixed-width bytes arrays ("S") must hold UTF-8.
 
-    Raises InvalidKey for a key that may not be one, InvalidValue for what is no column.
+    Raises InvalidKey for an invalid key, and InvalidValue if `column` is not a column.
     """
     if isinstance(column, Texts):
-        return _checked(column, most)
-    listed = _listed(column, "keys")
+        return _check_texts(column, bytes_max)
+    entries = _as_list(column, "keys")
     if isinstance(column, np.ndarray) and column.dtype.kind == "S":
-        return _checked(Texts(_ends(listed), b"".join(listed)), most)
-    offsets, data, bad = texts_pack(listed, most)
+        return _check_texts(Texts(_offsets(entries), b"".join(entries)), bytes_max)
+    offsets, data, bad = texts_pack(entries, bytes_max)
     if bad >= 0:
-        raise _bad_key(bad, listed[bad], most)
+        raise _bad_key(bad, entries[bad], bytes_max)
     return Texts(np.frombuffer(offsets, np.int64), data)
 
 
-def _checked(texts: Texts, most: int) -> Texts:
-    bad = texts_check(texts.offsets, texts.data, most)
+def _check_texts(texts: Texts, bytes_max: int) -> Texts:
+    bad = texts_check(texts.offsets, texts.data, bytes_max)
     if bad < 0:
         return texts
     start, end = texts.offsets[bad : bad + 2].tolist()
@@ -171,113 +171,113 @@ def _checked(texts: Texts, most: int) -> Texts:
         raise InvalidKey(f"keys[{bad}] lies outside of the column's data: from {start:,} to {end:,}.")
     raw = texts.data[start:end].tobytes()
     try:
-        raise _bad_key(bad, raw.decode(), most)
+        raise _bad_key(bad, raw.decode(), bytes_max)
     except UnicodeDecodeError:
-        raise InvalidKey(f"{_at('keys', bad, raw)} is not UTF-8.") from None
+        raise InvalidKey(f"{_describe('keys', bad, raw)} is not UTF-8.") from None
 
 
-def _bad_key(number: int, key: Any, most: int) -> InvalidKey:
+def _bad_key(number: int, key: Any, bytes_max: int) -> InvalidKey:
     try:
-        check_name(key, _at("keys", number, key), most)
+        check_name(key, _describe("keys", number, key), bytes_max)
     except InvalidKey as error:
         return error
     raise AssertionError("the kernels and check_name disagree")
 
 
-def _ends(parts: list[bytes]) -> Int64s:
+def _offsets(parts: list[bytes]) -> Int64s:
     ends = np.zeros(len(parts) + 1, np.int64)
     np.cumsum(np.fromiter(map(len, parts), np.int64, len(parts)), out=ends[1:])
     return ends
 
 
-# ---- what goes with them
+# ---- amounts, values and elements
 
 
 def same_length(what: str, found: int, keys: Texts) -> None:
-    """Raise InvalidValue unless a column is as long as that of the keys."""
+    """Raise InvalidValue unless a column has one entry per key."""
     if found != len(keys):
         raise InvalidValue(f"{what} has {found:,} entries; keys has {len(keys):,}.", hint="")
 
 
-def steps_of(column: Any, keys: Texts, least: int) -> Int64s:
-    """Steps of counters: one int for all keys, or a column of them; a G-Counter's are at `least` 0.
+def steps_of(column: Any, keys: Texts, minimum: int) -> Int64s:
+    """Validate counter steps: one int for all keys, or a column of ints. `minimum` is 0 for a G-Counter.
 
-    Raises InvalidValue, CounterOverflow, NegativeStep.
+    Raises InvalidValue, CounterOverflow or NegativeStep.
     """
     if not isinstance(column, (np.ndarray, list)) and hasattr(type(column), "__index__"):
-        return np.full(len(keys), check_step(column, least), np.int64)
+        return np.full(len(keys), check_step(column, minimum), np.int64)
     if isinstance(column, np.ndarray) and column.ndim == 1 and column.dtype.kind in "iu" and not _is_masked(column):
         steps = column
     else:
-        steps = _steps(_listed(column, "amounts"), least)
+        steps = _steps(_as_list(column, "amounts"), minimum)
     same_length("amounts", len(steps), keys)
     if steps.dtype.kind == "u":
-        _refuse_step(steps > STEP_MAX, steps, least)
-    steps = _plain(steps, "amounts", np.int64)
-    _refuse_step(steps < max(least, -STEP_MAX), steps, least)
+        _reject_first_step(steps > STEP_MAX, steps, minimum)
+    steps = _as_int64(steps, "amounts", np.int64)
+    _reject_first_step(steps < max(minimum, -STEP_MAX), steps, minimum)
     return steps
 
 
-def _steps(listed: list[Any], least: int) -> Int64s:
-    if set(map(type, listed)) == {int}:
+def _steps(entries: list[Any], minimum: int) -> Int64s:
+    if set(map(type, entries)) == {int}:
         try:
-            return np.array(listed, np.int64)  # their bounds are looked at by the caller
+            return np.array(entries, np.int64)  # the caller checks the range
         except OverflowError:
-            pass  # one of them is named below
-    steps = np.zeros(len(listed), np.int64)
-    for number, step in enumerate(listed):
-        if type(step) is int and least <= step <= STEP_MAX:
+            pass  # the loop below reports which one
+    steps = np.zeros(len(entries), np.int64)
+    for number, step in enumerate(entries):
+        if type(step) is int and minimum <= step <= STEP_MAX:
             steps[number] = step
         else:
-            steps[number] = _named(check_step, "amounts", number, step, least)
+            steps[number] = _check_entry(check_step, "amounts", number, step, minimum)
     return steps
 
 
-def _refuse_step(bad: NDArray[np.bool_], steps: Array, least: int) -> None:
-    """Raise what `check_step` says of the first bad step."""
+def _reject_first_step(bad: NDArray[np.bool_], steps: Array, minimum: int) -> None:
+    """Raise the error of `check_step` for the first invalid step."""
     if bad.any():
         number = int(bad.argmax())
-        _named(check_step, "amounts", number, int(steps[number]), least)
+        _check_entry(check_step, "amounts", number, int(steps[number]), minimum)
 
 
-def _named(check: Callable[..., Any], what: str, number: int, entry: Any, *args: Any) -> Any:
-    """What `check` gives; its refusal says where the entry stands."""
+def _check_entry(check: Callable[..., Any], what: str, number: int, entry: Any, *args: Any) -> Any:
+    """Return `check(entry, *args)`. If it raises, add the entry's position to the message."""
     try:
         return check(entry, *args)
     except CrdtsyncError as error:
-        raise type(error)(f"{_at(what, number, entry)}: {error.message}", hint=error.hint) from error.__cause__
+        raise type(error)(f"{_describe(what, number, entry)}: {error.message}", hint=error.hint) from error.__cause__
 
 
 def packed_of(column: Any, what: str, keys: Texts, encode: Callable[[Any], bytes], bytes_max: int) -> Packed:
-    """Canonical bytes of a column of values or elements; numbers and texts in arrays are what `tolist` makes of them.
+    """Encode a column of values or set elements canonically. Arrays are converted with `tolist` first.
 
-    `encode` gives those of one.  Raises InvalidValue, ValueTooLarge.
+    `encode` encodes one entry. Raises InvalidValue or ValueTooLarge.
     """
-    listed = _listed(column, what)
-    same_length(what, len(listed), keys)
-    offsets, data, bad = payloads_pack(listed, bytes_max)
+    entries = _as_list(column, what)
+    same_length(what, len(entries), keys)
+    offsets, data, bad = payloads_pack(entries, bytes_max)
     if bad < 0:
         return Packed(np.frombuffer(offsets, np.int64), np.frombuffer(data, np.uint8))
-    parts = [_named(encode, what, number, entry) for number, entry in enumerate(listed)]
-    return Packed(_ends(parts), np.frombuffer(b"".join(parts), np.uint8))
+    parts = [_check_entry(encode, what, number, entry) for number, entry in enumerate(entries)]
+    return Packed(_offsets(parts), np.frombuffer(b"".join(parts), np.uint8))
 
 
 def check_elements(keys: Texts, elements: Packed) -> None:
-    """Raise ValueTooLarge for an element that its row key has no room for."""
+    """Raise ValueTooLarge if an element does not fit in its row key."""
     sizes = np.diff(keys.offsets) + np.diff(elements.offsets) + 2
     if len(sizes) and int(sizes.max()) > ROW_KEY_MAX:
         number = int((sizes > ROW_KEY_MAX).argmax())
         raise ValueTooLarge(
-            f"elements[{number}] takes {int(sizes[number]):,} bytes with its key; it may take {ROW_KEY_MAX:,}.",
+            f"elements[{number}] takes {int(sizes[number]):,} bytes with its key; the limit is {ROW_KEY_MAX:,}.",
             hint="Keep large values in a register and their names in the set.",
         )
 
 
-# ---- what comes back
+# ---- results
 
 
 def numbers(values: Iterable[Any], keys: Texts) -> Int64s:
-    """Values of counters as int64.  Raises CounterOverflow for one that does not fit."""
+    """Return counter values as an int64 array. Raises CounterOverflow if one does not fit."""
     found = np.zeros(len(keys), np.int64)
     for number, value in enumerate(values):
         if not -STEP_MAX - 1 <= value <= STEP_MAX:
@@ -287,7 +287,7 @@ def numbers(values: Iterable[Any], keys: Texts) -> Int64s:
 
 
 def beyond(number: int, keys: Texts) -> CounterOverflow:
-    """The error of a counter whose value is beyond int64."""
+    """Return the error for a counter whose value does not fit in int64."""
     start, end = keys.offsets[number : number + 2].tolist()
     key = keys.data[start:end].tobytes().decode()
     return CounterOverflow(
@@ -296,12 +296,12 @@ def beyond(number: int, keys: Texts) -> CounterOverflow:
 
 
 def truths(values: Iterable[bool], count: int) -> NDArray[np.bool_]:
-    """Values of flags."""
+    """Return flag values as a bool array."""
     return np.fromiter(values, np.bool_, count)
 
 
 def objects(values: Iterable[Any], count: int) -> NDArray[np.object_]:
-    """An array of Python objects, whatever they are."""
+    """Return arbitrary values as a one-dimensional object array."""
     found = np.empty(count, object)
     for number, value in enumerate(values):
         found[number] = value
@@ -309,10 +309,10 @@ def objects(values: Iterable[Any], count: int) -> NDArray[np.object_]:
 
 
 class Page:
-    """Columns that are put together from slices."""
+    """A builder that concatenates scanned slices into `Columns`."""
 
     def __init__(self) -> None:
-        self._ends: list[Int64s] = [np.zeros(1, np.int64)]
+        self._offsets: list[Int64s] = [np.zeros(1, np.int64)]
         self._data = bytearray()
         self._values: list[Array] = []
         self._count = 0
@@ -321,18 +321,18 @@ class Page:
         return self._count
 
     def add(self, keys: tuple[bytes, bytes], values: Array) -> None:
-        """A slice: (offsets, data) of its keys, and their values."""
+        """Append a slice: the (offsets, data) of its keys, and their values."""
         offsets, data = keys
-        self._ends.append(np.frombuffer(offsets, np.int64)[1:] + len(self._data))
+        self._offsets.append(np.frombuffer(offsets, np.int64)[1:] + len(self._data))
         self._data += data
         self._values.append(values)
         self._count += len(values)
 
     def columns(self) -> Columns:
-        """All of it."""
-        return Columns(Texts(np.concatenate(self._ends), bytes(self._data)), np.concatenate(self._values))
+        """Return everything added so far."""
+        return Columns(Texts(np.concatenate(self._offsets), bytes(self._data)), np.concatenate(self._values))
 
 
 def int64s(values: bytes) -> Int64s:
-    """What a kernel gives of numbers."""
+    """Wrap the integers that a kernel returned as an int64 array."""
     return np.frombuffer(values, np.int64)

@@ -1,4 +1,4 @@
-"""The JSON form of values: what JSON has is itself, everything else is an object with one key that begins with "$".
+"""The JSON form of values. JSON's own types map to themselves; any other is an object with one "$"-prefixed key.
 
     None, bool, int, float, str, list, dict      null, true, 12, 1.5, "text", [...], {...}
     bytes                                        {"$bytes": "AAE="}                            base64
@@ -12,7 +12,7 @@
     infinity, and int beyond 4,000 digits        {"$float": "Infinity"}, {"$int": "0xff..."}
     a dict with a key that begins with "$"       {"$dict": {...}}
 
-1 and 1.0 stay two values.  A value has one form, and every form is read back as the value that it was made of.
+1 and 1.0 remain distinct. Every value has exactly one JSON form, and decoding that form returns the same value.
 """
 
 from __future__ import annotations
@@ -30,28 +30,28 @@ from uuid import UUID
 from crdtsync.errors import CrdtsyncError, InvalidValue
 from crdtsync.rows import iso8601, values
 
-INT_BITS = 13_000  # integers below have at most 4,000 digits, which Python reads and writes as they are
+INT_BITS = 13_000  # an int of this many bits has at most 4,000 digits, which is within Python's conversion limit
 _DECIMAL = re.compile(r"-?([0-9]+(\.[0-9]*)?([eE][+-]?[0-9]+)?|Infinity)", re.ASCII)
 _FINE_OFFSET = re.compile(r"([+-])(\d\d):(\d\d):(\d\d)\.(\d{6})\Z", re.ASCII)
 _HEX = re.compile(r"-?0x[0-9a-f]+")
 
 
-# ---- out
+# ---- encoding
 
 
 def encode(value: Any) -> Any:
-    """What json.dumps takes for a value."""
+    """Return the JSON form of a value as objects that `json.dumps` accepts."""
     convert = _ENCODE.get(type(value))
     return value if convert is None else convert(value)
 
 
 def dumps(value: Any) -> str:
-    """The JSON form as one line of text."""
+    """Return the JSON form of a value as one line of text."""
     return json.dumps(encode(value), ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 
 
 def in_order(elements: Iterable[Any]) -> list[Any]:
-    """Elements of a set in the order of their canonical bytes, the same for everybody."""
+    """Sort set elements by their canonical encoding, which gives the same order on every node."""
     return sorted(elements, key=lambda element: values.encode(element, 64, 2**31))
 
 
@@ -86,15 +86,15 @@ _ENCODE: dict[type, Callable[[Any], Any]] = {
 }
 
 
-# ---- in
+# ---- decoding
 
 
 def decode(plain: Any) -> Any:
-    """The value of what `loads` read as JSON.  Raises InvalidValue."""
+    """Convert parsed JSON (see `parse`) to the value that it represents. Raises InvalidValue."""
     try:
         return _decode(plain)
-    except RecursionError:  # the parser goes deeper than this
-        raise InvalidValue("Not a value: it is nested too deeply.", hint="") from None
+    except RecursionError:  # the JSON parser accepts deeper nesting than `_decode`
+        raise InvalidValue("Invalid value: it is nested too deeply.", hint="") from None
 
 
 def _decode(plain: Any) -> Any:
@@ -107,26 +107,26 @@ def _decode(plain: Any) -> Any:
         return {key: _decode(item) for key, item in plain.items()}
     if len(plain) > 1 or tags[0] not in _DECODE:
         raise InvalidValue(
-            f"{tags[0]!r} is not the name of a kind of value.",
-            hint=f'Kinds are {", ".join(_DECODE)}; a dict with such a key is written as {{"$dict": {{...}}}}.',
+            f"{tags[0]!r} is not a known type tag.",
+            hint=f'The tags are {", ".join(_DECODE)}; a dict with such a key is written as {{"$dict": {{...}}}}.',
         )
     return _tagged(tags[0], plain[tags[0]])
 
 
 def loads(text: str) -> Any:
-    """The value of a JSON form.  Raises InvalidValue."""
+    """Parse the JSON form of a value. Raises InvalidValue."""
     return decode(parse(text))
 
 
 def parse(text: str) -> Any:
-    """JSON as it stands: strict, no key twice, no NaN.  Raises InvalidValue."""
+    """Parse strict JSON (no duplicate keys, no NaN) without interpreting "$" tags. Raises InvalidValue."""
     try:
-        return json.loads(text, parse_float=_finite, parse_constant=_constant, object_pairs_hook=_once)
+        return json.loads(text, parse_float=_finite, parse_constant=_constant, object_pairs_hook=_unique_keys)
     except json.JSONDecodeError as error:
         where = f"line {error.lineno}, " if error.lineno > 1 else ""
         raise InvalidValue(f"Not JSON: {error.msg} ({where}column {error.colno}).", hint="") from None
     except (ValueError, RecursionError) as error:
-        raise InvalidValue(f"Not a value: {error}.", hint="") from None
+        raise InvalidValue(f"Invalid value: {error}.", hint="") from None
 
 
 def _finite(text: str) -> float:
@@ -140,10 +140,10 @@ def _constant(name: str) -> Any:
     raise ValueError(f"{name} is not JSON")
 
 
-def _once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _unique_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     plain = dict(pairs)
     if len(plain) < len(pairs):
-        raise ValueError("a key stands twice in one object")
+        raise ValueError("an object has a duplicate key")
     return plain
 
 
@@ -156,14 +156,16 @@ def _tagged(tag: str, inner: Any) -> Any:
             raise
         except (ValueError, ArithmeticError, binascii.Error):
             pass
-    raise InvalidValue(f"{json.dumps(inner)[:80]} is no {tag[1:]}.", hint="docs/reference/data-format.md has the forms.")
+    raise InvalidValue(
+        f"{json.dumps(inner)[:80]} is not a valid {tag[1:]}.", hint="See the forms in docs/reference/data-format.md."
+    )
 
 
 def _datetime(text: str) -> datetime:
     offset = _FINE_OFFSET.search(text)
     if offset is None:
         return datetime.fromisoformat(text)
-    # CPython reads an offset below a second as none at all.
+    # CPython parses an offset below one second as zero.
     sign, hours, minutes, seconds, fraction = offset.groups()
     exact = timedelta(hours=int(hours), minutes=int(minutes), seconds=int(seconds), microseconds=int(fraction))
     return datetime.fromisoformat(text[: offset.start()]).replace(tzinfo=timezone(-exact if sign == "-" else exact))

@@ -14,7 +14,7 @@
     11    set              a MessagePack array of distinct elements, ordered by their canonical bytes
     12    frozenset        the same
 
-Every node reads codes 1 to 6.  Each later code belongs to a feature, which a member advertises if it can read it.
+Every node reads codes 1 to 6. Each later code belongs to a feature, which a member advertises if it can read it.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ _MICROSECOND = timedelta(microseconds=1)
 
 
 def pack_datetime(value: datetime, offset: timedelta | None) -> Ext:
-    """A datetime whose `utcoffset()` is `offset`."""
+    """Encode a datetime whose `utcoffset()` is `offset`."""
     wall = (value.replace(tzinfo=None, fold=0) - _EPOCH) // _MICROSECOND
     if offset is None:
         return Ext(NAIVE, struct.pack(">q", wall))
@@ -51,12 +51,12 @@ def pack_datetime(value: datetime, offset: timedelta | None) -> Ext:
 
 
 def pack_date(value: date) -> Ext:
-    """A date."""
+    """Encode a date."""
     return Ext(DATE, struct.pack(">i", value.toordinal() - _EPOCH_DAY))
 
 
 def pack_time(value: time, offset: timedelta | None) -> Ext:
-    """A time of day whose `utcoffset()` is `offset`."""
+    """Encode a time of day whose `utcoffset()` is `offset`."""
     wall = ((value.hour * 60 + value.minute) * 60 + value.second) * 1_000_000 + value.microsecond
     if offset is None:
         return Ext(NAIVE_TIME, struct.pack(">q", wall))
@@ -64,7 +64,7 @@ def pack_time(value: time, offset: timedelta | None) -> Ext:
 
 
 def pack_timedelta(value: timedelta) -> Ext:
-    """A timedelta.  Its range does not fit in 64 bits of microseconds."""
+    """Encode a timedelta. Seconds are stored separately, because the range does not fit in 64 bits of microseconds."""
     return Ext(DURATION, struct.pack(">qI", value.days * 86_400 + value.seconds, value.microseconds))
 
 
@@ -137,16 +137,16 @@ _FEATURE_OF = {
 FEATURES: frozenset[str] = frozenset(_FEATURE_OF.values())
 _NO_FEATURES: frozenset[str] = frozenset()
 
-# First bytes of a map, an array or an extension.  Any other payload is one plain scalar.
+# First bytes of a map, an array or an extension. Any other payload is one plain scalar.
 _COMPOUND = frozenset([*range(0x80, 0xA0), *range(0xC7, 0xCA), *range(0xD4, 0xD9), *range(0xDC, 0xE0)])
-# The header of an extension that needs a feature.  Text and numbers can contain the same bytes.
+# The header of an extension that needs a feature. Text and numbers can contain the same bytes.
 _HEADER = re.compile(
     rb"(?:\xd4|\xd5|\xd6|\xd7|\xd8|\xc7.|\xc8..|\xc9....)[%b]" % re.escape(bytes(_FEATURE_OF)), re.DOTALL
 )
 
 
 def features_of(payload: bytes) -> frozenset[str]:
-    """The `FEATURES` that a node needs to read a canonical payload."""
+    """Return the `FEATURES` that a node needs to read a canonical payload."""
     if not payload or payload[0] not in _COMPOUND or not _HEADER.search(payload):
         return _NO_FEATURES
     found: set[str] = set()

@@ -1,16 +1,16 @@
-"""Rows as values: the pair (row key, row image), and rows packed into the columns of one part."""
+"""Value types for exchanging rows: a single row, the packed rows of a chunk, a delta, and results."""
 
 from __future__ import annotations
 
 import msgspec
 
-Row = tuple[bytes, bytes]  # (row key, row image), both with local actor indexes
+Row = tuple[bytes, bytes]  # (row key, encoded row), both with local actor indexes
 
 
 class PackedRows(msgspec.Struct, frozen=True):
-    """Rows of one part as columns of bytes, with the part's own actor table.
+    """The rows of one chunk as columns of bytes, with the chunk's own actor table.
 
-    Actor references inside `keys` (counter cells) and `images` are positions in `actors`.
+    Actor references inside `keys` (counter cells) and `images` (encoded rows) are indexes into `actors`.
     """
 
     actors: tuple[int, ...]  # 64-bit actor ids, ascending
@@ -19,7 +19,7 @@ class PackedRows(msgspec.Struct, frozen=True):
     images: bytes
 
     def size(self) -> int:
-        """Bytes of the columns and the actor table."""
+        """Return the size in bytes of the columns and the actor table."""
         return len(self.keys) + len(self.images) + 8 * len(self.actors)
 
 
@@ -27,26 +27,29 @@ NO_ROWS = PackedRows(actors=(), count=0, keys=b"", images=b"")
 
 
 class Answer(msgspec.Struct, frozen=True):
-    """What a replica lacks, and the claim that goes with it: all of one state.  Clocks are {actor id: seq}."""
+    """A delta: the rows that a replica lacks, and the sender's version vectors, all read from one consistent state.
+
+    Version vectors are {actor id: seq}.
+    """
 
     parts: list[PackedRows]
-    target: dict[int, int]  # the sender's whole clock
-    floor: dict[int, int]
+    target: dict[int, int]  # the sender's complete version vector
+    floor: dict[int, int]  # the sender's GC horizon
     stamp_floor: int
     synced: dict[int, int]
 
 
 class Applied(msgspec.Struct):
-    """What applying a transfer did."""
+    """The result of applying a delta."""
 
     rows: int = 0  # rows that changed
     conflicts: int = 0  # LWW registers where neither side had seen the other's write
-    rescued: int = 0  # rows of a bucket given up that went to a rescue file
+    rescued: int = 0  # rows that a full resync discarded and saved to a rescue file
 
 
 class Collected(msgspec.Struct):
-    """What one collection did, and why dead rows stay."""
+    """The result of one garbage collection pass, with the reasons why tombstones remain."""
 
-    rows: int = 0  # rows collected now
-    waiting: int = 0  # dead rows that wait for a member's announcement
-    future: int = 0  # deleted registers whose stamp is not in the past
+    rows: int = 0  # tombstones removed by this pass
+    waiting: int = 0  # tombstones that wait for a member's heartbeat
+    future: int = 0  # deleted registers whose timestamp is not yet in the past

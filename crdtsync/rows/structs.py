@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 
 def fields_of(record: Any) -> Mapping[Any, Any] | None:
-    """The fields of a mapping, dataclass, Struct or pydantic model; None for any other value."""
+    """Return the fields of a mapping, dataclass, Struct or pydantic model, or None for any other value."""
     if isinstance(record, Mapping):
         return record
     kind = type(record)
@@ -36,7 +36,7 @@ def fields_of(record: Any) -> Mapping[Any, Any] | None:
 
 
 def convert(fields: dict[str, Any], kind: type[T], where: str) -> T:
-    """An instance of `kind` from stored fields.  Raises InvalidValue, which names the record as `where`."""
+    """Build an instance of `kind` from stored fields. Raises InvalidValue, which names the record as `where`."""
     try:
         validate = getattr(kind, "model_validate", None)
         if validate is None:

@@ -1,4 +1,4 @@
-"""Points in time and durations that verbs take, as whole microseconds."""
+"""Conversion of the instants and durations that operations take to integer microseconds."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ SECONDS_MIN = -60_000_000_000
 
 
 def instant_us(at: Any, what: str = "at") -> int:
-    """Microseconds since 1970 of an aware datetime or a number of seconds.  Raises InvalidValue."""
+    """Convert an aware datetime, or seconds since 1970, to microseconds since 1970. Raises InvalidValue."""
     hint = "Give a datetime with a time zone, such as datetime.now(UTC), or seconds since 1970."
     if isinstance(at, datetime) and at.utcoffset() is None:
         raise InvalidValue(f"{what} is a datetime without a time zone.", hint=hint)
@@ -26,7 +26,7 @@ def instant_us(at: Any, what: str = "at") -> int:
 
 
 def duration_us(seconds: Any, what: str = "ttl") -> int:
-    """Microseconds of a timedelta or a number of seconds, zero or more.  Raises InvalidValue."""
+    """Convert a non-negative timedelta or number of seconds to microseconds. Raises InvalidValue."""
     hint = "Give a number of seconds or a timedelta, zero or more."
     length = _microseconds(seconds, what, hint)
     if length < 0:
@@ -35,7 +35,7 @@ def duration_us(seconds: Any, what: str = "ttl") -> int:
 
 
 def datetime_of(us: int) -> datetime:
-    """The instant as a datetime in UTC."""
+    """Convert microseconds since 1970 to a datetime in UTC."""
     return EPOCH + us * MICROSECOND
 
 

@@ -1,4 +1,4 @@
-"""What a data type asks of the store while it changes rows, and the walks over rows that types share."""
+"""The transaction interface that data types write through, and the row helpers that they share."""
 
 from __future__ import annotations
 
@@ -25,34 +25,34 @@ from crdtsync.rows import values
 from crdtsync.rows.keys import Place
 from crdtsync.rows.packed import Row
 
-SLICE = 1000  # rows of one scan
-ROW_BYTES = 16  # lengths and actor table entries that a row takes in a part, beyond key and image
+SLICE = 1000  # rows per scan
+ROW_BYTES = 16  # per-row overhead in a chunk: lengths and actor table entries
 
 
 class Txn(Protocol):
-    """One all-or-nothing change of a bucket.  Reads see what the transaction has put so far."""
+    """One atomic change to a bucket. Reads see the transaction's own writes."""
 
-    node: str  # name of the node that writes
+    node: str  # name of the writing node
 
     def now_us(self) -> int:
-        """Local wall time in microseconds since 1970."""
+        """Return the local wall time in microseconds since 1970."""
 
     def sync_before_publishing(self) -> None:
-        """Keep this transaction from readers and peers until it is on disk, so that a power cut cannot undo it."""
+        """Hide this transaction from readers and peers until it is on disk, so that a power cut cannot undo it."""
 
     def get(self, rowkey: bytes) -> bytes | None:
-        """Image of a row, or None.  Raises RowDamaged."""
+        """Return the encoded row, or None. Raises RowDamaged."""
 
     def scan(self, prefix: bytes, after: bytes = b"", limit: int = SLICE) -> list[Row]:
-        """Rows that start with `prefix`, beyond the row key `after`, in order; dead ones among them."""
+        """Return, in order, up to `limit` rows that start with `prefix` and follow `after`. Includes tombstones."""
 
     def put(self, rowkey: bytes, image: bytes) -> None: ...
 
     def next_event(self) -> tuple[int, int]:
-        """The next (actor index, seq).  Every event goes into exactly one `put`."""
+        """Allocate the next dot, (actor index, seq). Every dot must be used in exactly one `put`."""
 
     def stamp(self, after: int) -> int:
-        """A stamp later than `after`, than local time, and than the stamp floor."""
+        """Return an LWW timestamp later than `after`, the local time and the bucket's stamp floor."""
 
 
 NOTHING, GROWTH, STEP, VALUE, FIELD = "nothing", "growth", "step", "value", "field"
@@ -60,32 +60,39 @@ ELEMENT, ELEMENTS, ARGUMENTS = "element", "elements", "arguments"
 
 
 class Verb(NamedTuple):
-    """One thing that can be done to objects of one type: `run(txn, place, argument)`.
+    """An operation on objects of one type, executed as `run(txn, place, argument)`.
 
-    What the argument is: a positive int (GROWTH), an int but 0 (STEP), canonical bytes of a hashable value (ELEMENT), a
-    list of those, each once (ELEMENTS), canonical bytes of a value (VALUE), a list of those, which the verb
-    validates (ARGUMENTS), UTF-8 of a field name (FIELD), or None (NOTHING).
+    `takes` names the kind of argument:
+
+    - NOTHING: None.
+    - GROWTH: a positive int.
+    - STEP: a non-zero int.
+    - VALUE: a canonically encoded value.
+    - ARGUMENTS: a list of encoded values, which the operation validates.
+    - ELEMENT: a canonically encoded hashable value.
+    - ELEMENTS: a list of distinct encoded elements.
+    - FIELD: a field name in UTF-8.
     """
 
-    name: str  # "orset.add": the name that it has on the wire and in the registry
+    name: str  # the name on the wire and in the registry, such as "orset.add"
     run: Callable[[Txn, Place, Any], Any]
     takes: str = NOTHING
-    writes: bool = True  # may make its object visible, so that a map field takes its type
-    bulk: bool = False  # may put any number of rows
-    way: int = LONG_WAY  # for one that always puts one row: how the compiled write path does the same
-    returns: bool = False  # is called for what `run` returns, a storable value, so it cannot be part of a batch
-    replaces: bool = False  # overwrites its whole object, and so ends the object's time to live
-    durable: bool = False  # the caller is answered only once the write is on disk
+    writes: bool = True  # may make the object visible, which fixes the type of its map field
+    bulk: bool = False  # may write any number of rows
+    way: int = LONG_WAY  # if the operation always writes one row: its equivalent on the compiled fast path
+    returns: bool = False  # the caller needs the result of `run`, a storable value, so it cannot be batched
+    replaces: bool = False  # overwrites the entire object, which clears its time to live
+    durable: bool = False  # the call returns only once the write is on disk
 
 
 class Scanner(Protocol):
-    """The reading half of `Txn`, met by a bucket, too."""
+    """The scanning part of `Txn`. Buckets implement it too."""
 
     def scan(self, prefix: bytes, after: bytes = b"", limit: int = SLICE) -> list[Row]: ...
 
 
 def rows_below(source: Scanner, prefix: bytes, after: bytes = b"") -> Iterator[Row]:
-    """All rows that start with `prefix`, slice by slice; a caller may put rows that have been told already."""
+    """Yield all rows that start with `prefix`, slice by slice. The caller may overwrite rows already yielded."""
     while True:
         rows = source.scan(prefix, after, SLICE)
         yield from rows
@@ -95,9 +102,9 @@ def rows_below(source: Scanner, prefix: bytes, after: bytes = b"") -> Iterator[R
 
 
 def first_live(source: Scanner, prefix: bytes, after: bytes = b"") -> bytes | None:
-    """The first live row that starts with `prefix`, beyond `after`.
+    """Return the key of the first live row that starts with `prefix` and follows `after`, or None.
 
-    Most often it is the first one, so the first slices are small.
+    The very first row is usually live, so the scan starts with small slices.
     """
     limit = 4
     while True:
@@ -112,14 +119,14 @@ def first_live(source: Scanner, prefix: bytes, after: bytes = b"") -> bytes | No
 
 
 def arguments_of(payloads: list[bytes], *names: str) -> list[Any]:
-    """The decoded ARGUMENTS of a verb that takes those in `names`.  Raises InvalidValue for another number."""
+    """Decode the ARGUMENTS of an operation with the parameters `names`. Raises InvalidValue if the count differs."""
     if len(payloads) != len(names):
         raise InvalidValue(f"The verb takes the arguments {', '.join(names)}; {len(payloads)} were given.", hint="")
     return [values.load(payload) for payload in payloads]
 
 
 def siblings(image: bytes | None) -> list[Any]:
-    """The concurrent values of a multi-value row, decoded; none for an absent row or a tombstone."""
+    """Return the decoded concurrent values of a multi-value row. An absent row or a tombstone has none."""
     return [] if image is None else [values.load(payload) for payload in row_payloads(image)]
 
 
@@ -130,36 +137,36 @@ def put_value(txn: Txn, rowkey: bytes, payload: bytes) -> None:
 
 
 def remove_if_live(txn: Txn, rowkey: bytes) -> None:
-    """Remove one row; no event when it is absent or a tombstone."""
+    """Remove one row. Creates no event if the row is absent or a tombstone."""
     image = txn.get(rowkey)
     if image is not None and not row_dead(image):
         remove_row(txn, rowkey, image)
 
 
 def remove_below(txn: Txn, prefix: bytes) -> None:
-    """Observed-remove of everything below `prefix`: each live row gets a removal event of its own.
+    """Remove every live row under `prefix` (observed-remove). Each row gets its own removal event.
 
-    What a concurrent writer adds has events that these removals have not seen, so it survives the merge.  Raises
-    BatchTooLarge as soon as the row keys alone exceed the transaction's bound, before the costly part.
+    A concurrent write has dots that these removals have not seen, so it survives the merge. Raises BatchTooLarge before
+    writing anything if the row keys alone exceed the transaction's size limit.
     """
-    live, left = [], bound_of(txn)
+    live, budget = [], bound_of(txn)
     for row in rows_below(txn, prefix):
         if not row_dead(row[1]):
             live.append(row)
-            left -= len(row[0]) + ROW_BYTES
-            if left < 0:
+            budget -= len(row[0]) + ROW_BYTES
+            if budget < 0:
                 raise BatchTooLarge(f"A removal writes over {bound_of(txn):,} bytes of rows.")
     for row in live:
         remove_row(txn, *row)
 
 
 def bound_of(txn: Txn) -> int:
-    """The bytes of rows that a transaction may put; only some have a bound of their own."""
+    """Return how many bytes of rows a transaction may write. Only some transactions have a limit."""
     return getattr(txn, "bytes_max", sys.maxsize)
 
 
 def remove_row(txn: Txn, rowkey: bytes, image: bytes) -> None:
-    """Put the removal of one live row."""
+    """Replace one live row with a tombstone."""
     kind = row_kind(image)
     if kind == LATEST:
         stamp = txn.stamp(row_latest(image)[0])

@@ -1,18 +1,18 @@
-"""Values as canonical MessagePack: one value, one string of bytes, whatever wrote it.
+"""Canonical MessagePack: every value has exactly one encoding, whichever node or client wrote it.
 
-Storable are None, bool, int of any size, float, str, bytes, list, tuple, set, frozenset, dict with str keys, datetime,
-date, time, timedelta, Decimal and UUID, nested as deep as ``depth_max``.  Enums, subclasses, numpy scalars and records
-are first converted to these types (see `coercion`), and read back as them.  Two values have the same bytes exactly when
+Storable types: None, bool, int of any size, float, str, bytes, list, tuple, set, frozenset, dict (str keys), datetime,
+date, time, timedelta, Decimal and UUID, nested as deep as ``depth_max``. Enums, subclasses, numpy scalars and records
+are first converted to these types (see `coercion`), and read back as them. Two values have the same bytes exactly when
 they have the same type and content:
 
 - 1, 1.0 and True are three values; a list and a tuple of the same items are two; NFC and NFD spellings are two.
 - -0.0 is stored as 0.0; infinities are values; NaN is refused, since it does not equal itself.
 - Decimals keep sign and exponent (1.0 and 1.00 are two, -0 and 0 are two); NaNs are refused, infinities are values.
-- A datetime or time is its wall reading, to the microsecond, and its offset from UTC when it has one: naive and aware
-  are two, and so are two readings of one instant.  The time zone's name and ``fold`` do not survive.
+- A datetime or time is stored as its wall-clock time, to the microsecond, and its UTC offset if it has one. Naive and
+  aware values differ, and so does one instant at two offsets. The time zone's name and ``fold`` are not kept.
 - Dicts are sorted by key, and sets by the bytes of their elements, so that equal ones have equal bytes.
 
-The bytes are plain MessagePack in its shortest form, plus the extensions that `extensions` lists.
+The bytes are plain MessagePack in its shortest form, plus the extensions that `msgpack_ext` lists.
 """
 
 from __future__ import annotations
@@ -39,26 +39,26 @@ BYTES_MAX = 1024 * 1024  # default of ClusterSettings.value_bytes_max
 
 Path = tuple[str | int, ...]
 
-_INT_MIN, _INT_END = -(2**63), 2**64  # what MessagePack holds by itself
+_INT_MIN, _INT_END = -(2**63), 2**64  # the range of MessagePack's own integers
 _KEY_SHOWN = 64  # characters of a dict key in an error message
 _ELEMENT_HINT = "Elements are hashable values: use a tuple for a list, a frozenset for a set; keep dicts in a register."
 _pack = msgspec.msgpack.Encoder(order="deterministic").encode
-pack_text: Callable[[str], bytes] = _pack  # canonical bytes of a str without lone surrogates, whatever its length
+pack_text: Callable[[str], bytes] = _pack  # encodes a str without lone surrogates; does not check its length
 
 
 def encode(value: Any, depth_max: int = DEPTH_MAX, bytes_max: int = BYTES_MAX, path: Path = ()) -> bytes:
-    """Canonical bytes of a value.
+    """Return the canonical encoding of a value.
 
-    Raises InvalidValue when it, or a value inside it, is not storable, or when it nests deeper than `depth_max`
-    containers (a value that contains itself does); ValueTooLarge beyond `bytes_max` encoded bytes.  The error names the
-    path of the refused value, starting with `path`: the position of `value` in the caller's record.
+    Raises InvalidValue if the value, or one inside it, is not storable, or if it nests deeper than `depth_max`
+    containers (as a value that contains itself does). Raises ValueTooLarge above `bytes_max` encoded bytes. The error
+    gives the path of the rejected value, starting with `path`, the position of `value` in the caller's record.
     """
     kind = type(value)
     try:
         if kind is str or kind is bytes or (kind is int and _INT_MIN <= value < _INT_END):
             packed = _pack(value)
         else:
-            packed = _pack(_Plain(bytes_max).of(value, depth_max))
+            packed = _pack(_Normalizer(bytes_max).normalize(value, depth_max))
     except Unstorable as error:
         raise _invalid(error, path) from error.__cause__
     except UnicodeEncodeError:
@@ -71,7 +71,7 @@ def encode(value: Any, depth_max: int = DEPTH_MAX, bytes_max: int = BYTES_MAX, p
 
 
 def encode_element(value: Any, depth_max: int = DEPTH_MAX, bytes_max: int = BYTES_MAX) -> bytes:
-    """Canonical bytes of a set element: as `encode`, and InvalidValue unless it reads back as a hashable value."""
+    """Encode a set element like `encode`. Also raises InvalidValue unless it reads back as a hashable value."""
     packed = encode(value, depth_max, bytes_max)
     if type(value) not in _SCALARS:
         try:
@@ -85,7 +85,7 @@ def encode_element(value: Any, depth_max: int = DEPTH_MAX, bytes_max: int = BYTE
 
 
 def set_of(elements: list[Any]) -> set[Any]:
-    """The set of storable elements that were listed in a file or a request.  An element may be listed twice.
+    """Build a set from storable elements listed in a file or a request. Duplicates are allowed.
 
     Raises InvalidValue for an unhashable element, and for different values that a Python set would merge.
     """
@@ -97,24 +97,24 @@ def set_of(elements: list[Any]) -> set[Any]:
 
 
 def load(payload: bytes) -> Any:
-    """The value of canonical bytes that this node wrote or has checked; see `decode` for untrusted bytes."""
+    """Decode bytes that this node wrote or has validated. Use `decode` for untrusted bytes."""
     return unpack(payload)
 
 
 def decode(payload: bytes, depth_max: int = DEPTH_MAX, bytes_max: int = BYTES_MAX) -> Any:
-    """The value of bytes that came from elsewhere; ValueError unless they are what `encode` makes of it."""
+    """Decode untrusted bytes. Raises ValueError unless they are the canonical encoding of a value."""
     try:
         value = unpack(payload)
-        again = encode(value, depth_max, bytes_max)
+        reencoded = encode(value, depth_max, bytes_max)
     except (ValueError, TypeError, ArithmeticError, RecursionError, MemoryError) as error:
         raise ValueError(f"not a value: {error}") from error
-    if again != payload:
+    if reencoded != payload:
         raise ValueError("not in canonical form")
     return value
 
 
 def decode_element(payload: bytes, depth_max: int = DEPTH_MAX, bytes_max: int = BYTES_MAX) -> Any:
-    """As `decode`, for a set element: it is hashable, too."""
+    """Decode an untrusted set element like `decode`, and also require it to be hashable."""
     value = decode(payload, depth_max, bytes_max)
     try:
         hash(value)
@@ -127,7 +127,7 @@ def decode_element(payload: bytes, depth_max: int = DEPTH_MAX, bytes_max: int = 
 
 
 def _at(path: Iterable[str | int]) -> str:
-    """' at ["lines"][2]', or nothing for an empty path."""
+    """Format a path as ' at ["lines"][2]'. An empty path gives ""."""
     steps = "".join(f"[{_step(step)}]" for step in path)
     return f" at {steps}" if steps else ""
 
@@ -145,16 +145,16 @@ def _invalid(error: Unstorable, path: Path) -> InvalidValue:
 
 
 class _OverBudget(Exception):
-    """The value is larger than its bound."""
+    """The value exceeds its size limit."""
 
 
-# ---- the walk over a value
+# ---- normalization
 
 
-class _Plain:
-    """Rewrites one value into what MessagePack holds, within a budget of bytes.
+class _Normalizer:
+    """Converts one value to types that MessagePack can encode, within a budget of bytes.
 
-    The budget also bounds the walk: a list that holds one list many times, nested, would never end.
+    The budget also bounds the traversal: nested lists that each hold one list many times would take exponential time.
     """
 
     __slots__ = ("budget",)
@@ -162,10 +162,10 @@ class _Plain:
     def __init__(self, budget: int) -> None:
         self.budget = budget
 
-    def of(self, value: Any, depth: int) -> Any:
+    def normalize(self, value: Any, depth: int) -> Any:
         convert = _CONVERT.get(type(value))
         if convert is None:
-            return self.of(coerce(value), depth)
+            return self.normalize(coerce(value), depth)
         self.spend(1)
         return convert(self, value, depth)
 
@@ -177,41 +177,41 @@ class _Plain:
     def items(self, values: Iterable[Any], depth: int) -> list[Any]:
         if depth <= 0:
             raise _too_deep()
-        done: list[Any] = []
+        converted: list[Any] = []
         try:
             for item in values:
-                done.append(self.of(item, depth - 1))  # noqa: PERF401 - its length is the index of a refused item
+                converted.append(self.normalize(item, depth - 1))  # noqa: PERF401 - len() is the failing index
         except Unstorable as error:
-            error.steps.append(len(done))
+            error.steps.append(len(converted))
             raise
-        return done
+        return converted
 
     def fields(self, value: dict[Any, Any], depth: int) -> dict[str, Any]:
         if depth <= 0:
             raise _too_deep()
-        done: dict[str, Any] = {}
+        converted: dict[str, Any] = {}
         for key, item in value.items():
             name = key if type(key) is str else _key(key)
             self.spend(1 + len(name))
             try:
-                done[name] = self.of(item, depth - 1)
+                converted[name] = self.normalize(item, depth - 1)
             except Unstorable as error:
                 error.steps.append(name)
                 raise
-        if len(done) < len(value):
+        if len(converted) < len(value):
             raise Unstorable("A dict cannot be stored", "two of its keys convert to the same str", hint="")
-        return done
+        return converted
 
 
-class _TextCheck(_Plain):
-    """The same walk, which also checks every str.  The packer finds lone surrogates faster, but not their path."""
+class _TextCheck(_Normalizer):
+    """A traversal that also checks every str. The encoder finds lone surrogates faster, but cannot report a path."""
 
     __slots__ = ()
 
-    def of(self, value: Any, depth: int) -> Any:
+    def normalize(self, value: Any, depth: int) -> Any:
         if type(value) is str:
             _check_text(value, "A string")
-        return super().of(value, depth)
+        return super().normalize(value, depth)
 
     def fields(self, value: dict[Any, Any], depth: int) -> dict[str, Any]:
         for key in value:
@@ -228,7 +228,7 @@ def _check_text(text: str, what: str) -> None:
 
 def _find_surrogate(value: Any, depth: int) -> Unstorable:
     try:
-        _TextCheck(2**63).of(value, depth)  # ends at the surrogate, which the first walk reached within its budget
+        _TextCheck(2**63).normalize(value, depth)  # stops at the surrogate, which the first pass reached in budget
     except Unstorable as error:
         return error
     return Unstorable("A string holds a lone surrogate", hint="")  # another thread has changed the value
@@ -239,23 +239,23 @@ def _too_deep() -> Unstorable:
 
 
 def _key(key: Any) -> str:
-    """A dict key as an exact str."""
+    """Convert a dict key to an exact str."""
     name = key.value if isinstance(key, Enum) else key
     if not isinstance(name, str):
         raise Unstorable(f"A dict key is of type {type_name(key)}", "keys are str", hint="Convert it with str().")
     return str.__str__(name)
 
 
-def _text(walk: _Plain, value: Any, depth: int) -> Any:
+def _text(walk: _Normalizer, value: Any, depth: int) -> Any:
     walk.spend(len(value))
     return value
 
 
-def _same(walk: _Plain, value: Any, depth: int) -> Any:
+def _same(walk: _Normalizer, value: Any, depth: int) -> Any:
     return value
 
 
-def _int(walk: _Plain, value: int, depth: int) -> Any:
+def _int(walk: _Normalizer, value: int, depth: int) -> Any:
     if _INT_MIN <= value < _INT_END:
         return value
     size = _int_bytes(value)
@@ -264,29 +264,29 @@ def _int(walk: _Plain, value: int, depth: int) -> Any:
 
 
 def _int_bytes(value: int) -> int:
-    """Bytes of the shortest two's complement form."""
+    """Return the length of the shortest two's complement form, in bytes."""
     return ((value if value >= 0 else ~value).bit_length() + 8) // 8
 
 
-def _float(walk: _Plain, value: float, depth: int) -> Any:
+def _float(walk: _Normalizer, value: float, depth: int) -> Any:
     if value != value:
         raise Unstorable("NaN cannot be stored", "it does not equal itself", "Use None, or leave the value out.")
     return value + 0.0  # -0.0 becomes 0.0
 
 
-def _list(walk: _Plain, value: Any, depth: int) -> Any:
+def _list(walk: _Normalizer, value: Any, depth: int) -> Any:
     return walk.items(value, depth)
 
 
-def _dict(walk: _Plain, value: Any, depth: int) -> Any:
+def _dict(walk: _Normalizer, value: Any, depth: int) -> Any:
     return walk.fields(value, depth)
 
 
-def _tuple(walk: _Plain, value: Any, depth: int) -> Any:
+def _tuple(walk: _Normalizer, value: Any, depth: int) -> Any:
     return Ext(TUPLE, _pack(walk.items(value, depth)))
 
 
-def _set(walk: _Plain, value: set[Any] | frozenset[Any], depth: int) -> Any:
+def _set(walk: _Normalizer, value: set[Any] | frozenset[Any], depth: int) -> Any:
     try:
         elements = set(map(_pack, walk.items(value, depth)))
     except Unstorable as error:
@@ -299,7 +299,7 @@ def _set(walk: _Plain, value: set[Any] | frozenset[Any], depth: int) -> Any:
 
 
 def _check_distinct(elements: set[bytes]) -> None:
-    """Refuse elements that would not all be there when they are read back into a Python set."""
+    """Reject elements that would be merged or unhashable when they are read back into a Python set."""
     try:
         count = len(set(map(unpack, elements)))
     except TypeError:
@@ -318,11 +318,11 @@ def _offset(value: datetime | time) -> timedelta | None:
         raise Unstorable(f"A {type(value).__name__} cannot be stored", f"its time zone raised {error!r}") from error
 
 
-def _datetime(walk: _Plain, value: datetime, depth: int) -> Any:
+def _datetime(walk: _Normalizer, value: datetime, depth: int) -> Any:
     return msgpack_ext.pack_datetime(value, _offset(value))
 
 
-def _time(walk: _Plain, value: time, depth: int) -> Any:
+def _time(walk: _Normalizer, value: time, depth: int) -> Any:
     offset = _offset(value)
     if offset is None and value.tzinfo is not None:  # it would read back as a naive time
         raise Unstorable(
@@ -332,7 +332,7 @@ def _time(walk: _Plain, value: time, depth: int) -> Any:
     return msgpack_ext.pack_time(value, offset)
 
 
-def _decimal(walk: _Plain, value: Decimal, depth: int) -> Any:
+def _decimal(walk: _Normalizer, value: Decimal, depth: int) -> Any:
     sign, digits, exponent = value.as_tuple()
     if exponent in ("n", "N"):
         raise Unstorable("A Decimal NaN cannot be stored", "it does not equal itself")
@@ -341,7 +341,7 @@ def _decimal(walk: _Plain, value: Decimal, depth: int) -> Any:
     return Ext(DECIMAL, (b"-" if sign else b"") + text.encode())
 
 
-_CONVERT: dict[type, Callable[[_Plain, Any, int], Any]] = {
+_CONVERT: dict[type, Callable[[_Normalizer, Any, int], Any]] = {
     type(None): _same,
     bool: _same,
     int: _int,
