@@ -9,14 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from types import MappingProxyType
-from typing import TYPE_CHECKING
 
 from crdtsync import kernels
 from crdtsync.clocks.vector import covers, join
 from crdtsync.datatypes import expiry, ledger
 from crdtsync.devtools.sim.decode import fact_of, row_meaning, row_name
-from crdtsync.devtools.sim.history import Clock, History
+from crdtsync.devtools.sim.history import Change, Clock, History
 from crdtsync.devtools.sim.indexes import check_deadlines, check_summary
+from crdtsync.devtools.sim.replica import SimReplica
 from crdtsync.devtools.sim.stock import AUDITED, StockAudit
 from crdtsync.devtools.sim.world import Violation, World
 from crdtsync.errors import RowDamaged
@@ -24,11 +24,7 @@ from crdtsync.rows.keys import SYSTEM, object_prefix
 from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import rows_below
 
-if TYPE_CHECKING:
-    from crdtsync.devtools.sim.node import SimNode
-
 NOTHING: Mapping[int, int] = MappingProxyType({})
-Change = tuple[bytes, bytes | None, bytes]  # row key, image before, image after
 
 
 class Oracles:
@@ -50,7 +46,7 @@ class Oracles:
         return history
 
     # -- writing
-    def written(self, node: SimNode, bucket: str, changes: Sequence[Change]) -> None:
+    def written(self, node: SimReplica, bucket: str, changes: Sequence[Change]) -> None:
         """A node has written `changes` as one batch: each is an event, numbered in order."""
         own = node.own_index()
         if not changes or own is None:
@@ -63,7 +59,7 @@ class Oracles:
             self.history(bucket).record(fact)
         self.stock.written(node, bucket, changes, facts)
 
-    def in_doubt(self, node: SimNode, bucket: str, changes: Sequence[Change]) -> None:
+    def in_doubt(self, node: SimReplica, bucket: str, changes: Sequence[Change]) -> None:
         """The process ended while it wrote `changes`: they may be there afterwards, whole, or not."""
         own = node.own_index()
         if changes and own is not None:
@@ -71,13 +67,13 @@ class Oracles:
             self.written(node, bucket, changes)
             self.history(bucket).excuse(node.actor_id(own), before)
 
-    def _owner(self, actor: int, node: SimNode) -> None:
+    def _owner(self, actor: int, node: SimReplica) -> None:
         """A published actor writes in one start of one replica and never again."""
         writer = (node.name, node.boots)
         if self.actors.setdefault(actor, writer) != writer and actor >= 0:
             raise Violation(f"dots: actor {actor:x} of {self.actors[actor]} writes again in {writer}")
 
-    def published(self, node: SimNode, actor: int) -> None:
+    def published(self, node: SimReplica, actor: int) -> None:
         """The private actor of a node was given its id."""
         for history in self.histories.values():
             history.rename(node.private, actor)
@@ -87,14 +83,14 @@ class Oracles:
             if node.private in clock:
                 clock[actor] = clock.pop(node.private)
 
-    def power_lost(self, node: SimNode, bucket: str, synced: Clock) -> None:
+    def power_lost(self, node: SimReplica, bucket: str, synced: Clock) -> None:
         """What a node wrote, now or in an earlier life, and never synced may be gone with its power."""
         for actor, (name, _) in self.actors.items():
             if name == node.name:
                 self.history(bucket).excuse(actor, synced.get(actor, 0))
 
     # -- every step
-    def step(self, node: SimNode) -> None:
+    def step(self, node: SimReplica) -> None:
         """Judge the rows of a replica that its clock's last move can have touched."""
         moved = node.moved()
         if not moved and not node.touched:
@@ -119,18 +115,18 @@ class Oracles:
             self._rows(node, bucket, node.clock(bucket), self._touched(node, bucket, keys))
         node.touched.clear()
 
-    def _touched(self, node: SimNode, bucket: str, keys: set[bytes]) -> set[bytes]:
+    def _touched(self, node: SimReplica, bucket: str, keys: set[bytes]) -> set[bytes]:
         """Names of rows that the store says have changed: nothing of them may be beyond the clock."""
         rows = [(key, image) for key in keys if (image := node.image(bucket, key)) is not None]
         self._none_beyond(node, bucket, rows)
         return {row_name(key, image, node.actor_id) for key, image in rows}
 
-    def _rows(self, node: SimNode, bucket: str, clock: Clock, rows: set[bytes]) -> None:
+    def _rows(self, node: SimReplica, bucket: str, clock: Clock, rows: set[bytes]) -> None:
         for row in sorted(rows):
             self._row(node, bucket, row, clock)
         self._derived(node, bucket, rows)
 
-    def _derived(self, node: SimNode, bucket: str, rows: Iterable[bytes]) -> None:
+    def _derived(self, node: SimReplica, bucket: str, rows: Iterable[bytes]) -> None:
         """Check what depends on several rows, if some of these are among them: stock, summaries and deadlines."""
         held, where = node.store.bucket(bucket), f"{bucket} at {node.name}"
         if held is None:
@@ -146,7 +142,7 @@ class Oracles:
         except RowDamaged:
             self._unreadable(node)
 
-    def _started_over(self, node: SimNode, bucket: str, before: Clock) -> None:
+    def _started_over(self, node: SimReplica, bucket: str, before: Clock) -> None:
         """A node has forgotten a bucket: what nobody else holds is in its rescue file, and gone from the cluster."""
         self.world.count("started over")
         self.stock.amnesic.add(node.identity)
@@ -169,7 +165,7 @@ class Oracles:
                     raise Violation(f"rescue: {node.name} gave up {event}, it is in no rescue file")
         self.whole(node, bucket)
 
-    def disk_lost(self, node: SimNode) -> None:
+    def disk_lost(self, node: SimReplica) -> None:
         """A node has another disk than before."""
         self.stock.amnesic.add(node.identity)
         judged = self._judged.pop(node.name, {})
@@ -177,7 +173,7 @@ class Oracles:
         for bucket in self.histories:
             self._alone(node, bucket, {**dict.fromkeys(own, 0), **judged.get(bucket, {})})
 
-    def _alone(self, node: SimNode, bucket: str, before: Clock, kept: Mapping[int, int] = NOTHING) -> Clock:
+    def _alone(self, node: SimReplica, bucket: str, before: Clock, kept: Mapping[int, int] = NOTHING) -> Clock:
         """What a node held, has not `kept`, and nobody else has on a disk, may be gone.  Gives what is left.
 
         Who has left does not count: nobody can ask it any more, and it need not come again.  What only it has besides
@@ -192,11 +188,11 @@ class Oracles:
         node.forget_promises(bucket)
         return top
 
-    def take_over(self, twin: SimNode, node: SimNode) -> None:
+    def take_over(self, twin: SimReplica, node: SimReplica) -> None:
         """A node goes on with the directory of another."""
         self._judged[node.name] = self._judged.pop(twin.name, {})
 
-    def damage_accepted(self, node: SimNode, checkpointed: dict[str, Clock]) -> None:
+    def damage_accepted(self, node: SimReplica, checkpointed: dict[str, Clock]) -> None:
         """A node goes on with what could be read of its journal: no less than its table had, and the others hold."""
         self._judged.pop(node.name, None)
         self.stock.amnesic.add(node.identity)
@@ -214,7 +210,7 @@ class Oracles:
         """All that was ever written in a bucket."""
         return {actor: len(facts) for actor, facts in self.history(bucket).by_actor.items()}
 
-    def whole(self, node: SimNode, bucket: str) -> None:
+    def whole(self, node: SimReplica, bucket: str) -> None:
         """Judge all rows of a bucket: after a start, after a collection, and now and then."""
         clock, history = node.clock(bucket), self.history(bucket)
         for _ in history.between({}, clock):
@@ -229,12 +225,12 @@ class Oracles:
                 raise Violation(f"ghost: {bucket} at {node.name}: {key!r} was never written")
         self._judged.setdefault(node.name, {})[bucket] = dict(clock)
 
-    def _none_beyond(self, node: SimNode, bucket: str, rows: list[Row]) -> None:
+    def _none_beyond(self, node: SimReplica, bucket: str, rows: list[Row]) -> None:
         position = kernels.rows_beyond(rows, node.local_clock(bucket))
         if position >= 0:
             raise Violation(f"clock: {bucket} at {node.name}: row {rows[position][0]!r} is ahead of the clock")
 
-    def restarted(self, node: SimNode, promised: dict[str, Clock]) -> None:
+    def restarted(self, node: SimReplica, promised: dict[str, Clock]) -> None:
         """A replica has started again: what it had promised to keep is there, and all of it means what it should."""
         self.stock.restarted(node)
         for bucket, history in self.histories.items():
@@ -248,7 +244,7 @@ class Oracles:
         for bucket in node.buckets():
             self.whole(node, bucket)
 
-    def _row(self, node: SimNode, bucket: str, row: bytes, clock: Clock) -> None:
+    def _row(self, node: SimReplica, bucket: str, row: bytes, clock: Clock) -> None:
         self.rows += 1
         try:
             image = node.row(bucket, row, self.history(bucket).is_cell(row))
@@ -260,20 +256,20 @@ class Oracles:
         if found != expected:
             raise Violation(f"meaning: {bucket} at {node.name}: row {row!r} is {found}, should be {expected}")
 
-    def _unreadable(self, node: SimNode) -> None:
+    def _unreadable(self, node: SimReplica) -> None:
         """A row was set aside: only where a bit was turned over."""
         if not node.disk.flipped:
             raise Violation(f"damage: {node.name} has set a row aside, and its disk is sound")
         self.world.count("row unreadable when judged")
 
-    def bounded(self, node: SimNode) -> None:
+    def bounded(self, node: SimReplica) -> None:
         """Nothing piles up."""
         for name, (size, most) in node.queues().items():
             if size > most:
                 raise Violation(f"bounds: {size} {name} at {node.name}, there may be {most}")
 
     # -- the end
-    def agreed(self, nodes: Sequence[SimNode], collected: bool) -> str:
+    def agreed(self, nodes: Sequence[SimReplica], collected: bool) -> str:
         """ "" when all replicas are equal, and hold nothing dead if that is to be `collected`; else what is missing."""
         first = nodes[0]
         for node in nodes[1:]:
@@ -293,7 +289,7 @@ class Oracles:
                     return f"{len(dead)} dead rows of {bucket} at {node.name}"
         return ""
 
-    def finish(self, nodes: Sequence[SimNode]) -> int:
+    def finish(self, nodes: Sequence[SimReplica]) -> int:
         """Judge the agreed state, and account for every event.  Returns how many were lost with an excuse."""
         for bucket in nodes[0].buckets():
             digests = {node.name: node.digest(bucket) for node in nodes}

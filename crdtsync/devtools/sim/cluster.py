@@ -9,9 +9,10 @@ from crdtsync.devtools.sim.checkers import Oracles
 from crdtsync.devtools.sim.disk import SimDisk
 from crdtsync.devtools.sim.extended import LAST_EXTENDED, ExtendedWorkload
 from crdtsync.devtools.sim.network import Network
-from crdtsync.devtools.sim.node import SimNode
+from crdtsync.devtools.sim.node import SimNode, Written
 from crdtsync.devtools.sim.plan import Plan
-from crdtsync.devtools.sim.sessions import Sessions, Written
+from crdtsync.devtools.sim.replica import SimReplica
+from crdtsync.devtools.sim.sessions import Sessions
 from crdtsync.devtools.sim.settings import HEARTBEAT, node_config
 from crdtsync.devtools.sim.workload import LAST, Operation, choose
 from crdtsync.devtools.sim.world import Violation, World
@@ -95,6 +96,10 @@ class Cluster:
         waiting = [node.name for node in self.nodes.values() if not node.writable()]
         return f"waiting for {', '.join(waiting)}" if waiting else ""
 
+    def replicas(self) -> list[SimReplica]:
+        """Return the replicas of all nodes, running or not."""
+        return [node.replica for node in self.nodes.values()]
+
     def running(self) -> list[SimNode]:
         """Nodes whose process lives, in name order."""
         return [self.nodes[name] for name in sorted(self.nodes) if self.nodes[name].up]
@@ -170,7 +175,7 @@ class Cluster:
         """A machine goes on with another disk; what only the old one held may be gone."""
         node.power_off()
         self.set_back += 1
-        self.oracles.disk_lost(node)
+        self.oracles.disk_lost(node.replica)
         node.new_disk(disk)
         others = [other for other in self.writable() if other is not node]
         if others and not disk.files:  # told whom to ask: an empty founder would found another cluster
@@ -200,7 +205,7 @@ class Cluster:
         if not self.oracles.parted or len(left) != 1 or not left[0].writable():
             return False
         last = left[0]
-        if not any(map(last.holds_damage, last.buckets())):
+        if not any(map(last.replica.holds_damage, last.replica.buckets())):
             return False
         self.world.count("last member replaced")
         last.sponsor = next((node for node in self.members() if node is not last), None)
@@ -225,9 +230,9 @@ class Cluster:
             kept, gone = self.world.rng.sample((node, twin), 2)
             kept.kill()
             gone.kill()
-            self.oracles.disk_lost(gone)
+            self.oracles.disk_lost(gone.replica)
             if kept is twin:  # the machine stays, with the other's directory
-                self.oracles.take_over(twin, node)
+                self.oracles.take_over(twin.replica, node.replica)
                 node.take_over(twin)
             twin.retired = True
             del self.nodes[twin.name]
@@ -325,7 +330,7 @@ class Cluster:
 
     def evicts(self, operator: SimNode, victim: str) -> None:
         """A node has evicted another: and whom it has not heard of, up or down, as whoever let it in may be put out."""
-        self.evicted |= {victim, *({node.identity for node in self.nodes.values()} - operator.members().keys())}
+        self.evicted |= {victim, *({node.identity for node in self.nodes.values()} - operator.replica.members().keys())}
 
     # -- the end
     def calm(self) -> None:
@@ -351,7 +356,7 @@ class Cluster:
 
     def members(self) -> list[SimNode]:
         """Nodes that are to agree: all but those that left."""
-        return [self.nodes[name] for name in sorted(self.nodes) if not self.nodes[name].has_left]
+        return [self.nodes[name] for name in sorted(self.nodes) if not self.nodes[name].replica.has_left]
 
     def take_writes(self) -> None:
         """Every member takes a write in every bucket, now that nothing is wrong any more."""
@@ -385,7 +390,7 @@ class Cluster:
                 return f"{node.name} is {node.state()}"
             if node.engine.eviction.victim_sought():
                 return f"{node.name} has proposed an eviction"
-        return self.oracles.agreed(members, collected)
+        return self.oracles.agreed([node.replica for node in members], collected)
 
     def idle_frames(self, time: float) -> int:
         """Messages that a cluster with nothing to do may send in `time` seconds: heartbeats, its own and passed on."""
@@ -395,7 +400,7 @@ class Cluster:
     def finish(self) -> None:
         """Judge the end."""
         self.oracles.stock.acknowledge()
-        lost = self.oracles.finish(self.members())
+        lost = self.oracles.finish([node.replica for node in self.members()])
         self.world.counters["events lost with their disk"] += lost
         self.world.counters["tokens waited for"] += len(self.sessions.tokens)
 

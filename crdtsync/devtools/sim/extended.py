@@ -9,13 +9,15 @@ import random
 from collections.abc import Callable
 from datetime import datetime
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from crdtsync.clocks.tokens import make_token
 from crdtsync.datatypes import bounded, cursor, expiry, ledger, lwwregister, pncounter, ranked, reservations, rights
 from crdtsync.datatypes.registry import BY_NAME, DELETE, TYPES, everything_under
 from crdtsync.devtools.sim import models
+from crdtsync.devtools.sim.node import SimNode
 from crdtsync.devtools.sim.stock import AUDITED, Booking
+from crdtsync.devtools.sim.target import Target
 from crdtsync.devtools.sim.workload import Choice, Operation, RecordingTxn
 from crdtsync.devtools.sim.world import WALL_START_MS
 from crdtsync.errors import RightsElsewhere
@@ -25,10 +27,6 @@ from crdtsync.rows import times, values
 from crdtsync.rows.keys import MAP, Place, place_of, top
 from crdtsync.rows.txn import ARGUMENTS, VALUE, Verb, first_live, rows_below
 from crdtsync.storage.summaries import FIRST_SLICE
-
-if TYPE_CHECKING:
-    from crdtsync.devtools.sim.cluster import Cluster
-    from crdtsync.devtools.sim.node import SimNode
 
 ITEM, PROFILE = top("item", MAP), top("profile", MAP)
 UPKEEP_EVERY = (0.02, 0.1)  # s between two turns of background work, each at one node
@@ -136,7 +134,7 @@ def _checked(name: str, place: Place, argument: Any, run: Callable[[Any, Place, 
 class ExtendedWorkload:
     """Draws the operations of one run, and does in virtual time what a node's background thread does."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Target) -> None:
         self.cluster, self.world, self.audit = cluster, cluster.world, cluster.oracles.stock
         self._rng = random.Random(f"extended {cluster.world.seed}")
         self._needs: dict[tuple[str, str, Place], int] = {}  # (node, bucket, counter) -> rights that a caller lacked
@@ -219,14 +217,14 @@ class ExtendedWorkload:
                 reservations.expire(txn, rowkey)
         if first_live(txn, rights.HEAD + place.prefix) is None:
             return
-        members = {name for name, (_, state) in node.members().items() if state == MEMBER} | {txn.node}
+        members = {name for name, (_, state) in node.replica.members().items() if state == MEMBER} | {txn.node}
         if need or rights.requests_of(txn, place).get(txn.node, rights.Request()).amount:
             rights.request(txn, place, need)
         rights.rebalance(txn, place, members, members & set(node.engine.reachable()))
 
     def hand_over(self, node: SimNode) -> None:
         """A node that is about to leave gives its rights to another member."""
-        heirs = sorted(node.members().keys() - {node.identity})
+        heirs = sorted(node.replica.members().keys() - {node.identity})
         if self.cluster.plan.extended and heirs:
             for bucket in self.cluster.plan.buckets:
                 for place in AUDITED:

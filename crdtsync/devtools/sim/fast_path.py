@@ -7,21 +7,20 @@ of the row is worked out beside it, by a transaction that is never carried out, 
 from __future__ import annotations
 
 import random
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from crdtsync.devtools.sim.checkers import Change
+from crdtsync.devtools.sim.checkers import Oracles
 from crdtsync.devtools.sim.disk import Gone
+from crdtsync.devtools.sim.history import Change
+from crdtsync.devtools.sim.replica import SimReplica
 from crdtsync.devtools.sim.workload import Operation
-from crdtsync.devtools.sim.world import Violation
+from crdtsync.devtools.sim.world import Violation, World
 from crdtsync.handles import PNCounter
 from crdtsync.handles.batches import CURRENT
 from crdtsync.kernels import BY_STEP, IMPLEMENTATION, LONG_WAY, cell_add
 from crdtsync.rows.keys import Place
 from crdtsync.rows.txn import Verb
 from crdtsync.storage.txn import Txn
-
-if TYPE_CHECKING:
-    from crdtsync.devtools.sim.node import SimNode
 
 SHARE = 0.6  # of the single operations that may go the short way
 STEPS = (1, 1, 2, 4, 9)  # of one counter in a row
@@ -30,9 +29,9 @@ STEPS = (1, 1, 2, 4, 9)  # of one counter in a row
 class ShortWay:
     """The short way of one simulated node; as much of a bucket as a counter's handle needs."""
 
-    def __init__(self, node: SimNode) -> None:
-        self.node = node
-        self._rng = random.Random(f"{node.world.seed} {node.name}")  # its own: the other chances fall as without it
+    def __init__(self, node: SimReplica, world: World, oracles: Oracles) -> None:
+        self.node, self.world, self.oracles = node, world, oracles
+        self._rng = random.Random(f"{world.seed} {node.name}")  # its own: the other chances fall as without it
         self.name = ""  # of the bucket that is written to
 
     @property
@@ -66,7 +65,7 @@ class ShortWay:
         """A step that the handle could not make without the lock."""
         store = self.node.store
         if store.writer.write(self.name, verb, place, argument):
-            self.node.world.count("written in one call")
+            self.world.count("written in one call")
         else:
             store.transact(self.name, lambda txn: verb.run(txn, place, argument))
 
@@ -80,17 +79,16 @@ class ShortWay:
             return rowkey, txn.before[rowkey], image
 
     def _do(self, bucket: str, change: Change, verb: Verb, place: Place, argument: Any) -> None:
-        oracles = self.node.cluster.oracles
         try:
             self.write(verb, place, argument)
         except Gone:
-            oracles.in_doubt(self.node, bucket, [change])
+            self.oracles.in_doubt(self.node, bucket, [change])
             raise
-        oracles.written(self.node, bucket, [change])
+        self.oracles.written(self.node, bucket, [change])
 
     def _steps(self, bucket: str, change: Change, place: Place, step: int) -> Change:
         """More steps of a counter, through a handle; the last change."""
-        oracles, own = self.node.cluster.oracles, self.node.store.writer.own
+        own = self.node.store.writer.own
         self.writer.batches = CURRENT
         handle = PNCounter(self, place)
         seq = self.node.store.named[bucket].clock[own]
@@ -101,8 +99,8 @@ class ShortWay:
             try:
                 handle.increment(step) if step > 0 else handle.decrement(-step)
             except Gone:
-                oracles.in_doubt(self.node, bucket, [change])
+                self.oracles.in_doubt(self.node, bucket, [change])
                 raise
-            oracles.written(self.node, bucket, [change])
-            self.node.world.count("steps in a row")
+            self.oracles.written(self.node, bucket, [change])
+            self.world.count("steps in a row")
         return change

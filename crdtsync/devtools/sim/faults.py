@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING
 
+from crdtsync.devtools.sim.cluster import Cluster
 from crdtsync.devtools.sim.disk import SimDisk
+from crdtsync.devtools.sim.node import SimNode
 from crdtsync.devtools.sim.plan import NODES_MAX, Plan
 from crdtsync.devtools.sim.world import World
-
-if TYPE_CHECKING:
-    from crdtsync.devtools.sim.cluster import Cluster
-    from crdtsync.devtools.sim.node import SimNode
 
 HOUR = 3600.0  # s
 
@@ -203,14 +200,14 @@ class Disks(Troubles):
         if len(whole) < 3 and not (damaged and len(whole) >= 2):
             return False
         node = damaged[0] if damaged else self.world.rng.choice(whole)
-        if not (node.up and node.published() and flip(node.disk)):
+        if not (node.up and node.replica.published() and flip(node.disk)):
             return False
-        node.look_for_damage()
+        node.replica.look_for_damage()
         return True
 
     def _old_copy(self) -> bool:
         """A machine is set up again from a copy of its directory that was made a while ago."""
-        victims = [node for node in self.cluster.running() if node.published()]
+        victims = [node for node in self.cluster.running() if node.replica.published()]
         if victims:
             node = self.world.rng.choice(victims)
             copy = SimDisk(self.world.rng)
@@ -221,7 +218,7 @@ class Disks(Troubles):
 
     def _clone(self) -> bool:
         """A copy of a running node's directory is started beside it; after a while one of the two is shut down."""
-        victims = [node for node in self.cluster.movable() if node.published()]
+        victims = [node for node in self.cluster.movable() if node.replica.published()]
         if not victims or self.cluster.clones or len(self.cluster.writable()) < 3:
             return False
         self.cluster.clone(self.world.rng.choice(victims))

@@ -19,6 +19,7 @@ from crdtsync.devtools.sim.world import Violation
 from crdtsync.kernels import CELL, LATEST, PRESENCE, VALUES
 
 Clock = dict[int, int]
+Change = tuple[bytes, bytes | None, bytes]  # row key, image before, image after
 Dot = tuple[int, int]
 Meaning = Any  # comparable with ==; None: nothing there
 

@@ -17,7 +17,7 @@ from crdtsync.clocks.hybrid import ms_of_stamp
 from crdtsync.datatypes import bounded, expiry, ledger, lwwregister, pncounter, ranked
 from crdtsync.datatypes.escrow import Accounts
 from crdtsync.datatypes.registry import DELETE, TYPES
-from crdtsync.devtools.sim.checkers import Change
+from crdtsync.devtools.sim.history import Change
 from crdtsync.devtools.sim.settings import CLUSTER
 from crdtsync.devtools.sim.workload import RecordingTxn
 from crdtsync.devtools.sim.world import Violation

@@ -3,39 +3,28 @@
 from __future__ import annotations
 
 import random
+from collections import Counter
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any, NamedTuple, Protocol
 
-from crdtsync.clocks.vector import covers, join
-from crdtsync.datatypes import bounded, gcounter, pncounter
-from crdtsync.devtools.sim.checkers import Change
-from crdtsync.devtools.sim.decode import actor_bytes, row_name
+from crdtsync.config import Config
+from crdtsync.devtools.sim.checkers import Oracles
 from crdtsync.devtools.sim.disk import Gone, SimDisk
 from crdtsync.devtools.sim.fast_path import ShortWay
-from crdtsync.devtools.sim.history import Clock
-from crdtsync.devtools.sim.network import SimTransport
-from crdtsync.devtools.sim.sessions import Written
+from crdtsync.devtools.sim.history import Change
+from crdtsync.devtools.sim.network import Network, SimTransport
+from crdtsync.devtools.sim.replica import SimReplica
 from crdtsync.devtools.sim.workload import Operation, perform
-from crdtsync.devtools.sim.world import WALL_START_MS, Event, Violation
+from crdtsync.devtools.sim.world import WALL_START_MS, Event, Violation, World
 from crdtsync.errors import DiskFull, EnvironmentFault, JournalFailed, MembershipMisuse, QuorumMissing, StoreDamaged
-from crdtsync.kernels import row_context, rows_unpack
 from crdtsync.replication import peers as states
 from crdtsync.replication.driver import Driver
 from crdtsync.replication.engine import Engine
 from crdtsync.replication.messages import Message
-from crdtsync.replication.sync.reorder_buffer import PARKED_MAX
-from crdtsync.rows.keys import parse
-from crdtsync.rows.packed import Row
-from crdtsync.storage.idempotency_table import Request
+from crdtsync.storage.idempotency_table import Answer, Request
 from crdtsync.storage.store import Store
-from crdtsync.storage.sync.rescue_file import decode_rescue
-from crdtsync.storage.table.encoding import ROWS, physical
 from crdtsync.storage.txn import Txn
 
-if TYPE_CHECKING:
-    from crdtsync.devtools.sim.cluster import Cluster
-
-CELLS = (gcounter.CODE, pncounter.CODE, bounded.CODE)  # types whose rows belong to an actor each
 FLUSH_EVERY = (0.01, 0.2)  # s between flushes of the journal
 CHECKPOINT_EVERY = (0.3, 1.5)  # s between checkpoints
 JUDGED_SHARE = 0.15  # of operations whose effect on the value shown is compared with plain Python
@@ -44,54 +33,112 @@ MEANWHILE_SHARE = 0.5  # of syncs and commits during which users write
 MEANWHILE = (1, 1, 3, 9)  # operations of theirs, then
 
 
+class Written(NamedTuple):
+    """What became of a write: rows that it changed, and the answer to its request id if it had one."""
+
+    rows: int
+    answer: Answer | None
+
+
+class SessionListener(Protocol):
+    """The node events that the session checker follows. `sessions.Sessions` implements it."""
+
+    def started(self, node: SimNode) -> None: ...
+    def restarted(self, node: SimNode) -> None: ...
+    def resync_started(self, node: SimNode) -> None: ...
+    def power_lost(self, node: SimNode) -> None: ...
+    def forget(self, node: SimNode) -> None: ...
+    def in_doubt(self, node: SimNode, bucket: str, request: Request) -> None: ...
+
+
+class Host(Protocol):
+    """What a node needs from its surroundings. `cluster.Cluster` implements and documents it."""
+
+    world: World
+    oracles: Oracles
+    totals: Counter[str]
+    set_back: int
+    ahead: float
+
+    @property
+    def network(self) -> Network: ...
+    @property
+    def sessions(self) -> SessionListener: ...
+    def replicas(self) -> list[SimReplica]: ...
+
+    # Starting a node.
+    def fresh_address(self) -> str: ...
+    def stand_in(self) -> int: ...
+    def config(self, node: SimNode) -> Config: ...
+    def opened(self, node: SimNode) -> None: ...
+
+    # The operator's response to a failure.
+    def power_off(self, node: SimNode) -> None: ...
+    def kill(self, node: SimNode) -> None: ...
+    def wipe(self, node: SimNode) -> None: ...
+    def boot_later(self, node: SimNode) -> None: ...
+
+    # Client writes during a sync or commit.
+    def working(self) -> bool: ...
+    def operate(self, node: SimNode) -> None: ...
+
+    # Membership events.
+    def let_in(self, node: SimNode, sponsor: str) -> None: ...
+    def evicts(self, operator: SimNode, victim: str) -> None: ...
+    def below_floor(self, node: SimNode, other: str) -> None: ...
+    def starts_over(self, node: SimNode, reason: str) -> None: ...
+
+
 class SimNode:
     """A machine with a disk, and whatever process runs on it."""
 
-    def __init__(self, cluster: Cluster, name: str, disk: SimDisk, sponsor: SimNode | None, identity: str = "") -> None:
+    def __init__(self, cluster: Host, name: str, disk: SimDisk, sponsor: SimNode | None, identity: str = "") -> None:
         """`identity`: what the node is called, when there are two with one name."""
         self.cluster, self.world = cluster, cluster.world
-        self.name, self.disk, self.sponsor, self.identity = name, disk, sponsor, identity or name
+        self.name, self.sponsor, self.identity = name, sponsor, identity or name
         self.fixed = sponsor is None  # the founder stays where everybody looks for it
         self.skew = 0.0  # s by which its wall clock is off
         self._rate, self._offset = 1.0, 0.0  # its own clocks: seconds in a second of the world, and from where
         self.accepting = False  # whether its operator goes on with what can be read of a damaged journal
         self.address = cluster.fresh_address()
-        self.boots = 0
-        self.up = self.retired = False  # retired: never started again
-        self.store: Store
-        self.engine: Engine
+        self.replica = SimReplica(name, self.identity, disk, cluster.stand_in(), cluster.replicas)
+        self.retired = False  # never started again
         self.driver: Driver
         self.transport: SimTransport
-        self.private = cluster.stand_in()  # stands for the private actor until it has an id
-        self._durable: dict[str, Clock] = {}  # what was ever said to be on the disk, by bucket
-        self.was_entering = False  # its last process ended while it took a member's state
         self._told_in = False  # its process has told that it is in
         self._let_in_by = ""  # the sponsor that its last process had, if that ended before it told that it was in
-        self._promised: dict[str, Clock] = {}  # what the next start must find
-        self._last_held: dict[str, Clock] = {}  # clocks in the moment in which the process ended within a write
-        self._looked: dict[str, dict[int, int]] = {}  # clocks by index, as the oracles last saw them
-        self.collected: dict[str, Clock] = {}  # its floors when it last had to start over
-        self.had: dict[str, dict[bytes, Clock]] = {}  # and the contexts of its rows, by bucket and name
-        self.touched: dict[str, set[bytes]] = {}  # keys of rows that have changed since the oracles last looked
-        self._short = ShortWay(self)
-        self._checkpointed: dict[str, Clock] = {}  # what its last checkpoint put into the table
-        self.unreadable: dict[str, set[bytes]] = {}  # rows that were set aside when it last had to start over
-        self.given_up: dict[str, int] = {}  # and the numbers of its buckets then
+        self._short = ShortWay(self.replica, self.world, cluster.oracles)
         self._wake: Event | None = None
         self._due: float | None = None  # when it is to be woken, by its own clock
         self._timers: list[Event] = []
         self._paused_until = 0.0
         self._beside = False  # whether what runs is a user's thread, while another one waits for the disk
 
+    @property
+    def up(self) -> bool:
+        return self.replica.up
+
+    @property
+    def disk(self) -> SimDisk:
+        return self.replica.disk
+
+    @property
+    def store(self) -> Store:
+        return self.replica.store
+
+    @property
+    def engine(self) -> Engine:
+        return self.replica.engine
+
     # -- process
     def boot(self) -> None:
         """Start a process on what the disk holds."""
-        if self.up or self.retired or self.disk.given_up:
+        if self.replica.up or self.retired or self.disk.given_up:
             return
-        self.boots += 1
+        self.replica.boots += 1
         self.disk.next_life()
-        self.disk.meanwhile, self.disk.ending = self._meanwhile, self._note_end
-        if self.boots > 1 and not self.fixed and self.world.rng.random() < 0.3:
+        self.disk.meanwhile, self.disk.ending = self._meanwhile, self.replica.note_end
+        if self.replica.boots > 1 and not self.fixed and self.world.rng.random() < 0.3:
             self.address = self.cluster.fresh_address()
         self._guarded(self._start)
 
@@ -99,7 +146,7 @@ class SimNode:
         world, config = self.world, self.cluster.config(self)
         chance = random.Random(world.rng.getrandbits(64))
         cut_short = self.disk.ends_at_a_flip()
-        self.store = Store.open(
+        self.replica.store = Store.open(
             None, config, disk=self.disk, maps=lambda: self.disk.map, random=chance, now_ms=self.wall_ms
         )
         self.cluster.opened(self)
@@ -108,21 +155,18 @@ class SimNode:
             self.accepting = False
             self.cluster.wipe(self)
             return
-        self.up, self._looked, self.touched = True, {}, {}
-        self.store.on_change.append(self._touch)
-        if self.disk.flipped:
-            self.look_for_damage()
+        self.replica.started()
         self.cluster.sessions.started(self)
-        world.note(self.name, f"boot {self.boots} at {self.address}")
-        if self.accepting or (cut_short and self._lacks_promised()):
+        world.note(self.name, f"boot {self.replica.boots} at {self.address}")
+        if self.accepting or (cut_short and self.replica.lacks_promised()):
             self.cluster.set_back += 1
-            self.cluster.oracles.damage_accepted(self, self._checkpointed)
+            self.cluster.oracles.damage_accepted(self.replica, self.replica.checkpointed)
             self.cluster.sessions.forget(self)
             self.accepting = False
         else:
-            self.cluster.oracles.restarted(self, dict(self._promised))
+            self.cluster.oracles.restarted(self.replica, dict(self.replica.promised))
             self.cluster.sessions.restarted(self)
-        self.engine = Engine(self.store, config, chance, self.time(), self.wall_ms())
+        self.replica.engine = Engine(self.store, config, chance, self.time(), self.wall_ms())
         self._told_in = False
         if self.engine.state == states.MEMBER and self._let_in_by:
             self.cluster.let_in(self, self._let_in_by)
@@ -133,12 +177,9 @@ class SimNode:
         self._every(FLUSH_EVERY, self.store.flush)
         self._every(CHECKPOINT_EVERY, self._checkpoint)
 
-    def _lacks_promised(self) -> bool:
-        return any(not covers(self.clock(bucket), clock) for bucket, clock in self._promised.items())
-
     def power_off(self) -> None:
         """The machine loses its power: what was not synced is in doubt."""
-        if self.up:
+        if self.replica.up:
             self.world.note(self.name, "power off")
             self._remember(power=True)
             self._stop(silent=self.world.rng.random() < 0.5)
@@ -146,7 +187,7 @@ class SimNode:
 
     def kill(self) -> None:
         """The process ends at once; the machine stays."""
-        if self.up:
+        if self.replica.up:
             self.world.note(self.name, "killed")
             self._remember(power=False)
             self._stop(silent=False)
@@ -154,11 +195,11 @@ class SimNode:
 
     def drop(self) -> None:
         """Let go of the process without a judgement: the run is over."""
-        if self.up:
+        if self.replica.up:
             self._stop(silent=True)
 
     def _stop(self, silent: bool) -> None:
-        self.up = False
+        self.replica.up = False
         for counters in (self.engine.core.counters, self.store.counters):
             self.cluster.totals.update(counters)
         self._paused_until = 0.0
@@ -170,24 +211,14 @@ class SimNode:
         self._wake = self._due = None
         self.transport.stop(silent)
 
-    def _note_end(self) -> None:
-        """The process ends here: what its code still does to its memory, as the stack unwinds, nobody has seen."""
-        if self.up:
-            self._last_held = {bucket: self.clock(bucket) for bucket in self.buckets()}
-
     def _remember(self, power: bool) -> None:
         """Note what the next start must find, and excuse what it need not."""
-        self._promised = {}
-        self.was_entering = self.may_start_over()
+        self.replica.stopping(power)
         self._let_in_by = "" if self._told_in else self.engine.entry.sponsor
         if power:
             self.cluster.sessions.power_lost(self)
-        for bucket in self.buckets():
-            synced = self._durable[bucket] = join(self._durable.get(bucket, {}), self.synced_clock(bucket))
-            held = self._last_held.get(bucket, {}) if self.disk.gone else self.clock(bucket)
-            self._promised[bucket] = synced if power else join(synced, held)
-            if power:
-                self.cluster.oracles.power_lost(self, bucket, synced)
+            for bucket, synced in self.replica.promised.items():
+                self.cluster.oracles.power_lost(self.replica, bucket, synced)
 
     def pause(self, time: float) -> None:
         """Stand still, as under SIGSTOP."""
@@ -212,9 +243,9 @@ class SimNode:
 
     def _ended(self, power: bool) -> None:
         """The process ended within a disk operation, of a start perhaps, and comes back later."""
-        if self.up and power:
+        if self.replica.up and power:
             self.cluster.power_off(self)
-        elif self.up:
+        elif self.replica.up:
             self.cluster.kill(self)
         else:
             if power:
@@ -239,27 +270,27 @@ class SimNode:
         self._has_cause(fault)
         self.world.count(f"refused: {fault.counter}")
         self.world.note(self.name, f"trouble: {type(fault).__name__}")
-        if not self.up:
+        if not self.replica.up:
             self.cluster.boot_later(self)
         elif isinstance(fault, JournalFailed):
             self.cluster.kill(self)
 
     def _step(self, action: Callable[[], None]) -> None:
         """One event of the process: act, carry out the effects, be judged, and say when to be woken."""
-        if not self.up:
+        if not self.replica.up:
             return
         if self._beside:
             self._write_beside(action)
             return
         if self.world.now < self._paused_until:
-            boots = self.boots
-            self.world.at(self._paused_until, lambda: self._step(action) if boots == self.boots else None)
+            boots = self.replica.boots
+            self.world.at(self._paused_until, lambda: self._step(action) if boots == self.replica.boots else None)
             return
         self._guarded(self._act, action)
 
     def _act(self, action: Callable[[], None]) -> None:
         action()
-        self.cluster.oracles.step(self)
+        self.cluster.oracles.step(self.replica)
         self.driver.apply(self.engine.take_effects())
         self._wake_up()
 
@@ -316,7 +347,7 @@ class SimNode:
         slot = len(self._timers)
 
         def act() -> None:
-            if self.up and self.world.now >= self._paused_until:
+            if self.replica.up and self.world.now >= self._paused_until:
                 action()
 
         def due() -> None:
@@ -324,28 +355,28 @@ class SimNode:
             again()
 
         def again() -> None:
-            if self.up:
+            if self.replica.up:
                 self._timers[slot] = self.world.after(self.world.rng.uniform(*between), due)
 
         self._timers.append(self.world.after(self.world.rng.uniform(*between), due))
 
     def _checkpoint(self) -> None:
-        clocks = {bucket: self.clock(bucket) for bucket in self.buckets()}
+        clocks = {bucket: self.replica.clock(bucket) for bucket in self.replica.buckets()}
         self.store.checkpoint()
-        self._checkpointed = clocks
-        self.cluster.oracles.bounded(self)
+        self.replica.checkpointed = clocks
+        self.cluster.oracles.bounded(self.replica)
         if self.world.rng.random() < WHOLE_CHECK_SHARE:
-            for bucket in self.buckets():
-                self.cluster.oracles.whole(self, bucket)
+            for bucket in self.replica.buckets():
+                self.cluster.oracles.whole(self.replica, bucket)
 
     # -- users
     def state(self) -> str:
         """What the node is: a state of the engine, or "down"."""
-        return self.engine.state if self.up else "down"
+        return self.engine.state if self.replica.up else "down"
 
     def writable(self) -> bool:
         """Whether a user may write here: a member always, a joiner nothing before it is whole."""
-        if not self.up or self.world.now < self._paused_until:
+        if not self.replica.up or self.world.now < self._paused_until:
             return False
         if self.engine.state == states.MEMBER and not self.engine.writable:
             raise Violation(f"refused: {self.name} is a member and takes no writes")
@@ -369,15 +400,15 @@ class SimNode:
                 else:
                     done = Written(len(changes), self.store.transact_once(bucket, request, ops))
             except Gone:
-                self.cluster.oracles.in_doubt(self, bucket, changes)
+                self.cluster.oracles.in_doubt(self.replica, bucket, changes)
                 if request is not None and changes:
                     self.cluster.sessions.in_doubt(self, bucket, request)
                 raise
             except JournalFailed:  # a transaction that syncs before it publishes fails only after it was installed
-                if changes and self.image(bucket, changes[-1][0]) == changes[-1][2]:
-                    self.cluster.oracles.written(self, bucket, changes)
+                if changes and self.replica.image(bucket, changes[-1][0]) == changes[-1][2]:
+                    self.cluster.oracles.written(self.replica, bucket, changes)
                 raise
-            self.cluster.oracles.written(self, bucket, changes)
+            self.cluster.oracles.written(self.replica, bucket, changes)
             self._after_write()
 
         def act_short() -> None:
@@ -398,18 +429,6 @@ class SimNode:
             self.world.after(0.0, lambda: self._step(lambda: self.engine.local(self.time())))
         else:
             self.engine.local(self.time())
-
-    @property
-    def has_left(self) -> bool:
-        """Whether it has left the cluster, in good order."""
-        return self.up and self.engine.state == states.LEFT
-
-    @property
-    def has_to_leave(self) -> bool:
-        """Whether a member has recorded that it left, which it has still to hear."""
-        return self.up and self.engine.state == states.LEAVING and any(
-            other.up and other.members().get(self.identity, (0, ""))[1] == "left" for other in self.others()
-        )  # fmt: skip
 
     def leave(self) -> None:
         """Ask to leave; a node may know of fewer members than there are, and refuse."""
@@ -462,80 +481,10 @@ class SimNode:
             self.cluster.evicts(self, details["node"])
         elif event == "state" and details["state"] == states.STARTING_OVER:
             self.cluster.starts_over(self, details["reason"])
-            self.cluster.sessions.doubts.pop(self.name, None)
-            self.collected = {bucket: self.store.floor(bucket) for bucket in self.buckets()}
-            self.had = {bucket: self.contexts(bucket) for bucket in self.buckets()}
-            self.unreadable = {bucket: self.set_aside(bucket) for bucket in self.buckets()}
-            self.given_up = {bucket: held.number for bucket, held in self.store.named.items()}
+            self.cluster.sessions.resync_started(self)
+            self.replica.resync_started()
 
-    # -- what oracles read
-    def queues(self) -> dict[str, tuple[int, int]]:
-        """What waits in the engine, by name: how much, and how much may."""
-        engine, settings = self.engine, self.engine.core.settings
-        parked = engine.gossip.parked
-        flights = [flight for peer in engine.core.peers.values() for flight in peer.flight.values()]
-        return {
-            "effects": (len(engine.core.effects), 0),
-            "links": (len(engine.core.links), settings.links_max),
-            "pushes parked": (parked.most(), PARKED_MAX),
-            "bytes parked": (parked.bytes, settings.parked_bytes_max),
-            "pushes in flight": (max(map(len, flights), default=0), settings.credit_parts),
-            "transfers served": (len(engine.transfers.served), settings.transfers_out_max + len(engine.core.peers)),
-            "conflicts kept": (len(self.store.conflicts), settings.conflicts_kept),
-        }
-
-    def members(self) -> dict[str, tuple[int, str]]:
-        """Whom it counts as what, and for the how manieth time."""
-        return {name: (record.epoch, record.state) for name, record in self.store.members().items()}
-
-    def knows_later(self, other: SimNode) -> bool:
-        """Whether it has been greeted by a later start under the name of another node."""
-        peer = self.engine.core.peers.get(other.identity)
-        return peer is not None and (peer.start, peer.instance) > (other.store.start, other.store.instance)
-
-    def published(self) -> bool:
-        """Whether its events belong to a cluster."""
-        return self.up and self.store.cluster() != 0
-
-    def may_start_over(self) -> bool:
-        """Whether its clock may go back: it takes a member's state instead of its own."""
-        return self.engine.state in (states.STARTING_OVER, states.JOINING)
-
-    def forget_promises(self, bucket: str) -> None:
-        """It has another state than its own of before, of which nothing need be found again."""
-        self._durable.pop(bucket, None)
-        self._promised.pop(bucket, None)
-        self._checkpointed.pop(bucket, None)
-
-    def rescued(self, bucket: str) -> dict[bytes, Clock]:
-        """Rows in the rescue files of a bucket: their names and contexts."""
-        found: dict[bytes, Clock] = {}
-        for name in self.disk.list():
-            if name.startswith("rescue-") and (rescue := decode_rescue(self.disk.read(name))).bucket == bucket:
-                for part in rescue.parts:
-                    ids = part.actors.__getitem__
-                    for key, image in rows_unpack(part.count, part.keys, part.images, len(part.actors)):
-                        context = {ids(actor): seq for actor, seq in row_context(image)}
-                        row = row_name(key, image, ids)
-                        found[row] = join(found.get(row, {}), context)
-        return found
-
-    def contexts(self, bucket: str) -> dict[bytes, Clock]:
-        """Contexts of the rows of a bucket, by their names."""
-        own = self.actor_id
-        return {
-            row_name(key, image, own): {own(actor): seq for actor, seq in row_context(image)}
-            for key, image in self.rows(bucket)
-        }
-
-    def others(self) -> list[SimNode]:
-        """All other nodes."""
-        return [node for node in self.cluster.nodes.values() if node is not self]
-
-    def holding(self, bucket: str) -> Clock:
-        """What is known to be on its disk."""
-        return join(self._durable.get(bucket, {}), self.synced_clock(bucket) if self.up else {})
-
+    # -- clocks
     def time(self) -> float:
         """Seconds by this machine's clock that only grows."""
         return self.world.now * self._rate + self._offset
@@ -557,117 +506,12 @@ class SimNode:
 
     def new_disk(self, disk: SimDisk) -> None:
         """Go on with another disk."""
-        self.disk, self._checkpointed, self.accepting, self._let_in_by = disk, {}, False, ""
+        self.replica.disk, self.replica.checkpointed = disk, {}
+        self.accepting, self._let_in_by = False, ""
         self.cluster.sessions.forget(self)
 
     def take_over(self, twin: SimNode) -> None:
         """Go on with the directory of a twin, where its process has left it."""
-        self.disk, self._durable, self._promised = twin.disk, twin._durable, twin._promised
-        self._checkpointed, self.was_entering = twin._checkpointed, twin.was_entering
+        self.replica.take_over(twin.replica)
         self._let_in_by = twin._let_in_by
-        self.boots += twin.boots
         self.cluster.sessions.forget(self)
-
-    def buckets(self) -> list[str]:
-        return sorted(self.store.buckets())
-
-    def actor_id(self, index: int) -> int:
-        """Id of a local actor index; the private actor has a negative stand-in until it is published."""
-        return self.store.actors.ids[index] or self.private
-
-    def moved(self) -> list[str]:
-        """Buckets whose clock is another than when this was last asked."""
-        moved = []
-        with self.store.lock:
-            for name, bucket in self.store.named.items():
-                if self._looked.get(name) != bucket.clock:
-                    self._looked[name] = dict(bucket.clock)
-                    moved.append(name)
-        return moved
-
-    def _touch(self, bucket: str, keys: list[bytes], local: bool) -> None:
-        self.touched.setdefault(bucket, set()).update(keys)
-
-    def own_index(self) -> int | None:
-        """Index that this start writes under; None: it has written nothing."""
-        return self.store._own
-
-    def local_clock(self, bucket: str) -> dict[int, int]:
-        """The clock by local indexes."""
-        with self.store.lock:
-            held = self.store.bucket(bucket)
-            return dict(held.clock) if held is not None else {}
-
-    def clock(self, bucket: str) -> Clock:
-        """The clock by ids."""
-        return self._named(self.local_clock(bucket))
-
-    def synced_clock(self, bucket: str) -> Clock:
-        """What the store says is on the disk."""
-        held = self.store.bucket(bucket)
-        return self._named(held.synced) if held is not None else {}
-
-    def _named(self, clock: dict[int, int]) -> Clock:
-        ids, private = self.store.actors.ids, self.private  # as `actor_id`, which would cost more than all the rest
-        return {ids[index] or private: seq for index, seq in clock.items()}
-
-    def rows(self, bucket: str) -> list[Row]:
-        """All rows, dead ones among them, in order."""
-        held = self.store.bucket(bucket)
-        return list(held.all_rows(skip_damaged=True)) if held is not None else []
-
-    def image(self, bucket: str, key: bytes) -> bytes | None:
-        """Image of a row by its key here; None, too, for one that was set aside."""
-        held = self.store.bucket(bucket)
-        return held.peek(key) if held is not None else None
-
-    def look_for_damage(self) -> None:
-        """Read all rows, as a listing does: one whose key is damaged reads as if it were not there until then."""
-        for held in self.store.named.values():
-            for _ in held.all_rows(skip_damaged=True):
-                pass
-
-    def set_aside(self, bucket: str) -> set[bytes]:
-        """Names of rows that fail their checksums."""
-        self.store.damaged_keys(bucket)  # finds out which of the keys are damaged themselves
-        held = self.store.bucket(bucket)
-        return set() if held is None else {self._row_name(key) for key in held.damaged.values() if key}
-
-    def flipped_rows(self, bucket: str) -> set[bytes]:
-        """Names of rows of a bucket that it has given up, whose bytes in its table are not what was written."""
-        number = physical(self.given_up.get(bucket, 0), b"")
-        keys = [key for name, key in self.disk.flipped if name == ROWS and isinstance(key, bytes)]
-        return {self._row_name(key[len(number) :]) for key in keys if key.startswith(number)}
-
-    def _row_name(self, key: bytes) -> bytes:
-        """The name of a row that cannot be read."""
-        if parse(key).code in CELLS:
-            return key[:-4] + actor_bytes(self.actor_id(int.from_bytes(key[-4:], "big")))
-        return key
-
-    def row(self, bucket: str, name: bytes, cell: bool) -> bytes | None:
-        """Image of a row by its name in the history."""
-        held = self.store.bucket(bucket)
-        if held is None:
-            return None
-        if cell:
-            index = self._index(name[-8:])
-            if index is None:
-                return None
-            name = name[:-8] + index.to_bytes(4, "big")
-        return held.get(name)
-
-    def holds_damage(self, bucket: str) -> bool:
-        """Whether rows of a bucket were set aside."""
-        held = self.store.bucket(bucket)
-        return held is not None and bool(held.damaged)
-
-    def _index(self, owner: bytes) -> int | None:
-        if owner == actor_bytes(self.private):
-            return 0
-        return self.store.actors.index.get(int.from_bytes(owner, "big"))
-
-    def digest(self, bucket: str) -> int:
-        """The digest that the store keeps."""
-        held = self.store.bucket(bucket)
-        return held.digest() if held is not None else 0

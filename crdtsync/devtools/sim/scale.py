@@ -14,13 +14,14 @@ import msgspec
 from crdtsync.clocks.vector import join
 from crdtsync.config import KIB, Config
 from crdtsync.datatypes import lwwregister, orset, pncounter
-from crdtsync.devtools.sim.checkers import Change, Oracles
+from crdtsync.devtools.sim.checkers import Oracles
 from crdtsync.devtools.sim.cluster import Cluster
 from crdtsync.devtools.sim.disk import SimDisk
-from crdtsync.devtools.sim.history import Clock
+from crdtsync.devtools.sim.history import Change, Clock
 from crdtsync.devtools.sim.network import Network, SimTransport, Weather
 from crdtsync.devtools.sim.node import SimNode
 from crdtsync.devtools.sim.plan import Plan
+from crdtsync.devtools.sim.replica import SimReplica
 from crdtsync.devtools.sim.settings import BASE
 from crdtsync.devtools.sim.workload import Operation
 from crdtsync.devtools.sim.world import WALL_START_MS, World
@@ -44,19 +45,19 @@ CROWD = msgspec.structs.replace(
 class Unjudged(Oracles):
     """Looks at nothing: agreement is judged in the end, by clocks and digests."""
 
-    def step(self, node: SimNode) -> None:
+    def step(self, node: SimReplica) -> None:
         """Nothing."""
 
-    def written(self, node: SimNode, bucket: str, changes: Sequence[Change]) -> None:
+    def written(self, node: SimReplica, bucket: str, changes: Sequence[Change]) -> None:
         """Nothing."""
 
-    def restarted(self, node: SimNode, promised: dict[str, Clock]) -> None:
+    def restarted(self, node: SimReplica, promised: dict[str, Clock]) -> None:
         """Nothing."""
 
-    def whole(self, node: SimNode, bucket: str) -> None:
+    def whole(self, node: SimReplica, bucket: str) -> None:
         """Nothing."""
 
-    def bounded(self, node: SimNode) -> None:
+    def bounded(self, node: SimReplica) -> None:
         """Nothing."""
 
 
@@ -146,16 +147,16 @@ class Crowd(Cluster):
     def agree(self) -> bool:
         """Whether all have the same clock."""
         first, *others = self.nodes.values()
-        clock = first.clock(BUCKET)
-        return all(node.clock(BUCKET) == clock for node in others)
+        clock = first.replica.clock(BUCKET)
+        return all(node.replica.clock(BUCKET) == clock for node in others)
 
     def written(self) -> Clock:
         """The join of all clocks: what everybody has in the end, if nobody writes any more."""
-        return reduce(join, (node.clock(BUCKET) for node in self.nodes.values()))
+        return reduce(join, (node.replica.clock(BUCKET) for node in self.nodes.values()))
 
     def equal(self) -> bool:
         """Whether all replicas have the same digest."""
-        return len({node.digest(BUCKET) for node in self.nodes.values()}) == 1
+        return len({node.replica.digest(BUCKET) for node in self.nodes.values()}) == 1
 
     def counted(self, name: str) -> int:
         """What the nodes have counted under a name, in all."""

@@ -8,33 +8,24 @@ events that it names were lost with their author and the members come to know th
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
 from crdtsync.clocks.vector import covers, missing
 from crdtsync.devtools.sim.history import Clock
+from crdtsync.devtools.sim.node import SimNode
+from crdtsync.devtools.sim.target import Target
+from crdtsync.devtools.sim.workload import Operation
 from crdtsync.devtools.sim.world import Violation, World
 from crdtsync.storage.actors import PRIVATE
 from crdtsync.storage.idempotency_table import Answer, Request
-
-if TYPE_CHECKING:
-    from crdtsync.devtools.sim.cluster import Cluster
-    from crdtsync.devtools.sim.node import SimNode
-    from crdtsync.devtools.sim.workload import Operation
 
 TOKENS_KEPT = 40  # of one run
 TOKEN_SHARE = 0.1  # of writes after which a token is kept
 RETRY_SHARE = 0.5  # of requests that come again
 RETRY_AFTER = (0.0, 1.5)  # s
 REMEMBERED = 80_000  # s of wall time for which an id is surely remembered
-
-
-class Written(NamedTuple):
-    """What became of a write: rows that it changed, and the answer to its request id if it had one."""
-
-    rows: int
-    answer: Answer | None
 
 
 class Known(msgspec.Struct):
@@ -55,7 +46,7 @@ class Token(NamedTuple):
 class Sessions:
     """Keeps what users were told, and holds the nodes to it."""
 
-    def __init__(self, world: World, cluster: Cluster) -> None:
+    def __init__(self, world: World, cluster: Target) -> None:
         self.world, self.cluster = world, cluster
         self.tokens: list[Token] = []
         self.known: dict[str, dict[tuple[str, str], Known]] = {}  # node -> bucket and id -> what it answered
@@ -107,17 +98,17 @@ class Sessions:
 
     def in_doubt(self, node: SimNode, bucket: str, request: Request) -> None:
         """A node has ended within a request: its last event (actor's index and id, seq) tells whether it was made."""
-        own = node.own_index()
+        own = node.replica.own_index()
         if own is not None:
-            actor = node.actor_id(own)
+            actor = node.replica.actor_id(own)
             last = len(self.cluster.oracles.history(bucket).by_actor[actor])
             self.doubts.setdefault(node.name, {})[bucket, request.id] = own, actor, last
 
     @staticmethod
     def _kept(node: SimNode, bucket: str, own: int, actor: int, last: int) -> bool:
         """Whether a node's disk has kept an event.  With the power an index may be lost, which others get then."""
-        kept = node.local_clock(bucket).get(own, 0) >= last
-        return kept and (own == PRIVATE or node.actor_id(own) == actor)
+        kept = node.replica.local_clock(bucket).get(own, 0) >= last
+        return kept and (own == PRIVATE or node.replica.actor_id(own) == actor)
 
     def power_lost(self, node: SimNode) -> None:
         """What changed nothing may be forgotten with the power; what did goes with its events."""
@@ -127,8 +118,12 @@ class Sessions:
     def restarted(self, node: SimNode) -> None:
         """A node knows the requests whose writes its disk has kept, and that it has not given up since."""
         for (bucket, _), known in self.known.get(node.name, {}).items():
-            held = node.local_clock(bucket).get(known.answer.actor, 0)
+            held = node.replica.local_clock(bucket).get(known.answer.actor, 0)
             known.sure = known.sure and held >= known.answer.seq
+
+    def resync_started(self, node: SimNode) -> None:
+        """Drop a node's in-doubt requests: a full resync replaces the events that would decide them."""
+        self.doubts.pop(node.name, None)
 
     def forget(self, node: SimNode) -> None:
         """A node goes on with another directory, or with less than it had."""
@@ -148,8 +143,8 @@ class Sessions:
     # -- tokens
     def wrote(self, node: SimNode, bucket: str) -> None:
         """A user has written, and may go on elsewhere with the token of it."""
-        if len(self.tokens) < TOKENS_KEPT and self.world.rng.random() < TOKEN_SHARE and node.published():
-            token = Token(bucket, node.clock(bucket))
+        if len(self.tokens) < TOKENS_KEPT and self.world.rng.random() < TOKEN_SHARE and node.replica.published():
+            token = Token(bucket, node.replica.clock(bucket))
             self.tokens.append(token)
             others = [other for other in self.cluster.writable() if other is not node]
             if others:
@@ -164,10 +159,10 @@ class Sessions:
 
     def _lost(self, node: SimNode, token: Token) -> bool:
         """Whether a node says that a token waits in vain."""
-        beyond = missing(node.clock(token.bucket), token.clock)
-        clocks = {other.name: other.clock(token.bucket) for other in self._members(node)} if beyond else {}
+        beyond = missing(node.replica.clock(token.bucket), token.clock)
+        clocks = {other.name: other.replica.clock(token.bucket) for other in self._members(node)} if beyond else {}
         for actor, seq in beyond.items():
-            question = (f"{node.name} {node.boots}", token.bucket, actor, seq)
+            question = (f"{node.name} {node.replica.boots}", token.bucket, actor, seq)
             holders = {name for name, clock in clocks.items() if clock.get(actor, 0) >= seq}
             had = self._held.setdefault(question, holders)
             if node.engine.token_lost(token.bucket, {actor: seq}):
@@ -189,18 +184,18 @@ class Sessions:
 
         Of two processes under one name nobody listens to the earlier, who has heard of the later: nor to its namesake.
         """
-        members = node.members()
+        members = node.replica.members()
         return [
             other
             for other in self.cluster.writable()
             if members.get(other.identity, (0, ""))[1] == "member"
             and (other is node or other.identity != node.identity)
-            and not node.knows_later(other)
+            and not node.replica.knows_later(other.replica)
         ]
 
     @staticmethod
     def _has(node: SimNode, bucket: str, actor: int, seq: int) -> bool:
-        return node.clock(bucket).get(actor, 0) >= seq
+        return node.replica.clock(bucket).get(actor, 0) >= seq
 
     def waiting(self, nodes: Sequence[SimNode]) -> str:
         """ "" when every token is covered by every member, or every member knows that it waits in vain.
@@ -211,6 +206,6 @@ class Sessions:
         asking = [node for node in nodes if names <= {node.identity, *node.engine.reachable()}]
         for token in self.tokens:
             for node in asking:
-                if not covers(node.clock(token.bucket), token.clock) and not self._lost(node, token):
-                    still = f"tokens: {missing(node.clock(token.bucket), token.clock)} at {node.name}"
+                if not covers(node.replica.clock(token.bucket), token.clock) and not self._lost(node, token):
+                    still = f"tokens: {missing(node.replica.clock(token.bucket), token.clock)} at {node.name}"
         return still

@@ -15,20 +15,16 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 import msgspec
 
 from crdtsync.datatypes import bounded
 from crdtsync.datatypes.escrow import Accounts
-from crdtsync.devtools.sim.history import Clock, Fact
+from crdtsync.devtools.sim.history import Change, Clock, Fact
+from crdtsync.devtools.sim.replica import SimReplica
 from crdtsync.devtools.sim.world import Violation, World
 from crdtsync.rows.keys import MAP, top
 from crdtsync.rows.packed import Row
-
-if TYPE_CHECKING:
-    from crdtsync.devtools.sim.checkers import Change
-    from crdtsync.devtools.sim.node import SimNode
 
 AUDITED = (top("tickets", bounded.CODE), top("concert", MAP).inside("tickets", bounded.CODE))
 
@@ -50,15 +46,15 @@ class StockAudit:
         self.world = world
         self.amnesic: set[str] = set()  # names of the nodes that lost durable state
         self._announced: list[tuple[bytes, Booking]] = []  # of the transaction under way, each with a row image of its
-        self._bookings: dict[str, list[tuple[SimNode, Fact, Booking]]] = {}  # by bucket
-        self._unacknowledged: list[tuple[SimNode, str, Fact, Booking]] = []
+        self._bookings: dict[str, list[tuple[SimReplica, Fact, Booking]]] = {}  # by bucket
+        self._unacknowledged: list[tuple[SimReplica, str, Fact, Booking]] = []
         self._unsold: Counter[tuple[str, bytes]] = Counter()  # increments minus acknowledged sales
 
     def announce(self, image: bytes, booking: Booking) -> None:
         """An operation has put `image`; the booking counts if its transaction commits."""
         self._announced.append((image, booking))
 
-    def written(self, node: SimNode, bucket: str, changes: Sequence[Change], facts: Sequence[Fact]) -> None:
+    def written(self, node: SimReplica, bucket: str, changes: Sequence[Change], facts: Sequence[Fact]) -> None:
         """A transaction has committed, or may have."""
         announced, self._announced = self._announced, []
         for image, booking in announced:
@@ -69,7 +65,7 @@ class StockAudit:
                     if booking.sold:
                         self._unacknowledged.append((node, bucket, fact, booking))
 
-    def restarted(self, node: SimNode) -> None:
+    def restarted(self, node: SimReplica) -> None:
         """Note what a node has lost.  Callers who were waiting for its disk get no answer."""
         self._unacknowledged = [sale for sale in self._unacknowledged if sale[0] is not node]
         for bucket, bookings in self._bookings.items():
@@ -90,7 +86,7 @@ class StockAudit:
             if (left := self._unsold[bucket, booking.prefix]) < 0:
                 self._overdrawn(bool(self.amnesic), "oversold", f"{booking.prefix!r} of {bucket} by {-left}")
 
-    def check(self, node: SimNode, bucket: str, prefix: bytes, rows: Sequence[Row]) -> None:
+    def check(self, node: SimReplica, bucket: str, prefix: bytes, rows: Sequence[Row]) -> None:
         """Check the rows of one audited counter at one node."""
         accounts, clock = Accounts(rows, len(prefix)), node.clock(bucket)
         bookings = [

@@ -165,7 +165,7 @@ def _arrivals(world: World, crowd: Crowd) -> list[Arrival]:
     found = []
 
     def all_there() -> bool:
-        for node in [node for node in behind if node.clock(BUCKET) == written]:
+        for node in [node for node in behind if node.replica.clock(BUCKET) == written]:
             counted = node.engine.core.counters - behind.pop(node)
             found.append(Arrival((world.now - begun) / CROWD.pull_interval, counted["pulls"], counted["pulls_failed"]))
         return not behind

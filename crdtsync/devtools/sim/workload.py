@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from crdtsync import kernels
 from crdtsync.datatypes import flag, gcounter, gset, lwwregister, map, mvregister, orset, pncounter
 from crdtsync.datatypes.registry import TYPES
-from crdtsync.devtools.sim.checkers import Change
+from crdtsync.devtools.sim.history import Change
 from crdtsync.devtools.sim.world import Violation
 from crdtsync.rows import values
 from crdtsync.rows.keys import Place, top
