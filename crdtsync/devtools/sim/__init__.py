@@ -1,10 +1,22 @@
-"""The deterministic simulator: the production store and engine under one seeded world of network, disk and time.
+"""The deterministic simulator: the production store and engine on a simulated network, disk and clock.
 
-    python -m crdtsync.sim --seed N [--trace]       one run, with its story when asked for
-    python -m crdtsync.sim --seeds A..B --jobs 2    many, and a table of the faults they met; --report DIR keeps it
+    python -m crdtsync.sim --seed N [--trace]       one run, optionally with its trace
+    python -m crdtsync.sim --seeds A..B --jobs 2    many runs and a table of their faults; --report DIR saves it
 
-`run(seed)` builds a `Plan` (what can go wrong, and how often) from the seed, lets a cluster live through it while every
-step is judged by the oracles, then stops the faults and asks for agreement.  The same seed gives the same trace hash.
+`run(seed)` draws a `Plan` (which faults occur, and how often) from the seed and runs a cluster under it, checking
+invariants after every step. It then stops the faults and waits for the replicas to converge.
+
+Main modules:
+
+- `world`, `network`, `disk`: virtual time and the simulated environment.
+- `node`, `replica`, `cluster`: a node's process, its state, and the operator's actions on all nodes.
+- `plan`, `faults`, `workload`, `extended`: the faults and the client operations of a run.
+- `checkers`, `history`, `models`, `sessions`, `stock`, `indexes`: the invariants and their reference models.
+- `runner`, `campaign`, `shrink`: one run, many runs, and the reduction of a failing run.
+- `scale`, `study`: traffic and convergence time of large clusters.
+
+The same seed gives the same trace hash. Adding, removing or reordering a random draw changes the run of every seed,
+including the regression seeds, so give a new feature its own generator.
 """
 
 from __future__ import annotations

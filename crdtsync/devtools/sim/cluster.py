@@ -1,4 +1,4 @@
-"""The nodes of one run: founded, joined, written to, broken, mended, and asked whether they agree."""
+"""The nodes of one run, and what clients, operators and faults do to them."""
 
 from __future__ import annotations
 
@@ -22,35 +22,35 @@ from crdtsync.storage.idempotency_table import Request
 
 FIRST_PORT = 7400
 FOUNDER = "n0"
-PATIENCE = 3.0  # s by which a clock may have been ahead without anybody having to sleep until then
-BESIDE = 0.2  # share, about, of the operations that are done while a node's disk is at work: see SimNode
-AWAY = (1.5, 3.5)  # s for which a node is away that is evicted meanwhile
+CLOCK_TOLERANCE = 3.0  # seconds that a clock may have run ahead before the final phase has to skip time
+CONCURRENT_SHARE = 0.2  # approximate share of operations issued during a sync or commit; see `SimNode`
+ABSENCE = (1.5, 3.5)  # seconds of absence for a node that is evicted meanwhile
 
 
 class Cluster:
-    """All nodes that ever were, by name."""
+    """All nodes of a run by name, including those that are down or have left."""
 
     def __init__(self, world: World, plan: Plan) -> None:
         self.world, self.plan = world, plan
-        self.network = Network(world, plan.weather.calmed())
-        self.oracles = Oracles(world)
+        self.network = Network(world, plan.weather.without_faults())
+        self.checkers = Oracles(world)
         self.sessions = Sessions(world, self)
         self.extended = ExtendedWorkload(self)
-        self.totals: Counter[str] = Counter()  # what the nodes have counted themselves
+        self.totals: Counter[str] = Counter()  # totals of the nodes' own counters
         self.nodes: dict[str, SimNode] = {}
-        self.evicted: set[str] = set()  # names of all that ever were, or that came in through one of them
-        self.sent_out: set[str] = set()  # names of all that somebody told to leave, or wanted to evict
-        self.asked_twice: set[str] = set()  # start over for a doubled request to join, and are not in again yet
-        self.away: set[str] = set()  # gone for so long that they are evicted
-        self.clones: list[tuple[SimNode, SimNode]] = []  # a node, and another on a copy of its directory
-        self.set_back = 0  # directories that were replaced, copied or cut short: they know less than was known there
-        self.to_restore = 0  # machines that will be set up from an old copy: the last of the faults, calm or not
-        self.ahead = 0.0  # s by which some clock was ahead of the world's, at most
+        self.evicted: set[str] = set()  # nodes that were ever evicted, or that joined through such a node
+        self.asked_to_leave: set[str] = set()  # nodes that were asked to leave or proposed for eviction
+        self.rejoining: set[str] = set()  # nodes still in a full resync caused by a duplicated join request
+        self.away: set[str] = set()  # nodes that stay down long enough to be evicted
+        self.clones: list[tuple[SimNode, SimNode]] = []  # pairs of a node and its clone
+        self.state_losses = 0  # number of directories that lost state: replaced, copied or truncated
+        self.to_restore = 0  # pending restores from an old copy; they happen even after the faults stop
+        self.ahead = 0.0  # the most seconds by which any clock was ahead of true time
         self.operations = 0
         self._ports = FIRST_PORT
-        self._names = self._stand_ins = 0
+        self._names = self._placeholder_ids = 0
 
-    # -- life
+    # -- setup and workload
     def found(self) -> None:
         """Start the first nodes: one founds the cluster, the others join through it."""
         first = self.add(None)
@@ -58,7 +58,7 @@ class Cluster:
             self.add(first)
 
     def add(self, sponsor: SimNode | None) -> SimNode:
-        """A new machine with an empty disk."""
+        """Start a new node with an empty disk."""
         name = f"n{self._names}"
         skew, drift = (of[self._names % len(of)] for of in (self.plan.skews, self.plan.drifts))
         self._names += 1
@@ -69,30 +69,30 @@ class Cluster:
         node.boot()
         return node
 
-    def stand_in(self) -> int:
-        """What stands for one more private actor, until it has an id."""
-        self._stand_ins -= 1
-        return self._stand_ins
+    def placeholder_id(self) -> int:
+        """Return a new negative placeholder id for a private actor."""
+        self._placeholder_ids -= 1
+        return self._placeholder_ids
 
     def seeds(self, sponsor: SimNode | None) -> tuple[str, ...]:
-        """Where a node is told to look for others: its first sponsor, and the founder, which never moves or leaves."""
+        """Return a node's seed addresses: its sponsor and the founder, which never moves or leaves."""
         founder = self.nodes[FOUNDER].address
         return () if sponsor is None else tuple({sponsor.address: None, founder: None})
 
     def config(self, node: SimNode) -> Config:
-        """The settings of a node's next start."""
-        return node_config(self.plan, node.identity, node.address, self.seeds(node.sponsor), node.accepting)
+        """Return the settings for a node's next incarnation."""
+        return node_config(self.plan, node.identity, node.address, self.seeds(node.sponsor), node.accept_damage)
 
     def opened(self, node: SimNode) -> None:
-        """A node's store is open, and its engine not yet made."""
+        """Let a subclass prepare a node's store after it is opened and before the engine is created."""
 
     def fresh_address(self) -> str:
-        """An address that nobody has had."""
+        """Return an unused address."""
         self._ports += 1
         return f"127.0.0.1:{self._ports}"
 
     def formed(self) -> str:
-        """What the first nodes still lack to be a cluster."""
+        """Return "" once the initial nodes have formed a cluster, else which nodes are missing."""
         waiting = [node.name for node in self.nodes.values() if not node.writable()]
         return f"waiting for {', '.join(waiting)}" if waiting else ""
 
@@ -101,17 +101,17 @@ class Cluster:
         return [node.replica for node in self.nodes.values()]
 
     def running(self) -> list[SimNode]:
-        """Nodes whose process lives, in name order."""
+        """Return the running nodes in name order."""
         return [self.nodes[name] for name in sorted(self.nodes) if self.nodes[name].up]
 
     def writable(self) -> list[SimNode]:
-        """Nodes that take writes, in name order."""
+        """Return the nodes that accept writes, in name order."""
         return [node for node in self.running() if node.writable()]
 
     def work(self) -> None:
-        """Let users do the plan's operations, spread over its duration, in the plan's weather."""
+        """Turn on the plan's network faults and schedule its operations over its duration."""
         self.network.weather = self.plan.weather
-        pace = self.plan.duration / self.plan.operations / (1 - BESIDE)
+        pace = self.plan.duration / self.plan.operations / (1 - CONCURRENT_SHARE)
         rng = self.world.rng
 
         def one() -> None:
@@ -125,11 +125,11 @@ class Cluster:
         self.extended.start()
 
     def working(self) -> bool:
-        """Whether users are at work: they have begun, and are not done."""
+        """Return whether the workload has started and not yet finished."""
         return 0 < self.operations < self.plan.operations
 
     def operate(self, node: SimNode) -> None:
-        """A user does something at a node."""
+        """Issue one random client operation or batch at a node."""
         rng, plan = self.world.rng, self.plan
         bucket = rng.choice(plan.buckets)
         operations = self.extended.choose(node, bucket)
@@ -147,62 +147,63 @@ class Cluster:
     def write(
         self, node: SimNode, bucket: str, operations: list[Operation], request: Request | None = None
     ) -> Written | None:
-        """As SimNode.write.  Deleting a large key may exceed the small batch limit of simulated nodes: a refusal."""
+        """Call `SimNode.write`. Return None too if deleting a large key exceeds the simulator's small batch limit."""
         try:
             return node.write(bucket, operations, request)
         except BatchTooLarge as error:
             self.world.count(f"refused: {error.counter}")
             return None
 
-    def let_in(self, node: SimNode, sponsor: str) -> None:
-        """A node is a member, and shares the fate of who let it in: the others may not know of either."""
-        self.asked_twice.discard(node.identity)
+    def admitted(self, node: SimNode, sponsor: str) -> None:
+        """Record that a node has joined. If its sponsor was evicted, so is it: the others may know neither."""
+        self.rejoining.discard(node.identity)
         if sponsor in self.evicted:
             self.evicted.add(node.identity)
 
     # -- faults
     def power_off(self, node: SimNode) -> None:
-        """A machine loses its power, and gets it back after a while."""
+        """Cut a node's power and restart it later."""
         node.power_off()
         self.boot_later(node)
 
     def kill(self, node: SimNode) -> None:
-        """A process is killed, and started again after a while."""
+        """Kill a node's process and restart it later."""
         node.kill()
         self.boot_later(node)
 
     def replace_disk(self, node: SimNode, disk: SimDisk) -> None:
-        """A machine goes on with another disk; what only the old one held may be gone."""
+        """Restart a node on another disk. Events that only the old disk held may be lost."""
         node.power_off()
-        self.set_back += 1
-        self.oracles.disk_lost(node.replica)
+        self.state_losses += 1
+        self.checkers.disk_lost(node.replica)
         node.new_disk(disk)
         others = [other for other in self.writable() if other is not node]
-        if others and not disk.files:  # told whom to ask: an empty founder would found another cluster
+        if others and not disk.files:  # without a sponsor, an empty founder would found a second cluster
             node.sponsor = self.world.rng.choice(others)
         self.boot_later(node)
 
     def restore(self, node: SimNode, copy: SimDisk) -> None:
-        """A machine is set up again from the copy of its directory that was made for that."""
+        """Restore a node from an earlier copy of its directory."""
         self.to_restore -= 1
         self.replace_disk(node, copy)
 
     def wipe(self, node: SimNode) -> None:
-        """The operator of a node whose disk is beyond help gives it an empty one, once others can let it in."""
-        node.disk.given_up = True
+        """Replace an unrecoverable disk with an empty one, as soon as another node can sponsor the join."""
+        node.disk.unrecoverable = True
         if any(other is not node for other in self.writable()):
             self.world.count("damaged disk replaced")
             self.replace_disk(node, SimDisk(self.world.rng))
         else:
-            self.world.after(0.5, lambda: self.wipe(node) if node.disk.given_up else None)
+            self.world.after(0.5, lambda: self.wipe(node) if node.disk.unrecoverable else None)
 
     def replace_last_member(self) -> bool:
-        """After a forced eviction all start over but one, which has damaged rows: its operator gives it an empty disk.
+        """Wipe the only member that is not resyncing after a forced eviction, if it has corrupt rows.
 
-        No node decides that: who stays then may hold rows that were removed and collected since.  False: it is not so.
+        This is the operator's decision, never a node's: the member that remains afterwards may hold rows that were
+        since removed and garbage-collected. Return False if the cluster is not in this state.
         """
         left = [node for node in self.members() if node.state() != STARTING_OVER]
-        if not self.oracles.parted or len(left) != 1 or not left[0].writable():
+        if not self.checkers.may_collect_alone or len(left) != 1 or not left[0].writable():
             return False
         last = left[0]
         if not any(map(last.replica.holds_damage, last.replica.buckets())):
@@ -213,82 +214,83 @@ class Cluster:
         return True
 
     def clone(self, node: SimNode) -> None:
-        """Start another process on a copy of a node's directory, under its name."""
+        """Start a second process with a node's name on a copy of its directory."""
         copy = SimDisk(self.world.rng)
         copy.copy_from(node.disk)
-        twin = SimNode(self, node.name + "'", copy, node.sponsor, identity=node.identity)
-        twin.skew = node.skew
-        self.nodes[twin.name] = twin
-        self.clones.append((node, twin))
-        self.oracles.stock.amnesic.add(node.identity)
-        self.set_back += 1
-        twin.boot()
+        clone = SimNode(self, node.name + "'", copy, node.sponsor, identity=node.identity)
+        clone.skew = node.skew
+        self.nodes[clone.name] = clone
+        self.clones.append((node, clone))
+        self.checkers.stock.lost_state.add(node.identity)
+        self.state_losses += 1
+        clone.boot()
 
     def end_clone(self) -> None:
-        """One of two nodes on the same directory is shut down for good; the other is started again, and goes on."""
-        for node, twin in self.clones:
-            kept, gone = self.world.rng.sample((node, twin), 2)
+        """Shut down either the original or its clone for good, and restart the other."""
+        for node, clone in self.clones:
+            kept, gone = self.world.rng.sample((node, clone), 2)
             kept.kill()
             gone.kill()
-            self.oracles.disk_lost(gone.replica)
-            if kept is twin:  # the machine stays, with the other's directory
-                self.oracles.take_over(twin.replica, node.replica)
-                node.take_over(twin)
-            twin.retired = True
-            del self.nodes[twin.name]
+            self.checkers.disk_lost(gone.replica)
+            if kept is clone:  # the original node continues with the clone's directory
+                self.checkers.take_over(clone.replica, node.replica)
+                node.take_over(clone)
+            clone.retired = True
+            del self.nodes[clone.name]
             self.boot_later(node)
         self.clones.clear()
 
     def send_away(self, node: SimNode) -> None:
-        """A node is gone until after the others have evicted it, which they soon do."""
+        """Keep a node down long enough for the others to evict it."""
         node.kill()
         self.away.add(node.name)
         self.evicted.add(node.identity)
-        self.world.after(self.world.rng.uniform(0.2, 0.6), lambda: self._miss(node))
-        self.world.after(self.world.rng.uniform(*AWAY), lambda: self._come_back(node))
+        self.world.after(self.world.rng.uniform(0.2, 0.6), lambda: self._evict_absent(node))
+        self.world.after(self.world.rng.uniform(*ABSENCE), lambda: self._come_back(node))
 
-    def _miss(self, node: SimNode) -> None:
-        """Some operator evicts who is away, as soon as that is possible."""
-        able = [other for other in self.writable() if other is not node]
-        if node.name in self.away and not (able and self.world.rng.choice(able).evict(node.identity, False)):
-            self.world.after(0.3, lambda: self._miss(node))
+    def _evict_absent(self, node: SimNode) -> None:
+        """Evict an absent node, retrying until a member accepts the proposal."""
+        others = [other for other in self.writable() if other is not node]
+        if node.name in self.away and not (others and self.world.rng.choice(others).evict(node.identity, False)):
+            self.world.after(0.3, lambda: self._evict_absent(node))
 
     def _come_back(self, node: SimNode) -> None:
         self.away.discard(node.name)
         node.boot()
 
     def sleep(self, seconds: float) -> None:
-        """All machines stand still for hours, and what was on the way for so long turns up when they are awake."""
+        """Suspend all nodes for `seconds`, then deliver the messages that were held back."""
         self.world.note("----", f"asleep for {seconds:.0f} s")
         self.world.skip(seconds)
-        self.network.turn_up()
+        self.network.deliver_stale()
 
     def movable(self) -> list[SimNode]:
-        """Members that are not the founder, which alone may stand at an address that everybody knows."""
+        """Return the writable nodes other than the founder, whose address may be the only one that all nodes know."""
         return [node for node in self.running() if node.writable() and node.name != FOUNDER]
 
-    def below_floor(self, node: SimNode, other: str) -> None:
-        """A node found that others have forgotten what it never saw removed.
+    def check_behind_horizon(self, node: SimNode, other: str) -> None:
+        """Check that a node had a reason to fall behind another node's GC horizon.
 
-        That is for who was evicted; and who knows whom is uncertain once a member's list was set back with its disk.
+        Only an evicted node may, unless a disk lost state: member lists are unreliable after that.
         """
-        if node.identity not in self.evicted and not self.set_back:
-            raise Violation(f"floor: {node.name} was never evicted and is below the floor of {other}")
+        if node.identity not in self.evicted and not self.state_losses:
+            raise Violation(f"floor: {node.name} was never evicted but is behind the GC horizon of {other}")
 
-    def starts_over(self, node: SimNode, reason: str) -> None:
-        """A node gives its state up: somebody had put it out, or some disk had lost or spoilt what was on it.
+    def check_resync_cause(self, node: SimNode, reason: str) -> None:
+        """Check that a full resync has a cause: an eviction, a leave, or a disk that lost or corrupted data.
 
-        A request to join that is doubled on the way may let a node in once more that is in already.  When it is
-        started again in the middle of that it goes on, and no longer knows why.
+        A duplicated join request can also admit a member a second time. If that node restarts during the resync, it
+        continues the resync but no longer reports the original reason.
         """
         weather = self.plan.weather
         if "say joining" in reason and (weather.doubled or weather.late or weather.stale):
-            self.asked_twice.add(node.identity)
-        if not (node.identity in self.evicted | self.sent_out | self.asked_twice or self.set_back or node.disk.flipped):
-            raise Violation(f"started over: {node.name}, for no reason that there was: {reason}")
+            self.rejoining.add(node.identity)
+        expected = self.evicted | self.asked_to_leave | self.rejoining
+        if not (node.identity in expected or self.state_losses or node.disk.flipped):
+            raise Violation(f"started over: {node.name} began a full resync without cause: {reason}")
 
     def boot_later(self, node: SimNode) -> None:
-        """A node is started again after a while."""
+        """Restart a node after a random delay, unless it is absent by then."""
 
         def boot() -> None:
             if node.name not in self.away:
@@ -297,7 +299,7 @@ class Cluster:
         self.world.after(self.world.rng.uniform(0.02, 0.8), boot)
 
     def join(self) -> bool:
-        """A new node comes, by the address of some running member."""
+        """Add a node that joins through a random member. Return False if there is none."""
         members = self.writable()
         if not members:
             return False
@@ -305,41 +307,41 @@ class Cluster:
         return True
 
     def leave(self) -> bool:
-        """A member leaves in good order."""
+        """Make a random member leave gracefully. Return False if none can."""
         members = self.writable()
-        able = [node for node in self.movable() if node.state() != SUPERSEDED]
-        if not able or len(members) < 3:
+        candidates = [node for node in self.movable() if node.state() != SUPERSEDED]
+        if not candidates or len(members) < 3:
             return False
-        node = self.world.rng.choice(able)
-        self.sent_out.add(node.identity)
+        node = self.world.rng.choice(candidates)
+        self.asked_to_leave.add(node.identity)
         self.extended.hand_over(node)
         node.leave()
         return True
 
     def evict(self, force: bool = False) -> bool:
-        """An operator evicts a member, from another one; several do at once, and each knows what its node knows."""
+        """Evict a random member through another one. Evictions may overlap, each based on its own node's view."""
         members = self.writable()
         if len(members) < 3:
             return False
         operator, victim = self.world.rng.sample(members, 2)
         if not operator.evict(victim.identity, force):
             return False
-        self.sent_out.add(victim.identity)
-        self.oracles.parted |= force
+        self.asked_to_leave.add(victim.identity)
+        self.checkers.may_collect_alone |= force
         return True
 
     def evicts(self, operator: SimNode, victim: str) -> None:
-        """A node has evicted another: and whom it has not heard of, up or down, as whoever let it in may be put out."""
+        """Record an eviction. It also covers nodes unknown to `operator`, whose sponsor may be the one evicted."""
         self.evicted |= {victim, *({node.identity for node in self.nodes.values()} - operator.replica.members().keys())}
 
-    # -- the end
-    def calm(self) -> None:
-        """All faults stop: the network heals, disks have room and work, clocks are set, everybody is started.
+    # -- end of the run
+    def stop_faults(self) -> None:
+        """Stop all faults: heal the network, repair the disks, correct the clocks and start every node.
 
-        Where a clock was well ahead, the deletions that it stamped can be collected once that time has come: it comes,
-        for everybody is asleep until then; and whatever is still on its way from before is hours late.
+        Tombstones stamped by a clock that ran far ahead can be collected only once that time has come, so all nodes are
+        suspended until then. Messages that were held back arrive hours late.
         """
-        self.network.weather = self.plan.weather.calmed()
+        self.network.weather = self.plan.weather.without_faults()
         self.network.heal()
         self.end_clone()
         ahead = self.ahead
@@ -351,38 +353,38 @@ class Cluster:
             if not node.up and node.name not in self.away:
                 node.boot()
         self.world.note("----", "calm")
-        if self.network.stale or ahead > PATIENCE:
+        if self.network.stale or ahead > CLOCK_TOLERANCE:
             self.sleep(max(ahead, self.world.rng.uniform(1, 3) * 3600))
 
     def members(self) -> list[SimNode]:
-        """Nodes that are to agree: all but those that left."""
+        """Return the nodes that must converge: all except those that have left."""
         return [self.nodes[name] for name in sorted(self.nodes) if not self.nodes[name].replica.has_left]
 
-    def take_writes(self) -> None:
-        """Every member takes a write in every bucket, now that nothing is wrong any more."""
+    def check_writable(self) -> None:
+        """Check that every member accepts a write in every bucket after the faults have stopped."""
         last = [LAST, LAST_EXTENDED] if self.plan.extended else [LAST]
         for node in self.members():
             for bucket in self.plan.buckets:
                 if node.write(bucket, last) is None:
-                    raise Violation(f"refused: {node.name} takes no write, and nothing is wrong")
+                    raise Violation(f"refused: {node.name} rejects a write although the faults have stopped")
 
     def waiting(self) -> str:
-        """Who waits for a token without an answer, now that everybody agrees."""
+        """Return "" if every wait for a token has been answered, else one that has not."""
         return self.sessions.waiting(self.members())
 
     def settled(self, collected: bool = True) -> str:
-        """What is still missing to agreement; `collected`: dead rows count, too."""
+        """Return "" if the cluster has converged, else what is missing. `collected` also requires no tombstones."""
         members = self.members()
         if self.network.stale:
-            return "messages are hours late"
-        if self.sessions.to_repeat:
-            return f"{self.sessions.to_repeat} requests will come again"
+            return "delayed messages are still undelivered"
+        if self.sessions.pending_retries:
+            return f"{self.sessions.pending_retries} request retries are pending"
         if self.to_restore:
-            return f"{self.to_restore} old copies will be put in place"
+            return f"{self.to_restore} restores from old copies are pending"
         for node in members:
-            if node.state() == SUPERSEDED:  # by a clone that is gone: its operator reads so, and starts it again
-                if not self.set_back:
-                    raise Violation(f"superseded: {node.name}, and there was no other")
+            if node.state() == SUPERSEDED:  # by a clone that is gone now, so the operator restarts the node
+                if not self.state_losses:
+                    raise Violation(f"superseded: {node.name} was superseded although it had no clone")
                 self.world.note(node.name, "started again, as it was superseded")
                 node.kill()
                 node.boot()
@@ -390,21 +392,21 @@ class Cluster:
                 return f"{node.name} is {node.state()}"
             if node.engine.eviction.victim_sought():
                 return f"{node.name} has proposed an eviction"
-        return self.oracles.agreed([node.replica for node in members], collected)
+        return self.checkers.agreed([node.replica for node in members], collected)
 
     def idle_frames(self, time: float) -> int:
-        """Messages that a cluster with nothing to do may send in `time` seconds: heartbeats, its own and passed on."""
+        """Return how many messages an idle cluster may send in `time` seconds: heartbeats, direct and forwarded."""
         links = len(self.network.links)
         return int(links * (time / HEARTBEAT + 1) * 4)
 
     def finish(self) -> None:
-        """Judge the end."""
-        self.oracles.stock.acknowledge()
-        lost = self.oracles.finish([node.replica for node in self.members()])
+        """Run the final checks."""
+        self.checkers.stock.acknowledge()
+        lost = self.checkers.finish([node.replica for node in self.members()])
         self.world.counters["events lost with their disk"] += lost
         self.world.counters["tokens waited for"] += len(self.sessions.tokens)
 
     def close(self) -> None:
-        """Let go of everything."""
+        """Stop all nodes."""
         for node in self.nodes.values():
             node.drop()

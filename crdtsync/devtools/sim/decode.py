@@ -1,11 +1,11 @@
-"""Row images read back as meanings and as events, with actors by their ids, for the oracles."""
+"""Decoding of rows into meanings and events for the checkers, with actor ids in place of local indexes."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
 from crdtsync import kernels
-from crdtsync.devtools.sim.history import Fact, Meaning
+from crdtsync.devtools.sim.history import Meaning, RowEvent
 from crdtsync.devtools.sim.world import Violation
 from crdtsync.kernels import CELL, LATEST, PRESENCE, VALUES
 
@@ -13,19 +13,19 @@ Ids = Callable[[int], int]  # local actor index -> id
 
 
 def actor_bytes(actor: int) -> bytes:
-    """Eight bytes that stand for an actor in the keys of counter cells; private actors have negative stand-ins."""
+    """Return the eight bytes that identify an actor in a counter cell's name. Private actors have negative ids."""
     return actor.to_bytes(8, "big", signed=actor < 0)
 
 
 def row_name(key: bytes, image: bytes, ids: Ids) -> bytes:
-    """The row key as all replicas would write it: a cell's local index becomes its owner's id."""
+    """Return a row key that is the same on all replicas: a cell's local actor index is replaced by the actor id."""
     if kernels.row_kind(image) != CELL:
         return key
     return key[:-4] + actor_bytes(ids(int.from_bytes(key[-4:], "big")))
 
 
 def row_meaning(image: bytes, ids: Ids) -> Meaning:
-    """What the image says, in the terms of `history.meaning_of`."""
+    """Return the meaning of an encoded row, in the form of `history.meaning_of`."""
     kind = kernels.row_kind(image)
     if kind == LATEST:
         stamp, actor, seq, payload, expiry = kernels.row_latest(image)
@@ -39,7 +39,7 @@ def row_meaning(image: bytes, ids: Ids) -> Meaning:
 
 
 def values_of(image: bytes) -> list[bytes]:
-    """Payloads of a VALUES image in the order of its live dots (the kernels give them ordered by bytes)."""
+    """Return the payloads of a VALUES row in the order of its live dots. The kernels return them in byte order."""
     entries, offset = kernels.varint_decode(image, 1)
     for _ in range(2 * entries):
         _, offset = kernels.varint_decode(image, offset)
@@ -54,8 +54,8 @@ def values_of(image: bytes) -> list[bytes]:
     return payloads
 
 
-def fact_of(key: bytes, before: bytes | None, after: bytes, own: int, ids: Ids) -> Fact:
-    """The event that turned `before` into `after`, written by the actor with index `own`."""
+def event_of(key: bytes, before: bytes | None, after: bytes, own: int, ids: Ids) -> RowEvent:
+    """Return the event that turned `before` into `after`, written by the actor with index `own`."""
     actor, kind = ids(own), kernels.row_kind(after)
     seq = dict(kernels.row_context(after)).get(own, 0)
     if not seq or (before is not None and dict(kernels.row_context(before)).get(own, 0) >= seq):
@@ -64,18 +64,18 @@ def fact_of(key: bytes, before: bytes | None, after: bytes, own: int, ids: Ids) 
     row = row_name(key, after, ids)
     if kind == LATEST:
         stamp, _, _, payload, expiry = kernels.row_latest(after)
-        return Fact(actor, seq, row, kind, observed, (stamp, payload, expiry))
+        return RowEvent(actor, seq, row, kind, observed, (stamp, payload, expiry))
     if kind == CELL:
-        return Fact(actor, seq, row, kind, observed, _step(before, after))
+        return RowEvent(actor, seq, row, kind, observed, _step(before, after))
     mine = (own, seq) in kernels.row_live_dots(after)
     if kind == PRESENCE:
-        return Fact(actor, seq, row, kind, observed, mine)
+        return RowEvent(actor, seq, row, kind, observed, mine)
     payload = dict(zip(kernels.row_live_dots(after), values_of(after), strict=True)).get((own, seq))
-    return Fact(actor, seq, row, kind, observed, payload)
+    return RowEvent(actor, seq, row, kind, observed, payload)
 
 
 def _step(before: bytes | None, after: bytes) -> int | None:
-    """By how much a cell moved, or None for a reset (told by its base)."""
+    """Return the amount by which a cell changed, or None for a reset, which changes the cell's base."""
     _, _, _, p, n, base_seq, _, _ = kernels.row_cell(after)
     if before is None:
         return p - n

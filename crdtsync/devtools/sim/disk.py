@@ -1,8 +1,8 @@
-"""The simulated disk: what was synced stays, what was not may stay, go, or tear when the power goes.
+"""The simulated disk: synced data survives a power cut, and unsynced data may survive, vanish or be torn.
 
-A process that dies loses nothing that it wrote, since the bytes are the kernel's by then; only the write that it was in
-may be half done.  When the power goes, every 512-byte sector of an unsynced file is independently found at some moment
-between its last sync and its last write.
+A killed process loses nothing that it wrote, because the kernel has the bytes. Only the write in progress may be
+partial. After a power cut, each 512-byte sector of an unsynced file independently holds its content from some moment
+between the last sync and the last write.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from crdtsync.storage.wal.disk import Segment
 from crdtsync.storage.wal.framing import Position, decode_header, segment_number
 from crdtsync.storage.wal.replay import replay
 
-SECTOR = 512  # bytes that a disk writes whole
-ROOM = 1 << 40  # bytes free on a disk that is not full
-KEY_SHARE = 0.3  # of the bits turned over in rows are in a key
-FLIPPED = {ROWS: 30, LOG: 5, META: 1, ACTORS: 1, BUCKETS: 1, REQUESTS: 2}  # weights: where a bit is turned over
+SECTOR = 512  # bytes that a disk writes atomically
+FREE_BYTES = 1 << 40  # bytes free on a disk that is not full
+KEY_SHARE = 0.3  # share of the bit flips in rows that hit the key
+FLIP_WEIGHTS = {ROWS: 30, LOG: 5, META: 1, ACTORS: 1, BUCKETS: 1, REQUESTS: 2}  # weight of each database for flips
 
 
 class Gone(BaseException):
-    """The process ended in the middle of a disk operation.  Not an Exception: no code under test may survive it."""
+    """The process crashed during a disk operation. It is not an Exception, so the code under test cannot catch it."""
 
     def __init__(self, power: bool) -> None:
         super().__init__("power cut" if power else "killed")
@@ -34,7 +34,7 @@ class Gone(BaseException):
 
 
 class SimFile:
-    """A file as the process sees it, and as the platter has it."""
+    """A file's content as the process sees it, and as it is on the platter."""
 
     __slots__ = ("content", "pending", "platter")
 
@@ -50,13 +50,13 @@ class SimFile:
         self.pending.append((offset, bytes(data)))
 
     def sync(self, begun: int) -> None:
-        """Only the first `begun` of the pending writes are sure to be on the platter: the others came during it."""
+        """Make the first `begun` pending writes durable. Later ones arrived during the sync and stay pending."""
         for offset, data in self.pending[:begun]:
             self.platter[offset : offset + len(data)] = data
         del self.pending[:begun]
 
     def crash(self, rng: random.Random) -> None:
-        """Sector by sector, the first few of the pending writes have reached the platter; the last may be torn."""
+        """Simulate a power cut: each sector keeps a prefix of its pending writes, so a write may be torn."""
         touched: dict[int, list[tuple[int, bytes]]] = {}
         for offset, data in self.pending:
             for sector in range(offset // SECTOR, (offset + len(data) - 1) // SECTOR + 1):
@@ -73,17 +73,17 @@ class SimFile:
         self.pending.clear()
 
     def tear(self, rng: random.Random) -> None:
-        """The last write was under way when the process ended: only its first bytes were copied."""
+        """Cut the last write short, as if the process had died while copying its bytes."""
         offset, data = self.pending.pop()
-        whole = self.content[offset : offset + len(data)]
+        written = self.content[offset : offset + len(data)]
         self.content = bytearray(self.platter)
         for start, earlier in self.pending:
             self.content[start : start + len(earlier)] = earlier
-        self.write(offset, bytes(whole[: rng.randint(0, len(data))]))
+        self.write(offset, bytes(written[: rng.randint(0, len(data))]))
 
 
 class SimSegment:
-    """A segment of a SimDisk, open in one process."""
+    """A WAL segment on a `SimDisk`, open in one process."""
 
     alone = True  # the simulator has one thread
 
@@ -92,7 +92,7 @@ class SimSegment:
         self._disk, self._file, self._life = disk, file, disk.life
 
     def write(self, offset: int, data: bytes) -> None:
-        self._alive()
+        self._check_alive()
         if self._disk.gone:
             return
         if self._disk.fail_next_write:
@@ -100,12 +100,12 @@ class SimSegment:
             short = data[: self._disk.rng.randrange(len(data) // 2 + 1)]
             if short:
                 self._file.write(offset, short)
-            raise OSError(errno.EIO, "simulated: the disk took less than it was given", self.name)
+            raise OSError(errno.EIO, "simulated: short write", self.name)
         self._file.write(offset, data)
         self._disk.step(self._file)
 
     def sync(self) -> None:
-        self._alive()
+        self._check_alive()
         if self._disk.gone:
             return
         self._disk.step()
@@ -113,20 +113,20 @@ class SimSegment:
         self._disk.meanwhile()
         if self._disk.fail_next_sync:
             self._disk.fail_next_sync, self._disk.refused = False, True
-            raise OSError(errno.EIO, "simulated: the disk refused to sync", self.name)
+            raise OSError(errno.EIO, "simulated: sync failed", self.name)
         self._file.sync(begun)
         self._disk.step()
 
     def close(self) -> None:
-        """Nothing is synced."""
+        """Close the segment without syncing it."""
 
-    def _alive(self) -> None:
+    def _check_alive(self) -> None:
         if self._life != self._disk.life:
-            raise AssertionError(f"a process that is gone writes to {self.name}")
+            raise AssertionError(f"a crashed process writes to {self.name}")
 
 
 class SimDisk:
-    """One machine's disk: a flat directory, and the ordered map beside it.  Outlives the processes that use it."""
+    """One machine's disk: a flat directory and the row table's ordered map. It outlives the processes that use it."""
 
     def __init__(self, rng: random.Random) -> None:
         self.rng = rng
@@ -134,25 +134,25 @@ class SimDisk:
         self.map = SimMap(self)
         self.full = False
         self.fail_next_sync = self.fail_next_write = False
-        self.refused = False  # whether it has refused anything in this life of its process
-        self.flipped: list[tuple[str, int | bytes]] = []  # other bits than were written: file, offset; database, key
-        self._spoilt: set[bytes] = set()  # keys of rows in the table that nobody has written so
-        self.given_up = False  # beyond help: no process is started on it any more, and its machine gets another
-        self.life = 0  # counts the processes that have used it
-        self.gone = False  # the last one has ended: what its code still does as the stack unwinds reaches no disk
-        self.meanwhile: Callable[[], object] = lambda: None  # what else happens while it syncs or commits
-        self.ending: Callable[[], object] = lambda: None  # the process is about to end in the middle of an operation
-        self._ghosts: dict[str, SimFile] = {}  # removed, but not yet durably
-        self._steps_left = 0  # disk operations until the process ends; 0: it lives
-        self._power = False  # whether the power goes with it
+        self.refused = False  # whether any operation has failed in the current process
+        self.flipped: list[tuple[str, int | bytes]] = []  # injected bit flips: (file, offset) or (database, key)
+        self._corrupt_keys: set[bytes] = set()  # row keys that result from a bit flip
+        self.unrecoverable = False  # unrecoverable: no process starts on it again, and it will be replaced
+        self.life = 0  # number of the current process
+        self.gone = False  # the process has crashed: what its code does while the stack unwinds is ignored
+        self.meanwhile: Callable[[], object] = lambda: None  # runs concurrent work during a sync or commit
+        self.ending: Callable[[], object] = lambda: None  # called just before a crash within an operation
+        self._unsynced_removals: dict[str, SimFile] = {}  # removed, but not yet durably
+        self._steps_left = 0  # disk operations until the crash; 0: no crash is scheduled
+        self._power = False  # whether that crash is a power cut
 
     # -- faults
     def end_after(self, steps: int, power: bool) -> None:
-        """Raise Gone within the `steps`-th operation from now; 0: never."""
+        """Raise `Gone` within the `steps`-th operation from now. 0 cancels the crash."""
         self._steps_left, self._power = steps, power
 
     def step(self, written: SimFile | None = None) -> None:
-        """One more operation was done: is it the one in which the process ends?"""
+        """Count one operation, and crash if it is the scheduled one."""
         if self._steps_left:
             self._steps_left -= 1
             if not self._steps_left:
@@ -163,29 +163,29 @@ class SimDisk:
                 raise Gone(self._power)
 
     def crash(self) -> None:
-        """The power is gone: unsynced bytes and removals are in doubt."""
+        """Simulate a power cut: unsynced writes and removals may or may not take effect."""
         self.next_life()
-        for name, file in self._ghosts.items():
+        for name, file in self._unsynced_removals.items():
             if name not in self.files and self.rng.random() < 0.5:
                 self.files[name] = file
-        self._ghosts.clear()
+        self._unsynced_removals.clear()
         for name in sorted(self.files):
             self.files[name].crash(self.rng)
 
     def next_life(self) -> None:
-        """The process is gone, and with it what it held open."""
+        """End the current process and invalidate its open segments."""
         self.life += 1
         self._steps_left, self.gone, self.refused = 0, False, False
 
     def copy_from(self, other: SimDisk) -> None:
-        """Become a copy of another disk as it is now: a backup, a clone."""
+        """Replace the content with a copy of another disk's, as for a backup or a clone."""
         self.files = {name: SimFile(bytes(file.content)) for name, file in other.files.items()}
-        self.flipped, self._spoilt = list(other.flipped), set(other._spoilt)
+        self.flipped, self._corrupt_keys = list(other.flipped), set(other._corrupt_keys)
         self.map.copy_from(other.map)
-        self._ghosts.clear()
+        self._unsynced_removals.clear()
 
     def flip_in_files(self) -> bool:
-        """Turn one bit of the journal over, on the platter and in what is read; False when there is none."""
+        """Flip one bit of the WAL, both on the platter and in the cache. Return False if there is nothing to flip."""
         used = [name for name, file in sorted(self.files.items()) if segment_number(name) is not None]
         if not used:
             return False
@@ -201,35 +201,35 @@ class SimDisk:
         return True
 
     def flip_in_table(self) -> bool:
-        """Turn one bit of a value of the table over, or of a row's key; False when it is empty."""
+        """Flip one bit of a value in the row table, or of a row's key. Return False if nothing was flipped."""
         databases = self.map.databases()
-        names = [name for name in FLIPPED if databases.get(name)]
+        names = [name for name in FLIP_WEIGHTS if databases.get(name)]
         if not names:
             return False
-        name = self.rng.choices(names, [FLIPPED[name] for name in names])[0]
+        name = self.rng.choices(names, [FLIP_WEIGHTS[name] for name in names])[0]
         held = databases[name]
         key = list(held)[self.rng.randrange(len(held))]
-        if key in self._spoilt:
+        if key in self._corrupt_keys:
             return False
         self.flipped.append((name, key))
         if name == ROWS and self.rng.random() < KEY_SHARE:
-            spoilt = self._other(key, PREFIX)  # in another bucket, nobody would find it
-            self._spoilt.add(spoilt)
-            held[spoilt] = held.pop(key)
+            corrupt = self._flip_bit(key, PREFIX)  # keep the bucket prefix, or no scan would find the row
+            self._corrupt_keys.add(corrupt)
+            held[corrupt] = held.pop(key)
         else:
-            held[key] = self._other(held[key])
+            held[key] = self._flip_bit(held[key])
         return True
 
-    def _other(self, data: bytes, start: int = 0) -> bytes:
-        """The same but for one bit, from `start` on."""
-        spoilt = bytearray(data)
-        spoilt[self.rng.randrange(start, len(spoilt))] ^= 1 << self.rng.randrange(8)
-        return bytes(spoilt)
+    def _flip_bit(self, data: bytes, start: int = 0) -> bytes:
+        """Return `data` with one bit flipped at or after byte `start`."""
+        corrupt = bytearray(data)
+        corrupt[self.rng.randrange(start, len(corrupt))] ^= 1 << self.rng.randrange(8)
+        return bytes(corrupt)
 
     def ends_at_a_flip(self) -> bool:
-        """Whether the journal ends at a flipped bit, and nothing on the disk says that what was there had been synced.
+        """Return whether WAL replay stops at a flipped bit that nothing on the disk marks as synced.
 
-        A flipped bit cannot be told from a torn tail then, and a start takes it for one.
+        Recovery cannot distinguish such a flip from a torn tail, and treats it as one.
         """
         snapshot = self.map.snapshot()
         identity, position = (snapshot.get(META, key) for key in (IDENTITY, POSITION))
@@ -240,10 +240,10 @@ class SimDisk:
         try:
             store = decode_meta(IDENTITY, identity, "identity")[1]
             start = Position(*decode_meta(POSITION, position, "position"))
-        except StoreDamaged:  # refused by the start, too
+        except StoreDamaged:  # recovery rejects this too
             return False
         end = replay(self, store, start, lambda data: None).bad
-        # Headers of older segments may speak of records that were given up since, whose numbers are in use again.
+        # Headers of older segments may refer to discarded records whose numbers have been reused.
         segments = [name for name in self.files if (segment_number(name) or -1) >= start.segment]
         headers = [decode_header(self.read(name)) for name in segments]
         marked = max((header.synced for header in headers if header is not None), default=0)
@@ -259,9 +259,9 @@ class SimDisk:
             return SimSegment(self, name, SimFile(content))
         if name in self.files:
             raise FileExistsError(errno.EEXIST, "file exists", name)
-        self._room(name)
+        self._check_space(name)
         self.step()
-        self._durable()
+        self._sync_directory()
         file = self.files[name] = SimFile(content)
         self.step()
         return SimSegment(self, name, file)
@@ -274,9 +274,9 @@ class SimDisk:
     def write(self, name: str, data: bytes) -> None:
         if self.gone:
             return
-        self._room(name)
+        self._check_space(name)
         self.step()
-        self._durable()
+        self._sync_directory()
         self.files[name] = SimFile(data)
         self.step()
 
@@ -284,7 +284,7 @@ class SimDisk:
         if self.gone:
             return
         self.step()
-        self._durable()
+        self._sync_directory()
         self.files[new] = self.files.pop(old)
         self.step()
 
@@ -293,24 +293,24 @@ class SimDisk:
             return
         file = self.files.pop(name, None)
         if file is not None:
-            self._ghosts[name] = file
+            self._unsynced_removals[name] = file
         self.step()
 
     def free(self) -> int:
         self.refused |= self.full
-        return 0 if self.full else ROOM
+        return 0 if self.full else FREE_BYTES
 
-    def _durable(self) -> None:
-        self._ghosts.clear()
+    def _sync_directory(self) -> None:
+        self._unsynced_removals.clear()
 
-    def _room(self, name: str) -> None:
+    def _check_space(self, name: str) -> None:
         if self.full:
             self.refused = True
             raise DiskFull(f"simulated: no room for {name}.")
 
 
 class SimMap(MemoryMap):
-    """The row table of a SimDisk: commits are atomic and durable, as LMDB's are, and fail when the disk is full."""
+    """The row table of a `SimDisk`. As in LMDB, commits are atomic and durable, and fail when the disk is full."""
 
     def __init__(self, disk: SimDisk) -> None:
         super().__init__()
@@ -328,9 +328,9 @@ class SimMap(MemoryMap):
         self._disk.step()
 
     def databases(self) -> dict[str, Blocks]:
-        """What it holds, by name."""
+        """Return the databases by name."""
         return self._databases
 
     def copy_from(self, other: MemoryMap) -> None:
-        """Take over another map's content."""
+        """Replace the content with a copy of another map's."""
         self._databases = {name: held.copy() for name, held in other._databases.items()}

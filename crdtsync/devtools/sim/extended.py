@@ -1,6 +1,6 @@
-"""The extended workload: extension types, records, compare-and-set and expiry, and a node's background jobs for them.
+"""The extended workload: extension types, records, compare-and-set and expiry, with their background jobs.
 
-It has keys of its own and draws from its own generator.  A plan without it runs exactly as if it did not exist.
+It uses its own keys and its own random generator, so a plan without it runs exactly as if it did not exist.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ from crdtsync.rows.txn import ARGUMENTS, VALUE, Verb, first_live, rows_below
 from crdtsync.storage.summaries import FIRST_SLICE
 
 ITEM, PROFILE = top("item", MAP), top("profile", MAP)
-UPKEEP_EVERY = (0.02, 0.1)  # s between two turns of background work, each at one node
+UPKEEP_EVERY = (0.02, 0.1)  # seconds between background jobs, each at one node
 UPDATE_SHARE = 0.08  # of operations that are `map.update`
 TTL_SHARE = 0.5  # of plain register writes that come with a time to live
 
 
 def _both(name: str) -> tuple[Place, ...]:
-    """An object of a type under a key of its own, and as a field of ITEM."""
+    """Return two places for a type: a top-level key and a field of ITEM."""
     return top(name, BY_NAME[name].code), ITEM.inside(name, BY_NAME[name].code)
 
 
@@ -57,7 +57,7 @@ def _small(rng: random.Random) -> int:
 
 
 def _past(rng: random.Random) -> datetime:
-    """One of a few times, so that ties are common; it is in the past even for a clock that is hours behind."""
+    """Return one of a few times, so that ties are common. It is in the past even for a clock that is hours behind."""
     return times.datetime_of((WALL_START_MS - rng.randint(1, 6) * 86_400_000) * 1000)
 
 
@@ -70,12 +70,12 @@ def _ttl(rng: random.Random) -> float:
 
 
 def _movements(rng: random.Random) -> list[dict[str, Any]]:
-    """So many that a bucket keeps a summary of the ledger."""
+    """Return enough movements for the bucket to keep a summary of the ledger."""
     return [{"id": str(number), "amount": number, "at": _past(rng)} for number in range(FIRST_SLICE)]
 
 
 def _reservation(rng: random.Random) -> str:
-    """An id; some are used again, on any node."""
+    """Return a reservation id from a small range, so that ids are reused across nodes."""
     return f"r{rng.randrange(40)}"
 
 
@@ -109,7 +109,7 @@ CHOICES = (
     Choice(0.5, cursor.DELETE, (cursor.place_of("reader"),), lambda rng: None),
 )
 WEIGHTS = [choice.weight for choice in CHOICES]
-# What every member must accept in the end, so each must know that the others can read extension types.
+# The final write that every member must accept. It shows that each knows that the others support extension types.
 LAST_EXTENDED = Operation(
     "increment", top("last", bounded.CODE), 1, partial(models.execute, bounded.INCREMENT), self_checking=True
 )
@@ -132,17 +132,17 @@ def _checked(name: str, place: Place, argument: Any, run: Callable[[Any, Place, 
 
 
 class ExtendedWorkload:
-    """Draws the operations of one run, and does in virtual time what a node's background thread does."""
+    """Draws the extended operations of one run, and runs the nodes' background jobs in virtual time."""
 
     def __init__(self, cluster: Target) -> None:
-        self.cluster, self.world, self.audit = cluster, cluster.world, cluster.oracles.stock
+        self.cluster, self.world, self.audit = cluster, cluster.world, cluster.checkers.stock
         self._rng = random.Random(f"extended {cluster.world.seed}")
         self._needs: dict[tuple[str, str, Place], int] = {}  # (node, bucket, counter) -> rights that a caller lacked
 
-    # -- users
+    # -- client operations
 
     def choose(self, node: SimNode, bucket: str) -> list[Operation]:
-        """The operations of one call, or none if the basic workload makes this call."""
+        """Return the operations of one call, or an empty list if the basic workload makes this call."""
         rng, plan = self._rng, self.cluster.plan
         if rng.random() >= plan.extended:
             return []
@@ -178,18 +178,18 @@ class ExtendedWorkload:
             raise
         if place in AUDITED and len(txn.changes) > first:
             image = txn.changes[-1][2]
-            if not row_dead(image):  # else it only ended a reservation, which adds and sells nothing
+            if not row_dead(image):  # a tombstone only ends a reservation, which adds and sells nothing
                 self.audit.announce(image, _booking(verb, place, argument))
 
     def _submit(self, node: SimNode, bucket: str, operation: Operation) -> None:
-        """A write beside the plan's operations.  They end together, so that the replicas can come to agree."""
+        """Issue a write outside the plan's operations. These stop with the plan's, so that the replicas converge."""
         if self.cluster.working() and node.writable():
             self.cluster.write(node, bucket, [operation])
 
     # -- background jobs
 
     def start(self) -> None:
-        """Begin the background jobs; they end with the plan's operations."""
+        """Start the background jobs. They stop when the plan's operations are done."""
         if self.cluster.plan.extended and self.cluster.operations < self.cluster.plan.operations:
             self.audit.acknowledge()
             if ready := self.cluster.writable():
@@ -211,7 +211,7 @@ class ExtendedWorkload:
         self.world.count("expired key removed")
 
     def _rebalance(self, node: SimNode, txn: RecordingTxn, place: Place, need: int) -> None:
-        """End the node's overdue reservations, ask for what it lacks, and give what others lack."""
+        """Expire the node's overdue reservations, request the rights that it lacks, and grant others' requests."""
         for rowkey, _ in list(rows_below(txn, reservations.HEAD + place.prefix)):
             if reservations.owner_of(rowkey) == txn.node:
                 reservations.expire(txn, rowkey)
@@ -223,7 +223,7 @@ class ExtendedWorkload:
         rights.rebalance(txn, place, members, members & set(node.engine.reachable()))
 
     def hand_over(self, node: SimNode) -> None:
-        """A node that is about to leave gives its rights to another member."""
+        """Transfer the rights of a node that is about to leave to another member."""
         heirs = sorted(node.replica.members().keys() - {node.identity})
         if self.cluster.plan.extended and heirs:
             for bucket in self.cluster.plan.buckets:
@@ -232,7 +232,7 @@ class ExtendedWorkload:
 
 
 def _booking(verb: Verb, place: Place, argument: Any) -> Booking:
-    """What a verb that made events did to a bounded counter."""
+    """Return the effect on a bounded counter of an operation that wrote events."""
     if verb is bounded.INCREMENT:
         return Booking(place.prefix, added=argument)
     if verb is bounded.DECREMENT:

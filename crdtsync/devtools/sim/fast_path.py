@@ -1,7 +1,8 @@
-"""Single writes as handles make them: in one compiled call, and a counter's steps without the lock.
+"""Single writes through the fast path that handles use: one compiled call, and lock-free counter increments.
 
-The oracles want every event with its row before and after it.  To look would end a run of steps, so what each must make
-of the row is worked out beside it, by a transaction that is never carried out, and compared in the end.
+The checkers need each event's row before and after the write, but reading the row would end a run of lock-free
+increments. The expected rows are therefore computed separately, starting from a transaction that is never committed,
+and the last one is compared with the store.
 """
 
 from __future__ import annotations
@@ -22,25 +23,25 @@ from crdtsync.rows.keys import Place
 from crdtsync.rows.txn import Verb
 from crdtsync.storage.txn import Txn
 
-SHARE = 0.6  # of the single operations that may go the short way
-STEPS = (1, 1, 2, 4, 9)  # of one counter in a row
+SHARE = 0.6  # share of the eligible operations that take the fast path
+STEPS = (1, 1, 2, 4, 9)  # number of consecutive updates of one counter
 
 
 class ShortWay:
-    """The short way of one simulated node; as much of a bucket as a counter's handle needs."""
+    """The fast path of one simulated node. It implements as much of a bucket as a counter handle needs."""
 
-    def __init__(self, node: SimReplica, world: World, oracles: Oracles) -> None:
-        self.node, self.world, self.oracles = node, world, oracles
-        self._rng = random.Random(f"{world.seed} {node.name}")  # its own: the other chances fall as without it
-        self.name = ""  # of the bucket that is written to
+    def __init__(self, node: SimReplica, world: World, checkers: Oracles) -> None:
+        self.node, self.world, self.checkers = node, world, checkers
+        self._rng = random.Random(f"{world.seed} {node.name}")  # separate, so that other draws are unaffected
+        self.name = ""  # name of the bucket being written
 
     @property
     def writer(self) -> Any:
-        """The short way of its present process."""
+        """The fast-path writer of the node's current process."""
         return self.node.store.writer
 
     def takes(self, bucket: str, operations: list[Operation]) -> bool:
-        """Whether this is to go the short way."""
+        """Decide whether these operations take the fast path."""
         verb, place = operations[0].plain, operations[0].place
         if IMPLEMENTATION == "pure" or len(operations) > 1 or verb is None or verb.way == LONG_WAY or place.levels:
             return False
@@ -48,28 +49,28 @@ class ShortWay:
         return known and self._rng.random() < SHARE
 
     def perform(self, bucket: str, operation: Operation) -> None:
-        """Do it, a counter's step several times; each event is told to the oracles."""
+        """Perform the operation, repeating a counter update several times, and report each event to the checkers."""
         verb, place, argument = operation.plain, operation.place, operation.argument
         assert verb is not None
         self.name = bucket
-        change = self._foreseen(bucket, verb, place, argument)
-        self._do(bucket, change, verb, place, argument)
+        change = self._expected_change(bucket, verb, place, argument)
+        self._write_and_record(bucket, change, verb, place, argument)
         if verb.way <= BY_STEP:
-            change = self._steps(bucket, change, place, argument)
+            change = self._repeat(bucket, change, place, argument)
         rowkey, _, after = change
         found = self.node.image(bucket, rowkey)
         if found != after:
-            raise Violation(f"short way: {operation} should make {after!r} of {rowkey!r}, the store has {found!r}")
+            raise Violation(f"fast path: {operation} should write {after!r} to {rowkey!r}, but the store has {found!r}")
 
     def write(self, verb: Verb, place: Place, argument: Any) -> None:
-        """A step that the handle could not make without the lock."""
+        """Write under the store's lock. The handle calls this when it cannot update a counter lock-free."""
         store = self.node.store
         if store.writer.write(self.name, verb, place, argument):
             self.world.count("written in one call")
         else:
             store.transact(self.name, lambda txn: verb.run(txn, place, argument))
 
-    def _foreseen(self, bucket: str, verb: Verb, place: Place, argument: Any) -> Change:
+    def _expected_change(self, bucket: str, verb: Verb, place: Place, argument: Any) -> Change:
         store = self.node.store
         with store.lock:
             txn = Txn(store.named[bucket], store.writer.own, store.hybrid)
@@ -78,16 +79,16 @@ class ShortWay:
             assert image is not None
             return rowkey, txn.before[rowkey], image
 
-    def _do(self, bucket: str, change: Change, verb: Verb, place: Place, argument: Any) -> None:
+    def _write_and_record(self, bucket: str, change: Change, verb: Verb, place: Place, argument: Any) -> None:
         try:
             self.write(verb, place, argument)
         except Gone:
-            self.oracles.in_doubt(self.node, bucket, [change])
+            self.checkers.in_doubt(self.node, bucket, [change])
             raise
-        self.oracles.written(self.node, bucket, [change])
+        self.checkers.written(self.node, bucket, [change])
 
-    def _steps(self, bucket: str, change: Change, place: Place, step: int) -> Change:
-        """More steps of a counter, through a handle; the last change."""
+    def _repeat(self, bucket: str, change: Change, place: Place, step: int) -> Change:
+        """Repeat a counter update through a handle, and return the last change."""
         own = self.node.store.writer.own
         self.writer.batches = CURRENT
         handle = PNCounter(self, place)
@@ -99,8 +100,8 @@ class ShortWay:
             try:
                 handle.increment(step) if step > 0 else handle.decrement(-step)
             except Gone:
-                self.oracles.in_doubt(self.node, bucket, [change])
+                self.checkers.in_doubt(self.node, bucket, [change])
                 raise
-            self.oracles.written(self.node, bucket, [change])
+            self.checkers.written(self.node, bucket, [change])
             self.world.count("steps in a row")
         return change

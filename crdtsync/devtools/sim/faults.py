@@ -1,4 +1,8 @@
-"""What goes wrong in a run, as it goes: each kind of trouble at its own random moments, until it is all over."""
+"""Fault injection. Each kind of fault strikes at its own random times until the nemesis is stopped.
+
+The fault "cut in halves" is the method `_cut_in_halves`, and so on. A method returns False if the fault cannot be
+injected in the cluster's current state.
+"""
 
 from __future__ import annotations
 
@@ -13,29 +17,29 @@ from crdtsync.devtools.sim.world import World
 HOUR = 3600.0  # s
 
 
-class Troubles:
-    """What all kinds of trouble are made with."""
+class FaultInjector:
+    """State and helpers shared by all kinds of fault."""
 
     def __init__(self, world: World, cluster: Cluster, plan: Plan) -> None:
         self.world, self.cluster, self.rates = world, cluster, plan.rates
         self.stretch, self.stopped = plan.stretch, False
 
     def later(self, action: Callable[[], None]) -> None:
-        """What is to end again ends after a while."""
+        """Schedule the end of a temporary fault."""
         self.world.after(self.world.rng.uniform(0.1, 1.2) * self.stretch, action)
 
     def some_node(self) -> SimNode:
-        """Any machine, running or not."""
+        """Return a random node, running or not."""
         return self.world.rng.choice(sorted(self.cluster.nodes.values(), key=lambda node: node.name))
 
     def some_running(self) -> SimNode | None:
-        """A machine whose process lives."""
+        """Return a random running node, or None if all are down."""
         victims = self.cluster.running()
         return self.world.rng.choice(victims) if victims else None
 
 
-class Cuts(Troubles):
-    """Partitions.  Each heals what it has cut, and nothing else."""
+class NetworkFaults(FaultInjector):
+    """Network partitions. Each heals only the links that it cut."""
 
     def _shuffled(self) -> list[str]:
         names = sorted(self.cluster.nodes)
@@ -58,13 +62,13 @@ class Cuts(Troubles):
         return self._split(names[:at], names[at:])
 
     def _cut_off_a_minority(self) -> bool:
-        """Fewer than half of the nodes are on their own."""
+        """Separate a minority of the nodes from the rest."""
         names = self._shuffled()
         at = max(1, (len(names) - 1) // 2)
         return self._split(names[:at], names[at:])
 
     def _cut_in_a_ring(self) -> bool:
-        """Each node hears a majority, and no two hear the same one."""
+        """Let each node receive from a majority, with a different majority for every node."""
         names = self._shuffled()
         heard = len(names) // 2  # besides itself
         return self._cut([
@@ -82,7 +86,7 @@ class Cuts(Troubles):
         return self._cut([(sender, receiver)])
 
     def _swizzle(self) -> bool:
-        """Some nodes are cut off one after the other, and come back in another order."""
+        """Isolate some nodes one after another, and reconnect them in a random order."""
         names = self._shuffled()
         chosen = names[: self.world.rng.randint(1, len(names))]
         network, moment = self.cluster.network, 0.0
@@ -98,12 +102,12 @@ class Cuts(Troubles):
     def _break_links(self) -> bool:
         for link in list(self.cluster.network.links.values()):
             if self.world.rng.random() < 0.4:
-                self.cluster.network.snap(link, "reset by peer")
+                self.cluster.network.break_link(link, "reset by peer")
         return True
 
 
-class Machines(Troubles):
-    """Processes that end or stand still, machines without power, and clocks that are wrong."""
+class MachineFaults(FaultInjector):
+    """Killed or paused processes, power cuts and wrong clocks."""
 
     def _power(self) -> bool:
         victims = self.cluster.running()
@@ -112,7 +116,7 @@ class Machines(Troubles):
         return bool(victims)
 
     def _power_in_a_write(self) -> bool:
-        """The power goes within one of the next writes or syncs, in the middle of whatever asked for it."""
+        """Cut the power during one of the next disk operations."""
         return self._end_in_a_write(power=True)
 
     def _kill_in_a_write(self) -> bool:
@@ -137,12 +141,12 @@ class Machines(Troubles):
         return node is not None
 
     def _sleep(self) -> bool:
-        """All machines are asleep for hours, as laptops are at night; then messages from before turn up."""
+        """Suspend all nodes for hours, like laptops overnight, then deliver old messages."""
         self.cluster.sleep(self.world.rng.uniform(0.5, 8) * HOUR)
         return True
 
     def _absence(self) -> bool:
-        """A machine is gone for so long that it is evicted and its rows are collected; then it is back."""
+        """Keep a node down until it is evicted and the others have garbage-collected without it."""
         victims = self.cluster.movable()
         if not victims or self.cluster.away or len(self.cluster.writable()) < 3:
             return False
@@ -154,14 +158,14 @@ class Machines(Troubles):
         return True
 
     def _clock_jump(self) -> bool:
-        """A clock is set wrong by hours."""
+        """Set a wall clock wrong by hours."""
         node = self.some_node()
         node.skew = self.world.rng.choice((-1.0, 1.0)) * self.world.rng.uniform(0.5, 5) * HOUR
         return True
 
 
-class Disks(Troubles):
-    """Disks that refuse, lie, or are not the ones they were."""
+class DiskFaults(FaultInjector):
+    """Disks that fail, corrupt data or are replaced."""
 
     def _disk_full(self) -> bool:
         disk = self.some_node().disk
@@ -174,14 +178,14 @@ class Disks(Troubles):
         return True
 
     def _disk_error(self) -> bool:
-        """A sync fails: the store must stop writing, and the operator opens it again."""
+        """Fail the next sync. The store must stop writing, and the operator reopens it."""
         node = self.some_running()
         if node is not None:
             node.disk.fail_next_sync = True
         return node is not None
 
     def _write_error(self) -> bool:
-        """A write comes to an end too soon, with an error."""
+        """Make the next write fail after only part of its data."""
         node = self.some_running()
         if node is not None:
             node.disk.fail_next_write = True
@@ -194,19 +198,19 @@ class Disks(Troubles):
         return self._flip(SimDisk.flip_in_table)
 
     def _flip(self, flip: Callable[[SimDisk], bool]) -> bool:
-        """A bit is another than was written, on the one machine of a run whose disk does such things."""
-        whole = [node for node in self.cluster.writable() if not node.disk.flipped]
+        """Flip a bit on disk. Only one node at a time has a disk that corrupts data."""
+        intact = [node for node in self.cluster.writable() if not node.disk.flipped]
         damaged = [node for node in self.cluster.nodes.values() if node.disk.flipped]
-        if len(whole) < 3 and not (damaged and len(whole) >= 2):
+        if len(intact) < 3 and not (damaged and len(intact) >= 2):
             return False
-        node = damaged[0] if damaged else self.world.rng.choice(whole)
+        node = damaged[0] if damaged else self.world.rng.choice(intact)
         if not (node.up and node.replica.published() and flip(node.disk)):
             return False
         node.replica.look_for_damage()
         return True
 
     def _old_copy(self) -> bool:
-        """A machine is set up again from a copy of its directory that was made a while ago."""
+        """Copy a node's directory now and restore the node from that copy later."""
         victims = [node for node in self.cluster.running() if node.replica.published()]
         if victims:
             node = self.world.rng.choice(victims)
@@ -217,7 +221,7 @@ class Disks(Troubles):
         return bool(victims)
 
     def _clone(self) -> bool:
-        """A copy of a running node's directory is started beside it; after a while one of the two is shut down."""
+        """Start a second process on a copy of a running node's directory, and shut down one of the two later."""
         victims = [node for node in self.cluster.movable() if node.replica.published()]
         if not victims or self.cluster.clones or len(self.cluster.writable()) < 3:
             return False
@@ -226,17 +230,17 @@ class Disks(Troubles):
         return True
 
     def _lost_disk(self) -> bool:
-        """A machine loses its disk, and gets in again under its name: through a member, so the last sound one stays."""
-        sound = [node for node in self.cluster.writable() if not node.disk.flipped]
-        victims = [node for node in self.cluster.movable() if any(other is not node for other in sound)]
+        """Give a node an empty disk. It rejoins through a member, so the last node with an intact disk is spared."""
+        intact = [node for node in self.cluster.writable() if not node.disk.flipped]
+        victims = [node for node in self.cluster.movable() if any(other is not node for other in intact)]
         if not victims:
             return False
         self.cluster.replace_disk(self.world.rng.choice(victims), SimDisk(self.world.rng))
         return True
 
 
-class Crowd(Troubles):
-    """Who comes and goes, and who is told to."""
+class MembershipChanges(FaultInjector):
+    """Joins, leaves and evictions."""
 
     def _join(self) -> bool:
         return len(self.cluster.nodes) < max(NODES_MAX, self.cluster.plan.nodes + 1) and self.cluster.join()
@@ -251,24 +255,24 @@ class Crowd(Troubles):
         return self.cluster.evict(force=True)
 
 
-class Nemesis(Cuts, Machines, Disks, Crowd):
-    """Brings the troubles of a plan over a cluster, until it is stopped."""
+class Nemesis(NetworkFaults, MachineFaults, DiskFaults, MembershipChanges):
+    """Injects the faults of a plan into a cluster until it is stopped."""
 
     def start(self) -> None:
-        """Begin: every trouble waits for its first moment."""
+        """Schedule the first occurrence of every fault."""
         for name, rate in sorted(self.rates.items()):
             if rate > 0:
-                self._wait(rate, getattr(self, "_" + name.replace(" ", "_")), name)
+                self._schedule(rate, getattr(self, "_" + name.replace(" ", "_")), name)
 
-    def _wait(self, rate: float, trouble: Callable[[], bool], name: str) -> None:
+    def _schedule(self, rate: float, inject: Callable[[], bool], name: str) -> None:
         def strike() -> None:
             if self.stopped:
                 return
             self.world.note("----", name)
-            if trouble():
+            if inject():
                 self.world.count(name)
             else:
                 self.world.note("----", f"no occasion for {name}")
-            self._wait(rate, trouble, name)
+            self._schedule(rate, inject, name)
 
         self.world.after(self.world.rng.expovariate(rate), strike)

@@ -12,7 +12,7 @@ from crdtsync.storage.bucket import Bucket
 
 
 def check_deadlines(bucket: Bucket, where: str) -> None:
-    """The index holds exactly the live deadline rows."""
+    """Check that the deadline index holds exactly the live deadline rows."""
     stored = {
         rowkey[len(expiry.HEAD) :]: deadline
         for rowkey, image in rows_below(bucket, expiry.HEAD)
@@ -24,7 +24,7 @@ def check_deadlines(bucket: Bucket, where: str) -> None:
 
 
 def check_summary(bucket: Bucket, prefix: bytes, rows: Sequence[Row], where: str) -> None:
-    """A ledger's summary, which follows every change once it has been read, gives the level that its rows give."""
+    """Check that a ledger's incrementally maintained summary gives the same level as its rows."""
     entries = ledger.dump(rows, len(prefix))
     count = next((entry for entry in entries if "level" in entry), None)
     later = (entry.get("amount", 0) for entry in entries if count is None or entry["at"] > count["at"])

@@ -1,6 +1,6 @@
-"""What each operation of the extended workload must do at its own replica, in plain Python.
+"""Reference models, in plain Python, of what each extended operation must do at its own replica.
 
-The oracles check that rows converge to the meaning of their events.  The models here check that an operation made the
+`checkers` verifies that rows converge to the meaning of their events. These models verify that an operation wrote the
 right events: they compare an object's logical state before and after it, inside the transaction.
 """
 
@@ -32,7 +32,10 @@ Model = Callable[[Txn, Any, Any], Any]  # (transaction, state before, decoded ar
 
 
 def execute(verb: Verb, txn: RecordingTxn, place: Place, argument: Any) -> None:
-    """Run a verb as a node does, and compare the outcome with its model.  Raises Violation, or as the verb does."""
+    """Run an operation as a node does and compare the outcome with its model.
+
+    Raises Violation on a mismatch. The operation's own errors propagate.
+    """
     settle(txn, place, verb)
     model, before = MODELS.get(verb), state_of(txn, place)
     given = _decoded(verb, argument)
@@ -45,7 +48,7 @@ def execute(verb: Verb, txn: RecordingTxn, place: Place, argument: Any) -> None:
     after = state_of(txn, place)
     if model is not None:
         expected = model(txn, before, given)
-        _require(after == expected, verb, f"with {given!r} should make {expected!r} of {before!r}, not {after!r}")
+        _require(after == expected, verb, f"with {given!r} should turn {before!r} into {expected!r}, not {after!r}")
     if verb is lwwregister.COMPARE_AND_SET:
         _require(result is (before == given[0]), verb, f"with {given!r} returned {result} for {before!r}")
     elif verb is pncounter.ADD_AND_GET:
@@ -74,7 +77,7 @@ def _require(holds: bool, verb: Verb, otherwise: str) -> None:
 
 
 def state_of(txn: Txn, place: Place) -> Any:
-    """The logical state of an object; None for a key or field without a type."""
+    """Return the logical state of an object, or None for a key or field without a type."""
     if not place.code:
         return None
     info, rows, skip = TYPES[place.code], list(rows_below(txn, place.prefix)), len(place.prefix)
@@ -108,7 +111,7 @@ def _keep(best: Callable[[list[int]], int]) -> Model:
 
 
 def level_of(state: Any) -> int:
-    """The latest count plus the movements after it."""
+    """Return the latest count plus the movements after it."""
     count = state.get(None)
     later = [entry for id, entry in state.items() if id is not None and (count is None or entry["at"] > count["at"])]
     return int((count["level"] if count else 0) + sum(entry["amount"] for entry in later))
@@ -139,7 +142,7 @@ def _fold(txn: Txn, before: Any, given: Any) -> Any:
     return kept
 
 
-# ---- bounded counters: the state is {node name: rights}.  stock.py checks reservations and transfers.
+# ---- bounded counters: the state is {node name: rights}. stock.py checks reservations and transfers.
 
 
 def _covered(txn: Txn, rights: dict[str, int], amount: int) -> bool:
@@ -178,7 +181,7 @@ MODELS: dict[Verb, Model] = {
 
 
 def update(txn: RecordingTxn, place: Place, record: dict[str, Any]) -> None:
-    """`map.update`: it merges the record into the map, and writes no value if that changes nothing."""
+    """Run `map.update` and check that it merges the record into the map, and writes no value if nothing changes."""
     operations = record_operations(cast(Backend, CLUSTER), place, record)  # it only reads the limits
     for _, field, _ in operations:
         settle(txn, field)
@@ -187,9 +190,9 @@ def update(txn: RecordingTxn, place: Place, record: dict[str, Any]) -> None:
         _run(verb, txn, field, argument)
     after, expected = state_of(txn, place), _merged(before, record)
     if after != expected:
-        raise Violation(f"operation: map.update with {record!r} should make {expected!r} of {before!r}, not {after!r}")
+        raise Violation(f"operation: map.update({record!r}) should turn {before!r} into {expected!r}, not {after!r}")
     if after == before and not all(kernels.row_dead(image) for _, _, image in _data_changes(txn, first)):
-        raise Violation(f"operation: map.update with {record!r} wrote a field that had its value already")
+        raise Violation(f"operation: map.update with {record!r} rewrote an unchanged field")
 
 
 def _merged(before: dict[str, Any], record: dict[str, Any]) -> dict[str, Any]:
@@ -206,7 +209,7 @@ def _merged(before: dict[str, Any], record: dict[str, Any]) -> dict[str, Any]:
 
 
 def _deadline(txn: Txn, scope: bytes) -> int | None:
-    """The deadline that applies: that of the latest value, unless the scope's register holds another value now."""
+    """Return the deadline of the latest write, or None if the scope's register now holds a different value."""
     _, at, _, checksum = max(siblings(txn.get(expiry.HEAD + scope)), default=(0, None, "", -1))
     image = txn.get(scope + lwwregister.CODE)
     payload = None if image is None else kernels.row_latest(image)[3]
@@ -226,7 +229,7 @@ def _check_deadline(txn: Txn, place: Place, seconds: float | None) -> None:
 
 
 def settle(txn: RecordingTxn, place: Place, verb: Verb | None = None) -> None:
-    """Remove what has expired around a place, as a node does before every write but a deletion."""
+    """Remove what has expired around a place, as a node does before every write except a deletion."""
     scopes = [] if verb is DELETE else expiry.scopes_around(place.prefix)
     due, first = [scope for scope in scopes if _is_due(txn, scope)], len(txn.changes)
     expiry.settle(txn, place, verb)
@@ -243,7 +246,7 @@ def reap(txn: RecordingTxn, scope: bytes, final: bool) -> None:
 
 
 def _check_removals(txn: RecordingTxn, due: list[bytes], first: int, final: bool = True) -> None:
-    """Expiry removed exactly what was due, and its removals lose to every write of a later millisecond."""
+    """Check that expiry removed exactly what was due, and that its removals lose to writes of a later millisecond."""
     for scope in due:
         if first_live(txn, scope) is not None or (final and _deadline(txn, scope) is not None):
             raise Violation(f"expiry: {scope!r} is past its deadline and was not removed")

@@ -1,7 +1,7 @@
-"""The simulated network: links that delay, lose, double, reorder and break, between nodes that can be cut off.
+"""The simulated network: links that delay, lose, duplicate and reorder messages, break, or are partitioned.
 
-A link is an ordered stream, as gRPC gives it, until a fault touches it.  Every message crosses it as the frame that the
-real wire would carry: encoded by the sender, decoded by the receiver.
+Without faults, a link is an ordered stream like gRPC's. Every message is encoded by the sender and decoded by the
+receiver in the real wire format.
 """
 
 from __future__ import annotations
@@ -19,30 +19,30 @@ from crdtsync.transport.wire import decode, encode
 if TYPE_CHECKING:
     from crdtsync.transport.base import TransportEvents
 
-SILENCE = (0.2, 5.0)  # s until a link whose other end lost its power is given up
-DIAL_TIMEOUT = 0.5  # s until a dial into silence fails
-STALE_MAX = 200  # messages kept for hours in one run
-BREAK_DELAY = (0.05, 1.5)  # s until either end notices that its link is gone
+SILENCE = (0.2, 5.0)  # seconds until a link to a node that lost power times out
+DIAL_TIMEOUT = 0.5  # seconds until a dial across a partition fails
+STALE_MAX = 200  # most messages held back for hours in one run
+BREAK_DELAY = (0.05, 1.5)  # seconds until each end notices a broken link
 
 
-class Weather(msgspec.Struct):
-    """How bad the network is: chances per message, delays in seconds."""
+class NetworkConditions(msgspec.Struct):
+    """Network conditions: fault probabilities per message, and the delay range in seconds."""
 
     delay: tuple[float, float] = (0.001, 0.02)
     loss: float = 0.0
     doubled: float = 0.0
     reordered: float = 0.0
-    breaks: float = 0.0  # share of losses that end the link, as a stream would; the others only miss a message
-    late: float = 0.0  # chance that a copy arrives seconds after, by another link
-    stale: float = 0.0  # chance that a copy arrives hours after
+    breaks: float = 0.0  # share of losses that break the link, as on a real stream; the others only drop a message
+    late: float = 0.0  # probability that a copy arrives seconds later, possibly on another link
+    stale: float = 0.0  # probability that a copy arrives hours later
 
-    def calmed(self) -> Weather:
-        """The same delays; nothing is lost, doubled, reordered or late."""
-        return Weather(delay=self.delay)
+    def without_faults(self) -> NetworkConditions:
+        """Return conditions with the same delays and no faults."""
+        return NetworkConditions(delay=self.delay)
 
 
 class Link:
-    """One end of a connection, as its owner knows it: a number."""
+    """One end of a connection. Its owner identifies it by number."""
 
     __slots__ = ("far", "number", "open", "owner", "ready")
 
@@ -50,33 +50,33 @@ class Link:
         self.number, self.owner = number, owner
         self.far: Link | None = None  # the other end
         self.open = True
-        self.ready = 0.0  # nothing sent earlier arrives later than this
+        self.ready = 0.0  # arrival time of the last in-order frame
 
 
 class Network:
-    """All links of the world, who listens where, and who is cut off from whom."""
+    """All links, listening addresses and partitions of a run."""
 
-    def __init__(self, world: World, weather: Weather) -> None:
+    def __init__(self, world: World, weather: NetworkConditions) -> None:
         self.world, self.weather = world, weather
         self.listening: dict[str, SimTransport] = {}
         self.links: dict[int, Link] = {}
-        self.cut: Counter[tuple[str, str]] = Counter()  # (from, to) -> cuts that way: frames wait or vanish
-        self.stale: list[tuple[SimTransport, SimTransport, bytes]] = []  # copies that will turn up hours later
+        self.cut: Counter[tuple[str, str]] = Counter()  # (from, to) -> active cuts; frames wait or are lost
+        self.stale: list[tuple[SimTransport, SimTransport, bytes]] = []  # copies to deliver hours later
         self.frames = self.bytes = 0
         self._numbers = 0
 
     # -- partitions
     def separate(self, pairs: Iterable[tuple[str, str]]) -> None:
-        """Nothing gets from the first to the second of each pair any more."""
+        """Block traffic from the first to the second node of each pair."""
         self.cut.update(pairs)
 
     def rejoin(self, pairs: Iterable[tuple[str, str]]) -> None:
-        """The end of one `separate`."""
+        """Undo one call of `separate`."""
         for pair in pairs:
             self.cut[pair] -= 1
 
     def heal(self) -> None:
-        """Everybody reaches everybody."""
+        """Remove all partitions."""
         self.cut.clear()
 
     def passes(self, sender: SimTransport, receiver: SimTransport) -> bool:
@@ -84,7 +84,7 @@ class Network:
 
     # -- links
     def dial(self, caller: SimTransport, address: str) -> None:
-        """Open a link, or tell the caller after a while that nobody answers."""
+        """Open a link, or report a failed connection to the caller, after a delay."""
         self.world.after(self._delay(), lambda: self._answer(caller, address))
 
     def _answer(self, caller: SimTransport, address: str) -> None:
@@ -107,8 +107,8 @@ class Network:
         link = self.links[self._numbers] = Link(self._numbers, owner)
         return link
 
-    def snap(self, link: Link, reason: str) -> None:
-        """A link breaks: either end learns it in its own time, and what was on its way is gone."""
+    def break_link(self, link: Link, reason: str) -> None:
+        """Break a link. Frames in flight are lost, and each end notices after its own delay."""
         self.world.count("link broken")
         for end in (link, link.far):
             if end is not None and end.open:
@@ -116,7 +116,7 @@ class Network:
         self._sever(link)
 
     def close(self, link: Link, reason: str) -> None:
-        """An end hangs up: it takes nothing more in, and the other learns it after what was sent before has arrived."""
+        """Close one end. It receives nothing more, and the other end notices after the frames in flight arrive."""
         far = link.far
         self.links.pop(link.number, None)
         link.open = False
@@ -124,7 +124,7 @@ class Network:
             self.world.at(link.ready + self._delay(), self._closing(far, reason))
 
     def lose(self, link: Link) -> None:
-        """An end vanishes without a word, as when its power goes: the other end finds out by silence, in the end."""
+        """Drop one end silently, as in a power cut. The other end eventually times out."""
         far = link.far
         self.links.pop(link.number, None)
         link.open = False
@@ -151,7 +151,7 @@ class Network:
 
     # -- frames
     def send(self, link: Link, message: Message) -> None:
-        """Put a frame on its way, with what the weather makes of it."""
+        """Send a frame, subject to the current network conditions."""
         frame = encode(message)
         self.frames += 1
         self.bytes += len(frame)
@@ -159,7 +159,7 @@ class Network:
         if weather.loss and rng.random() < weather.loss:
             self.world.count("message lost")
             if rng.random() < weather.breaks:
-                self.snap(link, "reset by peer")
+                self.break_link(link, "reset by peer")
             return
         arrival = self.world.now + self._delay()
         if weather.reordered and rng.random() < weather.reordered:
@@ -189,16 +189,16 @@ class Network:
         self.world.at(time, arrive)
 
     def _hold(self, link: Link, frame: bytes) -> None:
-        """A frame at a cut: it waits as it would in a socket, until the cut heals or the link breaks."""
+        """Hold a frame at a partition, as a socket would, until the partition heals or the link breaks."""
         if self.world.rng.random() < 0.1:
-            self.snap(link, "timed out")
+            self.break_link(link, "timed out")
         else:
             link.ready = max(link.ready, self.world.now + 0.1)
             self._deliver_at(link.ready, link, frame)
             link.ready += 1e-6
 
-    def turn_up(self) -> None:
-        """Hours have passed: what was lost on the way for so long arrives."""
+    def deliver_stale(self) -> None:
+        """Deliver the messages that were held back for hours."""
         stale, self.stale = self.stale, []
         for sender, receiver, frame in stale:
             self._replay_at(self.world.now + self.world.rng.uniform(0.0, 1.0), sender, receiver, frame, "hours late")
@@ -206,11 +206,11 @@ class Network:
     def _replay_at(
         self, time: float, sender: SimTransport, receiver: SimTransport, frame: bytes, how: str = "replayed late"
     ) -> None:
-        """A copy of a frame turns up on whatever link the two have by then, from an earlier life perhaps."""
+        """Deliver a copy of a frame on any link that the two nodes have at `time`, even after a restart."""
         name, address = sender.name, receiver.address
 
         def arrive() -> None:
-            there = self.listening.get(address, receiver)  # another start of it, perhaps
+            there = self.listening.get(address, receiver)  # possibly a later incarnation
             for link in there.links.values():
                 if link.far is not None and link.far.owner.name == name:
                     self.world.count(f"message {how}")
@@ -221,7 +221,7 @@ class Network:
 
 
 class SimTransport:
-    """One node's door to the network: the Transport that the production driver sends through."""
+    """The `Transport` through which one node's production driver uses the simulated network."""
 
     def __init__(self, network: Network, name: str, address: str) -> None:
         self.network, self.name, self.address = network, name, address
@@ -251,7 +251,7 @@ class SimTransport:
             self.network.world.after(0.0, lambda: self.unlinked(end, reason))
 
     def stop(self, silent: bool = False) -> None:
-        """The process is gone: its kernel resets what it had open, unless the machine is gone too (`silent`)."""
+        """Stop with the process. The kernel resets its connections, unless the machine is down too (`silent`)."""
         self.up, self._events = False, None
         if self.network.listening.get(self.address) is self:
             del self.network.listening[self.address]

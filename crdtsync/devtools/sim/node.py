@@ -1,4 +1,4 @@
-"""One simulated node: production store, engine and driver, with the world in place of threads, sockets and disks."""
+"""One simulated node: the production store, engine and driver, without real threads, sockets or disks."""
 
 from __future__ import annotations
 
@@ -25,16 +25,16 @@ from crdtsync.storage.idempotency_table import Answer, Request
 from crdtsync.storage.store import Store
 from crdtsync.storage.txn import Txn
 
-FLUSH_EVERY = (0.01, 0.2)  # s between flushes of the journal
-CHECKPOINT_EVERY = (0.3, 1.5)  # s between checkpoints
-JUDGED_SHARE = 0.15  # of operations whose effect on the value shown is compared with plain Python
-WHOLE_CHECK_SHARE = 0.05  # of checkpoints that are followed by a judgement of every row
-MEANWHILE_SHARE = 0.5  # of syncs and commits during which users write
-MEANWHILE = (1, 1, 3, 9)  # operations of theirs, then
+FLUSH_EVERY = (0.01, 0.2)  # seconds between WAL flushes
+CHECKPOINT_EVERY = (0.3, 1.5)  # seconds between checkpoints
+MODEL_CHECK_SHARE = 0.15  # share of writes whose effect on the value is compared with a plain Python model
+FULL_CHECK_SHARE = 0.05  # share of checkpoints after which every row is checked
+CONCURRENT_WRITE_SHARE = 0.5  # share of syncs and commits during which clients write
+CONCURRENT_WRITES = (1, 1, 3, 9)  # number of client operations during such a sync or commit
 
 
 class Written(NamedTuple):
-    """What became of a write: rows that it changed, and the answer to its request id if it had one."""
+    """The result of a write: the number of rows changed, and the answer to its request id if it had one."""
 
     rows: int
     answer: Answer | None
@@ -55,9 +55,9 @@ class Host(Protocol):
     """What a node needs from its surroundings. `cluster.Cluster` implements and documents it."""
 
     world: World
-    oracles: Oracles
+    checkers: Oracles
     totals: Counter[str]
-    set_back: int
+    state_losses: int
     ahead: float
 
     @property
@@ -68,7 +68,7 @@ class Host(Protocol):
 
     # Starting a node.
     def fresh_address(self) -> str: ...
-    def stand_in(self) -> int: ...
+    def placeholder_id(self) -> int: ...
     def config(self, node: SimNode) -> Config: ...
     def opened(self, node: SimNode) -> None: ...
 
@@ -83,36 +83,36 @@ class Host(Protocol):
     def operate(self, node: SimNode) -> None: ...
 
     # Membership events.
-    def let_in(self, node: SimNode, sponsor: str) -> None: ...
+    def admitted(self, node: SimNode, sponsor: str) -> None: ...
     def evicts(self, operator: SimNode, victim: str) -> None: ...
-    def below_floor(self, node: SimNode, other: str) -> None: ...
-    def starts_over(self, node: SimNode, reason: str) -> None: ...
+    def check_behind_horizon(self, node: SimNode, other: str) -> None: ...
+    def check_resync_cause(self, node: SimNode, reason: str) -> None: ...
 
 
 class SimNode:
-    """A machine with a disk, and whatever process runs on it."""
+    """A machine: its clocks, and the process that runs on its `SimReplica`."""
 
     def __init__(self, cluster: Host, name: str, disk: SimDisk, sponsor: SimNode | None, identity: str = "") -> None:
-        """`identity`: what the node is called, when there are two with one name."""
+        """Create a stopped node. `identity` is its name in the cluster, which differs from `name` for a clone."""
         self.cluster, self.world = cluster, cluster.world
         self.name, self.sponsor, self.identity = name, sponsor, identity or name
-        self.fixed = sponsor is None  # the founder stays where everybody looks for it
-        self.skew = 0.0  # s by which its wall clock is off
-        self._rate, self._offset = 1.0, 0.0  # its own clocks: seconds in a second of the world, and from where
-        self.accepting = False  # whether its operator goes on with what can be read of a damaged journal
+        self.fixed_address = sponsor is None  # the founder keeps its address, because all nodes use it as a seed
+        self.skew = 0.0  # error of the wall clock, in seconds
+        self._rate, self._offset = 1.0, 0.0  # local time = world time * rate + offset
+        self.accept_damage = False  # whether the next start sets `accept_damage`
         self.address = cluster.fresh_address()
-        self.replica = SimReplica(name, self.identity, disk, cluster.stand_in(), cluster.replicas)
+        self.replica = SimReplica(name, self.identity, disk, cluster.placeholder_id(), cluster.replicas)
         self.retired = False  # never started again
         self.driver: Driver
         self.transport: SimTransport
-        self._told_in = False  # its process has told that it is in
-        self._let_in_by = ""  # the sponsor that its last process had, if that ended before it told that it was in
-        self._short = ShortWay(self.replica, self.world, cluster.oracles)
+        self._membership_reported = False  # whether this process has reported that it is a member
+        self._last_sponsor = ""  # the last process's sponsor, if that process ended before reporting membership
+        self._fast_path = ShortWay(self.replica, self.world, cluster.checkers)
         self._wake: Event | None = None
-        self._due: float | None = None  # when it is to be woken, by its own clock
+        self._due: float | None = None  # the next wakeup, in local time
         self._timers: list[Event] = []
         self._paused_until = 0.0
-        self._beside = False  # whether what runs is a user's thread, while another one waits for the disk
+        self._concurrent = False  # whether a client thread is running while another thread waits for the disk
 
     @property
     def up(self) -> bool:
@@ -132,69 +132,69 @@ class SimNode:
 
     # -- process
     def boot(self) -> None:
-        """Start a process on what the disk holds."""
-        if self.replica.up or self.retired or self.disk.given_up:
+        """Start a process on the node's disk."""
+        if self.replica.up or self.retired or self.disk.unrecoverable:
             return
         self.replica.boots += 1
         self.disk.next_life()
-        self.disk.meanwhile, self.disk.ending = self._meanwhile, self.replica.note_end
-        if self.replica.boots > 1 and not self.fixed and self.world.rng.random() < 0.3:
+        self.disk.meanwhile, self.disk.ending = self._write_during_io, self.replica.note_crash
+        if self.replica.boots > 1 and not self.fixed_address and self.world.rng.random() < 0.3:
             self.address = self.cluster.fresh_address()
         self._guarded(self._start)
 
     def _start(self) -> None:
         world, config = self.world, self.cluster.config(self)
-        chance = random.Random(world.rng.getrandbits(64))
+        rng = random.Random(world.rng.getrandbits(64))
         cut_short = self.disk.ends_at_a_flip()
         self.replica.store = Store.open(
-            None, config, disk=self.disk, maps=lambda: self.disk.map, random=chance, now_ms=self.wall_ms
+            None, config, disk=self.disk, maps=lambda: self.disk.map, random=rng, now_ms=self.wall_ms
         )
         self.cluster.opened(self)
-        if self.accepting and not self.store.cluster():
-            # All that is left is from before it belonged to its cluster: to go on with it would found another one.
-            self.accepting = False
+        if self.accept_damage and not self.store.cluster():
+            # The surviving state predates the node's join. Continuing with it would found a second cluster.
+            self.accept_damage = False
             self.cluster.wipe(self)
             return
         self.replica.started()
         self.cluster.sessions.started(self)
         world.note(self.name, f"boot {self.replica.boots} at {self.address}")
-        if self.accepting or (cut_short and self.replica.lacks_promised()):
-            self.cluster.set_back += 1
-            self.cluster.oracles.damage_accepted(self.replica, self.replica.checkpointed)
+        if self.accept_damage or (cut_short and self.replica.lacks_promised()):
+            self.cluster.state_losses += 1
+            self.cluster.checkers.damage_accepted(self.replica, self.replica.checkpointed)
             self.cluster.sessions.forget(self)
-            self.accepting = False
+            self.accept_damage = False
         else:
-            self.cluster.oracles.restarted(self.replica, dict(self.replica.promised))
+            self.cluster.checkers.restarted(self.replica, dict(self.replica.promised))
             self.cluster.sessions.restarted(self)
-        self.replica.engine = Engine(self.store, config, chance, self.time(), self.wall_ms())
-        self._told_in = False
-        if self.engine.state == states.MEMBER and self._let_in_by:
-            self.cluster.let_in(self, self._let_in_by)
+        self.replica.engine = Engine(self.store, config, rng, self.time(), self.wall_ms())
+        self._membership_reported = False
+        if self.engine.state == states.MEMBER and self._last_sponsor:
+            self.cluster.admitted(self, self._last_sponsor)
         self.transport = SimTransport(self.cluster.network, self.name, self.address)
-        self.driver = Driver(self.transport, self.store.flush, self._told)
+        self.driver = Driver(self.transport, self.store.flush, self._on_event)
         self.transport.start(self)
         self._step(lambda: None)
         self._every(FLUSH_EVERY, self.store.flush)
         self._every(CHECKPOINT_EVERY, self._checkpoint)
 
     def power_off(self) -> None:
-        """The machine loses its power: what was not synced is in doubt."""
+        """Cut the power. Unsynced data may be lost."""
         if self.replica.up:
             self.world.note(self.name, "power off")
-            self._remember(power=True)
+            self._record_promises(power=True)
             self._stop(silent=self.world.rng.random() < 0.5)
             self.disk.crash()
 
     def kill(self) -> None:
-        """The process ends at once; the machine stays."""
+        """Kill the process. The machine keeps running, so nothing that was written is lost."""
         if self.replica.up:
             self.world.note(self.name, "killed")
-            self._remember(power=False)
+            self._record_promises(power=False)
             self._stop(silent=False)
             self.disk.next_life()
 
     def drop(self) -> None:
-        """Let go of the process without a judgement: the run is over."""
+        """Stop the process without any checks, at the end of a run."""
         if self.replica.up:
             self._stop(silent=True)
 
@@ -211,38 +211,38 @@ class SimNode:
         self._wake = self._due = None
         self.transport.stop(silent)
 
-    def _remember(self, power: bool) -> None:
-        """Note what the next start must find, and excuse what it need not."""
+    def _record_promises(self, power: bool) -> None:
+        """Record what the next incarnation must recover, and excuse the loss of the rest."""
         self.replica.stopping(power)
-        self._let_in_by = "" if self._told_in else self.engine.entry.sponsor
+        self._last_sponsor = "" if self._membership_reported else self.engine.entry.sponsor
         if power:
             self.cluster.sessions.power_lost(self)
             for bucket, synced in self.replica.promised.items():
-                self.cluster.oracles.power_lost(self.replica, bucket, synced)
+                self.cluster.checkers.power_lost(self.replica, bucket, synced)
 
     def pause(self, time: float) -> None:
-        """Stand still, as under SIGSTOP."""
+        """Suspend the process for `time` seconds, as SIGSTOP does."""
         self._paused_until = self.world.now + time
 
     def resume(self) -> None:
-        """Go on."""
+        """End a pause."""
         self._paused_until = 0.0
 
     # -- running
     def _guarded(self, action: Callable[..., None], *arguments: Any) -> None:
-        """Run a step of the process; it may turn out to be its last."""
+        """Run a step of the process, handling crashes and disk faults."""
         try:
             action(*arguments)
         except Gone as gone:
             self.world.count("ended within a write")
-            self._ended(gone.power)
+            self._on_crash(gone.power)
         except StoreDamaged as damage:
-            self._damaged(damage)
+            self._on_corruption(damage)
         except EnvironmentFault as fault:
-            self._trouble(fault)
+            self._on_fault(fault)
 
-    def _ended(self, power: bool) -> None:
-        """The process ended within a disk operation, of a start perhaps, and comes back later."""
+    def _on_crash(self, power: bool) -> None:
+        """Handle a crash within a disk operation, possibly during startup, and restart later."""
         if self.replica.up and power:
             self.cluster.power_off(self)
         elif self.replica.up:
@@ -252,22 +252,22 @@ class SimNode:
                 self.disk.crash()
             self.cluster.boot_later(self)
 
-    def _damaged(self, damage: StoreDamaged) -> None:
-        """A start was refused: the operator accepts the damage, and if that does not help replaces the disk."""
+    def _on_corruption(self, damage: StoreDamaged) -> None:
+        """Handle a start that failed on corruption: retry with `accept_damage`, then replace the disk."""
         if not self.disk.flipped:
-            raise Violation(f"damage: {self.name} finds its disk damaged, which it is not: {damage}") from damage
+            raise Violation(f"damage: {self.name} reports corruption on an intact disk: {damage}") from damage
         self.world.count("damage refused at a start")
         self.world.note(self.name, f"refuses to start: {damage}")
-        if self.accepting:
-            self.accepting = False
+        if self.accept_damage:
+            self.accept_damage = False
             self.cluster.wipe(self)
         else:
-            self.accepting = True
+            self.accept_damage = True
             self.cluster.boot_later(self)
 
-    def _trouble(self, fault: EnvironmentFault) -> None:
-        """What the operator of a node does: a store whose disk failed is opened again."""
-        self._has_cause(fault)
+    def _on_fault(self, fault: EnvironmentFault) -> None:
+        """Handle a disk fault as an operator would: reopen the store if it failed to start or its WAL failed."""
+        self._check_injected(fault)
         self.world.count(f"refused: {fault.counter}")
         self.world.note(self.name, f"trouble: {type(fault).__name__}")
         if not self.replica.up:
@@ -276,11 +276,11 @@ class SimNode:
             self.cluster.kill(self)
 
     def _step(self, action: Callable[[], None]) -> None:
-        """One event of the process: act, carry out the effects, be judged, and say when to be woken."""
+        """Handle one event: run the action, check the replica, apply the engine's effects and schedule a wakeup."""
         if not self.replica.up:
             return
-        if self._beside:
-            self._write_beside(action)
+        if self._concurrent:
+            self._run_concurrently(action)
             return
         if self.world.now < self._paused_until:
             boots = self.replica.boots
@@ -290,40 +290,40 @@ class SimNode:
 
     def _act(self, action: Callable[[], None]) -> None:
         action()
-        self.cluster.oracles.step(self.replica)
+        self.cluster.checkers.step(self.replica)
         self.driver.apply(self.engine.take_effects())
-        self._wake_up()
+        self._schedule_wakeup()
 
-    def _meanwhile(self) -> None:
-        """The disk is at work for a thread that does not hold the store's lock: users may go on writing."""
-        if self._beside or not self.writable() or self.store.lock._is_owned():
+    def _write_during_io(self) -> None:
+        """Issue client writes while a thread that does not hold the store's lock waits for the disk."""
+        if self._concurrent or not self.writable() or self.store.lock._is_owned():
             return
-        if not self.cluster.working() or self.world.rng.random() >= MEANWHILE_SHARE:
+        if not self.cluster.working() or self.world.rng.random() >= CONCURRENT_WRITE_SHARE:
             return
         self.world.count("written during a sync or commit")
-        self._beside = True
+        self._concurrent = True
         try:
-            for _ in range(self.world.rng.choice(MEANWHILE)):
+            for _ in range(self.world.rng.choice(CONCURRENT_WRITES)):
                 self.cluster.operate(self)
-            if not self.store._syncing:  # it is a commit, and the journal has a thread of its own
-                self._write_beside(self.store.flush)
+            if not self.store._syncing:  # during a row table commit, the WAL's own thread may flush too
+                self._run_concurrently(self.store.flush)
         finally:
-            self._beside = False
+            self._concurrent = False
 
-    def _write_beside(self, write: Callable[[], None]) -> None:
-        """A user's write.  A process that ends in it ends for all; of a failed journal the next sync tells."""
+    def _run_concurrently(self, write: Callable[[], None]) -> None:
+        """Run a concurrent write. A crash ends the entire process, and the next sync reports a failed WAL."""
         try:
             write()
         except EnvironmentFault as fault:
-            self._has_cause(fault)
+            self._check_injected(fault)
             self.world.count(f"refused: {fault.counter}")
 
-    def _has_cause(self, fault: EnvironmentFault) -> None:
-        """Nothing is refused for the disk's sake that the disk has not refused."""
+    def _check_injected(self, fault: EnvironmentFault) -> None:
+        """Check that a reported disk error was injected."""
         if isinstance(fault, DiskFull | JournalFailed) and not self.disk.refused:
-            raise Violation(f"refused: {self.name}: {fault}, and its disk has refused nothing") from fault
+            raise Violation(f"refused: {self.name}: {fault}, but no disk fault was injected") from fault
 
-    def _wake_up(self) -> None:
+    def _schedule_wakeup(self) -> None:
         due = self.engine.next_wakeup()
         if due == self._due:
             return
@@ -340,7 +340,7 @@ class SimNode:
     def _tick(self) -> None:
         now, due = self.time(), self._due
         self._wake = self._due = None
-        # A clock of another rate, read back, may be short of the very moment by a rounding.
+        # With a drifting clock, rounding can leave the local time just short of the wakeup time.
         self.engine.tick(now if due is None else max(now, min(due, now + 1e-6)), self.wall_ms())
 
     def _every(self, between: tuple[float, float], action: Callable[[], object]) -> None:
@@ -364,32 +364,32 @@ class SimNode:
         clocks = {bucket: self.replica.clock(bucket) for bucket in self.replica.buckets()}
         self.store.checkpoint()
         self.replica.checkpointed = clocks
-        self.cluster.oracles.bounded(self.replica)
-        if self.world.rng.random() < WHOLE_CHECK_SHARE:
+        self.cluster.checkers.check_queues(self.replica)
+        if self.world.rng.random() < FULL_CHECK_SHARE:
             for bucket in self.replica.buckets():
-                self.cluster.oracles.whole(self.replica, bucket)
+                self.cluster.checkers.check_bucket(self.replica, bucket)
 
-    # -- users
+    # -- client operations
     def state(self) -> str:
-        """What the node is: a state of the engine, or "down"."""
+        """Return the engine's state, or "down"."""
         return self.engine.state if self.replica.up else "down"
 
     def writable(self) -> bool:
-        """Whether a user may write here: a member always, a joiner nothing before it is whole."""
+        """Return whether the node accepts writes. A member always must, and a joiner only once it is bootstrapped."""
         if not self.replica.up or self.world.now < self._paused_until:
             return False
         if self.engine.state == states.MEMBER and not self.engine.writable:
-            raise Violation(f"refused: {self.name} is a member and takes no writes")
+            raise Violation(f"refused: {self.name} is a member but rejects writes")
         return self.engine.writable
 
     def write(self, bucket: str, operations: list[Operation], request: Request | None = None) -> Written | None:
-        """Do operations as one batch; None when the store refused it, or ended in the middle."""
+        """Perform operations as one batch. Return None if the store rejected it or the process crashed during it."""
         changes: list[Change] = []
-        judged = self.world.rng.random() < JUDGED_SHARE
+        check_model = self.world.rng.random() < MODEL_CHECK_SHARE
         done: Written | None = None
 
         def ops(txn: Txn) -> None:
-            perform(txn, operations, changes, judged)
+            perform(txn, operations, changes, check_model)
 
         def act() -> None:
             nonlocal done
@@ -400,38 +400,38 @@ class SimNode:
                 else:
                     done = Written(len(changes), self.store.transact_once(bucket, request, ops))
             except Gone:
-                self.cluster.oracles.in_doubt(self.replica, bucket, changes)
+                self.cluster.checkers.in_doubt(self.replica, bucket, changes)
                 if request is not None and changes:
                     self.cluster.sessions.in_doubt(self, bucket, request)
                 raise
             except JournalFailed:  # a transaction that syncs before it publishes fails only after it was installed
                 if changes and self.replica.image(bucket, changes[-1][0]) == changes[-1][2]:
-                    self.cluster.oracles.written(self.replica, bucket, changes)
+                    self.cluster.checkers.written(self.replica, bucket, changes)
                 raise
-            self.cluster.oracles.written(self.replica, bucket, changes)
+            self.cluster.checkers.written(self.replica, bucket, changes)
             self._after_write()
 
-        def act_short() -> None:
+        def act_fast() -> None:
             nonlocal done
-            self._short.perform(bucket, operations[0])
+            self._fast_path.perform(bucket, operations[0])
             done = Written(1, None)
             self._after_write()
 
         marked = f"{request.id}: " if request else ""
         self.world.note(self.name, f"{bucket}: {marked}{'; '.join(map(str, operations))}")
-        self._step(act_short if request is None and self._short.takes(bucket, operations) else act)
+        self._step(act_fast if request is None and self._fast_path.takes(bucket, operations) else act)
         return done
 
     def _after_write(self) -> None:
-        """The engine hears of it; and how far the clock that may have stamped it was ahead is not forgotten."""
+        """Notify the engine, and record how far ahead the clock that may have stamped the write was."""
         self.cluster.ahead = max(self.cluster.ahead, (self.wall_ms() - self.world.wall_ms()) / 1000)
-        if self._beside:  # its thread may be the one that waits
+        if self._concurrent:  # the engine's thread may be the one that waits for the disk
             self.world.after(0.0, lambda: self._step(lambda: self.engine.local(self.time())))
         else:
             self.engine.local(self.time())
 
     def leave(self) -> None:
-        """Ask to leave; a node may know of fewer members than there are, and refuse."""
+        """Request to leave the cluster. The node may refuse if it knows too few members."""
 
         def act() -> None:
             try:
@@ -442,7 +442,7 @@ class SimNode:
         self._step(act)
 
     def evict(self, name: str, force: bool) -> bool:
-        """Propose to evict another node, or do so by force; False when it is refused."""
+        """Propose or force the eviction of another node. Return False if that is refused."""
         done = False
 
         def act() -> None:
@@ -470,48 +470,48 @@ class SimNode:
     def message(self, link: int, message: Message) -> None:
         self._step(lambda: self.engine.receive(link, message, self.time(), self.wall_ms()))
 
-    def _told(self, event: str, details: dict[str, Any]) -> None:
+    def _on_event(self, event: str, details: dict[str, Any]) -> None:
         self.world.note(self.name, f"{event} {details}")
         if event == "below_floor":
-            self.cluster.below_floor(self, details["node"])
+            self.cluster.check_behind_horizon(self, details["node"])
         elif event == "state" and details["state"] == states.MEMBER:
-            self._told_in = True
-            self.cluster.let_in(self, self.engine.entry.sponsor)
+            self._membership_reported = True
+            self.cluster.admitted(self, self.engine.entry.sponsor)
         elif event == "eviction" and not details["refused"]:
             self.cluster.evicts(self, details["node"])
         elif event == "state" and details["state"] == states.STARTING_OVER:
-            self.cluster.starts_over(self, details["reason"])
+            self.cluster.check_resync_cause(self, details["reason"])
             self.cluster.sessions.resync_started(self)
             self.replica.resync_started()
 
     # -- clocks
     def time(self) -> float:
-        """Seconds by this machine's clock that only grows."""
+        """Return this machine's monotonic time in seconds."""
         return self.world.now * self._rate + self._offset
 
     def wall_ms(self) -> int:
-        """This machine's idea of the time."""
+        """Return this machine's wall time in milliseconds since the epoch."""
         return WALL_START_MS + int((self.time() + self.skew) * 1000)
 
     def set_rate(self, rate: float) -> None:
-        """Let its clocks run at another rate, from where they are."""
+        """Change the rate of this machine's clocks without a jump."""
         self._offset = self.time() - self.world.now * rate
         self._rate = rate
         self._due = None
 
     def set_clock(self) -> None:
-        """Its clocks run as they should from now on, and the one on the wall is right but for what it was off by."""
+        """Remove the clocks' drift, and limit the wall clock's error to a small skew."""
         self.set_rate(1.0)
         self.skew = self.world.now - self.time() + max(-2.0, min(self.skew, 0.5))
 
     def new_disk(self, disk: SimDisk) -> None:
-        """Go on with another disk."""
+        """Replace the disk."""
         self.replica.disk, self.replica.checkpointed = disk, {}
-        self.accepting, self._let_in_by = False, ""
+        self.accept_damage, self._last_sponsor = False, ""
         self.cluster.sessions.forget(self)
 
-    def take_over(self, twin: SimNode) -> None:
-        """Go on with the directory of a twin, where its process has left it."""
-        self.replica.take_over(twin.replica)
-        self._let_in_by = twin._let_in_by
+    def take_over(self, clone: SimNode) -> None:
+        """Continue with the directory of a clone, as its process left it."""
+        self.replica.take_over(clone.replica)
+        self._last_sponsor = clone._last_sponsor
         self.cluster.sessions.forget(self)

@@ -1,4 +1,4 @@
-"""A run before it happens: how many nodes, what they do, and what will go wrong; drawn from the seed."""
+"""The plan of a run, drawn from its seed: the cluster size, the workload and the faults."""
 
 from __future__ import annotations
 
@@ -6,54 +6,56 @@ import random
 
 import msgspec
 
-from crdtsync.devtools.sim.network import Weather
+from crdtsync.devtools.sim.network import NetworkConditions
 
 NODES_MAX = 6
-CROWD_NODES = 7  # more than are all linked to each other where gossip is sparse
-STILL = (0.0005, 0.003)  # s that a message takes where `delay` is left out
+SPARSE_NODES = 7  # too many nodes for a full mesh when gossip is sparse
+MINIMAL_DELAY = (0.0005, 0.003)  # message delay in seconds when the `delay` fault is disabled
 
 WEATHER = frozenset(("loss", "doubled", "reordered", "breaks", "late", "stale"))
-CLOCKS = frozenset(("skew", "drift"))  # wrong from the beginning, unlike those that step or jump
+CLOCKS = frozenset(("skew", "drift"))  # wrong from the start, unlike "clock step" and "clock jump"
 CUTS = frozenset(("cut in halves", "cut off a minority", "cut in a ring", "isolate", "one way", "swizzle"))
 MACHINES = frozenset(("power", "power in a write", "kill", "kill in a write", "pause", "sleep", "absence"))
 DISKS = frozenset((
     "disk full", "disk error", "write error", "flip in the journal", "flip in the table", "old copy", "clone",
     "lost disk",
 ))  # fmt: skip
-CROWD = frozenset(("join", "leave", "evict", "evict by force"))
-STRIKES = CUTS | MACHINES | DISKS | CROWD | {"break links", "clock step", "clock jump"}
-TROUBLES = WEATHER | CLOCKS | STRIKES | {"delay"}
+MEMBERSHIP = frozenset(("join", "leave", "evict", "evict by force"))
+# Faults that `faults.Nemesis` injects at random times.
+INJECTED = CUTS | MACHINES | DISKS | MEMBERSHIP | {"break links", "clock step", "clock jump"}
+ALL_FAULTS = WEATHER | CLOCKS | INJECTED | {"delay"}
 
 
 class Plan(msgspec.Struct):
-    """One run, before it happens.  Rates are events per second of virtual time; 0: never."""
+    """The parameters of one run. `rates` maps a fault to its occurrences per second of virtual time (0: never)."""
 
     nodes: int
     operations: int
-    duration: float  # s over which the operations are spread
-    weather: Weather
-    skews: tuple[float, ...]  # s by which each node's wall clock is off
+    duration: float  # seconds over which the operations are spread
+    weather: NetworkConditions
+    skews: tuple[float, ...]  # error of each node's wall clock, in seconds
     rates: dict[str, float]
-    drifts: tuple[float, ...] = (1.0,) * NODES_MAX  # seconds that each node's clocks count in one second
+    drifts: tuple[float, ...] = (1.0,) * NODES_MAX  # rate of each node's clocks, relative to true time
     buckets: tuple[str, ...] = ("default",)
     batches: float = 0.1  # share of operations that are batches
-    requests: float = 0.0  # share of writes that come with a request id, and may come again
+    requests: float = 0.0  # share of writes that have a request id and may be retried
     cold: float = 0.0  # share of operations that go to one of many keys instead of the few hot ones
-    small_parts: bool = False  # transfers in many parts
-    long_transfers: bool = False  # every difference of note is a long transfer
-    sparse: bool = False  # gossip as in large clusters: to one peer each, who passes it on
-    tight: bool = False  # hardly any room for what waits, and one transfer at a time
-    stretch: float = 1.0  # times which all lasts longer, also what ends again: beyond the nodes' own timeouts
+    small_parts: bool = False  # split deltas into many chunks
+    long_transfers: bool = False  # use a snapshot transfer for all but the smallest deltas
+    sparse: bool = False  # gossip as in a large cluster: each node sends to one peer, which forwards
+    tight: bool = False  # minimal buffers, and one transfer at a time
+    stretch: float = 1.0  # factor on all durations, so that temporary faults outlast the nodes' timeouts
     extended: float = 0.0  # share of calls that the extended workload makes: extension types, records, expiry
 
 
 def draw(seed: int) -> Plan:
-    """The plan of a seed: at least 300 operations on at least 3 nodes, and a mixture of troubles."""
+    """Return the plan of a seed: at least 300 operations on at least 3 nodes, with a mix of faults."""
     rng = random.Random(f"plan {seed}")
     nodes = rng.choice((3, 3, 3, 3, 3, 3, 4, 5))
     duration = rng.uniform(1.5, 2.5)
-    troubles = _troubles(rng) | _rare(random.Random(f"rare {seed}")) | _strife(random.Random(f"strife {seed}"))
-    rates = {name: rate / duration for name, rate in troubles.items()}
+    faults = _common_faults(rng) | _rare_faults(random.Random(f"rare {seed}"))
+    faults |= _evictions(random.Random(f"strife {seed}"))
+    rates = {name: rate / duration for name, rate in faults.items()}
     plan = Plan(
         nodes=nodes,
         operations=rng.randint(300, 310),
@@ -78,35 +80,35 @@ def draw(seed: int) -> Plan:
 
 
 def basic(seed: int) -> Plan:
-    """The plan of a seed with the basic workload alone.  Recorded regression seeds refer to this one."""
+    """Return the plan of a seed with the basic workload only. The recorded regression seeds use this plan."""
     return msgspec.structs.replace(draw(seed), extended=0.0)
 
 
 def _modes(plan: Plan, rng: random.Random) -> None:
-    """What few runs are like."""
+    """Turn on the modes that only a few runs use."""
     plan.sparse, plan.tight = rng.random() < 0.1, rng.random() < 0.1
-    if rng.random() < 0.1:  # links keep what the transport promises: tokens are judged more strictly then
+    if rng.random() < 0.1:  # links keep the transport's guarantees, so tokens are checked more strictly
         plan.weather = msgspec.structs.replace(plan.weather, loss=0.0, reordered=0.0, late=0.0, stale=0.0)
     if rng.random() < 0.03:
         plan.stretch = 8.0
         plan.duration *= plan.stretch
         plan.rates = {name: rate / plan.stretch for name, rate in plan.rates.items()}
     if plan.sparse and rng.random() < 0.5:
-        plan.nodes = CROWD_NODES
+        plan.nodes = SPARSE_NODES
 
 
 def faulty(plan: Plan) -> bool:
-    """Whether anything at all is to go wrong."""
+    """Return whether a plan has any fault."""
     weather = any(getattr(plan.weather, name) for name in WEATHER)
     return weather or any(rate for name, rate in plan.rates.items() if name not in ("join", "leave"))
 
 
-def _weather(rng: random.Random) -> Weather:
-    slow = rng.choice((STILL, (0.001, 0.03), (0.01, 0.15)))
-    weather = Weather(delay=slow, breaks=rng.choice((0.0, 0.2, 1.0)))
+def _weather(rng: random.Random) -> NetworkConditions:
+    slow = rng.choice((MINIMAL_DELAY, (0.001, 0.03), (0.01, 0.15)))
+    weather = NetworkConditions(delay=slow, breaks=rng.choice((0.0, 0.2, 1.0)))
     if rng.random() < 0.6:
         weather.loss = rng.choice((0.01, 0.05, 0.2, 0.5))
-        weather.breaks = min(weather.breaks, 0.05 / weather.loss)  # or no link lives long enough to say hello
+        weather.breaks = min(weather.breaks, 0.05 / weather.loss)  # otherwise no link lasts through the handshake
     if rng.random() < 0.5:
         weather.doubled = rng.choice((0.02, 0.1, 0.3))
     if rng.random() < 0.5:
@@ -118,32 +120,32 @@ def _weather(rng: random.Random) -> Weather:
     return weather
 
 
-def _troubles(rng: random.Random) -> dict[str, float]:
-    """How often each trouble comes in one run, on average."""
-    often: dict[str, float] = {}
+def _common_faults(rng: random.Random) -> dict[str, float]:
+    """Draw the mean number of occurrences per run of each common fault."""
+    counts: dict[str, float] = {}
     if rng.random() < 0.6:
-        often |= {"cut in halves": rng.choice((1, 3)), "isolate": rng.choice((0, 2)), "one way": rng.choice((0, 2))}
-        often |= {"cut off a minority": rng.choice((0, 1)), "cut in a ring": rng.choice((0, 1))}
-        often["swizzle"] = rng.choice((0, 1))
+        counts |= {"cut in halves": rng.choice((1, 3)), "isolate": rng.choice((0, 2)), "one way": rng.choice((0, 2))}
+        counts |= {"cut off a minority": rng.choice((0, 1)), "cut in a ring": rng.choice((0, 1))}
+        counts["swizzle"] = rng.choice((0, 1))
     if rng.random() < 0.4:
-        often["break links"] = rng.choice((2, 6))
+        counts["break links"] = rng.choice((2, 6))
     if rng.random() < 0.6:
-        often |= {"power": rng.choice((1, 3)), "power in a write": rng.choice((0, 2))}
+        counts |= {"power": rng.choice((1, 3)), "power in a write": rng.choice((0, 2))}
     if rng.random() < 0.5:
-        often |= {"kill": rng.choice((1, 3)), "kill in a write": rng.choice((0, 2)), "pause": rng.choice((0, 2))}
+        counts |= {"kill": rng.choice((1, 3)), "kill in a write": rng.choice((0, 2)), "pause": rng.choice((0, 2))}
     if rng.random() < 0.3:
-        often |= {"disk full": rng.choice((1, 2)), "disk error": rng.choice((0, 1)), "write error": rng.choice((0, 1))}
+        counts |= {"disk full": rng.choice((1, 2)), "disk error": rng.choice((0, 1)), "write error": rng.choice((0, 1))}
     if rng.random() < 0.4:
-        often |= {"join": rng.choice((1, 2)), "leave": rng.choice((0, 1)), "evict": rng.choice((0, 1))}
+        counts |= {"join": rng.choice((1, 2)), "leave": rng.choice((0, 1)), "evict": rng.choice((0, 1))}
     if rng.random() < 0.3:
-        often["clock step"] = 2
+        counts["clock step"] = 2
     if rng.random() < 0.1:
-        often |= {"old copy": 1, "lost disk": rng.choice((0, 0.5))}
-    return often
+        counts |= {"old copy": 1, "lost disk": rng.choice((0, 0.5))}
+    return counts
 
 
-def _rare(rng: random.Random) -> dict[str, float]:
-    """Troubles that make a run long, or take a disk with them: few runs have more than one or two of them."""
+def _rare_faults(rng: random.Random) -> dict[str, float]:
+    """Draw the faults that lengthen a run or destroy a disk. Few runs have more than one or two of them."""
     rare = (
         ("sleep", 0.12, 1), ("absence", 0.1, 1), ("clock jump", 0.12, 2), ("flip in the journal", 0.08, 2),
         ("flip in the table", 0.12, 4), ("clone", 0.07, 1),
@@ -151,31 +153,31 @@ def _rare(rng: random.Random) -> dict[str, float]:
     return {name: rate for name, share, rate in rare if rng.random() < share}
 
 
-def _strife(rng: random.Random) -> dict[str, float]:
-    """Operators who put out each other's nodes at the same time, in few runs and then often."""
-    often: dict[str, float] = {}
+def _evictions(rng: random.Random) -> dict[str, float]:
+    """Draw concurrent evictions by several operators. Few runs have them, but those have many."""
+    counts: dict[str, float] = {}
     if rng.random() < 0.1:
-        often |= {"evict": rng.choice((3, 8)), "evict by force": rng.choice((0, 0, 2))}
-    return often
+        counts |= {"evict": rng.choice((3, 8)), "evict by force": rng.choice((0, 0, 2))}
+    return counts
 
 
-def without(plan: Plan, trouble: str) -> Plan:
-    """The plan less one of TROUBLES."""
+def without(plan: Plan, fault: str) -> Plan:
+    """Return the plan with one of `ALL_FAULTS` disabled."""
     replace = msgspec.structs.replace
-    if trouble == "delay":
-        return replace(plan, weather=replace(plan.weather, delay=STILL))
-    if trouble in WEATHER:
-        return replace(plan, weather=replace(plan.weather, **{trouble: 0.0}))
-    if trouble == "skew":
+    if fault == "delay":
+        return replace(plan, weather=replace(plan.weather, delay=MINIMAL_DELAY))
+    if fault in WEATHER:
+        return replace(plan, weather=replace(plan.weather, **{fault: 0.0}))
+    if fault == "skew":
         return replace(plan, skews=(0.0,) * NODES_MAX)
-    if trouble == "drift":
+    if fault == "drift":
         return replace(plan, drifts=(1.0,) * NODES_MAX)
-    return replace(plan, rates={**plan.rates, trouble: 0.0})
+    return replace(plan, rates={**plan.rates, fault: 0.0})
 
 
 def chosen(seed: int, leave_out: frozenset[str] = frozenset(), extended: bool = True) -> Plan:
-    """The plan of a seed, less some of TROUBLES, with or without the extended workload."""
+    """Return the plan of a seed with some of `ALL_FAULTS` disabled, with or without the extended workload."""
     plan = draw(seed) if extended else basic(seed)
-    for trouble in sorted(leave_out):
-        plan = without(plan, trouble)
+    for fault in sorted(leave_out):
+        plan = without(plan, fault)
     return plan

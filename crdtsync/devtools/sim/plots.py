@@ -1,4 +1,4 @@
-"""Plots of the scale study as PNG, by matplotlib (the extra `study`)."""
+"""PNG plots of the scale study. They need matplotlib, from the `study` extra."""
 
 from __future__ import annotations
 
@@ -7,17 +7,17 @@ from pathlib import Path
 from crdtsync.devtools.sim.study import Figures, Study
 
 CURVES = {
-    "rounds": "gossip rounds from the last write until all agree",
-    "burst": "s from a burst until all agree",
-    "partition": "s from the end of a partition until all agree",
-    "messages": "messages sent by a node in a second",
-    "bytes": "bytes sent by a node in a second",
-    "redundancy": "rows sent to rows that were news",
+    "rounds": "gossip rounds from the last write to convergence",
+    "burst": "seconds from a burst to convergence",
+    "partition": "seconds from the end of a partition to convergence",
+    "messages": "messages sent per node per second",
+    "bytes": "bytes sent per node per second",
+    "redundancy": "rows sent per row that was new to its receiver",
 }
 
 
 def save_plots(study: Study, directory: Path) -> str:
-    """Write one NAME.png for each of CURVES, against nodes, a line for each loss; gives why not, if not."""
+    """Write NAME.png for each of CURVES, by cluster size, with one line per loss rate. Return "" or an error."""
     try:
         from matplotlib.figure import Figure
     except ImportError as error:

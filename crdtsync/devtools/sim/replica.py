@@ -19,7 +19,7 @@ from crdtsync.storage.store import Store
 from crdtsync.storage.sync.rescue_file import decode_rescue
 from crdtsync.storage.table.encoding import ROWS, physical
 
-CELLS = (gcounter.CODE, pncounter.CODE, bounded.CODE)  # types whose rows belong to an actor each
+CELLS = (gcounter.CODE, pncounter.CODE, bounded.CODE)  # types with one row per actor
 
 
 class SimReplica:
@@ -39,25 +39,25 @@ class SimReplica:
         self.store: Store
         self.engine: Engine
         self.touched: dict[str, set[bytes]] = {}  # keys of the rows that changed since the last check
-        self._looked: dict[str, dict[int, int]] = {}  # version vectors by actor index, as of the last check
+        self._last_seen: dict[str, dict[int, int]] = {}  # version vectors by actor index, as of the last check
 
         # Version vectors by bucket, for the checks after a restart.
         self._durable: dict[str, Clock] = {}  # everything that was ever reported as synced
         self._last_held: dict[str, Clock] = {}  # at the moment of a crash within a disk operation
         self.promised: dict[str, Clock] = {}  # what the next incarnation must recover
         self.checkpointed: dict[str, Clock] = {}  # what the last checkpoint wrote to the row table
-        self.was_entering = False  # whether the last process ended during a join or full resync
+        self.was_resyncing = False  # whether the last process ended during a join or full resync
 
         # The state at the beginning of the last full resync, by bucket.
-        self.collected: dict[str, Clock] = {}  # GC horizons
-        self.had: dict[str, dict[bytes, Clock]] = {}  # causal contexts by row name
+        self.old_horizons: dict[str, Clock] = {}  # GC horizons
+        self.old_contexts: dict[str, dict[bytes, Clock]] = {}  # causal contexts by row name
         self.unreadable: dict[str, set[bytes]] = {}  # names of quarantined rows
-        self.given_up: dict[str, int] = {}  # bucket numbers
+        self.discarded_buckets: dict[str, int] = {}  # bucket numbers
 
     # -- lifecycle
     def started(self) -> None:
         """Mark the replica as running, and begin to track changes to its newly opened store."""
-        self.up, self._looked, self.touched = True, {}, {}
+        self.up, self._last_seen, self.touched = True, {}, {}
         self.store.on_change.append(self._touch)
         if self.disk.flipped:
             self.look_for_damage()
@@ -65,7 +65,7 @@ class SimReplica:
     def stopping(self, power: bool) -> None:
         """Record what the next incarnation must recover: after a power cut, only what was synced."""
         self.promised = {}
-        self.was_entering = self.may_start_over()
+        self.was_resyncing = self.is_resyncing()
         for bucket in self.buckets():
             synced = self._durable[bucket] = join(self._durable.get(bucket, {}), self.synced_clock(bucket))
             held = self._last_held.get(bucket, {}) if self.disk.gone else self.clock(bucket)
@@ -73,53 +73,53 @@ class SimReplica:
 
     def resync_started(self) -> None:
         """Record the state that a full resync is about to replace, to check the rescue files against."""
-        self.collected = {bucket: self.store.floor(bucket) for bucket in self.buckets()}
-        self.had = {bucket: self.contexts(bucket) for bucket in self.buckets()}
-        self.unreadable = {bucket: self.set_aside(bucket) for bucket in self.buckets()}
-        self.given_up = {bucket: held.number for bucket, held in self.store.named.items()}
+        self.old_horizons = {bucket: self.store.floor(bucket) for bucket in self.buckets()}
+        self.old_contexts = {bucket: self.contexts(bucket) for bucket in self.buckets()}
+        self.unreadable = {bucket: self.quarantined(bucket) for bucket in self.buckets()}
+        self.discarded_buckets = {bucket: held.number for bucket, held in self.store.named.items()}
 
     def take_over(self, clone: SimReplica) -> None:
         """Continue with the directory of a clone, as its process left it."""
         self.disk, self._durable, self.promised = clone.disk, clone._durable, clone.promised
-        self.checkpointed, self.was_entering = clone.checkpointed, clone.was_entering
+        self.checkpointed, self.was_resyncing = clone.checkpointed, clone.was_resyncing
         self.boots += clone.boots
 
     # -- membership
     def members(self) -> dict[str, tuple[int, str]]:
-        """Whom it counts as what, and for the how manieth time."""
+        """Return the epoch and state of every member that this node knows."""
         return {name: (record.epoch, record.state) for name, record in self.store.members().items()}
 
     def knows_later(self, other: SimReplica) -> bool:
-        """Whether it has been greeted by a later start under the name of another node."""
+        """Return whether this node has seen a later incarnation with the name of `other`."""
         peer = self.engine.core.peers.get(other.identity)
         return peer is not None and (peer.start, peer.instance) > (other.store.start, other.store.instance)
 
     def published(self) -> bool:
-        """Whether its events belong to a cluster."""
+        """Return whether the node is running and its events belong to a cluster."""
         return self.up and self.store.cluster() != 0
 
-    def may_start_over(self) -> bool:
-        """Whether its clock may go back: it takes a member's state instead of its own."""
+    def is_resyncing(self) -> bool:
+        """Return whether the version vector may go back, because the node is replacing its state with a member's."""
         return self.engine.state in (states.STARTING_OVER, states.JOINING)
 
     @property
     def has_left(self) -> bool:
-        """Whether it has left the cluster, in good order."""
+        """Whether the node has left the cluster gracefully."""
         return self.up and self.engine.state == states.LEFT
 
     @property
     def has_to_leave(self) -> bool:
-        """Whether a member has recorded that it left, which it has still to hear."""
+        """Whether a member has recorded this node's leave, which this node has yet to learn."""
         return self.up and self.engine.state == states.LEAVING and any(
             other.up and other.members().get(self.identity, (0, ""))[1] == "left" for other in self.others()
         )  # fmt: skip
 
     def others(self) -> list[SimReplica]:
-        """All other nodes."""
+        """Return the replicas of all other nodes."""
         return [node for node in self._replicas() if node is not self]
 
     def queues(self) -> dict[str, tuple[int, int]]:
-        """What waits in the engine, by name: how much, and how much may."""
+        """Return the size and the limit of each of the engine's queues, by name."""
         engine, settings = self.engine, self.engine.core.settings
         parked = engine.gossip.parked
         flights = [flight for peer in engine.core.peers.values() for flight in peer.flight.values()]
@@ -135,58 +135,59 @@ class SimReplica:
 
     # -- durability
     def lacks_promised(self) -> bool:
+        """Return whether recovery lost events that the last incarnation promised to keep."""
         return any(not covers(self.clock(bucket), clock) for bucket, clock in self.promised.items())
 
-    def note_end(self) -> None:
-        """The process ends here: what its code still does to its memory, as the stack unwinds, nobody has seen."""
+    def note_crash(self) -> None:
+        """Record the version vectors at a crash. Later changes, made while the stack unwinds, are never visible."""
         if self.up:
             self._last_held = {bucket: self.clock(bucket) for bucket in self.buckets()}
 
-    def holding(self, bucket: str) -> Clock:
-        """What is known to be on its disk."""
+    def durable_clock(self, bucket: str) -> Clock:
+        """Return the version vector that is known to be on disk."""
         return join(self._durable.get(bucket, {}), self.synced_clock(bucket) if self.up else {})
 
     def forget_promises(self, bucket: str) -> None:
-        """It has another state than its own of before, of which nothing need be found again."""
+        """Drop the durability promises for a bucket whose state has been replaced."""
         self._durable.pop(bucket, None)
         self.promised.pop(bucket, None)
         self.checkpointed.pop(bucket, None)
 
     # -- version vectors
     def actor_id(self, index: int) -> int:
-        """Id of a local actor index; the private actor has a negative stand-in until it is published."""
+        """Return the id of a local actor index. The private actor has a negative placeholder until it is published."""
         return self.store.actors.ids[index] or self.private
 
     def own_index(self) -> int | None:
-        """Index that this start writes under; None: it has written nothing."""
+        """Return the actor index that this incarnation writes under, or None if it has not written."""
         return self.store._own
 
     def local_clock(self, bucket: str) -> dict[int, int]:
-        """The clock by local indexes."""
+        """Return a bucket's version vector, keyed by local actor index."""
         with self.store.lock:
             held = self.store.bucket(bucket)
             return dict(held.clock) if held is not None else {}
 
     def clock(self, bucket: str) -> Clock:
-        """The clock by ids."""
-        return self._named(self.local_clock(bucket))
+        """Return a bucket's version vector, keyed by actor id."""
+        return self._by_actor_id(self.local_clock(bucket))
 
     def synced_clock(self, bucket: str) -> Clock:
-        """What the store says is on the disk."""
+        """Return the version vector that the store reports as synced."""
         held = self.store.bucket(bucket)
-        return self._named(held.synced) if held is not None else {}
+        return self._by_actor_id(held.synced) if held is not None else {}
 
-    def _named(self, clock: dict[int, int]) -> Clock:
-        ids, private = self.store.actors.ids, self.private  # as `actor_id`, which would cost more than all the rest
+    def _by_actor_id(self, clock: dict[int, int]) -> Clock:
+        ids, private = self.store.actors.ids, self.private  # inlines `actor_id`, whose calls would dominate the cost
         return {ids[index] or private: seq for index, seq in clock.items()}
 
     def moved(self) -> list[str]:
-        """Buckets whose clock is another than when this was last asked."""
+        """Return the buckets whose version vector has changed since the last call."""
         moved = []
         with self.store.lock:
             for name, bucket in self.store.named.items():
-                if self._looked.get(name) != bucket.clock:
-                    self._looked[name] = dict(bucket.clock)
+                if self._last_seen.get(name) != bucket.clock:
+                    self._last_seen[name] = dict(bucket.clock)
                     moved.append(name)
         return moved
 
@@ -198,17 +199,17 @@ class SimReplica:
         return sorted(self.store.buckets())
 
     def rows(self, bucket: str) -> list[Row]:
-        """All rows, dead ones among them, in order."""
+        """Return all readable rows in key order, including tombstones."""
         held = self.store.bucket(bucket)
         return list(held.all_rows(skip_damaged=True)) if held is not None else []
 
     def image(self, bucket: str, key: bytes) -> bytes | None:
-        """Image of a row by its key here; None, too, for one that was set aside."""
+        """Return the encoded row with a local key, or None if it is absent or quarantined."""
         held = self.store.bucket(bucket)
         return held.peek(key) if held is not None else None
 
     def row(self, bucket: str, name: bytes, cell: bool) -> bytes | None:
-        """Image of a row by its name in the history."""
+        """Return an encoded row by its name in the history."""
         held = self.store.bucket(bucket)
         if held is None:
             return None
@@ -225,7 +226,7 @@ class SimReplica:
         return self.store.actors.index.get(int.from_bytes(owner, "big"))
 
     def contexts(self, bucket: str) -> dict[bytes, Clock]:
-        """Contexts of the rows of a bucket, by their names."""
+        """Return the causal context of each row of a bucket, by row name."""
         own = self.actor_id
         return {
             row_name(key, image, own): {own(actor): seq for actor, seq in row_context(image)}
@@ -233,12 +234,12 @@ class SimReplica:
         }
 
     def digest(self, bucket: str) -> int:
-        """The digest that the store keeps."""
+        """Return the digest that the store maintains for a bucket."""
         held = self.store.bucket(bucket)
         return held.digest() if held is not None else 0
 
     def rescued(self, bucket: str) -> dict[bytes, Clock]:
-        """Rows in the rescue files of a bucket: their names and contexts."""
+        """Return the causal context of each row in a bucket's rescue files, by row name."""
         found: dict[bytes, Clock] = {}
         for name in self.disk.list():
             if name.startswith("rescue-") and (rescue := decode_rescue(self.disk.read(name))).bucket == bucket:
@@ -252,30 +253,30 @@ class SimReplica:
 
     # -- corrupt rows
     def look_for_damage(self) -> None:
-        """Read all rows, as a listing does: one whose key is damaged reads as if it were not there until then."""
+        """Scan all rows. A row with a corrupt key appears to be absent until a scan finds it."""
         for held in self.store.named.values():
             for _ in held.all_rows(skip_damaged=True):
                 pass
 
     def holds_damage(self, bucket: str) -> bool:
-        """Whether rows of a bucket were set aside."""
+        """Return whether a bucket has quarantined rows."""
         held = self.store.bucket(bucket)
         return held is not None and bool(held.damaged)
 
-    def set_aside(self, bucket: str) -> set[bytes]:
-        """Names of rows that fail their checksums."""
-        self.store.damaged_keys(bucket)  # finds out which of the keys are damaged themselves
+    def quarantined(self, bucket: str) -> set[bytes]:
+        """Return the names of the rows that fail their checksums."""
+        self.store.damaged_keys(bucket)  # determines which of the keys are corrupt themselves
         held = self.store.bucket(bucket)
         return set() if held is None else {self._row_name(key) for key in held.damaged.values() if key}
 
     def flipped_rows(self, bucket: str) -> set[bytes]:
-        """Names of rows of a bucket that it has given up, whose bytes in its table are not what was written."""
-        number = physical(self.given_up.get(bucket, 0), b"")
+        """Return the names of the rows with a flipped bit in the bucket that the last full resync discarded."""
+        number = physical(self.discarded_buckets.get(bucket, 0), b"")
         keys = [key for name, key in self.disk.flipped if name == ROWS and isinstance(key, bytes)]
         return {self._row_name(key[len(number) :]) for key in keys if key.startswith(number)}
 
     def _row_name(self, key: bytes) -> bytes:
-        """The name of a row that cannot be read."""
+        """Return the name of an unreadable row from its key alone."""
         if parse(key).code in CELLS:
             return key[:-4] + actor_bytes(self.actor_id(int.from_bytes(key[-4:], "big")))
         return key

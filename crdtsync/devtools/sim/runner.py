@@ -1,4 +1,4 @@
-"""One seed from beginning to end: live through the faults, then calm down, agree, and be judged."""
+"""One run from start to finish: inject faults, stop them, wait for convergence, and run the final checks."""
 
 from __future__ import annotations
 
@@ -17,23 +17,23 @@ from crdtsync.devtools.sim.faults import Nemesis
 from crdtsync.devtools.sim.plan import Plan, draw
 from crdtsync.devtools.sim.world import Violation, World
 
-FORMING_MAX = 60.0  # s of virtual time until the first nodes are one cluster
-WORKING_MAX = 120.0  # s until all operations are done, however much is down
-SETTLE_MAX = 90.0  # s from the end of the faults until all replicas agree and hold nothing dead
-# s for dead rows where not all are linked.  They wait for clocks, and those that were passed on to a node while it had
-# a dead link to their author are told to it again one author at a time.
+FORMING_MAX = 60.0  # seconds of virtual time for the initial nodes to form a cluster
+WORKING_MAX = 120.0  # seconds for all operations to finish, however many nodes are down
+SETTLE_MAX = 90.0  # seconds from the end of the faults until the replicas converge and hold no tombstones
+# Seconds to collect tombstones without a full mesh. Collection waits for version vectors, and those that were forwarded
+# to a node while its link to their author was dead are resent one author at a time.
 SPARSE_COLLECT_MAX = 600.0
-ANSWER_MAX = 10.0  # s until who waits for a token that is lost knows it
-REST = 0.9  # s in which nothing happens at the end
+ANSWER_MAX = 10.0  # seconds until a wait for a lost token is answered
+IDLE_TIME = 0.9  # idle seconds at the end of a run
 TAIL = 60  # lines of the trace that a failure shows
 
 
 class Overdue(Violation):
-    """What was waited for has not come about in its time."""
+    """A liveness condition did not hold within its time limit."""
 
 
 class Verdict(msgspec.Struct):
-    """What became of one seed."""
+    """The result of one seed."""
 
     seed: int
     ok: bool
@@ -42,26 +42,26 @@ class Verdict(msgspec.Struct):
     operations: int
     nodes: int
     virtual_time: float  # s
-    settled_in: float  # s of virtual time from the end of the faults
-    counters: Counter[str]  # faults and what came of them, as the world saw it
-    inside: Counter[str]  # what the nodes counted themselves
+    settled_in: float  # seconds of virtual time from the end of the faults to convergence
+    counters: Counter[str]  # faults and their consequences, as counted by the simulator
+    inside: Counter[str]  # totals of the nodes' own counters
     tail: list[str]
 
     def summary(self) -> str:
-        """One line for people."""
-        told = "ok" if self.ok else f"FAILED {self.problem}"
+        """Return a one-line summary."""
+        outcome = "ok" if self.ok else f"FAILED {self.problem}"
         return (
             f"seed {self.seed}: {self.operations} operations on {self.nodes} nodes in {self.virtual_time:.1f} s, "
-            f"settled in {self.settled_in:.1f} s, hash {self.trace_hash}: {told}"
+            f"settled in {self.settled_in:.1f} s, hash {self.trace_hash}: {outcome}"
         )
 
 
 @contextmanager
 def undisturbed() -> Iterator[None]:
-    """Without cyclic garbage collection, and without the nodes' warnings.
+    """Disable Python's cyclic garbage collector and the nodes' log output.
 
-    A run makes little garbage in cycles, and a great many objects to look at; all of them are garbage once it has
-    ended.  Faults are the point of it, and what the nodes say of them would fill any screen.
+    A run creates many objects but little cyclic garbage, and all of them are garbage when it ends. Faults are expected,
+    and the nodes' warnings about them would flood the terminal.
     """
     log, collecting = logging.getLogger("crdtsync"), gc.isenabled()
     level = log.level
@@ -76,18 +76,21 @@ def undisturbed() -> Iterator[None]:
 
 
 def run(seed: int, trace: Callable[[str], None] | None = None, plan: Plan | None = None) -> Verdict:
-    """Run one seed, by its own plan or by a given one.  Never raises for what the system under test does wrong."""
+    """Run one seed under its own plan or `plan`, passing each trace line to `trace`.
+
+    A failure of the system under test is reported in the verdict and never raised.
+    """
     with undisturbed():
-        return _judged(seed, trace, plan or draw(seed))
+        return _run(seed, trace, plan or draw(seed))
 
 
-def _judged(seed: int, trace: Callable[[str], None] | None, plan: Plan) -> Verdict:
-    """The run itself: nothing of it is held any more when the collector looks again."""
+def _run(seed: int, trace: Callable[[str], None] | None, plan: Plan) -> Verdict:
+    """Run the seed in a separate frame, so that its objects are unreferenced when the collector is re-enabled."""
     world = World(seed, trace)
     cluster = Cluster(world, plan)
     problem, settled_in = "", 0.0
     try:
-        settled_in = _live(world, cluster, plan)
+        settled_in = _run_phases(world, cluster, plan)
     except Violation as violation:
         problem = str(violation)
     except Exception as error:
@@ -109,52 +112,52 @@ def _judged(seed: int, trace: Callable[[str], None] | None, plan: Plan) -> Verdi
     )
 
 
-def _live(world: World, cluster: Cluster, plan: Plan) -> float:
+def _run_phases(world: World, cluster: Cluster, plan: Plan) -> float:
     cluster.found()
-    _wait(world, cluster.formed, FORMING_MAX, "the first nodes became no cluster")
+    _wait(world, cluster.formed, FORMING_MAX, "the initial nodes did not form a cluster")
     nemesis = Nemesis(world, cluster, plan)
     nemesis.start()
     cluster.work()
     _wait(world, lambda: "" if cluster.operations >= plan.operations else "too slow", WORKING_MAX, "no progress")
     nemesis.stopped = True
-    cluster.calm()
-    settled_in = _settle(world, cluster, plan, "no agreement after the faults")
-    _wait(world, cluster.waiting, ANSWER_MAX, "a token was waited for in vain")
-    cluster.take_writes()
-    _settle(world, cluster, plan, "no agreement on the last writes")
-    _rest(world, cluster)
+    cluster.stop_faults()
+    settled_in = _settle(world, cluster, plan, "no convergence after the faults")
+    _wait(world, cluster.waiting, ANSWER_MAX, "a wait for a token got no answer")
+    cluster.check_writable()
+    _settle(world, cluster, plan, "no convergence after the final writes")
+    _check_idle(world, cluster)
     cluster.finish()
     return settled_in
 
 
 def _settle(world: World, cluster: Cluster, plan: Plan, what: str) -> float:
-    """Let time pass until all replicas agree and hold nothing dead; how many s that took."""
-    begun = world.awake
+    """Advance time until the replicas converge and hold no tombstones. Return the seconds that it took."""
+    started = world.awake
     try:
         _wait(world, partial(cluster.settled, collected=False), SETTLE_MAX, what)
     except Overdue:
         if not cluster.replace_last_member():
             raise
         _settle(world, cluster, plan, what)
-    _wait(world, cluster.settled, SPARSE_COLLECT_MAX if plan.sparse else SETTLE_MAX, what, begun)
-    return world.awake - begun
+    _wait(world, cluster.settled, SPARSE_COLLECT_MAX if plan.sparse else SETTLE_MAX, what, started)
+    return world.awake - started
 
 
-def _rest(world: World, cluster: Cluster) -> None:
-    """With nothing left to do the nodes say no more than their heartbeats, and go on agreeing."""
+def _check_idle(world: World, cluster: Cluster) -> None:
+    """Check that an idle cluster stays converged and sends only heartbeats."""
     before = cluster.network.frames
-    world.run_until(world.now + REST)
-    if still := cluster.settled():
-        raise Violation(f"liveness: agreement did not last: {still}")
-    said, most = cluster.network.frames - before, cluster.idle_frames(REST)
-    if said > most:
-        raise Violation(f"liveness: {said} messages in {REST} s of rest, {most} are enough")
+    world.run_until(world.now + IDLE_TIME)
+    if pending := cluster.settled():
+        raise Violation(f"liveness: the cluster did not stay converged: {pending}")
+    sent, limit = cluster.network.frames - before, cluster.idle_frames(IDLE_TIME)
+    if sent > limit:
+        raise Violation(f"liveness: {sent} messages in {IDLE_TIME} s while idle, the limit is {limit}")
 
 
-def _wait(world: World, missing: Callable[[], str], most: float, what: str, begun: float | None = None) -> None:
-    """Let time pass until nothing is `missing`; a Violation `most` seconds after it has `begun`, by default now."""
-    end = (world.awake if begun is None else begun) + most
-    while still := missing():
+def _wait(world: World, missing: Callable[[], str], limit: float, what: str, started: float | None = None) -> None:
+    """Advance time until `missing` returns "". Raises Overdue `limit` seconds after `started` (default: now)."""
+    end = (world.awake if started is None else started) + limit
+    while pending := missing():
         if world.awake >= end:
-            raise Overdue(f"liveness: {what} within {most:.0f} s: {still}")
+            raise Overdue(f"liveness: {what} within {limit:.0f} s: {pending}")
         world.run_until(world.now + 0.25)

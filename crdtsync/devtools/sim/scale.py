@@ -1,7 +1,7 @@
-"""Many nodes that are one cluster from the start: for questions of scale, not of faults.
+"""A large cluster for the scale study, in which all nodes are members from the start.
 
-A thousand joins one after the other are another question.  Here every disk holds the whole member list before its node
-starts, as after a restart of all; each is told of a few others to dial.  Nobody judges single rows.
+The study does not measure joins. Every disk holds the complete member list before its node starts, as after a restart
+of the entire cluster, and each node gets a few seed addresses. Individual rows are not checked.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from crdtsync.devtools.sim.checkers import Oracles
 from crdtsync.devtools.sim.cluster import Cluster
 from crdtsync.devtools.sim.disk import SimDisk
 from crdtsync.devtools.sim.history import Change, Clock
-from crdtsync.devtools.sim.network import Network, SimTransport, Weather
+from crdtsync.devtools.sim.network import Network, NetworkConditions, SimTransport
 from crdtsync.devtools.sim.node import SimNode
 from crdtsync.devtools.sim.plan import Plan
 from crdtsync.devtools.sim.replica import SimReplica
@@ -31,89 +31,89 @@ from crdtsync.rows.keys import top
 
 BUCKET = "default"
 VERBS = ((pncounter.ADD, pncounter.CODE), (orset.ADD, orset.CODE), (lwwregister.SET, lwwregister.CODE))
-SEEDS = 2  # others that a node is told of
-BOOTING = 1.0  # s within which all start
+SEEDS = 2  # seed addresses per node
+BOOTING = 1.0  # seconds within which all nodes start
 DEFAULTS = Config()
-CROWD = msgspec.structs.replace(
+SCALE_CONFIG = msgspec.structs.replace(
     BASE, segment_bytes=256 * KIB, part_bytes=48 * KIB,  # room for a list of a thousand members
     heartbeat_interval=DEFAULTS.heartbeat_interval, pull_interval=DEFAULTS.pull_interval,
     collect_interval=DEFAULTS.collect_interval, push_delay=DEFAULTS.push_delay,
-    reconnect_max=DEFAULTS.reconnect_max, connect_timeout=0.5,  # sooner: messages are lost for good here
+    reconnect_max=DEFAULTS.reconnect_max, connect_timeout=0.5,  # shorter: lost messages are never retransmitted here
 ).validate()  # fmt: skip
 
 
-class Unjudged(Oracles):
-    """Looks at nothing: agreement is judged in the end, by clocks and digests."""
+class NoCheckers(Oracles):
+    """Checkers that do nothing. The study checks convergence at the end, by version vectors and digests."""
 
     def step(self, node: SimReplica) -> None:
-        """Nothing."""
+        """Skip the check."""
 
     def written(self, node: SimReplica, bucket: str, changes: Sequence[Change]) -> None:
-        """Nothing."""
+        """Skip the check."""
 
     def restarted(self, node: SimReplica, promised: dict[str, Clock]) -> None:
-        """Nothing."""
+        """Skip the check."""
 
-    def whole(self, node: SimReplica, bucket: str) -> None:
-        """Nothing."""
+    def check_bucket(self, node: SimReplica, bucket: str) -> None:
+        """Skip the check."""
 
-    def bounded(self, node: SimReplica) -> None:
-        """Nothing."""
+    def check_queues(self, node: SimReplica) -> None:
+        """Skip the check."""
 
 
-class Halves(Network):
-    """A network that can be cut in two, without a list of all pairs."""
+class SplitNetwork(Network):
+    """A network that can be split in two without listing every pair of nodes."""
 
-    def __init__(self, world: World, weather: Weather) -> None:
+    def __init__(self, world: World, weather: NetworkConditions) -> None:
         super().__init__(world, weather)
         self.side: dict[str, int] = {}
 
     def passes(self, sender: SimTransport, receiver: SimTransport) -> bool:
-        """Whether both are on one side."""
+        """Return whether both nodes are on the same side."""
         return self.side.get(sender.name) == self.side.get(receiver.name)
 
 
-class Crowd(Cluster):
-    """All of them."""
+class ScaleCluster(Cluster):
+    """A cluster of many nodes that are all members from the start."""
 
-    network: Halves
+    network: SplitNetwork
 
     def __init__(self, world: World, nodes: int, loss: float, delay: tuple[float, float]) -> None:
-        weather = Weather(delay=delay, loss=loss)
+        weather = NetworkConditions(delay=delay, loss=loss)
         super().__init__(world, Plan(nodes, 1, 1.0, weather, skews=(0.0,), rates={}, drifts=(1.0,)))
-        self.network, self.oracles = Halves(world, weather), Unjudged(world)
+        self.network, self.checkers = SplitNetwork(world, weather), NoCheckers(world)
         self.id = world.rng.getrandbits(64) | 1
         self.records: list[MemberRecord] = []
 
-    # -- life
+    # -- setup
     def found(self) -> None:
         """Give every node its disk, and start them all."""
         for number in range(self.plan.nodes):
             node = SimNode(self, f"n{number}", SimDisk(self.world.rng), None)
             self.nodes[node.name] = node
             at = self.world.rng.uniform(0.0, BOOTING)
-            start = WALL_START_MS + int(at * 1000)  # as the store will number it: then nobody has news of itself
+            start = WALL_START_MS + int(at * 1000)  # the incarnation that the store will pick, so no record changes
             self.records.append(MemberRecord(node.name, 1, MEMBER, node.address, start))
             self.world.at(at, node.boot)
 
     def config(self, node: SimNode) -> Config:
-        """Settings as users have them, with a few others to dial."""
+        """Return settings with the default intervals and a few random seed addresses."""
         others = [record.address for record in self.records if record.node != node.name]
         seeds = tuple(self.world.rng.sample(others, min(SEEDS, len(others))))
-        return msgspec.structs.replace(CROWD, name=node.name, listen=node.address, join=seeds)
+        return msgspec.structs.replace(SCALE_CONFIG, name=node.name, listen=node.address, join=seeds)
 
     def opened(self, node: SimNode) -> None:
-        """What a member's disk holds."""
+        """Write the cluster id and the member list to a new store."""
         node.store.publish(self.id)
         node.store.put_members(self.records)
 
     def linked(self) -> bool:
-        """Whether everybody has links to others."""
+        """Return whether every node is connected to a peer."""
         return all(node.up and node.engine.reachable() for node in self.nodes.values())
 
-    # -- users
+    # -- client operations
     def write_one(self, node: SimNode) -> None:
-        """One write, of one of three types, to one of as many keys as there are nodes: rows have few writers."""
+        """Write one of three types to a random key. There are as many keys as nodes, so rows have few writers."""
         rng = self.world.rng
         key = f"k{rng.randrange(self.plan.nodes)}"
         verb, code = rng.choice(VERBS)
@@ -122,7 +122,7 @@ class Crowd(Cluster):
             self.operations += 1
 
     def write_for(self, seconds: float) -> None:
-        """Let every node write once a second, at moments of its own."""
+        """Make every node write about once a second, at random times, for `seconds`."""
         rng, end = self.world.rng, self.world.now + seconds
 
         def again(node: SimNode) -> None:
@@ -135,29 +135,29 @@ class Crowd(Cluster):
 
     # -- faults
     def cut(self) -> None:
-        """Cut the nodes in halves."""
+        """Partition the nodes into two halves."""
         names = list(self.nodes)
         self.network.side = dict.fromkeys(self.world.rng.sample(names, len(names) // 2), 1)
 
     def heal(self) -> None:
-        """Everybody reaches everybody."""
+        """Remove the partition."""
         self.network.side = {}
 
     # -- the outcome
     def agree(self) -> bool:
-        """Whether all have the same clock."""
+        """Return whether all nodes have the same version vector."""
         first, *others = self.nodes.values()
         clock = first.replica.clock(BUCKET)
         return all(node.replica.clock(BUCKET) == clock for node in others)
 
     def written(self) -> Clock:
-        """The join of all clocks: what everybody has in the end, if nobody writes any more."""
+        """Return the join of all version vectors, which every node reaches if writes stop."""
         return reduce(join, (node.replica.clock(BUCKET) for node in self.nodes.values()))
 
     def equal(self) -> bool:
-        """Whether all replicas have the same digest."""
+        """Return whether all replicas have the same digest."""
         return len({node.replica.digest(BUCKET) for node in self.nodes.values()}) == 1
 
     def counted(self, name: str) -> int:
-        """What the nodes have counted under a name, in all."""
+        """Return the sum of an engine counter over all nodes."""
         return sum(node.engine.core.counters[name] for node in self.nodes.values())

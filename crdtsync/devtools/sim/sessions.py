@@ -1,8 +1,8 @@
-"""What users hold on to: tokens of what they wrote, to be found elsewhere, and request ids, to be sent again.
+"""Checks of the session guarantees: idempotent requests and tokens.
 
-A request that comes again under its id is told its first answer and changes nothing, for as long as its node has the
-record of it: that is as long as it has the write.  A token is a clock: either every member comes to cover it, or the
-events that it names were lost with their author and the members come to know that.
+A retried request must return its first answer and change nothing, for as long as the node has its record, which is as
+long as it has the write. A token is a version vector. Either every member eventually covers it, or its events were lost
+with their author and every member eventually reports that.
 """
 
 from __future__ import annotations
@@ -21,43 +21,44 @@ from crdtsync.devtools.sim.world import Violation, World
 from crdtsync.storage.actors import PRIVATE
 from crdtsync.storage.idempotency_table import Answer, Request
 
-TOKENS_KEPT = 40  # of one run
-TOKEN_SHARE = 0.1  # of writes after which a token is kept
-RETRY_SHARE = 0.5  # of requests that come again
+TOKENS_KEPT = 40  # most tokens per run
+TOKEN_SHARE = 0.1  # share of writes after which a token is kept
+RETRY_SHARE = 0.5  # share of requests that are retried
 RETRY_AFTER = (0.0, 1.5)  # s
-REMEMBERED = 80_000  # s of wall time for which an id is surely remembered
+RETENTION = 80_000  # seconds of wall time for which a node must remember a request id
 
 
-class Known(msgspec.Struct):
+class Answered(msgspec.Struct):
     """A request that a node has answered."""
 
     answer: Answer
     wall_ms: int
-    sure: bool = True  # whether the node must know it
+    required: bool = True  # whether the node must still remember it
 
 
 class Token(NamedTuple):
-    """The clock of a bucket at one node, right after a write there."""
+    """A bucket's version vector at one node, right after a write there."""
 
     bucket: str
     clock: Clock
 
 
 class Sessions:
-    """Keeps what users were told, and holds the nodes to it."""
+    """Records the answers and tokens that clients received, and checks the nodes against them."""
 
     def __init__(self, world: World, cluster: Target) -> None:
         self.world, self.cluster = world, cluster
         self.tokens: list[Token] = []
-        self.known: dict[str, dict[tuple[str, str], Known]] = {}  # node -> bucket and id -> what it answered
-        self._held: dict[tuple[str, str, int, int], set[str]] = {}  # node, event -> who has had it since it asked
-        self.doubts: dict[str, dict[tuple[str, str], tuple[int, int, int]]] = {}  # as `in_doubt` has noted them
+        self.known: dict[str, dict[tuple[str, str], Answered]] = {}  # node -> (bucket, request id) -> its answer
+        # (incarnation, event) -> holders since the first wait
+        self._held: dict[tuple[str, str, int, int], set[str]] = {}
+        self.doubts: dict[str, dict[tuple[str, str], tuple[int, int, int]]] = {}  # per node; see `in_doubt`
         self._numbers = 0
-        self.to_repeat = 0  # requests that will come again: one whose write was lost is made anew, and writes
+        self.pending_retries = 0  # pending retries; a retry writes again if the original write was lost
 
     # -- requests
     def request(self, node: SimNode, bucket: str, operations: list[Operation]) -> bool:
-        """Write under a new request id, and perhaps send the same again a while later."""
+        """Write under a new request id, and possibly schedule a retry. Return whether the write succeeded."""
         self._numbers += 1
         request = Request(f"r{self._numbers}", self._numbers.to_bytes(8, "big"))
         done = self.cluster.write(node, bucket, operations, request)
@@ -67,74 +68,74 @@ class Sessions:
             self._note(node, bucket, request, done.answer)
         if self.world.rng.random() < RETRY_SHARE:
             wait = self.world.rng.uniform(*RETRY_AFTER)
-            self.to_repeat += 1
-            self.world.after(wait, lambda: self.again(node, bucket, operations, request))
+            self.pending_retries += 1
+            self.world.after(wait, lambda: self.retry(node, bucket, operations, request))
         return done is not None
 
-    def again(self, node: SimNode, bucket: str, operations: list[Operation], request: Request) -> None:
-        """The same request once more, as after an answer that was lost."""
-        self.to_repeat -= 1
+    def retry(self, node: SimNode, bucket: str, operations: list[Operation], request: Request) -> None:
+        """Retry a request, as a client does after a lost response."""
+        self.pending_retries -= 1
         if not node.writable():
             return
         known = self.known.get(node.name, {}).get((bucket, request.id))
         doubt = self.doubts.get(node.name, {}).pop((bucket, request.id), None)
-        made = doubt is not None and self._kept(node, bucket, *doubt)
+        applied = doubt is not None and self._kept(node, bucket, *doubt)
         done = self.cluster.write(node, bucket, operations, request)
         if done is None or done.answer is None:
             return
-        if doubt is not None and known is None and done.answer.repeated != made:
-            raise Violation(f"request: {node.name} ended within {request.id}: made {made}, repeated {not made}")
+        if doubt is not None and known is None and done.answer.repeated != applied:
+            raise Violation(f"request: {node.name} crashed in {request.id}: applied {applied}, repeated {not applied}")
         self.world.count("request repeated" if done.answer.repeated else "request made anew")
         if done.answer.repeated:
             if done.rows or (known is not None and done.answer[:2] != known.answer[:2]):
-                raise Violation(f"request: {node.name} answers {request.id} with {done}, it had said {known}")
+                raise Violation(f"request: {node.name} answers {request.id} with {done}, first answer: {known}")
             return
-        if known is not None and known.sure and abs(node.wall_ms() - known.wall_ms) < REMEMBERED * 1000:
-            raise Violation(f"request: {node.name} has made {request.id} twice, it had said {known}")
+        if known is not None and known.required and abs(node.wall_ms() - known.wall_ms) < RETENTION * 1000:
+            raise Violation(f"request: {node.name} applied {request.id} twice, first answer: {known}")
         self._note(node, bucket, request, done.answer)
 
     def _note(self, node: SimNode, bucket: str, request: Request, answer: Answer) -> None:
-        self.known.setdefault(node.name, {})[bucket, request.id] = Known(answer, node.wall_ms())
+        self.known.setdefault(node.name, {})[bucket, request.id] = Answered(answer, node.wall_ms())
 
     def in_doubt(self, node: SimNode, bucket: str, request: Request) -> None:
-        """A node has ended within a request: its last event (actor's index and id, seq) tells whether it was made."""
+        """Record a request interrupted by a crash. It took effect if its last event (index, actor, seq) survives."""
         own = node.replica.own_index()
         if own is not None:
             actor = node.replica.actor_id(own)
-            last = len(self.cluster.oracles.history(bucket).by_actor[actor])
+            last = len(self.cluster.checkers.history(bucket).by_actor[actor])
             self.doubts.setdefault(node.name, {})[bucket, request.id] = own, actor, last
 
     @staticmethod
     def _kept(node: SimNode, bucket: str, own: int, actor: int, last: int) -> bool:
-        """Whether a node's disk has kept an event.  With the power an index may be lost, which others get then."""
+        """Return whether a node's disk kept an event. After a power cut, the index may belong to another actor."""
         kept = node.replica.local_clock(bucket).get(own, 0) >= last
         return kept and (own == PRIVATE or node.replica.actor_id(own) == actor)
 
     def power_lost(self, node: SimNode) -> None:
-        """What changed nothing may be forgotten with the power; what did goes with its events."""
+        """Allow a node to forget requests that changed nothing. The others survive exactly if their events do."""
         for known in self.known.get(node.name, {}).values():
-            known.sure = known.sure and known.answer.seq > 0
+            known.required = known.required and known.answer.seq > 0
 
     def restarted(self, node: SimNode) -> None:
-        """A node knows the requests whose writes its disk has kept, and that it has not given up since."""
+        """Require a restarted node to remember only the requests whose writes it still has."""
         for (bucket, _), known in self.known.get(node.name, {}).items():
             held = node.replica.local_clock(bucket).get(known.answer.actor, 0)
-            known.sure = known.sure and held >= known.answer.seq
+            known.required = known.required and held >= known.answer.seq
 
     def resync_started(self, node: SimNode) -> None:
         """Drop a node's in-doubt requests: a full resync replaces the events that would decide them."""
         self.doubts.pop(node.name, None)
 
     def forget(self, node: SimNode) -> None:
-        """A node goes on with another directory, or with less than it had."""
+        """Drop a node's requests, because it continues with another directory or has lost data."""
         self.known.pop(node.name, None)
         self.doubts.pop(node.name, None)
 
     def started(self, node: SimNode) -> None:
-        """A node has started, perhaps with less than it had: it is no holder of what it lacks any more.
+        """Remove a restarted node from the holders of the events that it no longer has.
 
-        Whoever heard that start is right to call an event lost that nobody else has.  An older copy of the directory
-        may bring it back later, and until that start is heard, too, nobody can know.
+        A peer that has seen this incarnation may rightly report such an event as lost if no other node has it. An older
+        copy of the directory may bring the event back later, but no peer can know before it sees that one.
         """
         for (_, bucket, actor, seq), had in self._held.items():
             if node.name in had and not self._has(node, bucket, actor, seq):
@@ -142,7 +143,7 @@ class Sessions:
 
     # -- tokens
     def wrote(self, node: SimNode, bucket: str) -> None:
-        """A user has written, and may go on elsewhere with the token of it."""
+        """After a write, sometimes keep its token and wait for it at another node."""
         if len(self.tokens) < TOKENS_KEPT and self.world.rng.random() < TOKEN_SHARE and node.replica.published():
             token = Token(bucket, node.replica.clock(bucket))
             self.tokens.append(token)
@@ -153,12 +154,12 @@ class Sessions:
                     self.world.after(wait, lambda: self._wait(reader, token))
 
     def _wait(self, node: SimNode, token: Token) -> None:
-        """Somebody waits for a token at a node: what everybody has is not to be called lost."""
+        """Wait for a token at a node, which must not report events as lost that members still have."""
         if node.writable():
             self._lost(node, token)
 
     def _lost(self, node: SimNode, token: Token) -> bool:
-        """Whether a node says that a token waits in vain."""
+        """Return whether a node reports a token as lost. Raises Violation if the report is wrong."""
         beyond = missing(node.replica.clock(token.bucket), token.clock)
         clocks = {other.name: other.replica.clock(token.bucket) for other in self._members(node)} if beyond else {}
         for actor, seq in beyond.items():
@@ -169,20 +170,21 @@ class Sessions:
                 self.world.count("token called lost")
                 if self._in_order() and (still := had & holders):
                     raise Violation(
-                        f"tokens: {node.name} calls event {seq} of actor {actor:x} lost, {sorted(still)} have it"
+                        f"tokens: {node.name} reports event {seq} of actor {actor:x} lost, {sorted(still)} have it"
                     )
                 return True
         return False
 
     def _in_order(self) -> bool:
-        """Whether links keep what the transport promises: an announcement that is lost or late tells of less."""
+        """Return whether links keep the transport's guarantees. A lost or late announcement understates a state."""
         weather = self.cluster.plan.weather
         return not (weather.reordered or weather.late or weather.stale or (weather.loss and weather.breaks < 1))
 
     def _members(self, node: SimNode) -> list[SimNode]:
-        """Running nodes that a node counts as members.
+        """Return the writable nodes that `node` counts as members.
 
-        Of two processes under one name nobody listens to the earlier, who has heard of the later: nor to its namesake.
+        Of two processes with one name, a node that has seen the later one ignores the earlier. A node also ignores its
+        own clone.
         """
         members = node.replica.members()
         return [
@@ -198,9 +200,9 @@ class Sessions:
         return node.replica.clock(bucket).get(actor, 0) >= seq
 
     def waiting(self, nodes: Sequence[SimNode]) -> str:
-        """ "" when every token is covered by every member, or every member knows that it waits in vain.
+        """Return "" if every member either covers each token or reports it as lost, else an unanswered wait.
 
-        Who has no link to some member, as in a large cluster, cannot know the latter.
+        Nodes that lack a link to some member, as in a large cluster, cannot detect a loss and are skipped.
         """
         still, names = "", {node.identity for node in nodes}
         asking = [node for node in nodes if names <= {node.identity, *node.engine.reachable()}]

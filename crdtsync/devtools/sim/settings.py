@@ -1,4 +1,4 @@
-"""Settings of simulated nodes: the production ones, with small segments and parts so that every path is walked."""
+"""Settings of simulated nodes. Small segments and chunks make short runs reach every code path."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ HEARTBEAT = 0.8  # s
 BASE = Config(
     listen="127.0.0.1:0",
     cluster=CLUSTER,
-    segment_bytes=4 * KIB,  # a node fills some in each run
+    segment_bytes=4 * KIB,  # small enough that a node fills several per run
     heartbeat_interval=HEARTBEAT,
     pull_interval=0.8,
     collect_interval=0.6,
@@ -29,7 +29,7 @@ BASE = Config(
 
 
 def node_config(plan: Plan, name: str, address: str, join: tuple[str, ...], accept_damage: bool = False) -> Config:
-    """The Config of one simulated node.  (Not validated each time: BASE was, and what is replaced fits.)"""
+    """Return the Config of one simulated node. It skips validation: BASE is valid, and so are these values."""
     return msgspec.structs.replace(
         BASE,
         name=name,

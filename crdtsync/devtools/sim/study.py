@@ -1,9 +1,13 @@
-"""The scale study: what a cluster costs, and how soon it agrees, by its nodes and by the messages that are lost.
+"""The scale study: a cluster's traffic and convergence time by cluster size and message loss.
 
-Every run has three stories.  *Load*: each node writes once a second; then all are quiet until they agree.  *Burst*:
-each node writes BURST times at one moment.  *Partition*: the cluster is cut in halves, each node writes once a second,
-the halves are joined, and the time until all agree is the recovery.  Time is virtual, so figures do not depend on the
-machine, and a seed repeats them exactly.
+Every run has three scenarios:
+
+- Load: each node writes once a second, then writes stop until the nodes converge.
+- Burst: each node writes BURST times at the same instant.
+- Partition: the cluster is split in half and each node writes once a second. The recovery time runs from the end of the
+  partition to convergence.
+
+Time is virtual, so the figures do not depend on the machine, and a seed reproduces them exactly.
 """
 
 from __future__ import annotations
@@ -18,131 +22,134 @@ from unittest import mock
 import msgspec
 
 from crdtsync.devtools.sim.runner import undisturbed
-from crdtsync.devtools.sim.scale import BUCKET, CROWD, Crowd
+from crdtsync.devtools.sim.scale import BUCKET, SCALE_CONFIG, ScaleCluster
 from crdtsync.devtools.sim.world import World
 from crdtsync.transport.field_codecs import read_clock, read_members
 
-DELAY = (0.001, 0.02)  # s: latency of a message, from least to most
-SETTLING = 3.0  # s that the nodes have to find each other before anything is measured
-BURST = 5  # writes of each node at one moment
-STEP = 0.05  # s of virtual time between two looks
-MOST = 120.0  # s of virtual time for anything
+DELAY = (0.001, 0.02)  # range of message latency, in seconds
+SETTLING = 3.0  # seconds for the nodes to connect before measuring starts
+BURST = 5  # writes per node in a burst
+STEP = 0.05  # seconds of virtual time between polls
+WAIT_MAX = 120.0  # time limit of any wait, in seconds of virtual time
 FILE = "scale.json"
 
 
 class Traffic(msgspec.Struct, frozen=True):
-    """Sums over all nodes so far."""
+    """Totals over all nodes so far."""
 
     messages: int
     bytes: int
     rows_sent: int
-    rows_received: int  # that were news
+    rows_received: int  # only rows that were new to the receiver
 
 
 class Arrival(msgspec.Struct, frozen=True):
-    """How one node came to have everything, from the last write on."""
+    """How one node caught up after the last write."""
 
     rounds: float
     pulls: int
-    pulls_failed: int  # each has held its bucket up until it was given up
+    pulls_failed: int  # each blocked its bucket until it timed out
 
 
 class Figures(msgspec.Struct, frozen=True):
-    """What one run gave.  Times in s of virtual time; None for a story that was left out, or did not end."""
+    """The results of one run. Times are seconds of virtual time, or None if a scenario was skipped or timed out."""
 
     nodes: int
     loss: float
     seed: int
-    seconds: float  # of writing, in each story
-    agreed: bool  # whether all digests were equal in the end of every story
-    rounds: float | None  # gossip rounds (mean time between pulls) from the last write until all agree
-    messages: float  # sent by a node in a second, while all write
+    seconds: float  # write time per scenario
+    agreed: bool  # whether every scenario converged and the digests were equal
+    rounds: float | None  # gossip rounds (mean anti-entropy intervals) from the last write to convergence
+    messages: float  # sent per node per second under load
     bytes: float
-    redundancy: float  # rows sent to rows that were news to their receiver
-    burst: float | None  # s from a burst until all agree
-    partition: float | None  # s from the end of a partition until all agree
-    processor_seconds: float  # of the simulator
-    arrivals: list[Arrival] = []  # of the nodes after the load, from the first to the last
+    redundancy: float  # rows sent per row that was new to its receiver
+    burst: float | None  # seconds from a burst to convergence
+    partition: float | None  # seconds from the end of a partition to convergence
+    processor_seconds: float  # CPU time of the simulator
+    arrivals: list[Arrival] = []  # one per node after the load scenario, in order of catching up
 
 
 class Study(msgspec.Struct):
-    """All runs."""
+    """The results of all runs."""
 
     delay: tuple[float, float] = DELAY
     runs: list[Figures] = []
 
     def text(self) -> str:
-        """A table for people."""
+        """Format the results as a table."""
         head = ("nodes", "loss", "rounds", "messages/s", "bytes/s", "redundancy", "burst s", "partition s", "agreed")
         lines = ["".join(f"{name:>12}" for name in head)]
         for run in self.runs:
             cells = (
-                f"{run.nodes:,}", f"{run.loss:.0%}", _told(run.rounds), f"{run.messages:.0f}", f"{run.bytes:,.0f}",
-                f"{run.redundancy:.2f}", _told(run.burst), _told(run.partition), "yes" if run.agreed else "NO",
+                f"{run.nodes:,}", f"{run.loss:.0%}", _cell(run.rounds), f"{run.messages:.0f}", f"{run.bytes:,.0f}",
+                f"{run.redundancy:.2f}", _cell(run.burst), _cell(run.partition), "yes" if run.agreed else "NO",
             )  # fmt: skip
             lines.append("".join(f"{cell:>12}" for cell in cells))
         return "\n".join(lines) + "\n"
 
     def save(self, directory: Path) -> None:
-        """Write scale.json into a directory that is there."""
+        """Write scale.json into an existing directory."""
         encoded = msgspec.json.format(msgspec.json.encode(self))
         (directory / FILE).write_bytes(encoded + b"\n")
 
 
-def _told(value: float | None) -> str:
+def _cell(value: float | None) -> str:
     return "-" if value is None else f"{value:.2f}"
 
 
 def study(
     nodes: Iterable[int], losses: Iterable[float], seed: int, seconds: float,
-    told: Callable[[Study], None] = lambda so_far: None,
+    progress: Callable[[Study], None] = lambda so_far: None,
 ) -> Study:  # fmt: skip
-    """Run every number of nodes at every loss; `told` sees what there is after each."""
+    """Measure every cluster size at every loss rate, calling `progress` with the results so far after each run."""
     found = Study()
     for count in nodes:
         for loss in losses:
             found.runs.append(measure(seed, count, loss, seconds))
-            told(found)
+            progress(found)
     return found
 
 
 def measure(seed: int, nodes: int, loss: float, seconds: float, recovery: bool = True) -> Figures:
-    """One run; without `recovery` the load alone.  `seconds`: of writing, in each story."""
-    begun = time.process_time()
+    """Measure one cluster of `nodes` nodes that loses the share `loss` (0 to 1) of its messages.
+
+    `seconds` is the write time per scenario. Without `recovery`, only the load scenario runs.
+    """
+    started = time.process_time()
     world = World(seed)
-    crowd = Crowd(world, nodes, loss, DELAY)
-    with undisturbed(), sharing(), closing(crowd):
-        crowd.found()
-        _pass_time(world, crowd.linked)
+    cluster = ScaleCluster(world, nodes, loss, DELAY)
+    with undisturbed(), interning(), closing(cluster):
+        cluster.found()
+        _pass_time(world, cluster.linked)
         world.run_until(world.now + SETTLING)
-        start, before = world.now, traffic(crowd)
-        crowd.write_for(seconds)
+        start, before = world.now, traffic(cluster)
+        cluster.write_for(seconds)
         world.run_until(start + seconds)
-        during = traffic(crowd)
-        arrivals = _arrivals(world, crowd)
+        during = traffic(cluster)
+        arrivals = _arrivals(world, cluster)
         quiet = arrivals[-1].rounds if len(arrivals) == nodes else None
-        after, agreed = traffic(crowd), quiet is not None and crowd.equal()
+        after, agreed = traffic(cluster), quiet is not None and cluster.equal()
         burst = partition = None
         if recovery:
-            burst = _burst(world, crowd)
-            partition = _partition(world, crowd, seconds)
-            agreed = agreed and burst is not None and partition is not None and crowd.equal()
+            burst = _burst(world, cluster)
+            partition = _partition(world, cluster, seconds)
+            agreed = agreed and burst is not None and partition is not None and cluster.equal()
     share = nodes * seconds
     return Figures(
         nodes=nodes, loss=loss, seed=seed, seconds=seconds, agreed=agreed,
         rounds=quiet, arrivals=arrivals,
         messages=(during.messages - before.messages) / share, bytes=(during.bytes - before.bytes) / share,
         redundancy=(after.rows_sent - before.rows_sent) / max(1, after.rows_received - before.rows_received),
-        burst=burst, partition=partition, processor_seconds=time.process_time() - begun,
+        burst=burst, partition=partition, processor_seconds=time.process_time() - started,
     )  # fmt: skip
 
 
 @contextmanager
-def sharing() -> Iterator[None]:
-    """Keep equal actor ids and member records once for all nodes.
+def interning() -> Iterator[None]:
+    """Intern actor ids and member records across all nodes.
 
-    Each node takes them off its own messages, as processes do; a thousand nodes in one process have a thousand times
-    as many of them as there are.
+    Each node decodes its own copies from messages, which would take a thousand times the memory with a thousand nodes
+    in one process.
     """
     actors: dict[int, int] = {}
     records: dict[Any, Any] = {}
@@ -158,48 +165,49 @@ def sharing() -> Iterator[None]:
         yield
 
 
-def _arrivals(world: World, crowd: Crowd) -> list[Arrival]:
-    """Let time pass until all have everything; those that have not after MOST are left out."""
-    begun, written = world.now, crowd.written()
-    behind = {node: node.engine.core.counters.copy() for node in crowd.nodes.values()}
+def _arrivals(world: World, cluster: ScaleCluster) -> list[Arrival]:
+    """Advance time until every node has caught up. Nodes that have not within `WAIT_MAX` seconds are omitted."""
+    started, written = world.now, cluster.written()
+    behind = {node: node.engine.core.counters.copy() for node in cluster.nodes.values()}
     found = []
 
     def all_there() -> bool:
         for node in [node for node in behind if node.replica.clock(BUCKET) == written]:
             counted = node.engine.core.counters - behind.pop(node)
-            found.append(Arrival((world.now - begun) / CROWD.pull_interval, counted["pulls"], counted["pulls_failed"]))
+            rounds = (world.now - started) / SCALE_CONFIG.pull_interval
+            found.append(Arrival(rounds, counted["pulls"], counted["pulls_failed"]))
         return not behind
 
     _pass_time(world, all_there)
     return found
 
 
-def _burst(world: World, crowd: Crowd) -> float | None:
-    for node in crowd.nodes.values():
+def _burst(world: World, cluster: ScaleCluster) -> float | None:
+    for node in cluster.nodes.values():
         for _ in range(BURST):
-            crowd.write_one(node)
-    return _pass_time(world, crowd.agree)
+            cluster.write_one(node)
+    return _pass_time(world, cluster.agree)
 
 
-def _partition(world: World, crowd: Crowd, seconds: float) -> float | None:
-    crowd.cut()
-    crowd.write_for(seconds)
+def _partition(world: World, cluster: ScaleCluster, seconds: float) -> float | None:
+    cluster.cut()
+    cluster.write_for(seconds)
     world.run_until(world.now + seconds)
-    crowd.heal()
-    return _pass_time(world, crowd.agree)
+    cluster.heal()
+    return _pass_time(world, cluster.agree)
 
 
 def _pass_time(world: World, reached: Callable[[], bool]) -> float | None:
-    """Let virtual time pass until something is reached, and say how much; None when it takes too long."""
-    begun = world.now
+    """Advance time until `reached` is true. Return the seconds that it took, or None on a timeout."""
+    started = world.now
     while not reached():
-        if world.now >= begun + MOST:
+        if world.now >= started + WAIT_MAX:
             return None
         world.run_until(world.now + STEP)
-    return world.now - begun
+    return world.now - started
 
 
-def traffic(crowd: Crowd) -> Traffic:
-    """All that was sent so far."""
-    network = crowd.network
-    return Traffic(network.frames, network.bytes, crowd.counted("rows_sent"), crowd.counted("rows_received"))
+def traffic(cluster: ScaleCluster) -> Traffic:
+    """Return the traffic so far."""
+    network = cluster.network
+    return Traffic(network.frames, network.bytes, cluster.counted("rows_sent"), cluster.counted("rows_received"))

@@ -17,7 +17,7 @@ class Target(Protocol):
 
     world: World
     plan: Plan
-    oracles: Oracles
+    checkers: Oracles
     operations: int
 
     def writable(self) -> list[SimNode]: ...

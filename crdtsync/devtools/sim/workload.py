@@ -1,7 +1,7 @@
 """The basic workload: the core types, nested maps, resets and deletes, on few keys so that conflicts are common.
 
-Operations are the production verbs of crdtsync.datatypes.  What each must do to the value that its own replica shows is
-said here once more, in plain Python, and compared.
+It calls the production operations of `crdtsync.datatypes`, and compares each one's effect on the local value with a
+plain Python model.
 """
 
 from __future__ import annotations
@@ -36,13 +36,13 @@ ELEMENTS = ("a", "b", "c", 1, 1.0, True)
 
 
 class Operation(NamedTuple):
-    """One call of a user."""
+    """One client operation."""
 
     verb: str
     place: Place
     argument: Any
     run: Callable[[Txn, Place, Any], None]
-    plain: Verb | None = None  # of one that the short way may know
+    plain: Verb | None = None  # set if the operation may take the fast path
     self_checking: bool = False  # `run` compares its outcome with a model: see models.py
 
     def __str__(self) -> str:
@@ -50,7 +50,7 @@ class Operation(NamedTuple):
 
 
 class Choice(NamedTuple):
-    """A verb, where it may go, how often, and with which arguments."""
+    """An operation to draw: its weight, the places that it may write, and a generator of arguments."""
 
     weight: float
     verb: Verb
@@ -91,12 +91,12 @@ CHOICES = (
 )
 WEIGHTS = list(accumulate(choice.weight for choice in CHOICES))
 DELETE_SHARE = 0.01
-COLD_KEYS = 200  # keys of each kind that are seldom written to
+COLD_KEYS = 200  # number of rarely written keys of each kind
 
 
 @cache
 def cold(place: Place, number: int) -> Place:
-    """The same object under one of the many keys that are seldom written to."""
+    """Return the same object under one of the rarely written keys."""
     found = top(f"{place.name}-{number}", map.CODE if place.fields else place.code)
     for depth, field in enumerate(place.fields, 1):
         found = found.inside(field, map.CODE if depth < len(place.fields) else place.code)
@@ -108,7 +108,7 @@ def _delete_key(txn: Txn, place: Place, nothing: None) -> None:
 
 
 def choose(rng: random.Random, cold_share: float = 0.0) -> Operation:
-    """Some operation, on one of the few hot keys or, with that chance, on one of the many cold ones."""
+    """Draw an operation on one of the few hot keys or, with probability `cold_share`, on a cold one."""
     choice = rng.choices(CHOICES, cum_weights=WEIGHTS)[0]
     place = rng.choice(choice.places)
     if cold_share and rng.random() < cold_share:
@@ -118,11 +118,11 @@ def choose(rng: random.Random, cold_share: float = 0.0) -> Operation:
     return Operation(choice.verb.name, place, choice.argument(rng), choice.verb.run, choice.verb)
 
 
-LAST = Operation("increment", VIEWS, 1, gcounter.INCREMENT.run)  # what every member is asked to do in the end
+LAST = Operation("increment", VIEWS, 1, gcounter.INCREMENT.run)  # the final write that every member must accept
 
 
 class RecordingTxn:
-    """A transaction that remembers every row that was put through it, with what it replaced."""
+    """A transaction wrapper that records every row written, with the row that it replaced."""
 
     def __init__(self, txn: Txn, changes: list[Change]) -> None:
         self._txn, self.changes = txn, changes
@@ -134,22 +134,22 @@ class RecordingTxn:
         self._txn.put(rowkey, image)
 
 
-def perform(txn: Txn, operations: list[Operation], changes: list[Change], judged: bool) -> None:
-    """Do the operations in one transaction; adds to `changes`.  `judged`: compare the values shown before and after."""
+def perform(txn: Txn, operations: list[Operation], changes: list[Change], check_model: bool) -> None:
+    """Run the operations in one transaction, appending to `changes`. `check_model` compares each with its model."""
     recording = RecordingTxn(txn, changes)
     for operation in operations:
-        if operation.self_checking or not judged:
+        if operation.self_checking or not check_model:
             operation.run(recording, operation.place, operation.argument)
             continue
-        before = shown(recording, operation.place)
+        before = value_of(recording, operation.place)
         operation.run(recording, operation.place, operation.argument)
-        found, expected = shown(recording, operation.place), _expected(operation, before)
+        found, expected = value_of(recording, operation.place), _expected(operation, before)
         if found != expected:
-            raise Violation(f"operation: {operation} should make {expected!r} of {before!r}, the rows say {found!r}")
+            raise Violation(f"operation: {operation} should turn {before!r} into {expected!r}, not {found!r}")
 
 
-def shown(txn: Txn, place: Place) -> Any:
-    """The value of an object; sets and MV-Registers as canonical bytes (1 == True!), maps as live rows by field."""
+def value_of(txn: Txn, place: Place) -> Any:
+    """Return an object's value: sets and MV registers as canonical bytes (1 == True), maps as live rows by field."""
     rows: list[Row] = txn.scan(place.prefix, b"", SLICE)
     skip = len(place.prefix)
     if place.code in (gset.CODE, orset.CODE):
@@ -163,7 +163,7 @@ def shown(txn: Txn, place: Place) -> Any:
 
 
 def _expected(operation: Operation, before: Any) -> Any:
-    """What one operation makes of the value that its replica showed before."""
+    """Return the value that an operation should produce from the value `before`."""
     argument, verb = operation.argument, operation.verb.rpartition(".")[2]
     code = operation.place.code
     if code == map.CODE:

@@ -1,4 +1,4 @@
-"""Virtual time: a heap of events, one seeded source of chance, and a hash over everything that happened."""
+"""Virtual time: an event heap, one seeded random generator, and a hash of the trace."""
 
 from __future__ import annotations
 
@@ -8,17 +8,17 @@ import zlib
 from collections import Counter
 from collections.abc import Callable
 
-WALL_START_MS = 1_700_000_000_000  # any date will do, as long as every run has the same
-BUSY_MAX = 10_000  # events at one moment before somebody is taken to loop
+WALL_START_MS = 1_700_000_000_000  # arbitrary, but the same for every run
+BUSY_MAX = 10_000  # events at one instant that count as a livelock
 TRACE_KEPT = 4_000  # lines kept for the report of a failure
 
 
 class Violation(AssertionError):
-    """An oracle found the system wrong; the message says which promise was broken and where."""
+    """An invariant does not hold. The message names it, before a colon, and the place where it broke."""
 
 
 class Event:
-    """Something that will happen; cancelled by clearing `action`, since a heap gives nothing back."""
+    """A scheduled action. Cancelling clears `action`, because entries cannot be removed from the heap."""
 
     __slots__ = ("action",)
 
@@ -30,7 +30,7 @@ class Event:
 
 
 class World:
-    """The clock on the wall of a simulation.  Time is in seconds from the start, and moves from event to event."""
+    """The scheduler of a simulation. Time is in seconds from the start, and jumps from event to event."""
 
     def __init__(self, seed: int, trace: Callable[[str], None] | None = None) -> None:
         self.seed = seed
@@ -44,46 +44,46 @@ class World:
         self._numbers = 0
 
     def at(self, time: float, action: Callable[[], None]) -> Event:
-        """Let `action` happen at `time`, or next when that has passed."""
+        """Schedule `action` at `time`, or now if that has passed."""
         self._numbers += 1
         event = Event(action)
         heapq.heappush(self._events, (max(time, self.now), self._numbers, event))
         return event
 
     def after(self, delay: float, action: Callable[[], None]) -> Event:
-        """Let `action` happen `delay` seconds from now."""
+        """Schedule `action` `delay` seconds from now."""
         return self.at(self.now + delay, action)
 
     def skip(self, seconds: float) -> None:
-        """Let time pass in which nothing happens: everything due is put off until after it."""
+        """Advance time by `seconds`, postponing every scheduled event by as much."""
         self._events = [(time + seconds, number, event) for time, number, event in self._events]
         self.now += seconds
         self.slept += seconds
 
     @property
     def awake(self) -> float:
-        """Seconds from the start that were not skipped."""
+        """Seconds from the start, excluding skipped time."""
         return self.now - self.slept
 
     def run_until(self, time: float) -> None:
-        """Let everything happen that is due up to `time`."""
+        """Run all events that are due up to `time`."""
         busy = 0
         while self._events and self._events[0][0] <= time:
             due, _, event = heapq.heappop(self._events)
             if event.action is not None:
                 busy = busy + 1 if due == self.now else 0
                 if busy > BUSY_MAX:
-                    raise Violation(f"liveness: somebody is busy for ever at {self.now} s")
+                    raise Violation(f"liveness: livelock at {self.now} s")
                 self.now = due
                 event.action()
         self.now = max(self.now, time)
 
     def wall_ms(self) -> int:
-        """Milliseconds since 1970 by the world's own, never wrong, clock."""
+        """Return the true wall time in milliseconds since the epoch."""
         return WALL_START_MS + int(self.now * 1000)
 
     def note(self, who: str, what: str) -> None:
-        """Add a line to the trace; its hash is what determinism is judged by."""
+        """Add a line to the trace and to the hash that determinism is checked by."""
         line = f"{self.now:10.4f} {who:<6} {what}"
         self._hash = zlib.crc32(line.encode(), self._hash)
         if self._trace is not None:
@@ -97,6 +97,6 @@ class World:
         self.counters[what] += 1
 
     def trace_hash(self) -> str:
-        """Hash over all lines so far, the state of chance included."""
+        """Return a hash of the trace and the generator's state. This consumes one random draw."""
         tail = repr((self.now, self._numbers, self.rng.random())).encode()
         return f"{self._hash:08x}{zlib.crc32(tail):08x}"

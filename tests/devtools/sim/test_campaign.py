@@ -43,7 +43,7 @@ def test_a_campaign_goes_on_where_it_ended(tmp_path, capsys) -> None:
     whole = campaign(3, 4, draw)
     found.processor_seconds = whole.processor_seconds = 0.0
     assert found == whole and (found.seeds, len(found.traces)) == (2, 2)
-    others = {"begins with seed 3": ["--seeds", "4..7"], "otherwise": ["--seeds", "3..7", "--without", "kill"]}
+    others = {"begins with seed 3": ["--seeds", "4..7"], "the options differ": ["--seeds", "3..7", "--without", "kill"]}
     for named, arguments in others.items():
         with pytest.raises(SystemExit):
             program.main([*arguments, *parts])
@@ -76,9 +76,9 @@ def test_a_seed_that_failed_runs_again_when_the_campaign_goes_on(monkeypatch: py
         hasty.setattr(runner, "SETTLE_MAX", 0.0)
         report = campaign(5, 5, draw)
     assert list(report.failed) == ["5"]
-    report = campaign(5, 6, draw, begun=report)
+    report = campaign(5, 6, draw, previous=report)
     assert (report.seeds, report.failed, list(report.passing)) == (2, {}, ["5"])
-    assert "seed 5 failed, and passes since a mend: liveness" in report.text()
+    assert "seed 5 failed once and passes after a fix: liveness" in report.text()
 
 
 def test_a_seed_without_a_fault_does_not_count() -> None:
@@ -99,8 +99,8 @@ def test_a_seed_without_a_fault_does_not_count() -> None:
         (["--seeds", "5..3"], "5..3"),
         (["--seeds", "3..5", "--jobs", "0"], "--jobs"),
         (["--seeds", "3..5", "--report", __file__], "test_campaign.py"),
-        (["--seeds", "3..5", "--resume"], "--resume goes with"),
-        (["--seeds", "3..5", "--shrink"], "--shrink goes with --seed"),
+        (["--seeds", "3..5", "--resume"], "--resume requires"),
+        (["--seeds", "3..5", "--shrink"], "--shrink requires --seed"),
         (["--seed", "3", "--report", "nowhere"], "--seeds N..N"),
         (["--case", "nowhere.json"], "nowhere.json"),
         (["--case", __file__], "is not a case"),

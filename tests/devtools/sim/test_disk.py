@@ -80,7 +80,7 @@ def test_a_process_that_is_gone_writes_no_more() -> None:
     disk = SimDisk(random.Random(1))
     segment = disk.create("a", 10)
     disk.crash()
-    with pytest.raises(AssertionError, match="gone"):
+    with pytest.raises(AssertionError, match="crashed process"):
         segment.write(0, b"late")
 
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from crdtsync.devtools.sim.history import Fact, History
+from crdtsync.devtools.sim.history import History, RowEvent
 from crdtsync.devtools.sim.world import Violation
 from crdtsync.kernels import CELL, LATEST, PRESENCE, VALUES
 
@@ -16,7 +16,7 @@ ROW = b"key\0o"
 def history(*facts: tuple[int, int, int, set[tuple[int, int]], Any], ends: dict[int, int] | None = None) -> History:
     made = History("b")
     for actor, seq, kind, observed, payload in facts:
-        made.record(Fact(actor, seq, ROW, kind, frozenset(observed), payload, (ends or {}).get(seq, seq)))
+        made.record(RowEvent(actor, seq, ROW, kind, frozenset(observed), payload, (ends or {}).get(seq, seq)))
     return made
 
 
@@ -50,11 +50,11 @@ def test_a_reset_takes_what_it_has_seen() -> None:
 def test_a_dot_used_twice_is_found() -> None:
     made = history((1, 1, PRESENCE, set(), True))
     with pytest.raises(Violation, match="dots"):
-        made.record(Fact(1, 1, ROW, PRESENCE, frozenset(), True, 1))
+        made.record(RowEvent(1, 1, ROW, PRESENCE, frozenset(), True, 1))
 
 
 def test_a_claim_of_what_nobody_wrote_is_found() -> None:
-    with pytest.raises(Violation, match="nobody wrote"):
+    with pytest.raises(Violation, match="never written"):
         list(history((1, 1, PRESENCE, set(), True)).between({}, {1: 2}))
 
 

@@ -9,7 +9,7 @@ from crdtsync import kernels
 from crdtsync.devtools.sim import __main__ as program
 from crdtsync.devtools.sim import run
 from crdtsync.devtools.sim.faults import Nemesis
-from crdtsync.devtools.sim.plan import CLOCKS, STRIKES, TROUBLES, WEATHER, draw, without
+from crdtsync.devtools.sim.plan import ALL_FAULTS, CLOCKS, INJECTED, WEATHER, draw, without
 from crdtsync.devtools.sim.shrink import Case, kind_of, shrink, simpler
 from tests.devtools.sim.test_planted_bugs import skip_a_delta
 from tests.lengths import cases
@@ -23,7 +23,7 @@ def test_a_failing_seed_is_shrunk(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("crdtsync.devtools.sim.shrink.SEEDS", cases(2))
     seed = next(seed for seed in range(5) if not run(seed).ok)
     lines: list[str] = []
-    case = shrink(seed, told=lines.append)
+    case = shrink(seed, progress=lines.append)
     assert case is not None and len(lines) > 2
     assert case.plan.operations < 100 and case.plan.nodes <= draw(seed).nodes
     assert sum(rate > 0 for rate in case.plan.rates.values()) <= sum(rate > 0 for rate in draw(seed).rates.values())
@@ -46,12 +46,12 @@ def test_simpler_plans_have_less() -> None:
 
 def test_every_trouble_can_be_left_out() -> None:
     drawn = {name for seed in range(2_000) for name, rate in draw(seed).rates.items() if rate}
-    assert drawn == STRIKES, "what can go wrong does, in some seed"
-    for name in STRIKES:
+    assert drawn == INJECTED, "what can go wrong does, in some seed"
+    for name in INJECTED:
         assert hasattr(Nemesis, "_" + name.replace(" ", "_"))
     for name in WEATHER:
         assert any(getattr(draw(seed).weather, name) for seed in range(100))
-    for name in TROUBLES:
+    for name in ALL_FAULTS:
         plan = without(draw(3), name)
         assert not plan.rates.get(name) and (name not in WEATHER or not getattr(plan.weather, name))
         assert name not in CLOCKS or {*plan.skews, *plan.drifts} <= {0.0, 1.0, *draw(3).skews, *draw(3).drifts}
@@ -60,7 +60,7 @@ def test_every_trouble_can_be_left_out() -> None:
 def test_the_command(tmp_path, capsys) -> None:
     assert program.main(["--seed", "2", "--only", "loss"]) == 0
     assert "ok" in capsys.readouterr().out
-    with pytest.raises(SystemExit, match="no trouble 'rain'"):
+    with pytest.raises(SystemExit, match="Unknown fault 'rain'"):
         program.main(["--seed", "2", "--without", "rain"])
     assert program.main(["--seed", "0", "--shrink"]) == 0
     assert "does not fail" in capsys.readouterr().out
