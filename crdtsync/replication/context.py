@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Any, Protocol
 
+from crdtsync.clocks.vector import covers
 from crdtsync.config import Config
 from crdtsync.errors import CrdtsyncError
 from crdtsync.membership.records import EVICTED, JOINING, MEMBER, MemberRecord, Roster
@@ -45,8 +46,7 @@ class Core:
     ) -> None:
         self.store, self.settings, self.rng = store, settings, rng
         self.now, self.wall_ms, self.address = now, wall_ms, address
-        self.replica = Replica(store, settings)
-        self.replica.on_forget = self._unhear
+        self.replica = Replica(store, settings, on_forget=self._unhear)
         self.state = states.MEMBER
         self.peers: dict[str, Peer] = {}
         self.links: dict[int, Link] = {}
@@ -157,6 +157,19 @@ class Core:
         """Members that a ready link leads to and that are not suspected."""
         limit = self.settings.suspect_phi
         return [peer.node for peer in self.partners() if self.phi(peer) < limit]
+
+    # -- the peers' durable version vectors
+    def count_synced(self, author: Peer, bucket: str) -> None:
+        """Count a peer's durable vector for GC, if its member list is current and the local vector covers it."""
+        if author.listed() and self.replica.hear(bucket, author.node, author.synced.get(bucket, {})):
+            author.uncounted.discard(bucket)
+
+    def clock_advanced(self, bucket: str) -> None:
+        """Count the durable vectors that were waiting for the local version vector to advance."""
+        clock = self.store.clock(bucket)
+        for author in self.peers.values():
+            if bucket in author.uncounted and covers(clock, author.synced.get(bucket, {})):
+                self.count_synced(author, bucket)
 
     # -- member lists by their digests
     def list_to(self, link: Link, records: Records, digest: int) -> Records:

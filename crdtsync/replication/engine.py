@@ -15,7 +15,7 @@ import msgspec
 from crdtsync.clocks.vector import missing
 from crdtsync.config import Config
 from crdtsync.errors import BadTransfer, EnvironmentFault, MembershipMisuse, PeerFault
-from crdtsync.membership.records import EVICTED, JOINING, LEFT, MEMBER, MemberRecord
+from crdtsync.membership.records import EVICTED, JOINING, LEFT, MEMBER, Ballot, MemberRecord
 from crdtsync.replication import messages as m
 from crdtsync.replication import peers as states
 from crdtsync.replication.cluster.auto_evict import Absence
@@ -51,15 +51,26 @@ class Engine:
         """`now`: s on any clock that only grows; `wall_ms`: ms since the epoch; `address`: what others dial."""
         core = self.core = Core(store, settings, rng, now, wall_ms, address or settings.advertise or settings.listen)
         self.dialer = Dialer(core)
-        self.sessions = Sessions(core, self.dialer)
-        self.transfers = Transfers(core)
-        self.gossip = Gossip(core, self.transfers)
-        self.membership = Membership(core, self.sessions, self.dialer)
-        self.eviction = Eviction(core, self.membership)
-        self.announcer = Announcer(core, self.sessions, self.gossip, self.membership)
+        self.sessions = Sessions(
+            core, self.dialer,
+            on_ready=self._ready, on_lost=self._lost, on_evicted=self._evicted_greeted, on_left=self._peer_left,
+        )  # fmt: skip
+        self.compatibility = Compatibility(core, self.sessions, expire=self._expire_joiner)
+        self.membership = Membership(
+            core, self.sessions, self.dialer, self.compatibility,
+            told_out=self._removed, on_change=self._members_changed, on_list=self._list_merged,
+        )  # fmt: skip
+        self.eviction = Eviction(core, self.membership, agrees=self._agrees)
+        self.transfers = Transfers(
+            core, self.compatibility, install=self._install, on_applied=self._applied, on_failed=self._failed
+        )
+        self.entry = Entry(
+            core, self.sessions, self.dialer, self.compatibility, self.membership, self.transfers,
+            on_out=self._out, on_joined=self._joined,
+        )  # fmt: skip
+        self.gossip = Gossip(core, self.compatibility, self.membership, self.transfers, self.entry)
+        self.announcer = Announcer(core, self.sessions, self.dialer, self.membership, self.entry, self.gossip)
         self.absence = Absence(core, self.eviction, self.announcer)
-        self.entry = Entry(core, self.sessions, self.dialer, self.transfers)
-        self.compatibility = Compatibility(core, self.sessions, self.membership.expire)
         self.collection = Collection(core)
         self.repair = Repair(core, self.transfers, self.entry)
         self.tokens = Tokens(core)
@@ -70,28 +81,6 @@ class Engine:
         )  # fmt: skip
         self._dues = [part.due for part in self._parts]  # asked after every event
         self._asked_to_wake: float | None = None
-        self._wire()
-        self._begin()
-
-    def _wire(self) -> None:
-        self.sessions.on_ready.append(self._ready)
-        self.sessions.on_lost.append(self._lost)
-        self.transfers.on_applied.append(self._applied)
-        self.transfers.on_failed.append(self._failed)
-        self.transfers.install = self.repair.install
-        self.transfers.withholds = self.compatibility.withholds
-        self.membership.admits = self.compatibility.admits
-        self.entry.may_bring_rows = self.compatibility.may_bring_rows
-        self.membership.told_out = self.entry.start_over
-        self.sessions.on_evicted = self.membership.contradicted
-        self.sessions.on_left = self.membership.says_it_left
-        self.entry.stand = self.membership.stand
-        self.announcer.told_to_joiner = self.entry.told_list
-        self.gossip.on_below_floor = self._below_floor
-        self.gossip.on_moved = self.announcer.moved
-        self.gossip.takes_in = self.membership.takes_in
-        self.entry.on_out = self._out
-        self.entry.on_joined = self.announcer.joined
         self._handlers: dict[type[m.Message], Handler] = {
             m.Announce: self.announcer.heard,
             m.JoinRequest: self.membership.asked_to_sponsor,
@@ -101,11 +90,12 @@ class Engine:
             m.Part: self._part,
             m.Credit: self._credit,
             m.Abort: self._abort,
-            m.RepairRequest: lambda link, peer, request: self.repair.requested(link, request),
-            m.RepairReply: lambda link, peer, reply: self.repair.replied(link, reply),
+            m.RepairRequest: self.repair.requested,
+            m.RepairReply: self.repair.replied,
             m.MembersUpdate: self._members,
             m.Bye: self._bye,
         }
+        self._begin()
 
     def _begin(self) -> None:
         """What this start begins as, by what is on its disk."""
@@ -343,7 +333,7 @@ class Engine:
         self.membership.merge(records, link)
         if link.state == states.READY:
             self.core.replica.hear(part.bucket, peer.node, part.synced, records)
-            self.announcer.moved(part.bucket)
+            self.core.clock_advanced(part.bucket)
 
     def _credit(self, link: Link, peer: Peer, credit: m.Credit) -> None:
         if credit.push:
@@ -371,7 +361,7 @@ class Engine:
         else:
             self.sessions.drop(link, "bye")
 
-    # -- what follows
+    # -- callbacks: how a component reaches one that is constructed after it
     def _ready(self, link: Link, hello: m.Hello) -> None:
         self.membership.hello(link, hello)
         if not self.core.whole():
@@ -383,6 +373,30 @@ class Engine:
         self.transfers.lost(link, peer)
         self.repair.lost(link)
         self.compatibility.lost(link)
+
+    def _evicted_greeted(self, hello: m.Hello) -> None:
+        self.membership.contradicted(hello)
+
+    def _peer_left(self, hello: m.Hello, record: MemberRecord) -> None:
+        self.membership.says_it_left(hello, record)
+
+    def _expire_joiner(self, joiner: MemberRecord) -> None:
+        self.membership.expire(joiner)
+
+    def _removed(self, reason: str) -> None:
+        self.entry.start_over(reason)
+
+    def _members_changed(self) -> None:
+        self.eviction.look()
+
+    def _list_merged(self, author: str, records: Iterable[MemberRecord]) -> None:
+        self.eviction.heard(author, records)
+
+    def _agrees(self, ballot: Ballot) -> bool:
+        return self.absence.agrees(ballot)
+
+    def _install(self, part: m.Part, asked: Asked) -> str:
+        return self.repair.install(part, asked)
 
     def _applied(self, asked: Asked, part: m.Part) -> None:
         if self.transfers.joining:
@@ -399,10 +413,8 @@ class Engine:
             self.repair.failed(asked, code)
             self.gossip.failed(asked, code)
 
-    def _below_floor(self, bucket: str, peer: Peer) -> None:
-        self.core.counters["below_floor"] += 1
-        self.core.notify("below_floor", bucket=bucket, node=peer.node)
-        self.entry.start_over(f"below the floor of {peer.node} in bucket {bucket!r}", through=peer.node)
+    def _joined(self) -> None:
+        self.announcer.joined()
 
     def _out(self) -> None:
         """This node starts over: forget what was heard and what was under way."""

@@ -142,13 +142,15 @@ class Incoming:
 class Replica:
     """Rules over a store.  Volatile: announcements and starts heard are lost by a crash and heard again."""
 
-    def __init__(self, store: ReplicaStore, settings: Config) -> None:
-        self.store, self.settings = store, settings
+    def __init__(
+        self, store: ReplicaStore, settings: Config, on_forget: Callable[[str, int], None] | None = None
+    ) -> None:
+        """`on_forget` is called with the arguments of every `forget`."""
+        self.store, self.settings, self._on_forget = store, settings, on_forget
         self.announced: dict[str, dict[str, Clock]] = {}  # bucket -> member -> its synced clock, once I hold all of it
         self.frontiers: dict[str, Clock] = {}  # bucket -> what was stable at its last collection
         self.heard: dict[str, int] = {}  # node -> latest start heard from
         self.last_applied = Applied()
-        self.on_forget: Callable[[str, int], None] = lambda node, epoch: None
         self._roster = Roster({})
 
     def roster(self) -> Roster:
@@ -422,7 +424,8 @@ class Replica:
         """Drop a node's announcements: it may have come back, at a later epoch if one is told, with less than those."""
         for clocks in self.announced.values():
             clocks.pop(node, None)
-        self.on_forget(node, epoch)
+        if self._on_forget is not None:
+            self._on_forget(node, epoch)
 
     def stable(self, bucket: str) -> Clock:
         """What every member is known to have on its disk."""

@@ -208,7 +208,7 @@ def test_a_clock_whose_list_is_another_counts_only_with_that_list() -> None:
     )  # fmt: skip
     engine.receive(peer.link.number, announce, cluster.now, cluster.wall_ms())
     assert counted == {} and engine.core.counters["announcements_unlisted"] == 1
-    engine.announcer.moved(BUCKET)
+    engine.core.clock_advanced(BUCKET)
     assert counted == {}  # nor when the clock moves
     members = tuple(nodes[1].store.members().values())
     listed = msgspec.structs.replace(announce, seq=announce.seq + 1, members=members, buckets=())

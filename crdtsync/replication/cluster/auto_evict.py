@@ -48,7 +48,6 @@ class Absence:
         self.silences: dict[str, Silence] = {}
         self.retry_at: dict[str, float] = {}  # member -> not to be proposed before
         self.disputed: dict[Ballot, tuple[int, int]] = {}  # proposals declined -> the word passed on against them
-        eviction.agrees = self.agrees
 
     # -- listening
     def _listen(self) -> None:

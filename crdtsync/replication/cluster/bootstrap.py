@@ -29,6 +29,8 @@ from crdtsync.membership.records import (
 )
 from crdtsync.replication import peers as states
 from crdtsync.replication import replica as verdicts
+from crdtsync.replication.cluster.compatibility import Compatibility
+from crdtsync.replication.cluster.membership import Membership
 from crdtsync.replication.context import NEVER, Core, log
 from crdtsync.replication.links.dialer import Dialer
 from crdtsync.replication.links.handshake import Sessions
@@ -46,8 +48,22 @@ PULLS_AT_ONCE = 4  # buckets taken from the sponsor side by side
 class Entry:
     """The way of this node into its cluster, the first time or again."""
 
-    def __init__(self, core: Core, sessions: Sessions, dialer: Dialer, transfers: Transfers) -> None:
+    def __init__(
+        self,
+        core: Core,
+        sessions: Sessions,
+        dialer: Dialer,
+        compatibility: Compatibility,
+        membership: Membership,
+        transfers: Transfers,
+        *,
+        on_out: Callable[[], None],
+        on_joined: Callable[[], None],
+    ) -> None:
+        """`on_out` is called when a full resync begins, and `on_joined` when this node has become a member."""
         self.core, self.sessions, self.dialer, self.transfers = core, sessions, dialer, transfers
+        self.compatibility, self.membership = compatibility, membership
+        self.on_out, self.on_joined = on_out, on_joined
         self.sponsor = ""  # who counts this node
         self.sponsor_seen = core.now
         self.through = ""  # whom to ask before all others
@@ -59,17 +75,13 @@ class Entry:
         self.lists: dict[str, tuple[MemberRecord, ...]] = {}  # what others that start over said in their Hello
         self.intact: list[str] = []  # who could stay when nobody is left to start over from
         self.alone_since = NEVER  # since when it is they
-        self.stand: Callable[[int, str], None] = lambda epoch, reason: None
-        self.may_bring_rows: Callable[[Link, Peer], bool] = lambda link, sponsor: True
-        self.on_out: Callable[[], None] = lambda: None
-        self.on_joined: Callable[[], None] = lambda: None
 
     # -- beginning
     def begin(self, state: str, reason: str) -> None:
         """Enter `state`: joining, or starting over."""
         core = self.core
         core.state = state
-        self.transfers.joining = True
+        self.transfers.begin_bootstrap()
         self.step_at = core.now
         core.counters[state] += 1
         core.notify("state", state=state, reason=reason)
@@ -97,6 +109,12 @@ class Entry:
                 for link in list(core.links.values()):
                     self.sessions.drop(link, "starting over")
 
+    def behind_horizon(self, bucket: str, peer: Peer) -> None:
+        """Begin a full resync from `peer`, which has collected tombstones that this node never saw."""
+        self.core.counters["below_floor"] += 1
+        self.core.notify("below_floor", bucket=bucket, node=peer.node)
+        self.start_over(f"below the floor of {peer.node} in bucket {bucket!r}", through=peer.node)
+
     def give_up(self) -> bool:
         """Stop joining and be what this node was before, unless a sponsor has been found; whether it has stopped."""
         core, mine = self.core, self.core.me()
@@ -104,7 +122,8 @@ class Entry:
             return False
         with core.store.lock:
             core.state = states.LEFT if mine is not None and mine.state == LEFT else states.MEMBER
-        self.transfers.joining, self.step_at = False, NEVER
+        self.transfers.end_bootstrap()
+        self.step_at = NEVER
         self.asked, self.asked_at = "", NEVER  # an answer that comes late is to nobody's question
         for link in list(core.links.values()):  # whoever counts it all the same sees it gone, and forgets it
             self.sessions.drop(link, "has given up joining")
@@ -143,7 +162,7 @@ class Entry:
         ]  # fmt: skip
         self.asked, self.asked_at = "", NEVER
         for peer in [peer for peer in able if peer.node == self.through] or core.some(able, 1):
-            if peer.link is not None and (not self._keeps_rows() or self.may_bring_rows(peer.link, peer)):
+            if peer.link is not None and (not self._keeps_rows() or self.compatibility.may_bring_rows(peer.link, peer)):
                 self.asked, self.asked_at = peer.node, core.now
                 core.send(peer.link, JoinRequest(node=core.store.node, address=core.address))
         self._last_resort(bool(able))
@@ -187,10 +206,11 @@ class Entry:
     def _stay(self) -> None:
         core = self.core
         top = max((r.epoch for records in self.lists.values() for r in records if r.node == core.store.node), default=0)
-        self.stand(top, "all members are out, and this one is the first that stays")  # first: a full disk may end it
+        # first: a full disk may end it
+        self.membership.stand(top, "all members are out, and this one is the first that stays")
         with core.store.lock:
             core.state = states.step(states.NODE_STATES, core.state, states.MEMBER)
-        self.transfers.joining = False
+        self.transfers.end_bootstrap()
         self.step_at, self.intact = NEVER, []
         core.notify("state", state=core.state, reason="nobody was left to start over from")
         self.on_joined()
@@ -348,7 +368,7 @@ class Entry:
             core.state = states.step(states.NODE_STATES, core.state, states.MEMBER)
         core.persist()
         core.tell_members([mine])
-        self.transfers.joining = False
+        self.transfers.end_bootstrap()
         self.step_at = NEVER
         log.info("%s: is a member of cluster %016x", store.node, store.cluster())
         core.counters["joined"] += 1

@@ -36,13 +36,11 @@ VOTES_TIMEOUT = 5.0  # s until a proposal that is not carried is taken back: a v
 class Eviction:
     """Proposes, votes, counts."""
 
-    def __init__(self, core: Core, membership: Membership) -> None:
-        self.core, self.membership = core, membership
+    def __init__(self, core: Core, membership: Membership, agrees: Callable[[Ballot], bool]) -> None:
+        """`agrees` returns whether this node is willing to vote for a proposal."""
+        self.core, self.membership, self.agrees = core, membership, agrees
         self.victim, self.epoch, self.until = "", 0, NEVER  # of the proposal under way
         self.absent = 0  # s for which its victim has not been heard, when that is why; 0: an operator's word
-        self.agrees: Callable[[Ballot], bool] = lambda ballot: True  # whether to vote for it; see `absence`
-        membership.on_change = self.look
-        membership.on_list = self.heard
 
     # -- an operator's word
     def evict(self, node: str, force: bool) -> None:

@@ -15,6 +15,7 @@ from crdtsync.errors import BadRecord, MembershipMisuse
 from crdtsync.membership.records import EVICTED, EXPIRED, JOINING, LEFT, MEMBER, MemberRecord, counted
 from crdtsync.membership.votes import binding, with_ballot
 from crdtsync.replication import peers as states
+from crdtsync.replication.cluster.compatibility import Compatibility
 from crdtsync.replication.context import NEVER, Core, log
 from crdtsync.replication.links.dialer import Dialer
 from crdtsync.replication.links.handshake import Sessions
@@ -32,12 +33,25 @@ REST_MAX = 64.0  # so many: collection waits for what it has not taken in
 class Membership:
     """Keeps the member list.  `told_out` is called when the list says that this node is no longer what it thought."""
 
-    def __init__(self, core: Core, sessions: Sessions, dialer: Dialer) -> None:
-        self.core, self.sessions, self.dialer = core, sessions, dialer
-        self.told_out: Callable[[str], None] = lambda reason: None
-        self.on_change: Callable[[], None] = lambda: None  # the list may be another than before
-        self.on_list: Callable[[str, Iterable[MemberRecord]], None] = lambda author, records: None
-        self.admits: Callable[[Link, Peer, Callable[[], None]], bool] = lambda link, peer, resume: True
+    def __init__(
+        self,
+        core: Core,
+        sessions: Sessions,
+        dialer: Dialer,
+        compatibility: Compatibility,
+        *,
+        told_out: Callable[[str], None],
+        on_change: Callable[[], None],
+        on_list: Callable[[str, Iterable[MemberRecord]], None],
+    ) -> None:
+        """Each callback reports one event.
+
+        - `told_out`: peers no longer count this node as a member; the argument is the reason.
+        - `on_change`: the member list may have changed.
+        - `on_list`: the complete member list of the named node has been merged.
+        """
+        self.core, self.sessions, self.dialer, self.compatibility = core, sessions, dialer, compatibility
+        self.told_out, self.on_change, self.on_list = told_out, on_change, on_list
         self.sponsoring: dict[str, tuple[int, float]] = {}  # joiner -> its epoch, when there was last news of it
         self.look_at = core.now  # when to look for joiners that have expired
         self.leavers: dict[str, tuple[int, int]] = {}  # who has asked to be recorded as having left -> epoch, start
@@ -217,7 +231,7 @@ class Membership:
             text = f"the cluster has had {len(store.members())} members, and members_max is {core.settings.members_max}"
             self.sessions.refuse(link, "busy", text, "Raise members_max on every member.")
             return
-        if not self.admits(link, peer, lambda: self.asked_to_sponsor(link, peer, request)):
+        if not self.compatibility.admits(link, peer, lambda: self.asked_to_sponsor(link, peer, request)):
             return
         self.found()
         # Every attempt has an epoch of its own, above all that either has heard of: late word about an earlier

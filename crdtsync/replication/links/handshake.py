@@ -48,13 +48,26 @@ class Refusal(NamedTuple):
 class Sessions:
     """Opens, judges and ends links.  `on_ready` and `on_lost` tell the other parts."""
 
-    def __init__(self, core: Core, dialer: Dialer) -> None:
+    def __init__(
+        self,
+        core: Core,
+        dialer: Dialer,
+        *,
+        on_ready: Callable[[Link, Hello], None],
+        on_lost: Callable[[Link, Peer], None],
+        on_evicted: Callable[[Hello], None],
+        on_left: Callable[[Hello, MemberRecord], None],
+    ) -> None:
+        """Each callback reports one event.
+
+        - `on_ready`: a link has completed its handshake.
+        - `on_lost`: a ready link has closed.
+        - `on_evicted`: an evicted node greeted as a member, and is about to be refused.
+        - `on_left`: a node reported, with its own record, that it has left the cluster.
+        """
         self.core, self.dialer = core, dialer
-        self.on_ready: list[Callable[[Link, Hello], None]] = []
-        self.on_lost: list[Callable[[Link, Peer], None]] = []
+        self.on_ready, self.on_lost, self.on_evicted, self.on_left = on_ready, on_lost, on_evicted, on_left
         self.greeting: dict[int, Link] = {}  # links that are not ready yet, the oldest first
-        self.on_evicted: Callable[[Hello], None] = lambda hello: None  # somebody who is out greets as a member
-        self.on_left: Callable[[Hello, MemberRecord], None] = lambda hello, own: None  # somebody says that it left
         self.gossiped = False  # whether anybody has accepted this start
         self.heard_start = 0  # the latest start of this node that others have heard of
         self.called_old: tuple[float, float] | None = None  # since when, and when last, others have called it old
@@ -287,8 +300,7 @@ class Sessions:
         self.dialer.met(link, hello.node)
         core.counters["links_ready"] += 1
         core.notify("peer_up", node=hello.node)
-        for told in self.on_ready:
-            told(link, hello)
+        self.on_ready(link, hello)
 
     def _lesser(self, old: Link, new: Link, node: str) -> Link:
         """The link to give up: both sides must choose the same.
@@ -379,8 +391,7 @@ class Sessions:
             peer.link = None
             peer.new_session(core.now)
             core.notify("peer_down", node=peer.node, reason=reason)
-            for told in self.on_lost:
-                told(link, peer)
+            self.on_lost(link, peer)
             if core.record(peer.node) is None:
                 core.forget(peer)
 

@@ -9,16 +9,18 @@ Announcements of others are passed on, with their author's member list, so that 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 import msgspec
 
-from crdtsync.clocks.vector import covers, merged, missing
+from crdtsync.clocks.vector import merged, missing
 from crdtsync.errors import BadRecord, EnvironmentFault, PeerFault
 from crdtsync.membership.records import MEMBER, MemberRecord
 from crdtsync.replication import peers as states
+from crdtsync.replication.cluster.bootstrap import Entry
 from crdtsync.replication.cluster.membership import Membership
 from crdtsync.replication.context import Core, log
+from crdtsync.replication.links.dialer import Dialer
 from crdtsync.replication.links.handshake import Sessions
 from crdtsync.replication.messages import Announce, BucketClocks, Clock
 from crdtsync.replication.peers import Link, Peer
@@ -37,11 +39,13 @@ Clocks = dict[str, tuple[Clock, Clock]]  # bucket -> (everything held, what is o
 class Announcer:
     """Tells clocks and hears them."""
 
-    def __init__(self, core: Core, sessions: Sessions, gossip: Gossip, membership: Membership) -> None:
-        self.core, self.sessions, self.gossip, self.membership = core, sessions, gossip, membership
+    def __init__(
+        self, core: Core, sessions: Sessions, dialer: Dialer, membership: Membership, entry: Entry, gossip: Gossip
+    ) -> None:
+        self.core, self.sessions, self.dialer = core, sessions, dialer
+        self.membership, self.entry, self.gossip = membership, entry, gossip
         self.beat_at = core.now + core.jitter(core.settings.heartbeat_interval)
         self.beats = 0
-        self.told_to_joiner: Callable[[str, Iterable[MemberRecord]], None] = lambda author, records: None
 
     # -- telling
     def ready(self, link: Link) -> None:
@@ -204,8 +208,8 @@ class Announcer:
         peer.announced = True
         if _listed(announce):
             peer.last_announce = announce
-            self.sessions.dialer.hint(announce.members)
-            self.told_to_joiner(announce.node, announce.members)
+            self.dialer.hint(announce.members)
+            self.entry.told_list(announce.node, announce.members)
         self._note(peer, announce)
         peer.uncounted.clear()
 
@@ -286,7 +290,7 @@ class Announcer:
             author.last_announce, author.list_as_of = announce, (announce.start, announce.seq)
         self._note(author, announce)
         for bucket in list(author.uncounted):
-            self.count(author, bucket)
+            core.count_synced(author, bucket)
 
     def _author_in(self, announce: Announce) -> MemberRecord | None:
         """The author's record in its own list."""
@@ -301,18 +305,6 @@ class Announcer:
             author.clocks_as_of = max(author.clocks_as_of, (announce.start, announce.seq))
         for clocks in announce.buckets:
             author.told(clocks)
-
-    def count(self, author: Peer, bucket: str) -> None:
-        """Count what an author has on disk, if I know its list as of then and hold all of it by now."""
-        if author.listed() and self.core.replica.hear(bucket, author.node, author.synced.get(bucket, {})):
-            author.uncounted.discard(bucket)
-
-    def moved(self, bucket: str) -> None:
-        """My clock has moved: announcements that waited for it may count now."""
-        clock = self.core.store.clock(bucket)
-        for author in self.core.peers.values():
-            if bucket in author.uncounted and covers(clock, author.synced.get(bucket, {})):
-                self.count(author, bucket)
 
     def _skew(self, peer: Peer, wall_ms: int) -> None:
         core, settings = self.core, self.core.settings

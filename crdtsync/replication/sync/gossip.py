@@ -13,12 +13,15 @@ While much is on its way to a peer, small pushes still leave; larger ones are he
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 import msgspec
 
 from crdtsync.clocks.vector import covers, missing
 from crdtsync.replication import replica as verdicts
+from crdtsync.replication.cluster.bootstrap import Entry
+from crdtsync.replication.cluster.compatibility import Compatibility
+from crdtsync.replication.cluster.membership import Membership
 from crdtsync.replication.context import NEVER, Core
 from crdtsync.replication.messages import Abort, Clock, Credit, Part
 from crdtsync.replication.peers import BULK, Link, Peer, Push
@@ -40,8 +43,11 @@ BULK_PAUSE = 0.5  # s that a peer which should pull is not tried with a push aga
 class Gossip:
     """When to push, to whom, and when to pull."""
 
-    def __init__(self, core: Core, transfers: Transfers) -> None:
-        self.core, self.transfers = core, transfers
+    def __init__(
+        self, core: Core, compatibility: Compatibility, membership: Membership, transfers: Transfers, entry: Entry
+    ) -> None:
+        self.core, self.compatibility, self.membership = core, compatibility, membership
+        self.transfers, self.entry = transfers, entry
         self.dirty: set[str] = set()  # buckets with something to push
         self.push_at, self.last_push = NEVER, float("-inf")
         self.behind: dict[str, tuple[float, str]] = {}  # bucket -> when to pull, from whom
@@ -50,9 +56,6 @@ class Gossip:
         self.tell_at, self.last_told = NEVER, float("-inf")
         self.pulled_at: dict[str, float] = {}  # bucket -> when it was last pulled
         self.pull_at = core.now + core.jitter(core.settings.pull_interval)
-        self.on_below_floor: Callable[[str, Peer], None] = lambda bucket, peer: None
-        self.on_moved: Callable[[str], None] = lambda bucket: None
-        self.takes_in: Callable[[], bool] = lambda: True  # whether this node wants what others write
         self.announce_to: list[tuple[Link, str]] = []  # links to be told one bucket's clock at once: for `Announcer`
 
     # -- pushing
@@ -124,7 +127,7 @@ class Gossip:
     def _push_to(self, peer: Peer, bucket: str, part: Part | None) -> None:
         core = self.core
         assert peer.link is not None
-        if part is not None and peer.lacks and self.transfers.withholds(peer.link, peer, bucket, part.rows):
+        if part is not None and peer.lacks and self.compatibility.withholds(peer.link, peer, bucket, part.rows):
             part = None
         if part is None:  # too much for a push, or the bucket makes no claims: let it pull
             peer.paused[bucket] = core.now + BULK_PAUSE
@@ -172,7 +175,7 @@ class Gossip:
         core, bucket = self.core, part.bucket
         too_many = bucket not in core.store.buckets() and len(core.store.buckets()) >= core.settings.buckets_max
         asked = self.transfers.asked.get(bucket)
-        if not core.whole() or not core.is_member(peer.node) or too_many or not self.takes_in():
+        if not core.whole() or not core.is_member(peer.node) or too_many or not self.membership.takes_in():
             core.counters["too_many_buckets"] += too_many
             self._refuse(link, part, "busy")
         elif asked is not None and asked.scan:
@@ -199,7 +202,7 @@ class Gossip:
             core.counters["pushes_" + verdict] += 1
             self._refuse(link, part, verdict if verdict != verdicts.OLD_NEWS else verdicts.BELOW_FLOOR)
             if verdict == verdicts.BELOW_FLOOR:
-                self.on_below_floor(part.bucket, peer)
+                self.entry.behind_horizon(part.bucket, peer)
 
     def _park(self, link: Link, peer: Peer, part: Part, staged: Incoming) -> None:
         self.core.counters["pushes_parked"] += 1
@@ -239,7 +242,7 @@ class Gossip:
                 self.local([bucket])
             else:
                 peer.believe(bucket, part.target)
-        self.on_moved(bucket)
+        core.clock_advanced(bucket)
         self._unpark(bucket)
         self.look(bucket)
 
@@ -309,7 +312,8 @@ class Gossip:
     def _pull(self, bucket: str, node: str) -> None:
         """Pull from `node`, or from anybody else who has more."""
         core = self.core
-        wanted = core.whole() and self.takes_in()  # what is not pulled now is seen again at the next announcement
+        # what is not pulled now is seen again at the next announcement
+        wanted = core.whole() and self.membership.takes_in()
         if not wanted or bucket in self.transfers.asked or not core.replica.serves(bucket):
             return
         clock = core.store.clock(bucket)
@@ -340,7 +344,7 @@ class Gossip:
         bucket = asked.pull.bucket
         self.refuse_parked(bucket)
         if code == verdicts.BELOW_FLOOR:
-            self.on_below_floor(bucket, asked.peer)
+            self.entry.behind_horizon(bucket, asked.peer)
         elif self.core.whole():
             self.seek(bucket, asked.peer, self.core.jitter(self.core.settings.heartbeat_interval / 4))
 

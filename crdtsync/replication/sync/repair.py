@@ -105,7 +105,7 @@ class Repair:
             self.entry.start_over(f"no member can repair the damaged rows of bucket {bucket!r}")
 
     # -- answering
-    def requested(self, link: Link, request: RepairRequest) -> None:
+    def requested(self, link: Link, peer: Peer, request: RepairRequest) -> None:
         """Give the rows if everything they had is here and they fit into a part; else say so with an empty reply."""
         core, store = self.core, self.core.store
         with store.lock:
@@ -127,7 +127,7 @@ class Repair:
         log.warning("%s: damaged rows of bucket %r are too many for a repair", self.core.store.node, bucket)
 
     # -- mending
-    def replied(self, link: Link, reply: RepairReply) -> None:
+    def replied(self, link: Link, peer: Peer, reply: RepairReply) -> None:
         """The rows, or word that they cannot be had there."""
         attempt = self.attempts.get(reply.bucket)
         if attempt is None or attempt.link is not link or attempt.reply is not None:

@@ -24,13 +24,14 @@ import msgspec
 from crdtsync.clocks.vector import covers
 from crdtsync.errors import BadTransfer, PeerFault
 from crdtsync.replication import replica as verdicts
+from crdtsync.replication.cluster.compatibility import Compatibility
 from crdtsync.replication.context import NEVER, Core
 from crdtsync.replication.messages import Abort, Clock, Credit, Part, Pull
 from crdtsync.replication.peers import BULK, Link, Peer
 from crdtsync.replication.replica import Incoming, Outgoing, Scan
 from crdtsync.replication.sync.delta_cache import Reading
 from crdtsync.replication.sync.fragments import Pieces, is_piece, pieces_bytes_max
-from crdtsync.rows.packed import NO_ROWS, PackedRows
+from crdtsync.rows.packed import NO_ROWS
 
 HOLD_AFTER_FAILURE = 0.2  # s that a peer is not asked again for a bucket after a transfer from it failed
 UNSURE = 5.0  # s during which a peer that lacked what others should have pushed to it gets their events from here, too
@@ -100,18 +101,37 @@ class Asked:
 class Transfers:
     """Both ends of every pull.  `on_applied` and `on_failed` are told how ours went."""
 
-    def __init__(self, core: Core) -> None:
-        self.core = core
+    def __init__(
+        self,
+        core: Core,
+        compatibility: Compatibility,
+        *,
+        install: Callable[[Part, Asked], str],
+        on_applied: Callable[[Asked, Part], None],
+        on_failed: Callable[[Asked, str], None],
+    ) -> None:
+        """The callbacks concern this node's own pulls.
+
+        - `install` stages or applies one chunk of a delta and returns the verdict.
+        - `on_applied`: a pull has been applied; the second argument is its last chunk.
+        - `on_failed`: a pull has failed; the second argument is the abort code.
+        """
+        self.core, self.compatibility = core, compatibility
+        self.install, self.on_applied, self.on_failed = install, on_applied, on_failed
         self.served: dict[tuple[int, int], Served] = {}  # (link, id)
         self.asked: dict[str, Asked] = {}  # bucket
         self.taken = 0  # parts of them that brought something further, since the start
         self._furthest: dict[str, int] = {}  # bucket -> number of the last part that any plain transfer of it got to
-        self.on_applied: list[Callable[[Asked, Part], None]] = []
-        self.on_failed: list[Callable[[Asked, str], None]] = []
-        self.install: Callable[[Part, Asked], str] = lambda part, asked: core.replica.receive(part, asked.incoming)
-        self.withholds: Callable[[Link, Peer, str, PackedRows], bool] = lambda link, peer, bucket, rows: False
         self._turn_at = core.now  # when something is next done for one of `served`
         self.joining = False  # the pulls of a node that gets in: from its sponsor alone, and straight to the table
+
+    def begin_bootstrap(self) -> None:
+        """Treat the pulls from now on as those of a node that is joining or resyncing."""
+        self.joining = True
+
+    def end_bootstrap(self) -> None:
+        """Treat the pulls from now on as ordinary anti-entropy."""
+        self.joining = False
 
     # -- asking
     def pull(self, bucket: str, peer: Peer) -> bool:
@@ -264,8 +284,7 @@ class Transfers:
         asked.peer.holds(bucket, part.target)
         core.counters["rows_received"] += core.replica.last_applied.rows
         core.counters["conflicts"] += core.replica.last_applied.conflicts
-        for told in self.on_applied:
-            told(asked, part)
+        self.on_applied(asked, part)
 
     def give_up(self, asked: Asked, code: str, tell: bool = True) -> None:
         """A transfer of ours has failed; nothing of it is applied.  A staged scan stays, to be gone on with."""
@@ -279,8 +298,7 @@ class Transfers:
             core.send(asked.link, Abort(transfer=asked.pull.transfer, push=False, code=code))
         if code in (verdicts.STALE_BASE, verdicts.BELOW_FLOOR, verdicts.OLD_NEWS):
             self._drop_scan(bucket)
-        for told in self.on_failed:
-            told(asked, code)
+        self.on_failed(asked, code)
 
     # -- serving
     def serve(self, link: Link, peer: Peer, pull: Pull) -> None:
@@ -295,7 +313,7 @@ class Transfers:
         if not core.whole() or not core.is_counted(peer.node) or self._has_enough(peer):
             core.send(link, Abort(transfer=pull.transfer, push=False, code="busy"))
             return
-        if peer.lacks and self.withholds(link, peer, pull.bucket, NO_ROWS):
+        if peer.lacks and self.compatibility.withholds(link, peer, pull.bucket, NO_ROWS):
             core.send(link, Abort(transfer=pull.transfer, push=False, code="features"))
             return
         if not core.is_member(peer.node):
@@ -436,7 +454,7 @@ class Transfers:
         part = source.next_part()
         if served.peer.lacks:
             rows = served.pieces.take(part.rows, pieces_bytes_max(core.settings))
-            if self.withholds(served.link, served.peer, served.bucket, rows):
+            if self.compatibility.withholds(served.link, served.peer, served.bucket, rows):
                 self._refuse(served, "features")
                 return
         if part.members:
