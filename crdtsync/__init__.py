@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from crdtsync import errors
 from crdtsync.errors import CrdtsyncError
+from crdtsync.version import __version__
 
 if TYPE_CHECKING:
     from crdtsync import aio as aio
@@ -36,8 +37,6 @@ if TYPE_CHECKING:
     from crdtsync.node import Bucket, Change, ChangeBatch, Consumer, ConsumerInfo, Item, Node, Watcher, open
     from crdtsync.rows.columns import Columns, Texts
     from crdtsync.service import Server, serve
-
-__version__ = "0.1.0"
 
 __all__ = [
     "BoundedCounter",
