@@ -30,17 +30,17 @@ if TYPE_CHECKING:
     from crdtsync.client.aio.handles import AsyncORSet as AsyncORSet
     from crdtsync.client.aio.handles import AsyncPNCounter as AsyncPNCounter
     from crdtsync.keywords import ConnectSettings, OpenSettings
-    from crdtsync.node.aio import Opening
+    from crdtsync.node.aio_open import PendingNode
     from crdtsync.node.node import TransportFactory
 
 
 def open(
     path: str | os.PathLike[str] | None, *, transport: TransportFactory | None = None, **settings: Unpack[OpenSettings]
-) -> Opening:
+) -> PendingNode:
     """As crdtsync.open; the event loop goes on while a store recovers or a sponsor is waited for."""
-    from crdtsync.node.aio import Opening
+    from crdtsync.node.aio_open import PendingNode
 
-    return Opening(path, {"transport": transport, **settings})
+    return PendingNode(path, {"transport": transport, **settings})
 
 
 def connect(addresses: str | Iterable[str], **settings: Unpack[ConnectSettings]) -> Connecting:

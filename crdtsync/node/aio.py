@@ -12,12 +12,10 @@ async with crdtsync.aio.open("data/a") as node:
 from __future__ import annotations
 
 import asyncio
-import os
-import threading
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, ParamSpec, Protocol, TypeVar
 
 from crdtsync.clocks.tokens import Clocks
 from crdtsync.datatypes import lwwregister, orset, pncounter
@@ -27,13 +25,15 @@ from crdtsync.handles.batches import CURRENT, DEFAULT_BUCKET, BatchScope
 from crdtsync.handles.bulk import ROWS
 from crdtsync.handles.feed import ChangeBatch
 from crdtsync.node.consumers import IDLE_INTERVAL, Consumer, FeedReader
-from crdtsync.node.node import Node
-from crdtsync.node.node import open as open_node
 from crdtsync.node.sessions import LOST_CHECK_INTERVAL
 from crdtsync.node.watcher import Watcher
 from crdtsync.threads import to_thread
 
 if TYPE_CHECKING:
+    from crdtsync.node.bucket import Bucket
+    from crdtsync.node.local import Local
+    from crdtsync.node.notifier import Hub
+    from crdtsync.node.sessions import Sessions
     from crdtsync.rows.columns import Array, Columns
 
 LOST_CHECK_MAX = 4.0  # s between such questions once a wait has become long
@@ -41,43 +41,34 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 
-class Opening:
-    """A node being opened: await it, or use it with `async with`, which closes the node."""
+class BlockingNode(Protocol):
+    """The part of `Node` that `AioNode` wraps."""
 
-    def __init__(self, path: str | os.PathLike[str] | None, settings: dict[str, Any]) -> None:
-        self._path, self._settings = path, settings
-        self._node: Node | None = None
+    local: Local
+    hub: Hub
+    sessions: Sessions
 
-    async def _open(self) -> Node:
-        work = partial(open_node, self._path, **self._settings)
-        opening = to_thread(work)  # no task: the end of the loop would cancel it
-        try:
-            self._node = await asyncio.shield(opening)
-        except asyncio.CancelledError:
-            opening.add_done_callback(_close_unwanted)  # the thread cannot be stopped: the node would stay open
-            raise
-        return self._node
+    def sync(self) -> None: ...
 
-    def __await__(self) -> Generator[Any, None, Node]:
-        return self._open().__await__()
+    def close(self) -> None: ...
 
-    async def __aenter__(self) -> Node:
-        return await self._open()
+    def leave(self, timeout: float | None) -> None: ...
 
-    async def __aexit__(self, *_: object) -> None:
-        if self._node is not None:
-            await self._node.aio.close()
+    def evict(self, name: str, *, force: bool) -> None: ...
 
+    def bucket(self, name: str) -> Bucket: ...
 
-def _close_unwanted(opening: asyncio.Future[Node]) -> None:
-    if not opening.cancelled() and opening.exception() is None:
-        threading.Thread(target=opening.result().close, name="crdtsync-close").start()
+    def batch(self, *, sync: bool, request_id: str | None) -> BatchScope: ...
+
+    def watch(self, prefix: str, *, after: str | None, bucket: str | None, values: bool, records: bool) -> Watcher: ...
+
+    def consumer(self, name: str, prefix: str) -> Consumer: ...
 
 
 class AioNode:
     """The async half of a node, reached as `node.aio`."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: BlockingNode) -> None:
         self._node = node
 
     async def run(self, call: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
@@ -102,7 +93,7 @@ class AioNode:
 
     def batch(self, *, sync: bool = False, request_id: str | None = None) -> AioBatch:
         """As Node.batch, for `async with`; waits for the disk without holding the event loop up."""
-        return AioBatch(self._node, self._node.batch(sync=sync, request_id=request_id))
+        return AioBatch(self._node.local, self._node.batch(sync=sync, request_id=request_id))
 
     async def wait_for(self, token: str, timeout: float | None = None) -> None:
         """As Node.wait_for; holds no thread."""
@@ -197,14 +188,14 @@ async def _pages(pages: Iterator[Columns]) -> AsyncIterator[Columns]:
 class AioBatch:
     """The async context manager behind `node.aio.batch()`."""
 
-    def __init__(self, node: Node, scope: BatchScope) -> None:
-        self._node, self._scope = node, scope
+    def __init__(self, local: Local, scope: BatchScope) -> None:
+        self._local, self._scope = local, scope
 
     async def __aenter__(self) -> BatchScope:
         return self._scope.__enter__()
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        batch, local = self._scope.leave(failed=kind is not None), self._node.local
+        batch, local = self._scope.leave(failed=kind is not None), self._local
         if batch is None:
             return
         local.store.check_apart()  # a __del__ may run a loop of its own

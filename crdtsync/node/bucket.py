@@ -7,47 +7,42 @@ everything else is returned once, in order.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
-from functools import partial
+from collections.abc import Iterator
 from itertools import chain, groupby
 from typing import TYPE_CHECKING, Any
 
-from crdtsync.datatypes import bounded, expiry
-from crdtsync.datatypes.field_guard import FieldGuard
+from crdtsync.datatypes import expiry
 from crdtsync.datatypes.registry import DELETE, TYPES, everything_under, meanings_of
-from crdtsync.errors import BatchTooLarge, CounterOverflow, CrdtsyncError, InvalidKey, InvalidValue
+from crdtsync.errors import BatchTooLarge, CrdtsyncError, InvalidKey, InvalidValue
 from crdtsync.handles import Item, Objects
 from crdtsync.handles.batches import CURRENT, BatchScope, Operation, is_batched
 from crdtsync.handles.bulk import BulkCalls, column_of, operations_of, scan_items, write_each
+from crdtsync.handles.feed import ConsumerOptions
 from crdtsync.handles.removal import remove_in_steps
 from crdtsync.kernels import Handles, row_dead
-from crdtsync.node import large_reads
-from crdtsync.replication.peers import MEMBER
+from crdtsync.node import bulk_reads, large_reads
+from crdtsync.node.bulk_reads import COUNTERS, SINGLE
+from crdtsync.node.consumers import Consumer
+from crdtsync.node.watcher import Watcher, start_watcher
 from crdtsync.rows import keys
 from crdtsync.rows.keys import Place
 from crdtsync.rows.packed import Row
-from crdtsync.rows.txn import SLICE, Txn, Verb, first_live, rows_below
+from crdtsync.rows.txn import SLICE, Verb, first_live, rows_below
 from crdtsync.storage import bulk
 from crdtsync.storage.deadlines import NEVER
 from crdtsync.storage.summaries import SUMMARIZED
 
 if TYPE_CHECKING:
-    from crdtsync.node.consumers import Consumer
     from crdtsync.node.local import Local
-    from crdtsync.node.watcher import Watcher
     from crdtsync.rows.columns import Arguments, Array, Columns, Texts
     from crdtsync.storage.txn import Txn as StoreTxn
-
-SINGLE = (b"f", b"l", b"v")  # types whose objects are one row
-COUNTERS = (b"g", b"p")
-READ_SLICE = 16_384  # objects that a bulk read looks for under one hold of the lock: about 2 ms
 
 
 class Bucket(Objects, BulkCalls):
     """A named group of keys: all handles, in this bucket.  It comes into being with its first write."""
 
     __slots__ = (
-        "_guard", "_local", "_object", "_store", "_waits", "depth_max", "key_bytes_max", "name", "value_bytes_max",
+        "_local", "_object", "_runner", "_store", "_waits", "depth_max", "key_bytes_max", "name", "value_bytes_max",
         "writer",
     )  # fmt: skip
 
@@ -58,7 +53,7 @@ class Bucket(Objects, BulkCalls):
         self._waits = local.config.durability == "each"
         self.writer = local.store.writer
         self.writer.batch_owner = local
-        self._guard = FieldGuard()
+        self._runner = local.runner(name)
         self.depth_max = local.config.cluster.depth_max
         self.key_bytes_max = local.config.cluster.key_bytes_max
         self.value_bytes_max = local.config.cluster.value_bytes_max
@@ -95,7 +90,7 @@ class Bucket(Objects, BulkCalls):
             return
         record = self.writer.write(self.name, verb, place, argument)
         if not record:  # as Local.change, without its frames
-            run = self.run
+            run = self._runner.run
             self._store.transact(self.name, lambda txn: run(txn, verb, place, argument))
         elif self._waits:
             self._store.wait_durable(record)
@@ -136,58 +131,6 @@ class Bucket(Objects, BulkCalls):
             self._local.wait_durable()
         return answer.result
 
-    def run(self, txn: Txn, verb: Verb, place: Place, argument: Any) -> None:
-        """One operation inside a transaction."""
-        try:
-            self._check_state()
-            self._run(txn, verb, place, argument, place.name in self._expiring())
-        except CrdtsyncError as error:
-            raise self.refused(error) from None
-
-    def _run(self, txn: Txn, verb: Verb, place: Place, argument: Any, has_deadline: bool) -> Any:
-        if has_deadline:
-            expiry.settle(txn, place, verb)
-        if place.levels and verb.writes:
-            self._guard.check(txn, place)
-        run = partial(expiry.run, verb) if has_deadline else verb.run
-        if place.code != bounded.CODE:
-            return run(txn, place, argument)
-        with self._local.escrow.operation(self.name, verb, place, argument):
-            return run(txn, place, argument)
-
-    def _expiring(self) -> Collection[str]:
-        """The keys that have a deadline."""
-        rows = self._store.named.get(self.name)
-        return () if rows is None else rows.expiring
-
-    def _check_state(self) -> None:
-        engine = self._local.engine
-        if engine is not None and engine.core.state != MEMBER:
-            self._local.check_state(engine.core.state)
-
-    def run_all(self, txn: StoreTxn, measured: Txn, operations: list[Operation]) -> Any:
-        """Several operations inside a transaction, as `run`; returns what the last one returns.
-
-        What may put many rows does it through `measured`; what puts one is measured in time by the store itself.
-        """
-        expiring = self._expiring()
-        # The keys of this batch that have a deadline.  The compiled loop knows nothing of deadlines.
-        timed = {place.name for _, place, _ in operations if place.name in expiring} if expiring else set()
-        try:
-            self._check_state()
-            number, count = 0, len(operations)
-            while (number := number if timed else txn.run_fast(operations, number)) < count:
-                verb, place, argument = operations[number]
-                result = self._run(measured if verb.bulk else txn, verb, place, argument, place.name in timed)
-                if verb is expiry.EXPIRE:
-                    timed.add(place.name)
-                number += 1
-                if number == count:
-                    return result
-        except CrdtsyncError as error:
-            raise self.refused(error) from None
-        return None
-
     @property
     def _bulk(self) -> Bucket:
         return self
@@ -203,10 +146,10 @@ class Bucket(Objects, BulkCalls):
 
         def run(txn: StoreTxn) -> None:
             if self._any_expiring(keys):
-                self.run_all(txn, txn, list(operations_of(verb, code, keys, arguments)))
+                self._runner.run_all(txn, txn, list(operations_of(verb, code, keys, arguments)))
                 return
             try:
-                self._check_state()
+                self._runner.check_state()
                 bulk.write_columns(txn, verb.way, code, keys.buffers, given, self._local.batch_bytes_max)
             except CrdtsyncError as error:
                 raise self.refused(error) from None
@@ -214,7 +157,7 @@ class Bucket(Objects, BulkCalls):
         self._local.change(self.name, run)
 
     def _any_expiring(self, keys: Texts) -> bool:
-        expiring = self._expiring()
+        expiring = self._runner.expiring()
         return bool(expiring) and any(key in expiring for key in keys.tolist())
 
     def batch(self, *, sync: bool = False, request_id: str | None = None) -> BatchScope:
@@ -355,64 +298,22 @@ class Bucket(Objects, BulkCalls):
         """Values of objects of one type, each of one state, in slices between which writers get their turn."""
         if code not in COUNTERS or self._any_expiring(keys):
             return column_of(code, self.values_of(code, keys), keys)
-        from crdtsync.rows import columns
-
-        found = columns.numbers((), keys)
-        for first, last in _slices(len(keys)):
-            with self._store.lock:
-                bucket = self._local.read(self.name)
-                bad = -1 if bucket is None else bulk.read_counters(bucket, code, keys.buffers, first, last, found)
-            if bad >= 0:
-                raise self.refused(columns.beyond(bad, keys))
-        return found
+        return bulk_reads.read_counters(self._local, self.name, code, keys)
 
     def values_of(self, code: bytes, names: Texts) -> Iterator[Any]:
         """The same one by one."""
-        if code not in SINGLE or self._any_expiring(names):
-            plain = TYPES[code].plain
-            for key in names.tolist():
-                place = keys.top(key, code, self.key_bytes_max)
-                yield plain(self.rows(place), len(place.prefix))
-            return
-        for first, last in _slices(len(names)):
-            with self._store.lock:
-                bucket = self._local.read(self.name)
-                if bucket is None:
-                    images: list[bytes | None] = [None] * (last - first)
-                else:
-                    images = bulk.read_images(bucket, code, names.buffers, first, last)
-            yield from _meanings(code, images)
+        if code in SINGLE and not self._any_expiring(names):
+            return bulk_reads.read_singles(self._local, self.name, code, names)
+        plain = TYPES[code].plain
+        places = (keys.top(key, code, self.key_bytes_max) for key in names.tolist())
+        return (plain(self.rows(place), len(place.prefix)) for place in places)
 
     def scan_columns(self, prefix: str, code: bytes, rows: int) -> Iterator[Columns]:
         """All objects of one type, in the order of their keys, so many at a time."""
         start = self._prefix(prefix)
         if code in COUNTERS or code in SINGLE:
-            return self._scan(start, code, rows)
+            return bulk_reads.scan(self._local, self.name, start, code, rows)
         return scan_items(self, prefix, code, rows)
-
-    def _scan(self, prefix: bytes, code: bytes, rows: int) -> Iterator[Columns]:
-        """Slices of objects of at most a few rows, put together to columns."""
-        from crdtsync.rows import columns
-
-        take = bulk.scan_counters if code in COUNTERS else bulk.scan_singles
-        page, after, going_on = columns.Page(), keys.AFTER_SYSTEM, True
-        while going_on:
-            with self._store.lock:
-                bucket = self._local.read(self.name)
-                if bucket is None:
-                    return
-                try:
-                    found, told, after = take(bucket, prefix, after, code, rows - len(page))
-                except CounterOverflow as error:
-                    raise self.refused(error) from None
-            if take is bulk.scan_counters:
-                page.add(found, columns.int64s(told))
-            else:
-                page.add(found, column_of(code, _meanings(code, told), told))
-            going_on = after != b""
-            if len(page) == rows or (len(page) and not going_on):
-                yield page.columns()
-                page = columns.Page()
 
     # -- listing
 
@@ -481,24 +382,18 @@ class Bucket(Objects, BulkCalls):
         self, prefix: str = "", *, after: str | None = None, values: bool = True, records: bool = False
     ) -> Watcher:
         """Changes in this bucket.  See Node.watch."""
-        return self._local.watch(self.name, prefix, after, values, records)
+        return start_watcher(self._local, Watcher, self.name, prefix, after, values, records)
 
     def consumer(self, name: str, prefix: str = "", **options: Any) -> Consumer:
         """A durable cursor over this bucket's changes.  See Node.consumer."""
-        return self._local.consumer(self.name, name, prefix=prefix, **options)
+        self._local.check()
+        try:
+            return Consumer(self._local, ConsumerOptions(self.name, name, prefix, **options).checked(), self.write)
+        except CrdtsyncError as error:
+            raise self.refused(error) from None
 
     def __repr__(self) -> str:
         return f"<bucket {self.name!r} of {self._store.node!r}>"
-
-
-def _meanings(code: bytes, images: Iterable[bytes | None]) -> Iterator[Any]:
-    """Values of objects that are one row, or none."""
-    value = TYPES[code].value
-    return (value([] if image is None else [(b"", image)], 0) for image in images)
-
-
-def _slices(count: int) -> Iterator[tuple[int, int]]:
-    return ((first, min(first + READ_SLICE, count)) for first in range(0, count, READ_SLICE))
 
 
 def _item(head: bytes, rows: list[Row]) -> Item:

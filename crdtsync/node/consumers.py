@@ -26,7 +26,8 @@ from crdtsync.kernels import row_latest
 from crdtsync.node.changes import ChangeMaker, ValueOf, plain_value
 from crdtsync.node.chunked_read import read_large
 from crdtsync.rows import keys
-from crdtsync.rows.txn import rows_below
+from crdtsync.rows.keys import Place
+from crdtsync.rows.txn import Verb, rows_below
 from crdtsync.storage.feed.changes import WINDOW, KeyScan, LogScan, Scan, read_objects, size_of
 from crdtsync.storage.table.kv import BYTES_AT_ONCE
 
@@ -263,10 +264,10 @@ class Consumer:
     Made for one reader; `close` may be called from anywhere.
     """
 
-    def __init__(self, local: Local, hub: Hub, options: ConsumerOptions) -> None:
-        self._local, self._hub, self._options = local, hub, options
+    def __init__(self, local: Local, options: ConsumerOptions, write: Callable[[Verb, Place, bytes], None]) -> None:
+        self._local, self._hub, self._options, self._write = local, local.hub, options, write
         self.bucket, self.name, self.prefix = options[:3]
-        self.reader = FeedReader(local, hub, options)
+        self.reader = FeedReader(local, local.hub, options)
         self._position = self.reader.position  # after what the caller has been given
         self._changed = threading.Condition(local.store.lock)
         self._woken = self._closed = False
@@ -315,7 +316,7 @@ class Consumer:
         Raises ConsumerMisuse for another consumer's batch, and what a write raises.
         """
         payload = cursor_to_commit(self._options, self._position, batch)
-        self._local.bucket(self.bucket).write(cursor.COMMIT, cursor.place_of(self.name), payload)
+        self._write(cursor.COMMIT, cursor.place_of(self.name), payload)
 
     def rewind(self) -> None:
         """Go back to the last commit: the changes since are returned again."""

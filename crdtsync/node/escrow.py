@@ -32,8 +32,8 @@ from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.sync.rescue_file import decode_rescue
 
 if TYPE_CHECKING:
-    from crdtsync.node.local import Local
     from crdtsync.node.maintenance import Alarm
+    from crdtsync.node.replica import Replica
 
 log = logging.getLogger("crdtsync.node")
 AT_ONCE = 50  # counters, or reservations, of one transaction: they share a sync
@@ -65,7 +65,7 @@ class Agenda:
 class Escrow:
     """Looks after the bounded counters of one node."""
 
-    def __init__(self, local: Local, alarm: Alarm) -> None:
+    def __init__(self, local: Replica, alarm: Alarm) -> None:
         self._local, self._store, self._alarm = local, local.store, alarm
         self._agendas: WeakKeyDictionary[Bucket, Agenda] = WeakKeyDictionary()
         self._leaving = False

@@ -18,17 +18,16 @@ from crdtsync.handles.batches import CURRENT, Operation
 from crdtsync.kernels import Places
 from crdtsync.node.escrow import Escrow
 from crdtsync.node.maintenance import Alarm
+from crdtsync.node.notifier import Hub
+from crdtsync.node.operations import OperationRunner
+from crdtsync.node.sessions import Sessions
 from crdtsync.replication.peers import JOINING, LEAVING, LEFT, STARTING_OVER
-from crdtsync.rows.keys import Place
+from crdtsync.rows.keys import Place, check_bucket
 from crdtsync.rows.txn import ROW_BYTES, Txn
 from crdtsync.storage.deadlines import Unexpired
 from crdtsync.storage.idempotency_table import DIGEST_BYTES, Answer, Request
 
 if TYPE_CHECKING:
-    from crdtsync.node.bucket import Bucket
-    from crdtsync.node.consumers import Consumer
-    from crdtsync.node.sessions import Sessions
-    from crdtsync.node.watcher import Watcher
     from crdtsync.replication.engine import Engine
     from crdtsync.storage.bucket import Bucket as Rows
     from crdtsync.storage.store import Store
@@ -46,14 +45,12 @@ class Local:
         self.store = store
         self.config = config
         self.batch_bytes_max = config.cluster.batch_bytes_max
-        self.buckets: dict[str, Bucket] = {}
+        self.buckets: dict[str, OperationRunner] = {}
         self.places = Places(Place, config.cluster.key_bytes_max, PLACES_MAX)
-        self.sessions: Sessions
+        self.hub = Hub(store)
+        self.sessions = Sessions(self, self.hub)
         self.alarm = Alarm()
         self.escrow = Escrow(self, self.alarm)
-        self.bucket: Callable[[str], Bucket]
-        self.consumer: Callable[..., Consumer]
-        self.watch: Callable[..., Watcher]
         self.refusal: Callable[[], CrdtsyncError] | None = None  # why nothing may be read or written: closed
         self.write_refusal: Callable[[], CrdtsyncError] | None = None  # why nothing may be written, see `shut`
         self.engine: Engine | None = None  # its state decides, under the store's lock, whether a write may go ahead
@@ -129,6 +126,18 @@ class Local:
             except CrdtsyncError as error:
                 raise self.refused(error) from None
 
+    def runner(self, bucket: str) -> OperationRunner:
+        """Return the runner of a bucket's operations. Raises InvalidKey for an invalid bucket name."""
+        runner = self.buckets.get(bucket)
+        if runner is None:
+            try:
+                runner = OperationRunner(self, self.escrow, check_bucket(bucket))
+            except CrdtsyncError as error:
+                raise self.refused(error) from None
+            if len(self.buckets) < self.config.buckets_max:  # further buckets cannot be written to anyway
+                runner = self.buckets.setdefault(bucket, runner)
+        return runner
+
     def carry_out(
         self,
         bucket: str,
@@ -143,7 +152,7 @@ class Local:
         `sync` is left to `wait_durable`.  With a request id: once, however often they come.  Raises BatchTooLarge, and
         BatchMisuse for an id that came with other operations.
         """
-        run_all = self.bucket(bucket).run_all
+        run_all = self.runner(bucket).run_all
 
         def run(txn: StoreTxn) -> Answer:
             txn.result = run_all(txn, Measured(txn, self.batch_bytes_max), operations)

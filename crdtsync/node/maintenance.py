@@ -15,7 +15,7 @@ from crdtsync.replication.peers import MEMBER
 from crdtsync.storage.bucket import LIVE, Bucket
 
 if TYPE_CHECKING:
-    from crdtsync.node.local import Local
+    from crdtsync.node.replica import Replica
 
 log = logging.getLogger("crdtsync.node")
 THREAD = "crdtsync-upkeep"
@@ -55,7 +55,7 @@ class Alarm:
 class Upkeep:
     """Runs the jobs of one node."""
 
-    def __init__(self, local: Local, alarm: Alarm, jobs: Sequence[Job]) -> None:
+    def __init__(self, local: Replica, alarm: Alarm, jobs: Sequence[Job]) -> None:
         self._local, self._store, self._alarm, self._jobs = local, local.store, alarm, jobs
         self._thread = threading.Thread(target=self._run, name=THREAD, daemon=True)
         self._stopped = threading.Event()

@@ -9,7 +9,7 @@ import weakref
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from types import FrameType, TracebackType
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Protocol, Unpack
 
 from crdtsync.config import Config, make_config
 from crdtsync.datatypes import cursor
@@ -17,7 +17,7 @@ from crdtsync.errors import Closed, CrdtsyncError, Forked, Misuse
 from crdtsync.handles import Item, Objects
 from crdtsync.handles.batches import DEFAULT_BUCKET, BatchScope
 from crdtsync.handles.bulk import BulkCalls
-from crdtsync.handles.feed import BATCH_SIZE, ConsumerInfo, ConsumerOptions
+from crdtsync.handles.feed import BATCH_SIZE, ConsumerInfo
 from crdtsync.keywords import OpenSettings
 from crdtsync.node.backups import Backups
 from crdtsync.node.bucket import Bucket
@@ -26,13 +26,11 @@ from crdtsync.node.health import Health, health
 from crdtsync.node.local import Local
 from crdtsync.node.maintenance import THREAD as UPKEEP
 from crdtsync.node.maintenance import Upkeep
-from crdtsync.node.notifier import Hub
 from crdtsync.node.reaper import Reaper
 from crdtsync.node.rescue import Rescue
 from crdtsync.node.resources import load_tls, named, open_store
-from crdtsync.node.sessions import Sessions
 from crdtsync.node.status import status
-from crdtsync.node.watcher import Watcher
+from crdtsync.node.watcher import W, Watcher, start_watcher
 from crdtsync.rows import keys
 
 if TYPE_CHECKING:
@@ -82,10 +80,8 @@ class Node(Objects, BulkCalls):
         self._opened = open_store(path, config)
         self._store = self._opened.store
         self.local = Local(self._store, config)
-        self.hub = Hub(self._store)
-        self.sessions = self.local.sessions = Sessions(self.local, self.hub)
-        self.local.watch, self.local.bucket = self._watch, self.bucket
-        self.local.consumer = lambda bucket, name, **options: self.consumer(name, bucket=bucket, **options)
+        self.hub, self.sessions = self.local.hub, self.local.sessions
+        self._buckets: dict[str, Bucket] = {}
         self._default = self.bucket(DEFAULT_BUCKET)
         self._object = self._default._object
         self._network: Network | None = None
@@ -137,14 +133,14 @@ class Node(Objects, BulkCalls):
 
     def bucket(self, name: str) -> Bucket:
         """The bucket `name`: a group of keys with all the same methods.  Raises InvalidKey."""
-        bucket = self.local.buckets.get(name)
+        bucket = self._buckets.get(name)
         if bucket is None:
             try:
                 bucket = Bucket(self.local, keys.check_bucket(name))
             except CrdtsyncError as error:
                 raise self.local.refused(error) from None
-            if len(self.local.buckets) < self.config.buckets_max:  # beyond, nothing can be written to it anyway
-                bucket = self.local.buckets.setdefault(name, bucket)
+            if len(self._buckets) < self.config.buckets_max:  # beyond, nothing can be written to it anyway
+                bucket = self._buckets.setdefault(name, bucket)
         return bucket
 
     def buckets(self) -> list[str]:
@@ -234,27 +230,13 @@ class Node(Objects, BulkCalls):
         reports a map as one change with the whole map as its value.  A token is good for `feed_retention` seconds.
         Raises TokenTooOld, InvalidToken; a reader that falls behind `watch_pending_max` objects gets SlowConsumer.
         """
-        return self._watch(bucket, prefix, after, values, records)
-
-    def _watch(
-        self, bucket: str | None, prefix: str, after: str | None, values: bool, records: bool = False
-    ) -> Watcher:
         return self.start_watcher(Watcher, bucket, prefix, after, values, records)
 
     def start_watcher(
         self, kind: Callable[..., W], bucket: str | None, prefix: str, after: str | None, values: bool, records: bool
     ) -> W:
         """As `watch`, for a watcher of another kind."""
-        self.local.check()
-        try:
-            if bucket is not None:
-                keys.check_bucket(bucket)
-            clocks = None if after is None else self.sessions.read(after)
-            watcher = kind(self.local, self.sessions, self.hub, bucket, prefix, values, records)
-            watcher.start(clocks)
-        except CrdtsyncError as error:
-            raise self.local.refused(error) from None
-        return watcher
+        return start_watcher(self.local, kind, bucket, prefix, after, values, records)
 
     def consumer(
         self,
@@ -274,11 +256,9 @@ class Node(Objects, BulkCalls):
         `watch`.  Raises InvalidKey, ConsumerMisuse if the consumer exists with another prefix, and what a write raises.
         """
         self.local.check()
-        try:
-            options = ConsumerOptions(bucket, name, prefix, records, values, snapshot, batch_size).checked()
-            return Consumer(self.local, self.hub, options)
-        except CrdtsyncError as error:
-            raise self.local.refused(error) from None
+        return self.bucket(bucket).consumer(
+            name, prefix, records=records, values=values, snapshot=snapshot, batch_size=batch_size
+        )
 
     def consumers(self, *, bucket: str | None = None) -> list[ConsumerInfo]:
         """The consumers of one bucket, or of all, with their lag as this node sees it."""
@@ -492,7 +472,6 @@ class Attached(Protocol):
 # Names of the threads that closing a node waits for, and of the packages: for a sync, or a backup, under way there.
 STOPPED = ("crdtsync-engine", "crdtsync-flusher", "crdtsync-checkpointer", "crdtsync-transport", UPKEEP)
 FINISHED = ("crdtsync.storage.", "crdtsync.backup.")
-W = TypeVar("W", bound=Watcher)
 TransportFactory = Callable[[Config], "Transport"]
 _OPEN: weakref.WeakSet[Node] = weakref.WeakSet()
 

@@ -7,15 +7,26 @@ only subscribers, the store's compiled write path asks the same filter and skips
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from crdtsync.kernels import PrefixFilter
 
 if TYPE_CHECKING:
-    from crdtsync.node.watcher import Watcher
     from crdtsync.storage.store import Store
 
 Listener = Callable[[str, list[bytes], bool], None]  # bucket, changed row keys, whether the change is local
+
+
+class OpenWatcher(Protocol):
+    """A watcher, as far as `status()` and closing the node need it."""
+
+    bucket: str | None
+    prefix: str
+
+    @property
+    def pending(self) -> int: ...
+
+    def close(self) -> None: ...
 
 
 class Hub:
@@ -26,7 +37,7 @@ class Hub:
         self._listeners: list[Listener] = []
         self._subscribers: dict[bytes, dict[Listener, None]] = {}  # by prefix
         self._filter = PrefixFilter()
-        self.watchers: list[Watcher] = []
+        self.watchers: list[OpenWatcher] = []
         self.closed = False
 
     def listen(self, listener: Listener) -> None:
@@ -71,12 +82,6 @@ class Hub:
             on_change.remove(self._notify)
         if self._subscribers and not self._listeners:
             self._store.writer.interest = self._filter
-
-    @property
-    def listening(self) -> int:
-        """Watchers and waiters that hear of changes."""
-        with self._store.lock:
-            return len(self._listeners) + sum(map(len, self._subscribers.values()))
 
     def _notify(self, bucket: str, changed: list[bytes], local: bool) -> None:
         for listener in tuple(self._listeners):  # copies, because a finalizer may end a watcher meanwhile

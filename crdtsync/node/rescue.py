@@ -58,7 +58,7 @@ from crdtsync.storage.sync.rescue_file import decode_rescue, encode_rescue, mark
 from crdtsync.storage.sync.validate import check_part
 
 if TYPE_CHECKING:
-    from crdtsync.node.local import Local
+    from crdtsync.node.replica import Replica
     from crdtsync.storage.txn import Txn as StoreTxn
 
 FILE = "rescue-"
@@ -68,7 +68,7 @@ MARK_LIFE = 30.0  # s that a mark stays at least: the power may go, and bring ba
 class Rescue:
     """The rescue files of one node."""
 
-    def __init__(self, local: Local) -> None:
+    def __init__(self, local: Replica) -> None:
         self._local, self._store = local, local.store
         # One at a time: a second replay of a file would not know the marks of the first, once those are collected.
         self._deciding = threading.Lock()

@@ -12,8 +12,8 @@ from crdtsync.clocks.vector import covers, missing
 from crdtsync.errors import CrdtsyncError, TokenLost, WaitTimeout
 
 if TYPE_CHECKING:
-    from crdtsync.node.local import Local
     from crdtsync.node.notifier import Hub
+    from crdtsync.node.replica import Replica
 
 LOST_CHECK_INTERVAL = 0.25  # s between two questions whether what is waited for can still come
 
@@ -21,7 +21,7 @@ LOST_CHECK_INTERVAL = 0.25  # s between two questions whether what is waited for
 class Sessions:
     """Tokens of one node."""
 
-    def __init__(self, local: Local, hub: Hub) -> None:
+    def __init__(self, local: Replica, hub: Hub) -> None:
         self._local, self._store, self._hub = local, local.store, hub
         self.lost: Callable[[Clocks], bool] | None = None  # whether nobody has these events, nor will: the engine
 
@@ -115,7 +115,7 @@ class Sessions:
 class Waiter:
     """One caller of `wait_for`, woken by changes."""
 
-    def __init__(self, local: Local, hub: Hub, sessions: Sessions) -> None:
+    def __init__(self, local: Replica, hub: Hub, sessions: Sessions) -> None:
         self._local, self._hub, self._sessions = local, hub, sessions
         self._changed = threading.Condition(local.store.lock)
 

@@ -13,10 +13,10 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 from crdtsync.clocks.tokens import Clocks
-from crdtsync.errors import Closed, RowDamaged, SlowConsumer, TokenTooOld
+from crdtsync.errors import Closed, CrdtsyncError, RowDamaged, SlowConsumer, TokenTooOld
 from crdtsync.handles import Change
 from crdtsync.kernels import PrefixFilter
 from crdtsync.node.changes import ChangeMaker, ValueOf, plain_value
@@ -294,3 +294,28 @@ class Watcher:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+
+W = TypeVar("W", bound=Watcher)
+
+
+def start_watcher(
+    local: Local,
+    kind: Callable[..., W],
+    bucket: str | None,
+    prefix: str,
+    after: str | None,
+    values: bool,
+    records: bool,
+) -> W:
+    """Create a watcher with the factory `kind` and start it. The other arguments are those of Node.watch."""
+    local.check()
+    try:
+        if bucket is not None:
+            keys.check_bucket(bucket)
+        clocks = None if after is None else local.sessions.read(after)
+        watcher = kind(local, local.sessions, local.hub, bucket, prefix, values, records)
+        watcher.start(clocks)
+    except CrdtsyncError as error:
+        raise local.refused(error) from None
+    return watcher

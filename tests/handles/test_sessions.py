@@ -11,6 +11,7 @@ from crdtsync import Node
 from crdtsync.clocks.tokens import make_token
 from crdtsync.errors import InvalidToken, TokenLost, WaitTimeout
 from tests.handles.conftest import DEADLINE, Data
+from tests.node.listeners import listener_count
 
 
 def test_a_token_of_the_past_is_there(node: Data) -> None:
@@ -38,7 +39,7 @@ def test_waiting_ends_when_it_comes_or_when_the_time_is_up(node: Data, backing: 
         node.wait_for(make_token(node.name, {"default": {0: 2}}), timeout=0.01)
     thread = threading.Thread(target=node.wait_for, args=(make_token(node.name, {"default": {0: 2}}),))
     thread.start()
-    while not backing.hub.listening:
+    while not listener_count(backing):
         assert thread.is_alive()
     backing.pncounter("a").increment()
     thread.join(DEADLINE)

@@ -25,7 +25,7 @@ CLASSES = [
     crdtsync.RankedRegister, crdtsync.FWWRegister, crdtsync.Ledger, crdtsync.BoundedCounter, crdtsync.Reservation,
 ]  # fmt: skip
 INTERNAL = {
-    "start", "settle", "wake", "refused", "write", "run_all", "rows", "slices", "names", "objects", "attach", "detach",
+    "start", "settle", "wake", "refused", "write", "rows", "slices", "names", "objects", "attach", "detach",
     "wait_until", "start_watcher", "meaning", "ready", "write_columns", "read_columns", "scan_columns",
     "values_of", "write_all", "call", "lookup", "view", "uses_expiry",
 }  # the seam below handles, and between parts

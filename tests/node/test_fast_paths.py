@@ -76,10 +76,7 @@ STEP = st.one_of(
 
 def bucket_on(store: Store) -> Bucket:
     """The default bucket of a store that has no threads."""
-    local = Local(store, store.config)
-    bucket = Bucket(local, "default")
-    local.bucket = lambda name: bucket
-    return bucket
+    return Bucket(Local(store, store.config), "default")
 
 
 def outcome(call: Callable[[], Any]) -> str:

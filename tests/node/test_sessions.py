@@ -13,6 +13,7 @@ from crdtsync import Node
 from crdtsync.clocks.tokens import make_token, read_token
 from crdtsync.errors import Closed, InvalidToken, TokenLost, WaitTimeout
 from crdtsync.node.aio import Wake
+from tests.node.listeners import listener_count
 
 
 def future(node: Node, more: int = 1) -> str:
@@ -64,7 +65,7 @@ def test_waiters_are_woken_by_what_comes(node: Node) -> None:
     for thread in waiters:
         thread.join(30)
         assert not thread.is_alive()
-    assert node.hub.listening == 0
+    assert listener_count(node) == 0
 
 
 def test_a_waiter_hears_of_the_end(node: Node) -> None:
@@ -81,7 +82,7 @@ def test_a_waiter_hears_of_the_end(node: Node) -> None:
 
     thread = threading.Thread(target=wait)
     thread.start()
-    while not node.hub.listening:
+    while not listener_count(node):
         pass
     node.close()
     thread.join(30)

@@ -14,6 +14,7 @@ from crdtsync import Change, Node
 from crdtsync.errors import Closed, Forked, InvalidKey, InvalidToken, RowDamaged, SlowConsumer
 from crdtsync.node import chunked_read
 from crdtsync.rows.txn import SLICE
+from tests.node.listeners import listener_count
 from tests.storage.helpers import PART, add, open_store, publish
 
 
@@ -279,8 +280,8 @@ def test_many_async_watchers_end_with_the_node(open_node: Any) -> None:
 
 def test_no_watcher_no_listener(node: Node) -> None:
     with node.watch():
-        assert node.hub.listening == 1
-    assert node.hub.listening == 0
+        assert listener_count(node) == 1
+    assert listener_count(node) == 0
     assert node.local.store.on_change == []
 
 

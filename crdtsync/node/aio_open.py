@@ -1,0 +1,47 @@
+"""Opens a node in a worker thread, for `crdtsync.aio.open`."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import threading
+from collections.abc import Generator
+from functools import partial
+from typing import Any
+
+from crdtsync.node.node import Node
+from crdtsync.node.node import open as open_node
+from crdtsync.threads import to_thread
+
+
+class PendingNode:
+    """A node that is being opened. Await it, or use it in `async with`, which closes the node on exit."""
+
+    def __init__(self, path: str | os.PathLike[str] | None, settings: dict[str, Any]) -> None:
+        self._path, self._settings = path, settings
+        self._node: Node | None = None
+
+    async def _open(self) -> Node:
+        work = partial(open_node, self._path, **self._settings)
+        opening = to_thread(work)  # not a task, which loop shutdown would cancel
+        try:
+            self._node = await asyncio.shield(opening)
+        except asyncio.CancelledError:
+            opening.add_done_callback(_close_unwanted)  # the thread cannot be stopped, and would leak the node
+            raise
+        return self._node
+
+    def __await__(self) -> Generator[Any, None, Node]:
+        return self._open().__await__()
+
+    async def __aenter__(self) -> Node:
+        return await self._open()
+
+    async def __aexit__(self, *_: object) -> None:
+        if self._node is not None:
+            await self._node.aio.close()
+
+
+def _close_unwanted(opening: asyncio.Future[Node]) -> None:
+    if not opening.cancelled() and opening.exception() is None:
+        threading.Thread(target=opening.result().close, name="crdtsync-close").start()

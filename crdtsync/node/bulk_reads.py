@@ -1,0 +1,84 @@
+"""Column reads of counters and single-row objects, through the bulk kernels.
+
+They hold the store lock for one slice of objects at a time, so that writers can run in between.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING, Any
+
+from crdtsync.datatypes.registry import TYPES
+from crdtsync.errors import CounterOverflow
+from crdtsync.handles.bulk import column_of
+from crdtsync.rows.keys import AFTER_SYSTEM
+from crdtsync.storage import bulk
+
+if TYPE_CHECKING:
+    from crdtsync.node.local import Local
+    from crdtsync.rows.columns import Array, Columns, Texts
+
+SINGLE = (b"f", b"l", b"v")  # types whose objects are one row
+COUNTERS = (b"g", b"p")
+READ_SLICE = 16_384  # objects read per hold of the store lock: about 2 ms
+
+
+def read_counters(local: Local, name: str, code: bytes, keys: Texts) -> Array:
+    """Return the values of the counters under `keys` in the bucket `name`. Raises CounterOverflow."""
+    from crdtsync.rows import columns
+
+    found = columns.numbers((), keys)
+    for first, last in _slices(len(keys)):
+        with local.store.lock:
+            bucket = local.read(name)
+            bad = -1 if bucket is None else bulk.read_counters(bucket, code, keys.buffers, first, last, found)
+        if bad >= 0:
+            raise local.refused(columns.beyond(bad, keys))
+    return found
+
+
+def read_singles(local: Local, name: str, code: bytes, keys: Texts) -> Iterator[Any]:
+    """Yield the values of the single-row objects under `keys` in the bucket `name`."""
+    for first, last in _slices(len(keys)):
+        with local.store.lock:
+            bucket = local.read(name)
+            if bucket is None:
+                images: list[bytes | None] = [None] * (last - first)
+            else:
+                images = bulk.read_images(bucket, code, keys.buffers, first, last)
+        yield from _decode(code, images)
+
+
+def scan(local: Local, name: str, prefix: bytes, code: bytes, rows: int) -> Iterator[Columns]:
+    """Yield the counters or single-row objects of one type under `prefix`, in pages of `rows` objects."""
+    from crdtsync.rows import columns
+
+    take = bulk.scan_counters if code in COUNTERS else bulk.scan_singles
+    page, after, more = columns.Page(), AFTER_SYSTEM, True
+    while more:
+        with local.store.lock:
+            bucket = local.read(name)
+            if bucket is None:
+                return
+            try:
+                keys, values, after = take(bucket, prefix, after, code, rows - len(page))
+            except CounterOverflow as error:
+                raise local.refused(error) from None
+        if take is bulk.scan_counters:
+            page.add(keys, columns.int64s(values))
+        else:
+            page.add(keys, column_of(code, _decode(code, values), values))
+        more = after != b""
+        if len(page) == rows or (len(page) and not more):
+            yield page.columns()
+            page = columns.Page()
+
+
+def _decode(code: bytes, images: Iterable[bytes | None]) -> Iterator[Any]:
+    """Yield the values of single-row objects; None stands for a missing row."""
+    value = TYPES[code].value
+    return (value([] if image is None else [(b"", image)], 0) for image in images)
+
+
+def _slices(count: int) -> Iterator[tuple[int, int]]:
+    return ((first, min(first + READ_SLICE, count)) for first in range(0, count, READ_SLICE))

@@ -1,0 +1,84 @@
+"""Runs operations inside a store transaction, applying expiry, the field type guard and escrow accounting."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from crdtsync.datatypes import bounded, expiry
+from crdtsync.datatypes.field_guard import FieldGuard
+from crdtsync.errors import CrdtsyncError
+from crdtsync.handles.batches import Operation
+from crdtsync.replication.peers import MEMBER
+from crdtsync.rows.keys import Place
+from crdtsync.rows.txn import Txn, Verb
+
+if TYPE_CHECKING:
+    from crdtsync.node.escrow import Escrow
+    from crdtsync.node.replica import Replica
+    from crdtsync.storage.txn import Txn as StoreTxn
+
+
+class OperationRunner:
+    """Runs the operations of the bucket `name`."""
+
+    __slots__ = ("_escrow", "_guard", "_local", "_store", "name")
+
+    def __init__(self, local: Replica, escrow: Escrow, name: str) -> None:
+        self._local, self._store, self._escrow, self.name = local, local.store, escrow, name
+        self._guard = FieldGuard()
+
+    def run(self, txn: Txn, verb: Verb, place: Place, argument: Any) -> None:
+        """Run one operation in `txn`."""
+        try:
+            self.check_state()
+            self._run(txn, verb, place, argument, place.name in self.expiring())
+        except CrdtsyncError as error:
+            raise self._local.refused(error) from None
+
+    def run_all(self, txn: StoreTxn, bounded_txn: Txn, operations: list[Operation]) -> Any:
+        """Run several operations in `txn` and return the result of the last.
+
+        Operations that can write many rows go through `bounded_txn`, which stops them at the batch size limit. For
+        single-row operations, the store's own size check comes early enough.
+        """
+        expiring = self.expiring()
+        # The keys of this batch that have a deadline. The compiled loop does not handle deadlines.
+        timed = {place.name for _, place, _ in operations if place.name in expiring} if expiring else set()
+        try:
+            self.check_state()
+            number, count = 0, len(operations)
+            while (number := number if timed else txn.run_fast(operations, number)) < count:
+                verb, place, argument = operations[number]
+                result = self._run(bounded_txn if verb.bulk else txn, verb, place, argument, place.name in timed)
+                if verb is expiry.EXPIRE:
+                    timed.add(place.name)
+                number += 1
+                if number == count:
+                    return result
+        except CrdtsyncError as error:
+            raise self._local.refused(error) from None
+        return None
+
+    def _run(self, txn: Txn, verb: Verb, place: Place, argument: Any, has_deadline: bool) -> Any:
+        if has_deadline:
+            expiry.settle(txn, place, verb)
+        if place.levels and verb.writes:
+            self._guard.check(txn, place)
+        run = partial(expiry.run, verb) if has_deadline else verb.run
+        if place.code != bounded.CODE:
+            return run(txn, place, argument)
+        with self._escrow.operation(self.name, verb, place, argument):
+            return run(txn, place, argument)
+
+    def expiring(self) -> Collection[str]:
+        """Return the keys that have a deadline."""
+        rows = self._store.named.get(self.name)
+        return () if rows is None else rows.expiring
+
+    def check_state(self) -> None:
+        """Raise if the node's membership state forbids writes. Needs the store lock."""
+        engine = self._local.engine
+        if engine is not None and engine.core.state != MEMBER:
+            self._local.check_state(engine.core.state)

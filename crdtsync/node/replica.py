@@ -1,0 +1,36 @@
+"""The interface through which the components of a `Local` call back into it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Protocol, TypeVar
+
+if TYPE_CHECKING:
+    from crdtsync.config import Config
+    from crdtsync.errors import CrdtsyncError
+    from crdtsync.replication.engine import Engine
+    from crdtsync.storage.store import Store
+    from crdtsync.storage.txn import Txn as StoreTxn
+
+T = TypeVar("T")
+
+
+class Replica(Protocol):
+    """A store and the checks that guard access to it. `Local` implements this and documents each member."""
+
+    store: Store
+    config: Config
+    engine: Engine | None
+    write_refusal: Callable[[], CrdtsyncError] | None
+
+    def refused(self, error: CrdtsyncError) -> CrdtsyncError: ...
+
+    def check(self) -> None: ...
+
+    def check_state(self, state: str) -> None: ...
+
+    def check_role(self) -> None: ...
+
+    def change(self, bucket: str, run: Callable[[StoreTxn], T]) -> T: ...
+
+    def wait_durable(self) -> None: ...

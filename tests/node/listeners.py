@@ -1,0 +1,11 @@
+"""Inspection of a node's change notifier."""
+
+from __future__ import annotations
+
+from crdtsync import Node
+
+
+def listener_count(node: Node) -> int:
+    """Return the number of watchers and waiters that are registered for changes."""
+    with node._store.lock:
+        return len(node.hub._listeners) + sum(map(len, node.hub._subscribers.values()))
