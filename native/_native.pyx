@@ -1,6 +1,6 @@
 # cython: language_level=3, wraparound=False, cdivision=True, auto_pickle=False
-# Bounds checks stay on: they cover lists alone, where an index without an id must be an IndexError and not a crash.
-"""The compiled kernels.  crdtsync.kernels.pure holds the same functions under the same stems; its docstrings are the contract."""
+# Bounds checks stay on. They affect only lists, where an actor index without an id must raise IndexError, not crash.
+"""The compiled kernels. The modules of the same names in crdtsync.kernels.pure document their contracts."""
 
 cimport cython
 from cpython.buffer cimport PyBUF_SIMPLE, PyBUF_WRITABLE, PyBuffer_Release, PyObject_GetBuffer

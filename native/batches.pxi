@@ -1,7 +1,7 @@
-# Noting an operation in an open batch.  crdtsync/kernels/pure/batches.py is the contract.
+# Adding an operation to an open batch. Contract: crdtsync/kernels/pure/batches.py.
 
 cdef enum:
-    OPERATION_BYTES = 64  # of handles.batches
+    OPERATION_BYTES = 64  # must match handles.batches
 
 
 cdef class BatchState:
@@ -17,7 +17,7 @@ cdef class BatchState:
 
 
 cdef int note_operation(Writer writer, str name, verb, PlaceState place, argument) except -1:
-    """As Batch.of and Batch.add, for the innermost batch, once it is bound to this bucket.  False: not done."""
+    """Add to the innermost batch like Batch.of and Batch.add, if it is bound to this bucket. False: not done."""
     cdef object found = writer.batches.get()
     cdef BatchState batch
     cdef Py_ssize_t size = OPERATION_BYTES

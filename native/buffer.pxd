@@ -1,4 +1,4 @@
-# Writing bytes: a buffer that begins on the stack and grows on the heap.  Reserve first, then put.
+# An output buffer that starts on the stack and grows on the heap. Call `reserve` before any `put`.
 
 from cpython.bytes cimport PyBytes_FromStringAndSize
 from cpython.mem cimport PyMem_Free, PyMem_Malloc, PyMem_Realloc
@@ -54,7 +54,7 @@ cdef inline void put_byte(Buffer* out, unsigned char byte) noexcept nogil:
 
 
 cdef inline void put(Buffer* out, uint64_t value) noexcept nogil:
-    """A varint."""
+    """Write a varint."""
     while value >= 0x80:
         out.data[out.size] = <unsigned char>(value & 0x7F | 0x80)
         out.size += 1
@@ -78,7 +78,7 @@ cdef inline int varint_size(uint64_t value) noexcept nogil:
 
 
 cdef inline void set_count(Buffer* out, Py_ssize_t at, int width, uint64_t count) noexcept nogil:
-    """Write a count into the `width` bytes kept free for it at `at`; what follows closes up when it is shorter."""
+    """Write a count into the `width` bytes reserved at `at`. If it is shorter, move the following bytes back."""
     cdef int size = varint_size(count)
     cdef Py_ssize_t end = out.size
     if size < width:
@@ -89,5 +89,5 @@ cdef inline void set_count(Buffer* out, Py_ssize_t at, int width, uint64_t count
 
 
 cdef inline bytes taken(Buffer* out):
-    """What was written, as bytes."""
+    """Return the buffer's content as bytes."""
     return PyBytes_FromStringAndSize(<char*>out.data, out.size)

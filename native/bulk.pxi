@@ -1,9 +1,9 @@
-# Many rows in one call.  crdtsync/kernels/pure/bulk.py is the contract.
+# Kernels of bulk calls. Contract: crdtsync/kernels/pure/bulk.py.
 
 
 cdef struct Texts:
     # A column of texts: text i is data[ends[i]:ends[i + 1]].
-    const unsigned char* ends  # int64, at any address
+    const unsigned char* ends  # int64, possibly unaligned
     const unsigned char* data
     Py_ssize_t count
     Py_ssize_t size
@@ -16,7 +16,7 @@ cdef inline long long int_at(const unsigned char* at, Py_ssize_t number) noexcep
 
 
 cdef class _Column:
-    # A column of texts, held for the time of a call.
+    # Holds the buffers of a text column during a call.
     cdef Texts texts
     cdef Py_buffer offsets
     cdef Py_buffer data
@@ -37,12 +37,12 @@ cdef class _Column:
 
     cdef int check(self, Py_ssize_t first, Py_ssize_t last) except -1:
         if not 0 <= first <= last <= self.texts.count:
-            raise ValueError("the rows asked for are not in the column")
+            raise ValueError("the requested rows are outside the column")
         return 0
 
 
 cdef class _Numbers:
-    # A column of int64, held for the time of a call.
+    # Holds the buffer of an int64 column during a call.
     cdef Py_buffer buffer
 
     def __cinit__(self, values, bint written):
@@ -103,14 +103,14 @@ def texts_check(offsets, data, Py_ssize_t most):
     cdef _Column column = _Column(offsets, data)
     cdef const Texts* texts = &column.texts
     cdef Py_ssize_t number
-    cdef long long start, end, plain  # up to where all is ASCII
+    cdef long long start, end, plain  # the data is known to be ASCII up to offset `plain`
     cdef const unsigned char* text
     if texts.count < 0:
-        raise ValueError("a column has one offset more than texts")
+        raise ValueError("a column needs at least one offset")
     start = int_at(texts.ends, 0)
     if not 0 <= start <= texts.size:
         return 0
-    plain = int_at(texts.ends, texts.count)  # as most columns are from end to end
+    plain = int_at(texts.ends, texts.count)  # most columns are entirely ASCII
     if not start <= plain <= texts.size or not is_ascii(texts.data + start, plain - start):
         plain = 0
     for number in range(texts.count):
@@ -125,7 +125,7 @@ def texts_check(offsets, data, Py_ssize_t most):
 
 
 cdef bint is_ascii(const unsigned char* data, Py_ssize_t size) noexcept nogil:
-    """ASCII without NUL."""
+    """Return whether the data is ASCII without NUL."""
     cdef unsigned char all = 0
     cdef Py_ssize_t at
     for at in range(size):
@@ -154,7 +154,7 @@ def payloads_pack(list values not None, Py_ssize_t most):
 
 
 cdef int put_value(Buffer* out, object value) except -1:
-    """Canonical bytes of a simple value; False for another."""
+    """Write the canonical encoding of a scalar. Returns False for any other value."""
     cdef const char* text
     cdef Py_ssize_t size
     cdef double real
@@ -190,7 +190,7 @@ cdef int put_value(Buffer* out, object value) except -1:
 
 
 cdef int put_int(Buffer* out, object value) except -1:
-    """An int of up to 64 bits in its shortest form.  False beyond."""
+    """Write an int in its shortest form. Returns False if it exceeds 64 bits."""
     cdef int beyond = 0
     cdef long long number = PyLong_AsLongLongAndOverflow(value, &beyond)
     if beyond:
@@ -237,8 +237,8 @@ cdef class BulkRows:
     cdef readonly list keys
     cdef readonly list images
     cdef readonly list before
-    cdef list repeated  # row keys of the events; None while each of `keys` has one
-    # Where the keys stand: the upper half of a key's hash and one more than its place, found by the lower half.
+    cdef list repeated  # row keys of the events; None while each of `keys` has exactly one
+    # Open-addressing index of `keys`. A slot holds the upper half of the key's hash and its index plus one.
     cdef uint64_t* places
     cdef Py_ssize_t room  # a power of two
 
@@ -246,7 +246,7 @@ cdef class BulkRows:
         self.keys = []
         self.images = []
         self.before = []
-        for held in (self.keys, self.images, self.before):  # of bytes alone: long, and no garbage collector's business
+        for held in (self.keys, self.images, self.before):  # long lists of bytes, which cannot form cycles
             PyObject_GC_UnTrack(<void*>held)
 
     def __init__(self, Py_ssize_t expected=0):
@@ -260,7 +260,7 @@ cdef class BulkRows:
         return self.keys if self.repeated is None else self.repeated
 
     cdef int prepare(self, Py_ssize_t more) except -1:
-        """Make room for the places of so many keys more."""
+        """Grow the index to hold `more` additional keys."""
         cdef Py_ssize_t room = self.room if self.room else 64, number, count = PyList_GET_SIZE(self.keys)
         if count + more > 0x7FFFFFFF:
             raise OverflowError("too many rows")
@@ -285,7 +285,7 @@ cdef class BulkRows:
         self.places[at] = <uint64_t>hashed & <uint64_t>0xFFFFFFFF00000000 | <uint64_t>(number + 1)
 
     cdef inline Py_ssize_t place(self, const unsigned char* text, Py_ssize_t size, Py_hash_t hashed) noexcept:
-        """Where a row key stands, or -1."""
+        """Return the index of a row key, or -1."""
         cdef uint64_t upper = <uint64_t>hashed & <uint64_t>0xFFFFFFFF00000000, held
         cdef size_t mask = <size_t>(self.room - 1), at = <size_t>hashed & mask
         cdef Py_ssize_t number
@@ -304,14 +304,14 @@ cdef class BulkRows:
         return -1
 
     cdef inline int met(self, Py_ssize_t number) except -1:
-        """One more event of a row."""
+        """Record another event for a known row."""
         if self.repeated is None:
             self.repeated = list(self.keys)
         self.repeated.append(<object>PyList_GET_ITEM(self.keys, number))
         return 0
 
     cdef inline int add(self, bytes rowkey, Py_hash_t hashed, bytes image, bytes before) except -1:
-        """A row that was not met yet, and its first event."""
+        """Add a new row and its first event."""
         self.note(hashed, PyList_GET_SIZE(self.keys))
         self.keys.append(rowkey)
         self.images.append(image)
@@ -328,21 +328,21 @@ cdef class BulkRows:
 
 
 cdef class _Events:
-    # The rows that the events of one call are about: places in BulkRows.
+    # Maps the events of one call to the indexes of their rows in BulkRows.
     cdef BulkRows rows
     cdef tuple layers
     cdef object below
-    cdef _Sought sought  # added, and not looked up yet
+    cdef _LookupBatch lookups  # added but not yet looked up
     cdef uint32_t* places
     cdef Py_ssize_t count
-    cdef list missing  # row keys that no layer has, and their places
+    cdef list missing  # row keys that no layer has; `gaps` holds their indexes
     cdef list gaps
 
     def __cinit__(self, BulkRows rows not None, tuple layers not None, below, Py_ssize_t most):
         self.rows = rows
         self.layers = layers
         self.below = below
-        self.sought = _Sought()
+        self.lookups = _LookupBatch()
         self.missing = []
         self.gaps = []
         self.places = <uint32_t*>PyMem_Malloc(max(most, 1) * sizeof(uint32_t))
@@ -356,39 +356,39 @@ cdef class _Events:
     cdef inline int add(
         self, const unsigned char* name, Py_ssize_t size, bytes code, const unsigned char* tail, Py_ssize_t more
     ) except -1:
-        """The next event is about this row."""
-        self.sought.add(name, size, code, tail, more)
-        if self.sought.count == DICT_PROBES:
+        """Add the next event's row."""
+        self.lookups.add(name, size, code, tail, more)
+        if self.lookups.count == DICT_PROBES:
             self.look()
         return 0
 
     cdef int look(self) except -1:
         """Look up the rows that were added last."""
         cdef BulkRows rows = self.rows
-        cdef _Sought sought = self.sought
+        cdef _LookupBatch lookups = self.lookups
         cdef Py_ssize_t each, number
         cdef bytes image
-        for each in range(sought.count):
-            hint(rows.places + (<size_t>sought.hashes[each] & <size_t>(rows.room - 1)))
-        sought.find(self.layers)
-        for each in range(sought.count):
-            number = rows.place(sought.text(each), sought.size(each), sought.hashes[each])
+        for each in range(lookups.count):
+            hint(rows.places + (<size_t>lookups.hashes[each] & <size_t>(rows.room - 1)))
+        lookups.find(self.layers)
+        for each in range(lookups.count):
+            number = rows.place(lookups.text(each), lookups.size(each), lookups.hashes[each])
             if number >= 0:
                 rows.met(number)
             else:
                 number = PyList_GET_SIZE(rows.keys)
-                if sought.images[each] == NULL and self.below is not None:
-                    self.missing.append(sought.key(each))
+                if lookups.images[each] == NULL and self.below is not None:
+                    self.missing.append(lookups.key(each))
                     self.gaps.append(number)
-                image = sought.image(each)
-                rows.add(sought.key(each), sought.hashes[each], image, image if sought.levels[each] else None)
+                image = lookups.image(each)
+                rows.add(lookups.key(each), lookups.hashes[each], image, image if lookups.levels[each] else None)
             self.places[self.count] = <uint32_t>number
             self.count += 1
-        sought.clear()
+        lookups.clear()
         return 0
 
     cdef int fill(self) except -1:
-        """All have been added: ask for what no layer has."""
+        """Finish the lookups, and fetch from `below` the rows that no layer has."""
         cdef bytes image
         self.look()
         if self.missing:
@@ -512,8 +512,8 @@ def cells_sum(
     cdef bytes image
     cdef bytearray tails = bytearray(4 * count)
     cdef unsigned char* tail = <unsigned char*>PyByteArray_AS_STRING(tails)
-    cdef _Sought sought = _Sought()
-    cdef Py_ssize_t at = 0  # cells of the text `number` that have been taken in
+    cdef _LookupBatch lookups = _LookupBatch()
+    cdef Py_ssize_t at = 0  # cells of counter `number` summed so far
     cdef int128 total = 0
     cdef long long value
     cdef Image row
@@ -528,12 +528,12 @@ def cells_sum(
     for more in range(first, last):
         text_at(&names.texts, more, &text, &length)
         for each in range(count):
-            sought.add(text, length, code, tail + 4 * each, 4)
-            if sought.count < DICT_PROBES and not (more == last - 1 and each == count - 1):
+            lookups.add(text, length, code, tail + 4 * each, 4)
+            if lookups.count < DICT_PROBES and not (more == last - 1 and each == count - 1):
                 continue
-            sought.find(layers)
-            for place in range(sought.count):
-                image = found_or_below(sought, place, below)
+            lookups.find(layers)
+            for place in range(lookups.count):
+                image = found_or_below(lookups, place, below)
                 if image is not None:
                     parse_kind_of(image, CELL, &row)
                     total += <int128>row.cell.p - row.cell.n - row.cell.base_p + row.cell.base_n
@@ -546,7 +546,7 @@ def cells_sum(
                     number += 1
                     at = 0
                     total = 0
-            sought.clear()
+            lookups.clear()
     return -1
 
 
@@ -554,33 +554,33 @@ def images_of(tuple layers not None, below, bytes code not None, offsets, data, 
     cdef _Column names = _Column(offsets, data)
     cdef Py_ssize_t number, length
     cdef const unsigned char* text
-    cdef _Sought sought = _Sought()
+    cdef _LookupBatch lookups = _LookupBatch()
     cdef Py_ssize_t each
     cdef list out = []
     names.check(first, last)
     for number in range(first, last):
         text_at(&names.texts, number, &text, &length)
-        sought.add(text, length, code, NULL, 0)
-        if sought.count < DICT_PROBES and number < last - 1:
+        lookups.add(text, length, code, NULL, 0)
+        if lookups.count < DICT_PROBES and number < last - 1:
             continue
-        sought.find(layers)
-        for each in range(sought.count):
-            out.append(found_or_below(sought, each, below))
-        sought.clear()
+        lookups.find(layers)
+        for each in range(lookups.count):
+            out.append(found_or_below(lookups, each, below))
+        lookups.clear()
     return out
 
 
-cdef inline bytes found_or_below(_Sought sought, Py_ssize_t number, object below):
-    if sought.images[number] == NULL and below is not None:
-        return below(sought.key(number))
-    return sought.image(number)
+cdef inline bytes found_or_below(_LookupBatch lookups, Py_ssize_t number, object below):
+    if lookups.images[number] == NULL and below is not None:
+        return below(lookups.key(number))
+    return lookups.image(number)
 
 
 # ---- listing
 
 
 cdef struct Gathered:
-    # A column of texts that is being made.
+    # A text column under construction.
     Buffer ends
     Buffer data
 
@@ -634,7 +634,7 @@ def listings_merge(list listings not None, bytes horizon):
 
 
 cdef list merge_two(list older, list newer):
-    """Both in order; the newer one wins."""
+    """Merge two sorted listings. For equal keys, the newer one wins."""
     cdef list out = []
     cdef Py_ssize_t left = 0, right = 0, olds = PyList_GET_SIZE(older), news = PyList_GET_SIZE(newer)
     cdef tuple old, new

@@ -1,4 +1,4 @@
-# A part taken in, column by column.  crdtsync/kernels/pure/chunks.py is the contract.
+# Receiving a chunk. Contract: crdtsync/kernels/pure/chunks.py.
 
 
 def part_check(
@@ -69,7 +69,7 @@ def part_distinct(Py_ssize_t count, bytes images not None):
             image.data, image.at, image.end = column.data + column.at, 0, <Py_ssize_t>length
             column.at += <Py_ssize_t>length
             parse_head(&image, &row)
-            if row.kind == LATEST:  # the winner alone, which comes next
+            if row.kind == LATEST:  # only the winner, which follows the context
                 parse_dot(&image, False, 0, &actor, &seq)
                 put_dot(&dots, actor, seq)
                 continue
@@ -121,7 +121,7 @@ cdef bytes stem_of(Buffer* key, int kind):
 
 
 cdef int follow_key(Cursor* cursor, Buffer* key) except -1:
-    """Turn the key before into the key at the cursor; whether that is the greater one."""
+    """Replace the previous key with the one at the cursor. Returns whether the new key is greater."""
     cdef Py_ssize_t same
     cdef uint64_t shared, rest
     cdef const unsigned char* data
@@ -162,7 +162,7 @@ cdef bint is_clear(
 
 
 cdef bint is_plain(const unsigned char* value, Py_ssize_t size, Py_ssize_t bytes_max) noexcept nogil:
-    """Whether bytes are seen to be canonical MessagePack of None, a bool, a number, a string or bytes."""
+    """Return whether `value` is canonical MessagePack for None, a bool, a number, a string or bytes."""
     cdef unsigned char tag
     cdef int width
     cdef uint64_t number
@@ -187,13 +187,13 @@ cdef bint is_plain(const unsigned char* value, Py_ssize_t size, Py_ssize_t bytes
         return number != <uint64_t>1 << 63 and (number & COUNT_MAX) <= <uint64_t>0x7FF << 52
     if tag <= 0xCF:
         return number >= (128 if width == 1 else least_of(width))
-    # Below what the next shorter form holds, so the sign bit is set: compare the two's complement.
+    # Canonical only if it is too negative for the next shorter form. Sign-extend it and compare.
     number |= ~<uint64_t>0 << (8 * width - 1) if number >> (8 * width - 1) & 1 else 0
     return <int64_t>number < (-32 if width == 1 else -(<int64_t>1 << (4 * width - 1)))
 
 
 cdef inline int width_of(unsigned char tag) noexcept nogil:
-    """Bytes of the length or number after a first byte; 0: it has none, or is nothing plain."""
+    """Return the width of the length or number after a lead byte; 0 if it has none or is not a scalar."""
     if tag == 0xC4 or tag == 0xCC or tag == 0xD0 or tag == 0xD9:
         return 1
     if tag == 0xC5 or tag == 0xCD or tag == 0xD1 or tag == 0xDA:
@@ -206,7 +206,7 @@ cdef inline int width_of(unsigned char tag) noexcept nogil:
 
 
 cdef inline uint64_t least_of(int width) noexcept nogil:
-    """The least number that does not fit into half of `width` bytes."""
+    """Return the smallest number that does not fit in half of `width` bytes."""
     return <uint64_t>1 << 4 * width
 
 
@@ -280,7 +280,7 @@ def rows_merge(
 
 
 cdef bint is_suspect(const Image* mine, const Image* theirs) noexcept nogil:
-    """Whether one event has two contents, or one actor goes backwards."""
+    """Return whether one dot has two contents, or an actor regresses."""
     cdef const Image* older = mine if mine_is_older(mine, theirs) else theirs
     cdef const Image* newer = theirs if older is mine else mine
     cdef Walk one, other
@@ -329,7 +329,7 @@ cdef inline bint differ(
 
 
 cdef enum:
-    AHEAD = 8  # rows of which memory is told before their turn comes
+    AHEAD = 8  # prefetch distance, in rows
 
 
 def pairs_pack(list keys not None, list images not None, bytes head not None=b""):
@@ -362,7 +362,7 @@ def pairs_pack(list keys not None, list images not None, bytes head not None=b""
 
 
 cdef inline Py_ssize_t binary_size(bytes data) except -1:
-    """Bytes that `put_binary` writes."""
+    """Return the number of bytes that `put_binary` writes."""
     cdef Py_ssize_t size
     if data is None:
         raise TypeError("row key must be bytes")

@@ -1,4 +1,4 @@
-# Rows packed into the two columns of a part, and back.
+# Packing rows into the two columns of a chunk, and unpacking them. Contract: crdtsync/kernels/pure/columns.py.
 
 cdef enum:
     STACK_DOTS = 16  # contexts up to this length are sorted without touching the heap
@@ -18,7 +18,7 @@ cdef struct Dots:
 
 
 def rows_pack(list rows not None, dict positions not None):
-    """(keys column, images column), local indexes turned into positions.  ValueError for an actor without one."""
+    """Return the (keys, images) columns, with actors mapped to positions. Raises ValueError if one has none."""
     cdef Buffer keys, images, moved
     cdef bytes key, image, previous = b""
     cdef Image row
@@ -43,7 +43,7 @@ def rows_pack(list rows not None, dict positions not None):
 
 
 def rows_unpack(Py_ssize_t count, bytes keys not None, bytes images not None, actors):
-    """The rows of a part, every byte of them checked; positions kept as they are.  ValueError says what is wrong."""
+    """Validate a chunk completely and return its rows, with actor positions unchanged. Raises ValueError."""
     cdef Cursor cursor = over(keys, 0), column = over(images, 0)
     cdef uint64_t length, table = u64(actors)
     cdef Py_ssize_t number, start
@@ -69,7 +69,7 @@ def rows_unpack(Py_ssize_t count, bytes keys not None, bytes images not None, ac
 
 
 def rows_remap(list rows not None, list mapping not None):
-    """Rows with positions turned into local indexes, in keys and images."""
+    """Map the actor positions in row keys and rows to local indexes."""
     cdef Buffer moved
     cdef bytes key, image
     cdef Image row
@@ -90,7 +90,7 @@ def rows_remap(list rows not None, list mapping not None):
 
 
 def rows_actors(list rows not None):
-    """Every actor that a row names: a context names them all."""
+    """Return every actor that the rows mention. A row's context lists all of its actors."""
     cdef Image row
     cdef Walk walk
     cdef bytes image
@@ -106,7 +106,7 @@ def rows_actors(list rows not None):
 
 
 def rows_beyond(list rows not None, dict clock not None):
-    """Position of the first row with an event beyond `clock`, or -1."""
+    """Return the index of the first row with an event that `clock` does not cover, or -1."""
     cdef Image row
     cdef bytes image
     cdef Py_ssize_t number = 0
@@ -146,7 +146,7 @@ cdef int check_row(bytes key, int kind, bytes image, uint64_t table) except -1:
 
 
 cdef int fit_row(const unsigned char* key, Py_ssize_t size, int kind, const Image* row, uint64_t table) except -1:
-    """Check that an image goes with its key, and with a table of so many actors."""
+    """Check that a row matches its key, and that its actors are below `table`."""
     cdef Walk walk
     if row.kind != kind:
         raise ValueError(f"row kind {row.kind} does not fit the key's type")
@@ -156,22 +156,22 @@ cdef int fit_row(const unsigned char* key, Py_ssize_t size, int kind, const Imag
     if walk.actor >= table:
         raise ValueError(f"actor {walk.actor} is not in the table")
     if kind == CELL and tail_at(key + size - TAIL) != row.cell.owner:
-        raise ValueError("row key names another owner than the cell")
+        raise ValueError("row key and cell have different owners")
     return 0
 
 
 cdef int move_row(Buffer* out, bytes image, Image* row) except -1:
-    """Parse the next image, and begin its moved copy."""
+    """Parse the next row, and prepare `out` for its remapped copy."""
     if image is None:
         raise TypeError("image must be bytes")
     parse(image, row)
     out.size = 0
-    # An actor's place takes up to five bytes where one stood: every entry is at least two bytes long.
+    # A remapped actor can grow from one byte to five, and every entry has at least two bytes.
     return reserve(out, 3 * row.size + 2 * VARINT_MAX)
 
 
 cdef int move_image(Buffer* out, Image* row, object positions) except -1:
-    """Write the image with its actors turned into their positions, sorted anew."""
+    """Write the row with its actors mapped to their positions and re-sorted."""
     put_byte(out, <unsigned char>row.kind)
     move_dots(out, walk_context(row), positions)
     if row.kind == LATEST:
@@ -191,7 +191,7 @@ cdef int move_dots(Buffer* out, Walk walk, object positions) except -1:
     cdef Py_ssize_t number
     cdef uint64_t place
     cdef bint payloads = walk.payloads
-    if walk.left <= 1:  # as of most rows
+    if walk.left <= 1:  # the common case
         put(out, walk.left)
         if step(&walk):
             position(positions, walk.actor, &place)
@@ -201,7 +201,7 @@ cdef int move_dots(Buffer* out, Walk walk, object positions) except -1:
                 put(out, <uint64_t>walk.length)
                 put_bytes(out, walk.payload, walk.length)
         return 0
-    gather(&dots, walk)
+    collect_dots(&dots, walk)
     try:
         for number in range(dots.size):
             position(positions, dots.items[number].actor, &dots.items[number].actor)
@@ -217,12 +217,12 @@ cdef int move_dots(Buffer* out, Walk walk, object positions) except -1:
                 put(out, <uint64_t>dot.length)
                 put_bytes(out, dot.payload, dot.length)
     finally:
-        scatter(&dots)
+        free_dots(&dots)
     return 0
 
 
-cdef int gather(Dots* dots, Walk walk) except -1:
-    """The entries of a walk as an array, which `scatter` frees."""
+cdef int collect_dots(Dots* dots, Walk walk) except -1:
+    """Copy the entries of a walk into an array, which `free_dots` frees."""
     cdef Dot* dot
     dots.size = <Py_ssize_t>walk.left
     dots.items = dots.stack
@@ -240,7 +240,7 @@ cdef int gather(Dots* dots, Walk walk) except -1:
     return 0
 
 
-cdef inline void scatter(Dots* dots) noexcept:
+cdef inline void free_dots(Dots* dots) noexcept:
     if dots.items != dots.stack:
         PyMem_Free(dots.items)
 
@@ -249,7 +249,7 @@ ctypedef int (*Compare)(const void*, const void*) noexcept nogil
 
 
 cdef inline void sort_dots(Dots* dots, Compare compare) noexcept nogil:
-    """Sort, unless in order already, as is usual."""
+    """Sort the dots, unless they are already sorted, as is usual."""
     cdef Py_ssize_t number
     for number in range(1, dots.size):
         if compare(&dots.items[number - 1], &dots.items[number]) > 0:
@@ -263,7 +263,7 @@ cdef int by_actor(const void* x, const void* y) noexcept nogil:
 
 
 cdef int by_meaning(const void* x, const void* y) noexcept nogil:
-    """By seq, then by payload bytes."""
+    """Compare by seq, then by payload bytes."""
     cdef const Dot* a = <const Dot*>x
     cdef const Dot* b = <const Dot*>y
     cdef int order

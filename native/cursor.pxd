@@ -1,4 +1,4 @@
-# Reading varints from bytes: every checked read is bounded; `skim` is for bytes that have been checked before.
+# Reading varints. `take` checks bounds; `skim` does not, and is only for validated bytes.
 
 from cpython.exc cimport PyErr_Format
 from libc.stdint cimport uint64_t
@@ -16,7 +16,7 @@ cdef inline int fail(const char* what, Py_ssize_t offset) except -1:
 
 
 cdef inline int take_long(Cursor* cursor, uint64_t* value) except -1:
-    """A varint of any length."""
+    """Read a varint of any length."""
     cdef Py_ssize_t start = cursor.at
     cdef uint64_t result = 0
     cdef unsigned char byte
@@ -39,7 +39,7 @@ cdef inline int take_long(Cursor* cursor, uint64_t* value) except -1:
 
 
 cdef inline int take(Cursor* cursor, uint64_t* value) except -1:
-    """The varint at the cursor, which moves on.  ValueError when cut off, longer than needed, or beyond 2^64."""
+    """Read a varint and advance the cursor. Raises ValueError if it is truncated, not minimal or too large."""
     if 0 <= cursor.at < cursor.end and cursor.data[cursor.at] < 0x80:
         value[0] = cursor.data[cursor.at]
         cursor.at += 1
@@ -48,7 +48,7 @@ cdef inline int take(Cursor* cursor, uint64_t* value) except -1:
 
 
 cdef inline uint64_t skim(const unsigned char** at) noexcept nogil:
-    """The varint at `at`, which moves on; only over checked bytes."""
+    """Read a varint from validated bytes and advance `at`."""
     cdef uint64_t value = at[0][0]
     cdef int shift = 7
     at[0] += 1

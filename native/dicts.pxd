@@ -1,8 +1,8 @@
-# Looking up bytes that are no object yet in dicts, many at a time.
+# Batched dict lookups of raw byte strings, with prefetching.
 #
-# A look-up in a large dict waits for memory three or four times.  `dict_probe` tells the processor what it will touch, so
-# that many look-ups wait together; it needs no key object, and gives the dict's own.  It knows the layout of dicts of
-# CPython 3.11 to 3.13, and says so elsewhere: then the dict is asked, key by key.
+# A lookup in a large dict takes three or four cache misses. `dict_probe` prefetches what each lookup will touch, so
+# that the misses of many lookups overlap. It needs no key objects, and returns the dict's own. It relies on the dict
+# layout of CPython 3.11 to 3.13. On other versions it returns 0, and the caller does ordinary lookups.
 
 from cpython.object cimport PyObject
 
@@ -14,7 +14,7 @@ cdef extern from *:
     #define hint(at) ((void)(at))
     #endif
 
-    static inline void hint_object(PyObject *object) {  /* short bytes lie in one line or in two */
+    static inline void hint_object(PyObject *object) {  /* short bytes span one or two cache lines */
         hint(object);
         hint((const char *)object + 48);
     }
@@ -43,7 +43,7 @@ cdef extern from *:
         char indices[];
     } dict_keys;
 
-    /* Number of the entry that a slot names; below 0: none. */
+    /* Index of the entry in a slot; negative if there is none. */
     static inline Py_ssize_t dict_index(const dict_keys *keys, size_t slot) {
         if (keys->log2_size < 8)
             return ((const int8_t *)keys->indices)[slot];
@@ -93,7 +93,7 @@ cdef extern from *:
                     hint(found[number]);
                     hint(&found[number]->value);
                 }
-                if (index != -1)  /* -1: nothing was ever here, -2: something was */
+                if (index != -1)  /* -1: never used, -2: deleted */
                     going[rest++] = (unsigned char)number;
             }
             still = rest;
@@ -128,7 +128,7 @@ cdef extern from *:
     #endif
     """
     enum:
-        DICT_PROBES  # look-ups that wait for memory at the same time
+        DICT_PROBES  # number of lookups whose cache misses overlap
 
     ctypedef struct dict_entry:
         Py_hash_t hash
@@ -137,10 +137,10 @@ cdef extern from *:
 
     void hint(const void* at) noexcept nogil
     void hint_object(PyObject* held) noexcept nogil
-    # The hash of bytes, as `hash` gives it.
+    # The hash of a byte string, equal to Python's `hash`.
     Py_hash_t bytes_hash(const unsigned char* data, Py_ssize_t size) except -1
-    # Of each of the hashes hashes[which[i]], at most DICT_PROBES, the first entry of the dict that has it, or NULL; key
-    # and value are on their way into the cache.  Entries are good until the dict changes.  0: its layout is not known.
+    # For each hashes[which[i]] (at most DICT_PROBES), find the dict's first entry with that hash, or NULL, and prefetch
+    # its key and value. Entries are valid until the dict changes. Returns 0 if the dict's layout is unknown.
     int dict_probe(
         PyObject* held, const Py_hash_t* hashes, const unsigned char* which, Py_ssize_t count, const dict_entry** found
     ) noexcept

@@ -1,8 +1,8 @@
-# The digest of live rows.
+# The digest of live rows. Contract: crdtsync/kernels/pure/digest.py.
 
 
 def rows_digest(list rows not None):
-    """Sum modulo 2^128 of xxh3_128 over live rows; None and dead rows give 0."""
+    """Return the sum of xxh3_128 over the live rows, modulo 2^128. None and tombstones count as 0."""
     cdef Buffer out
     cdef Image row
     cdef bytes key, image
@@ -29,7 +29,7 @@ cdef inline void add_hash(Hash* total, Hash hash) noexcept nogil:
 
 
 cdef Hash hash_of(const Buffer* out) except *:
-    """Of what was written."""
+    """Hash the buffer's content."""
     cdef Hash hash
     cdef bytes hashed
     if HASHED_LEAST <= out.size <= HASHED_MOST:
@@ -50,7 +50,7 @@ cdef inline uint64_t big_endian(bytes data, Py_ssize_t at) noexcept:
 
 
 cdef int put_hashed(Buffer* out, bytes key, const Image* row) except -1:
-    """Write what is hashed of one row: its key without a cell's actor, and its meaning."""
+    """Write the hash input of one row: its key without a cell's actor, and its content."""
     cdef Py_ssize_t size
     if key is None:
         raise TypeError("row key must be bytes")
@@ -84,7 +84,7 @@ cdef int put_dots(Buffer* out, const Image* row) except -1:
     cdef Dots dots
     cdef Dot* dot
     cdef Py_ssize_t number
-    gather(&dots, walk_live(row))
+    collect_dots(&dots, walk_live(row))
     sort_dots(&dots, by_meaning)
     put(out, <uint64_t>dots.size)
     for number in range(dots.size):
@@ -93,5 +93,5 @@ cdef int put_dots(Buffer* out, const Image* row) except -1:
         if row.kind == VALUES:
             put(out, <uint64_t>dot.length)
             put_bytes(out, dot.payload, dot.length)
-    scatter(&dots)
+    free_dots(&dots)
     return 0

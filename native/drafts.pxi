@@ -1,7 +1,7 @@
-# Several operations in one transaction.  crdtsync/kernels/pure/drafts.py is the contract.
+# Several operations in one transaction. Contract: crdtsync/kernels/pure/drafts.py.
 
 cdef enum:
-    BY_ASSIGNMENT = 100  # a way of its own for lwwregister.assign, which may put no row
+    BY_ASSIGNMENT = 100  # special case for lwwregister.assign, which may write no row
     VIEW_BYTES_MAX = 16 << 20  # packed keys that one draft holds; further keys take the slow path
 
 
@@ -14,15 +14,15 @@ cdef class Draft:
     cdef dict rows
     cdef dict before
     cdef list keys
-    # Packed keys as the transaction has left them, brought up to date from `keys` when they are asked for.
-    cdef str name  # of the key that was asked for last
-    cdef bytes head  # a row key or prefix of it
+    # Views: packed keys (see objects.pxi) that include the transaction's writes, updated lazily from `keys`.
+    cdef str name  # the current key: the one requested last
+    cdef bytes head  # a row key or prefix of the current key
     cdef bytes packed
-    cdef dict views  # name -> packed key, of the other keys that were asked for
-    cdef dict waiting  # name -> row keys that were put and are not in its view yet
-    cdef Py_ssize_t seen  # entries of `keys` that are in a view or wait for it
+    cdef dict views  # name -> packed key, for the other requested keys
+    cdef dict waiting  # name -> row keys that were written but are not in its view yet
+    cdef Py_ssize_t seen  # entries of `keys` that are in a view or in `waiting`
     cdef Py_ssize_t view_bytes
-    # Entries of `keys` from `seen` up to this one are registers in top-level fields.  They cannot change the type of
+    # Entries of `keys` from `seen` up to this one are registers in top-level fields. They cannot change the type of
     # another such register's field, so flat records need no view of their own rows.
     cdef Py_ssize_t flat_until
 
@@ -66,19 +66,19 @@ cdef class Draft:
             try:
                 if not (self.assign(place, argument) if way == BY_ASSIGNMENT else self.write(way, place, argument)):
                     break
-            except (ValueError, TypeError, OverflowError):  # the slow path says what is wrong
+            except (ValueError, TypeError, OverflowError):  # the slow path raises the error
                 break
             first += 1
         return first
 
     cdef int assign(self, PlaceState place, bytes payload) except -1:
-        """As Records.assign where no field on the way holds another type.  False: nothing was done."""
+        """Like Records.assign, if no field on the path holds another type. False: nothing was done."""
         cdef Rows found
         cdef Image row
         cdef bint top_level = len(place.levels) == 1
         cdef bytes before = None
         if top_level and self.flat_until == PyList_GET_SIZE(self.keys):
-            self.turn_to(place.name, place.prefix)
+            self.select_key(place.name, place.prefix)
         else:
             self.view(place.name, place.prefix)
         if payload is None or not fits_field(self.packed, place.prefix, &found):
@@ -97,7 +97,7 @@ cdef class Draft:
         return True
 
     cdef int write(self, int way, PlaceState place, argument) except -1:
-        """A verb that puts one row.  False: nothing was done."""
+        """Run a single-row operation. False: nothing was done."""
         cdef bytes rowkey = row_of(way, place, argument, self.actor), before = self.get(rowkey)
         if place.levels and not is_live(before):
             if not fits_field(self.view(place.name, place.prefix), place.prefix, NULL):
@@ -125,12 +125,12 @@ cdef class Draft:
         return True
 
     cdef bytes view(self, str name, bytes head):
-        """The packed rows of the key `name`, which `head` starts with, with what was put so far; or None."""
+        """Return the packed rows of the key `name`, which `head` starts with, including earlier writes; or None."""
         cdef bytes rowkey
-        self.turn_to(name, head)
+        self.select_key(name, head)
         while self.seen < PyList_GET_SIZE(self.keys):
             rowkey = self.keys[self.seen]
-            if self.name_at_hand(rowkey) is not None:
+            if self.current_name(rowkey) is not None:
                 self.apply(rowkey)
             else:
                 if self.waiting is None:
@@ -140,7 +140,7 @@ cdef class Draft:
         self.flat_until = self.seen
         return self.packed
 
-    cdef int turn_to(self, str name, bytes head) except -1:
+    cdef int select_key(self, str name, bytes head) except -1:
         if self.name is name or self.name == name:
             return 0
         packed = DECLINED
@@ -162,8 +162,8 @@ cdef class Draft:
                 self.apply(rowkey)
         return 0
 
-    cdef inline str name_at_hand(self, bytes rowkey):
-        """The name of a row's key if that was asked for last, else None."""
+    cdef inline str current_name(self, bytes rowkey):
+        """Return the name of a row's key if it is the current key, else None."""
         if self.name is None:
             return None
         if starts_with(text_of(rowkey), PyBytes_GET_SIZE(rowkey), text_of(self.head), name_size(self.head)):
@@ -177,9 +177,10 @@ cdef class Draft:
 
 
 cdef int fits_field(bytes packed, bytes prefix, Rows* found) except -1:
-    """Whether no field on the way to the object `prefix` has a live row of another type.  False without `packed`.
+    """Return whether no field on the path to the object `prefix` has a live row of another type.
 
-    `found`, if given, receives the row whose key is `prefix`; its image is NULL where there is none.
+    Returns False if `packed` is None. `found`, if given, receives the row whose key is `prefix`, with a NULL image if
+    there is none.
     """
     cdef Py_ssize_t skip = name_size(prefix), size = PyBytes_GET_SIZE(prefix) - skip, same, most
     cdef const unsigned char* tail = text_of(prefix) + skip
@@ -202,7 +203,7 @@ cdef int fits_field(bytes packed, bytes prefix, Rows* found) except -1:
 
 
 cdef long long write_operations(Writer writer, str name, list operations) except -2:
-    """Writer.write_all."""
+    """Implement Writer.write_all."""
     cdef BucketState bucket
     cdef Draft draft
     cdef uint64_t first, record
@@ -215,14 +216,14 @@ cdef long long write_operations(Writer writer, str name, list operations) except
         if bucket is None or writer.guard is not None:
             return 0
         try:
-            first = sought(bucket.clock, <uint64_t>writer.own) + 1
+            first = clock_entry(bucket.clock, <uint64_t>writer.own) + 1
             draft = Draft.__new__(Draft)
             draft.begin(bucket, writer.hybrid, <uint64_t>writer.own, first, {}, {}, [])
-            if first == 1 or draft.run(operations, 0) < len(operations):  # 1: the clock may have no room for an actor
+            if first == 1 or draft.run(operations, 0) < len(operations):  # 1: a new actor may not fit in the vector
                 return 0
             if not draft.keys:
                 return -1
-            if len(draft.rows) != len(draft.keys):  # a row was put twice, and the log wants an entry for each event
+            if len(draft.rows) != len(draft.keys):  # a row was written twice; the log needs an entry per event
                 return 0
             record = journal_draft(writer, draft, &journaled)
         except writer.core.FAULTS:
@@ -235,7 +236,7 @@ cdef long long write_operations(Writer writer, str name, list operations) except
 
 
 cdef uint64_t journal_draft(Writer writer, Draft draft, Py_ssize_t* journaled) except? 0:
-    """Append the record that Core._commit would.  0: it is too large, or does not fit into the current segment."""
+    """Append the record that Core._commit would. Returns 0 if it is too large or does not fit in the segment."""
     cdef Buffer out
     cdef Py_ssize_t count = 2 * len(draft.rows), size = 64
     cdef bytes rowkey, image
@@ -269,7 +270,7 @@ cdef uint64_t journal_draft(Writer writer, Draft draft, Py_ssize_t* journaled) e
 
 
 cdef int install_draft(Writer writer, Draft draft, Py_ssize_t dirty) except -1:
-    """Put journaled rows into the active memtable, and notify the flusher and the listeners."""
+    """Install logged rows in the active memtable, and notify the flusher and the listeners."""
     cdef BucketState bucket = draft.bucket
     cdef uint64_t seq = draft.first
     cdef bint wanted = writer.interest is None or len(writer.listeners) > 1
@@ -277,11 +278,11 @@ cdef int install_draft(Writer writer, Draft draft, Py_ssize_t dirty) except -1:
     try:
         who, last = <object>draft.actor, <object>(seq + len(draft.keys) - 1)
         for rowkey, image in draft.rows.items():
-            key = draft.name_at_hand(rowkey)
+            key = draft.current_name(rowkey)
             dirty += writer.install_row(bucket, key, draft.actor, seq, rowkey, draft.before[rowkey], image)
             seq += 1
         writer.advance(bucket, who, last, dirty)
-    except BaseException:  # no memory
+    except BaseException:  # out of memory
         writer.core.journal.get_ahead()
         raise
     if not writer.appended.up:
@@ -290,5 +291,5 @@ cdef int install_draft(Writer writer, Draft draft, Py_ssize_t dirty) except -1:
         for rowkey in draft.keys:
             wanted = wanted or writer.interest.wants(rowkey)
         if wanted:
-            writer.tell_all(bucket, draft.keys)
+            writer.notify_all(bucket, draft.keys)
     return 0

@@ -1,18 +1,18 @@
-# Keys and values for one database of the row table, in two blocks of memory.  crdtsync/kernels/pure/entries.py is the contract.
+# Sorted key-value pairs in two blocks of memory. Contract: crdtsync/kernels/pure/entries.py.
 
 cdef enum:
-    BLOCK_LEAST = 64  # entries, and as many bytes for each, that the first blocks have room for
+    BLOCK_LEAST = 64  # initial capacity: this many entries of this many bytes each
 
 
 cdef struct Entry:
-    uint64_t head  # bytes of the key from where it may differ from others, as a number: most comparisons need no more
-    size_t at  # of the key in the data; the value follows
+    uint64_t head  # the 8 key bytes after the common prefix, as a number; decides most comparisons
+    size_t at  # offset of the key in the data; the value follows it
     uint32_t key
     uint32_t value
 
 
 cdef struct Fresh:
-    # Where the key and the value of a new entry are to be written; good until the next one is made.
+    # Where to write a new entry's key and value. Valid until the next entry is added.
     unsigned char* key
     unsigned char* value
 
@@ -86,7 +86,7 @@ cdef class Entries:
         return 0
 
     cdef int make(self, Py_ssize_t key, Py_ssize_t value, Fresh* at) except -1:
-        """Room for one more entry, which counts from now on: nothing may fail before it is written."""
+        """Allocate an entry. It counts immediately, so nothing may fail before the caller has filled it."""
         cdef Entry* entry
         cdef size_t more = <size_t>key + <size_t>value
         if more > <size_t>0xFFFFFFFF:
@@ -114,7 +114,7 @@ cdef class Entries:
                 raise MemoryError
             self.entries = <Entry*>held
             self.room = room
-        if self.data == NULL or self.used + more > self.space:  # an empty key, too, has its place
+        if self.data == NULL or self.used + more > self.space:  # even an empty key needs an address
             held = PyMem_Realloc(self.data, space)
             if held == NULL:
                 raise MemoryError
@@ -124,7 +124,7 @@ cdef class Entries:
 
 
 cdef inline int compared(const unsigned char* x, size_t x_size, const unsigned char* y, size_t y_size) noexcept nogil:
-    """Less than 0, 0 or more, as keys go."""
+    """Compare two keys. Returns a negative number, 0 or a positive number."""
     cdef int order = memcmp(x, y, min(x_size, y_size))
     return order if order else (x_size > y_size) - (x_size < y_size)
 
@@ -137,7 +137,7 @@ cdef void sort_entries(Entry* entries, Py_ssize_t size, unsigned char* data) noe
     for number in range(size):
         entry = &entries[number]
         entry.head = head_of(data + entry.at + shared, <Py_ssize_t>(entry.key - shared))
-        entry.at += <size_t>data  # comparisons know of no data
+        entry.at += <size_t>data  # make it an address: the comparison function has no access to `data`
         sorted = sorted and (number == 0 or by_entry(&entries[number - 1], entry) <= 0)
     if not sorted:
         if size < FEW or not sort_heads(entries, size):
@@ -149,7 +149,7 @@ cdef void sort_entries(Entry* entries, Py_ssize_t size, unsigned char* data) noe
 
 
 cdef bint sort_heads(Entry* entries, Py_ssize_t size) noexcept nogil:
-    """By their heads, a byte at a time, the last one first; False when there is no memory for it."""
+    """LSD radix sort by `head`. Returns False if it cannot allocate its scratch space."""
     cdef Py_ssize_t[8][256] places
     cdef Py_ssize_t number, place, count
     cdef int byte, value
@@ -164,7 +164,7 @@ cdef bint sort_heads(Entry* entries, Py_ssize_t size) noexcept nogil:
             places[byte][entries[number].head >> (8 * byte) & 0xFF] += 1
     for byte in range(8):
         if places[byte][here[0].head >> (8 * byte) & 0xFF] == size:
-            continue  # all have the same
+            continue  # this byte is the same in all entries
         place = 0
         for value in range(256):
             count = places[byte][value]
@@ -186,7 +186,7 @@ ctypedef int (*Order)(const void*, const void*) noexcept nogil
 
 
 cdef void sort_ties(Entry* entries, Py_ssize_t size, Order order) noexcept nogil:
-    """Those with one head, which lie side by side."""
+    """Sort each run of entries with equal heads."""
     cdef Py_ssize_t first = 0, number
     for number in range(1, size + 1):
         if number == size or entries[number].head != entries[first].head:
@@ -196,7 +196,7 @@ cdef void sort_ties(Entry* entries, Py_ssize_t size, Order order) noexcept nogil
 
 
 cdef size_t shared_by_all(const Entry* entries, Py_ssize_t size, const unsigned char* data) noexcept nogil:
-    """Bytes with which all keys begin."""
+    """Return the length of the prefix that all keys share."""
     cdef Py_ssize_t number
     cdef size_t shared = entries[0].key if size else 0
     for number in range(1, size):
@@ -213,4 +213,4 @@ cdef int by_entry(const void* x, const void* y) noexcept nogil:
     if a.head != b.head:
         return 1 if a.head > b.head else -1
     order = compared(<const unsigned char*>a.at, a.key, <const unsigned char*>b.at, b.key)
-    return order if order else (a.at > b.at) - (a.at < b.at)  # of one key, the last one added comes last
+    return order if order else (a.at > b.at) - (a.at < b.at)  # equal keys stay in insertion order

@@ -1,8 +1,8 @@
-# The fast path of reads.  crdtsync/kernels/pure/fast_read.py is the contract.
+# The fast path for reads. Contract: crdtsync/kernels/pure/fast_read.py.
 
 cdef enum:
     FIELD_NAMES = 512  # slots; a power of two
-    KEPT_VALUE_MAX = 1024  # bytes of the row of a register whose decoded value is cached
+    KEPT_VALUE_MAX = 1024  # largest register row, in bytes, whose decoded value is cached
 
 cdef tuple IMMUTABLE = (str, int, float, bool, bytes, type(None))
 cdef object DECLINED = object()  # the fast path has no answer
@@ -66,7 +66,7 @@ def fast_item(method):
 
 
 cdef object read_field(HandleState handle, field):
-    """The value of a field of a map, whatever its type; INVISIBLE or DECLINED."""
+    """Return the value of a map's field, whatever its type; or INVISIBLE or DECLINED."""
     cdef bytes level = None if handle._hot is None else field_prefix(handle.place().prefix, field, NAME_MAX)
     cdef bytes packed = None if level is None else read_key(handle._hot, handle.bucket, handle.place().name)
     if packed is None:
@@ -75,14 +75,14 @@ cdef object read_field(HandleState handle, field):
 
 
 cdef inline int enter_to_read(Writer writer) except -1:
-    """Take the store's lock without changing the epoch, so that what other handles have read stays valid."""
+    """Take the store's lock without changing the epoch, so that the values that handles have cached stay valid."""
     writer.lock.enter()
     writer.epoch -= 1
     return 0
 
 
 cdef BucketState readable(Writer writer, str name, str key):
-    """The bucket `name` if the fast path may read `key` in it, else None; under the store's lock."""
+    """Return the bucket `name` if the fast path may read `key` in it, else None. Needs the store's lock."""
     cdef PyObject* found
     cdef BucketState bucket
     if writer.shut or writer.tail is None or writer.tail.segment is None:
@@ -95,7 +95,7 @@ cdef BucketState readable(Writer writer, str name, str key):
 
 
 cdef object read_value(Writer writer, str name, PlaceState place):
-    """The value of a register, a flag, a counter or a map; or DECLINED."""
+    """Return the value of a register, a flag, a counter or a map; or DECLINED."""
     cdef unsigned char code = text_of(place.code)[0]
     cdef bytes data
     cdef Rows rows
@@ -117,7 +117,7 @@ cdef object read_value(Writer writer, str name, PlaceState place):
 
 
 cdef object read_register(Writer writer, str name, str key):
-    """The value of a top-level lwwregister, or DECLINED.  The object cache keeps it from the second read on."""
+    """Return the value of a top-level lwwregister, or DECLINED. The object cache keeps it from the second read on."""
     cdef BucketState bucket
     cdef _Cached entry
     cdef bytes packed
@@ -145,7 +145,7 @@ cdef object read_register(Writer writer, str name, str key):
 
 
 cdef object read_row(Writer writer, str name, PlaceState place):
-    """The image of a single-row object, None if it has none, or DECLINED."""
+    """Return the encoded row of a single-row object, None if it is absent, or DECLINED."""
     cdef BucketState bucket
     if writer.forks != FORKS:
         return DECLINED
@@ -158,7 +158,7 @@ cdef object read_row(Writer writer, str name, PlaceState place):
 
 
 cdef bytes read_key(Writer writer, str name, str key):
-    """The packed rows of a key, or None.  They are decoded without the lock."""
+    """Return the packed rows of a key, or None. The caller decodes them without the lock."""
     cdef BucketState bucket
     if writer.forks != FORKS:
         return None
@@ -190,7 +190,7 @@ cdef object register_value(Writer writer, const unsigned char* image, Py_ssize_t
 
 
 cdef object map_value(Writer writer, Rows rows, Py_ssize_t skip):
-    """As registry.map_value, for rows whose tails continue with a field name after `skip` bytes; or DECLINED."""
+    """Like registry.map_value, for rows whose tails have a field name after `skip` bytes. May return DECLINED."""
     cdef dict found = {}
     cdef Rows field
     cdef Py_ssize_t size = 0
@@ -224,7 +224,7 @@ cdef Rows take_field(Rows* rows, Py_ssize_t skip, Py_ssize_t* size) except *:
 
 
 cdef object field_value(Writer writer, Rows rows, Py_ssize_t at):
-    """The value of one key or field, whose rows have their type byte at offset `at`; INVISIBLE or DECLINED."""
+    """Return the value of a key or field whose rows have their type byte at `at`; or INVISIBLE or DECLINED."""
     cdef Rows live = rows
     cdef Image row, first
     cdef unsigned char code = 0
@@ -269,7 +269,7 @@ cdef str field_name(const unsigned char* name, Py_ssize_t size):
 
 
 cdef object unpacked_value(Writer writer, const unsigned char* data, Py_ssize_t size):
-    """As values.load, which decodes all but the most common types itself."""
+    """Decode a payload like values.load, which is called for all but the most common types."""
     cdef unsigned char lead = data[0] if size else 0xC1
     cdef uint64_t bits
     cdef double number

@@ -1,22 +1,22 @@
-# The way of a single write: one verb, one row.  crdtsync/kernels/pure/fast_write.py is the contract.
+# The fast path for single-row writes. Contract: crdtsync/kernels/pure/fast_write.py.
 
 cdef enum:
-    LONG_WAY = 0  # only Verb.run knows how
+    LONG_WAY = 0  # only Verb.run can do it
     BY_GROWTH = 1
     BY_STEP = 2
     BY_ELEMENT = 3
     BY_PRESENCE = 4
     BY_VALUE = 5
     BY_VALUES = 6
-    WRITE_FACT = 1  # of storage.facts
+    WRITE_FACT = 1  # must match storage.wal.record_types
     RUN_FACT = 13
-    ROW_OVERHEAD = 300  # of storage.layers
-    ELEMENT_KEY_MAX = 65536  # datatypes.keys.ROW_KEY_MAX
-    COUNTER_BITS = 16  # of clocks.hybrid
+    ROW_OVERHEAD = 300  # must match storage.memtable
+    ELEMENT_KEY_MAX = 65536  # must match rows.keys.ROW_KEY_MAX
+    COUNTER_BITS = 16  # must match clocks.hybrid
 
 cdef long long MS_NEAR = 1LL << 47  # ms since the epoch, the year 6429: far from clocks.hybrid.STAMP_LAST
 
-cdef uint64_t FORKS = 0  # that lead to this process
+cdef uint64_t FORKS = 0  # number of forks between the original process and this one
 
 
 def _forked():
@@ -84,27 +84,27 @@ cdef class Writer:
     cdef Py_ssize_t batch_max
     cdef bint each
     cdef uint64_t forks
-    cdef object verb  # of the last write
-    cdef int way  # of that verb
-    # Grows whenever somebody takes the lock who may write.  A step without the lock is no exception: a read closes the
-    # run, and only a write under the lock opens one.
+    cdef object verb  # the last write's operation
+    cdef int way  # its `way`
+    # Incremented whenever a potential writer takes the lock. That covers lock-free steps too: a read closes the run,
+    # and only a write under the lock opens one.
     cdef uint64_t epoch
-    cdef int held  # of the store's lock, by whoever has it
-    # What the last record was, when that was a counter's step.
+    cdef int held  # recursion depth of the store's lock, whichever thread holds it
+    # The last record, if it was a counter step.
     cdef BucketState last_bucket
     cdef bytes last_row
     cdef uint64_t last_record
-    # The open run, and the cell that it is about.
-    cdef PlaceState place  # of the counter, in the bucket `name`; None: its next step goes through the lock
+    # The open run and its cell.
+    cdef PlaceState place  # the counter, in the bucket `name`; None: the next step must take the lock
     cdef str name
     cdef BucketState bucket
     cdef bytes rowkey
-    cdef bytes image  # with the last step that the layer knows
+    cdef bytes image  # the row as of the last step that is in the memtable
     cdef uint64_t actor
     cdef uint64_t seq
     cdef uint64_t ups
     cdef uint64_t downs
-    cdef bint pending  # steps have been made that the layer does not know
+    cdef bint pending  # some steps are not in the memtable yet
 
     def __init__(self, core, Py_ssize_t dirty_max, Py_ssize_t batch_max, Py_ssize_t value_max, bint each):
         self.core = core
@@ -121,17 +121,17 @@ cdef class Writer:
         self.forks = FORKS
         self.lock = StoreLock(self)
 
-    # -- the lock has been taken
+    # -- on acquiring the lock
 
     cdef int entered(self) except -1:
         self.held += 1
         self.epoch += 1
         if self.place is not None or self.pending:
-            self.settle()
+            self.install_steps()
         return 0
 
-    cdef int settle(self) except -1:
-        """Whoever holds the lock finds all steps in the layer.  Where memory is short nobody gets it before they are."""
+    cdef int install_steps(self) except -1:
+        """Install pending steps in the memtable. If that runs out of memory, acquiring the lock fails."""
         cdef bytes before = self.image, image
         cdef Image row
         self.place = None
@@ -151,27 +151,27 @@ cdef class Writer:
             raise
         self.image = image
         if self.listeners:
-            self.tell(self.bucket, self.rowkey)
+            self.notify(self.bucket, self.rowkey)
         return 0
 
     # -- without the lock
 
-    cdef int again(self, str name, PlaceState place, uint64_t up, uint64_t down) except -1:
-        """One more step of the cell whose run is open.  False: it must go the long way.
+    cdef int step_unlocked(self, str name, PlaceState place, uint64_t up, uint64_t down) except -1:
+        """Add a step to the cell whose run is open. Returns False if the write needs the lock.
 
-        The GIL is kept all the while and nobody holds the lock, so nobody else is anywhere in the store.
+        The GIL is held throughout and no thread holds the lock, so no other thread is inside the store.
         """
         if self.place is not place or self.name is not name or self.held or self.forks != FORKS:
             return False
         if up > COUNT_MAX - self.ups or down > COUNT_MAX - self.downs:
             return False
-        if not self.stepped(self.seq + 1, self.ups + up, self.downs + down):
+        if not self.write_step(self.seq + 1, self.ups + up, self.downs + down):
             return False
         self.pending = True
         return True
 
-    cdef int stepped(self, uint64_t seq, uint64_t ups, uint64_t downs) except -1:
-        """Put a step into the open run.  False: it is not known to be there, and the long way says why."""
+    cdef int write_step(self, uint64_t seq, uint64_t ups, uint64_t downs) except -1:
+        """Write a step into the open run. Returns False if that may have failed; the slow path raises the error."""
         try:
             self.tail.put_step(seq, ups, downs)
         except OSError as error:
@@ -187,9 +187,9 @@ cdef class Writer:
     # -- with the lock
 
     cdef int direct(self, str name, verb, PlaceState place, argument) except -1:
-        """`write` where nothing else has to be asked or waited for, and what follows a write.  False: not done.
+        """Call `write` and the after-write callback, if nothing needs checking or waiting for. False: not done.
 
-        Inside a batch it notes the operation there.
+        Inside a batch, add the operation to the batch instead.
         """
         if not self.unbatched():
             return note_operation(self, name, verb, place, argument)
@@ -200,7 +200,7 @@ cdef class Writer:
         return True
 
     cdef int unbatched(self) except -1:
-        """Whether no batch is open in this context."""
+        """Return whether no batch is open in this context."""
         cdef PyObject* batch = NULL
         if PyContextVar_Get(self.batches, NULL, &batch) < 0:
             return -1
@@ -227,7 +227,7 @@ cdef class Writer:
         return write_operations(self, name, operations)
 
     cdef BucketState writable(self, str name):
-        """The bucket `name` if the fast path may write to it, else None; under the lock."""
+        """Return the bucket `name` if the fast path may write to it, else None. Needs the lock."""
         cdef PyObject* found
         if self.own < 0 or self.tail is None or self.tail.segment is None or self.dirty >= self.dirty_max:
             return None
@@ -237,7 +237,7 @@ cdef class Writer:
         return None if found == NULL else <BucketState?><object>found
 
     cdef uint64_t row(self, str name, int way, PlaceState place, argument) except? 0:
-        """Number of the record; 0: the long way must be taken, and nothing has changed."""
+        """Write one row and return its record number. 0: nothing has changed, and the slow path is needed."""
         cdef BucketState bucket = self.writable(name)
         cdef bytes rowkey, before, image
         cdef uint64_t actor, seq, record
@@ -248,8 +248,8 @@ cdef class Writer:
             return 0
         actor = <uint64_t>self.own
         try:
-            seq = sought(bucket.clock, actor) + 1
-            if seq == 1:  # is there room for another actor in this clock?
+            seq = clock_entry(bucket.clock, actor) + 1
+            if seq == 1:  # the slow path checks that a new actor fits in the version vector
                 return 0
             rowkey = row_of(way, place, argument, actor)
             before = self.find(bucket, rowkey, False)
@@ -257,8 +257,8 @@ cdef class Writer:
                 if not fits_field(bucket.objects.get(bucket, place.name, True), place.prefix, NULL):
                     return 0
             image = written(way, self.hybrid, bucket.stamp_floor, before, actor, seq, argument)
-            if way <= BY_STEP and self.goes_on(bucket, rowkey, actor):
-                record = self.step_on(image, seq)
+            if way <= BY_STEP and self.continues_run(bucket, rowkey, actor):
+                record = self.continue_run(image, seq)
             else:
                 record = self.append(bucket, actor, seq, rowkey, image, way <= BY_STEP, &journaled)
         except self.core.FAULTS:
@@ -267,25 +267,28 @@ cdef class Writer:
             return 0
         try:
             self.install(bucket, place.name, actor, seq, rowkey, before, image, journaled)
-        except BaseException:  # for want of memory
+        except BaseException:  # out of memory
             self.core.journal.get_ahead()
             raise
         if journaled and not self.appended.up:
             self.appended.set()
         if self.listeners:
-            self.tell(bucket, rowkey)
-        # Listeners may have written: then the last record is another one.
-        if way <= BY_STEP and self.goes_on(bucket, rowkey, actor) and self.tail.alone and not self.each and self.held == 1:
+            self.notify(bucket, rowkey)
+        # A listener may have written, in which case the run is no longer the last record.
+        if (
+            way <= BY_STEP and self.continues_run(bucket, rowkey, actor)
+            and self.tail.alone and not self.each and self.held == 1
+        ):
             self.place, self.name = place, name
         return record
 
-    cdef int tell(self, BucketState bucket, bytes rowkey) except -1:
-        """Tell the listeners of a row, also when the handler of a signal raises as that begins."""
+    cdef int notify(self, BucketState bucket, bytes rowkey) except -1:
+        """Notify the listeners of a changed row, even if a signal handler raises as the notification begins."""
         if self.interest is not None and len(self.listeners) == 1 and not self.interest.wants(rowkey):
             return 0
-        return self.tell_all(bucket, [rowkey])
+        return self.notify_all(bucket, [rowkey])
 
-    cdef int tell_all(self, BucketState bucket, list rowkeys) except -1:
+    cdef int notify_all(self, BucketState bucket, list rowkeys) except -1:
         try:
             self.core.tell(bucket, rowkeys, True)
         except BaseException:
@@ -294,7 +297,7 @@ cdef class Writer:
         return 0
 
     cdef bytes find(self, BucketState bucket, bytes rowkey, bint keep):
-        """Image of a row, or None.  `keep`: put it into the row cache; pointless for one that is about to be written."""
+        """Return an encoded row, or None. `keep` adds it to the row cache, which is useless before a write."""
         cdef bytes image
         cdef PyObject* found = PyDict_GetItemWithError(bucket.active.rows, rowkey)
         if found != NULL:
@@ -316,7 +319,7 @@ cdef class Writer:
         return image
 
     cdef bytes in_table(self, BucketState bucket, bytes rowkey):
-        """As Bucket.in_table, which is asked itself about long keys and damage."""
+        """Like Bucket.in_table, which handles long keys and corrupt rows."""
         cdef bytes key, value, image
         cdef Py_ssize_t size = PyBytes_GET_SIZE(rowkey)
         if size <= PLAIN_MAX and not bucket.damaged:
@@ -327,7 +330,7 @@ cdef class Writer:
             memcpy(PyBytes_AS_STRING(key) + PREFIX, PyBytes_AS_STRING(rowkey), size)
             try:
                 value = self.seek(key)
-            except Exception:  # of the table: it comes again, and says what is wrong; or from the handler of a signal
+            except Exception:  # a table error recurs below with a proper message; otherwise a signal handler raised
                 (<object>bucket).in_table(rowkey)
                 raise
             if value is None:
@@ -337,16 +340,16 @@ cdef class Writer:
                 return image
         return (<object>bucket).in_table(rowkey)
 
-    # -- the journal
+    # -- the write-ahead log
 
-    cdef int goes_on(self, BucketState bucket, bytes rowkey, uint64_t actor) except -1:
-        """Whether the open run is about this cell."""
+    cdef int continues_run(self, BucketState bucket, bytes rowkey, uint64_t actor) except -1:
+        """Return whether the open run belongs to this cell."""
         return self.tail.run and self.bucket is bucket and self.actor == actor and self.rowkey == rowkey
 
-    cdef uint64_t step_on(self, bytes image, uint64_t seq) except? 0:
+    cdef uint64_t continue_run(self, bytes image, uint64_t seq) except? 0:
         cdef Image row
         parse_kind_of(image, CELL, &row)
-        if not self.stepped(seq, row.cell.p, row.cell.n):
+        if not self.write_step(seq, row.cell.p, row.cell.n):
             return 0
         self.image = image
         return self.tail.next - 1
@@ -355,7 +358,7 @@ cdef class Writer:
         self, BucketState bucket, uint64_t actor, uint64_t seq, bytes rowkey, bytes image, bint step,
         Py_ssize_t* journaled,
     ) except? 0:
-        """Journal the row.  The second step of a cell that comes right after its first opens a run."""
+        """Append the row to the WAL. A cell's second consecutive step opens a run."""
         cdef Buffer out
         cdef Image row
         cdef uint64_t record
@@ -434,11 +437,11 @@ cdef class Writer:
                 continue
             raise error if interrupt is None else interrupt
         try:
-            PyErr_CheckSignals()  # while the lock is free: a handler that came during the sync may write
+            PyErr_CheckSignals()  # before taking the lock: a signal handler may write
         except BaseException as raised:
             early = raised
-        self.lock.take_surely()
-        self.held += 1  # what is ended here is the journal's: an open run may stay open
+        self.lock.take_uninterruptibly()
+        self.held += 1  # this only updates WAL state, so an open run may stay open
         try:
             self.syncing = False
             self.core._syncer = 0
@@ -446,9 +449,9 @@ cdef class Writer:
             if tail.segment is segment:
                 tail.synced_offset = offset
             for found, entries in moved:
-                found.synced = vector_join(found.synced, entries)  # a checkpoint may have come further meanwhile
+                found.synced = vector_join(found.synced, entries)  # a checkpoint may have advanced it meanwhile
             while True:
-                try:  # Python from here on: a signal that came during the sync has its handler called now
+                try:  # this runs Python code, and with it the handler of any signal that arrived during the sync
                     if self.lock.waiting or not (self.each and self.appended.up):
                         self.core.sync_ended()
                     self.core.sync_times.add(_monotonic() - began)
@@ -456,30 +459,31 @@ cdef class Writer:
                 except BaseException as raised:
                     if interrupt is not None:
                         raise
-                    interrupt = raised  # whoever waits has to be told all the same
+                    interrupt = raised  # waiters must still be notified
         finally:
             self.lock.leave()
         if interrupt is not None or early is not None:
             raise early if interrupt is None else interrupt
         return True
 
-    # -- the layer
+    # -- the memtable
 
     cdef int install(
         self, BucketState bucket, str key, uint64_t actor, uint64_t seq, bytes rowkey, bytes before, bytes image,
         Py_ssize_t journaled,
     ) except -1:
-        """Put the row of one event into the active memtable, and advance the clock.  Raises MemoryError."""
-        cdef object who = actor, number = seq  # first: no row may be beyond the clock for lack of memory
+        """Install one event's row in the active memtable, and advance the version vector. Raises MemoryError."""
+        cdef object who = actor, number = seq  # allocate first, so that MemoryError cannot leave a row uncovered
         journaled += self.install_row(bucket, key, actor, seq, rowkey, before, image)
         return self.advance(bucket, who, number, journaled)
 
     cdef Py_ssize_t install_row(
         self, BucketState bucket, str key, uint64_t actor, uint64_t seq, bytes rowkey, bytes before, bytes image
     ) except -1:
-        """Returns the dirty bytes that the row adds beyond its journal record.
+        """Install a row, and return the dirty bytes that it adds on top of its WAL record.
 
-        Raises MemoryError, most likely for the dict of rows, which must not leave a key in their order without a row.
+        Raises MemoryError, most likely when the dict of rows grows. That must not leave a key in `_fresh` without a
+        row.
         """
         cdef LayerState layer = bucket.active
         cdef Image row
@@ -500,7 +504,7 @@ cdef class Writer:
                 raise
         if not bucket.objects.is_empty():
             bucket.objects.installed(key, rowkey, before, image)
-        if not fresh and before is not None:  # the log names a row once for an actor
+        if not fresh and before is not None:  # the log has one entry per row and actor
             parse_context(before, &row)
             layer.unlog_event(context_of(&row, actor), rowkey)
         return ROW_OVERHEAD if fresh else 0
@@ -515,7 +519,7 @@ cdef class Writer:
 
 
 cdef bytes row_of(int way, PlaceState place, argument, uint64_t actor):
-    """The key of the one row that is put."""
+    """Return the key of the one row that an operation writes."""
     cdef bytes rowkey
     if way <= BY_STEP:
         return place.cell(<uint32_t>actor)
@@ -528,7 +532,7 @@ cdef bytes row_of(int way, PlaceState place, argument, uint64_t actor):
 
 
 cdef bytes written(int way, hybrid, uint64_t floor, bytes before, uint64_t actor, uint64_t seq, argument):
-    """The row after the event; `floor` is that of the bucket's stamps."""
+    """Return the row after the event. `floor` is the bucket's stamp floor."""
     cdef uint64_t step
     if way <= BY_STEP:
         if step := simple(argument):
@@ -542,7 +546,7 @@ cdef bytes written(int way, hybrid, uint64_t floor, bytes before, uint64_t actor
 
 
 cdef bytes register_set(hybrid, uint64_t floor, bytes before, uint64_t actor, uint64_t seq, bytes payload):
-    """As datatypes.lwwregister.write."""
+    """Equivalent to datatypes.lwwregister.write."""
     cdef Image row
     cdef Latest latest
     cdef uint64_t after = floor
@@ -560,7 +564,7 @@ cdef bytes register_set(hybrid, uint64_t floor, bytes before, uint64_t actor, ui
 
 
 cdef uint64_t stamp_after(hybrid, uint64_t after) except? 0:
-    """As HybridClock.stamp, which is asked itself where the end of all stamps may be near."""
+    """Like HybridClock.stamp, which handles timestamps near the maximum."""
     cdef object now = hybrid._now_ms
     cdef long long ms = wall() if now is wall_ms else now()
     if ms > MS_NEAR or after > <uint64_t>MS_NEAR << COUNTER_BITS:
@@ -568,14 +572,14 @@ cdef uint64_t stamp_after(hybrid, uint64_t after) except? 0:
     return max(<uint64_t>max(ms, 0) << COUNTER_BITS, after + 1)
 
 
-cdef inline uint64_t sought(dict clock, object actor) except? 0:
-    """An entry of a clock, or 0."""
+cdef inline uint64_t clock_entry(dict clock, object actor) except? 0:
+    """Return an actor's entry in a version vector, or 0."""
     cdef PyObject* found = PyDict_GetItemWithError(clock, actor)
     return 0 if found == NULL else PyLong_AsUnsignedLongLong(<object>found)
 
 
 cdef inline void put_number(Buffer* out, uint64_t value) noexcept nogil:
-    """An unsigned int as MessagePack has it.  Room must have been made."""
+    """Write a MessagePack unsigned int. The space must be reserved."""
     if value < 0x80:
         put_byte(out, <unsigned char>value)
     elif value <= 0xFF:
@@ -593,7 +597,7 @@ cdef inline void put_number(Buffer* out, uint64_t value) noexcept nogil:
 
 
 cdef inline void put_binary(Buffer* out, bytes data) noexcept:
-    """Bytes as MessagePack has them.  Room must have been made."""
+    """Write MessagePack binary data. The space must be reserved."""
     cdef Py_ssize_t size = PyBytes_GET_SIZE(data)
     if size <= 0xFF:
         put_byte(out, 0xC4)
@@ -608,7 +612,7 @@ cdef inline void put_binary(Buffer* out, bytes data) noexcept:
 
 
 cdef inline void put_bits(Buffer* out, uint64_t value, int bits) noexcept nogil:
-    """The greatest byte first."""
+    """Write the low `bits` bits of a value, big-endian."""
     while bits:
         bits -= 8
         put_byte(out, <unsigned char>(value >> bits & 0xFF))
@@ -616,14 +620,14 @@ cdef inline void put_bits(Buffer* out, uint64_t value, int bits) noexcept nogil:
 
 @cython.final
 cdef class StoreLock:
-    """As threading.RLock, but cheaper.  The GIL guards its fields; the system's lock is used only under contention."""
+    """A cheaper threading.RLock. The GIL guards its fields; the system lock is used only under contention."""
 
     cdef PyThread_type_lock inner
-    cdef unsigned long owner  # thread
-    cdef Py_ssize_t holds  # of the owner
-    cdef Py_ssize_t waiting  # threads that have let go of it to wait on a condition
+    cdef unsigned long owner  # thread id
+    cdef Py_ssize_t holds  # the owner's recursion depth
+    cdef Py_ssize_t waiting  # threads that released the lock to wait on a condition
     cdef Py_ssize_t contenders  # threads that wait for `inner`
-    cdef bint inner_held  # for the owner; always, while there are contenders
+    cdef bint inner_held  # `inner` is locked for the owner; always true while there are contenders
     cdef Writer writer
 
     def __cinit__(self):
@@ -643,9 +647,9 @@ cdef class StoreLock:
     cdef bint owned(self) noexcept:
         return self.holds > 0 and self.owner == PyThread_get_thread_ident()
 
-    cdef void take_surely(self) noexcept:
-        """Take it, whatever signals come meanwhile: their handlers run when the caller is done."""
-        if self.take_at_once():
+    cdef void take_uninterruptibly(self) noexcept:
+        """Acquire the lock uninterruptibly. Signal handlers run once the caller is done."""
+        if self.try_take():
             return
         self.contenders += 1
         with nogil:
@@ -653,18 +657,18 @@ cdef class StoreLock:
         self.contenders -= 1
         self.owner, self.holds, self.inner_held = PyThread_get_thread_ident(), 1, True
 
-    cdef inline bint take_at_once(self) noexcept:
-        """False: another thread has it, and `inner` is locked until that one is done."""
+    cdef inline bint try_take(self) noexcept:
+        """Try to acquire the lock. False: another thread owns it, and `inner` is locked until that thread releases."""
         cdef unsigned long me = PyThread_get_thread_ident()
         if self.holds:
             if self.owner == me:
                 self.holds += 1
                 return True
-            if not self.inner_held:  # on behalf of the owner; nobody else can have it
+            if not self.inner_held:  # lock it on behalf of the owner; no other thread can hold it
                 PyThread_acquire_lock_timed(self.inner, 0, 0)
                 self.inner_held = True
             return False
-        if self.contenders:  # one of them may have `inner` already, and wait for the GIL
+        if self.contenders:  # one of them may already hold `inner` and be waiting for the GIL
             if PyThread_acquire_lock_timed(self.inner, 0, 0) != PY_LOCK_ACQUIRED:
                 return False
             self.inner_held = True
@@ -672,8 +676,8 @@ cdef class StoreLock:
         return True
 
     cdef int take(self, long long us) except -1:
-        """Take it within so many microseconds; -1: however long it takes.  False: others have it."""
-        if self.take_at_once():
+        """Acquire the lock within `us` microseconds (-1: no limit). Returns False on timeout."""
+        if self.try_take():
             return True
         self.contenders += 1
         try:
@@ -685,7 +689,7 @@ cdef class StoreLock:
         return True
 
     cdef int wait(self, long long us) except -1:
-        """Wait for it without the GIL.  A signal's handler may run meanwhile, and raise."""
+        """Wait for `inner` without the GIL. A signal handler may run meanwhile, and raise."""
         cdef double end = _monotonic() + us / 1e6
         cdef PyLockStatus status
         while True:
@@ -697,7 +701,7 @@ cdef class StoreLock:
             if us > 0:
                 us = max(<long long>((<double>end - <double>_monotonic()) * 1e6), 0)
 
-    cdef int give(self, Py_ssize_t holds) except -1:
+    cdef int release_holds(self, Py_ssize_t holds) except -1:
         if self.holds < holds or self.owner != PyThread_get_thread_ident():
             raise RuntimeError("cannot release un-acquired lock")
         self.holds -= holds
@@ -719,7 +723,7 @@ cdef class StoreLock:
         return 0
 
     cdef int leave(self) except -1:
-        self.give(1)  # keeps the GIL: whoever comes next counts itself in after this
+        self.release_holds(1)  # keeps the GIL, so the next owner increments `held` only after the line below
         self.writer.held -= 1
         return 0
 
@@ -739,7 +743,7 @@ cdef class StoreLock:
     def release(self):
         self.leave()
 
-    def locked(self):  # conditions of Python 3.14 ask for it
+    def locked(self):  # Python 3.14's Condition needs it
         return self.holds > 0
 
     def __enter__(self):
@@ -757,12 +761,12 @@ cdef class StoreLock:
         if holds == 0:
             raise RuntimeError("cannot release un-acquired lock")
         self.waiting += 1
-        self.give(holds)
+        self.release_holds(holds)
         self.writer.held -= holds
         return holds
 
     def _acquire_restore(self, Py_ssize_t holds):
-        self.take_surely()  # a condition's `wait` gives it back right after, also when ^C has ended that
+        self.take_uninterruptibly()  # the caller of Condition.wait releases the lock next, even after ^C
         self.waiting -= 1
         self.holds = holds
         self.writer.held += <int>holds - 1
@@ -772,24 +776,27 @@ cdef class StoreLock:
 cdef class Growing(HandleState):
     cdef object step_verb  # `_STEP`, once it has been looked up
 
-    cdef inline object stepper(self):
+    cdef inline object step_operation(self):
         if self.step_verb is None:
             self.step_verb = self._STEP
         return self.step_verb
 
     @cython.binding(False)
     def increment(self, n=1):
-        """Add `n`, magnitude up to 2^63 - 1; 0 changes nothing, and a gcounter takes no negative ones.
+        """Add `n`, whose magnitude may be up to 2^63 - 1. 0 changes nothing, and a gcounter rejects negative steps.
 
-        A node's cell holds up to 2^63 - 1 of ups, and as much of downs.  A reset makes room again only when the cell is
-        collected: every member must have the reset, and nothing may have been added here since.  Raises NegativeStep,
-        CounterOverflow, InvalidValue.
+        A node's increments can total 2^63 - 1, and so can its decrements. A reset frees that capacity only once the
+        node's cell is garbage-collected, which requires that every member has the reset and that this node has added
+        nothing since. Raises NegativeStep, CounterOverflow or InvalidValue.
         """
         cdef uint64_t step = simple(n)
-        if step and self._hot is not None and self._hot.unbatched() and self._hot.again(self.bucket, self.located, step, 0):
+        if (
+            step and self._hot is not None and self._hot.unbatched()
+            and self._hot.step_unlocked(self.bucket, self.located, step, 0)
+        ):
             return
         if step:
-            self.put(self.stepper(), self.place(), n)
+            self.put(self.step_operation(), self.place(), n)
         else:
             self._increment(n)
 
@@ -797,18 +804,21 @@ cdef class Growing(HandleState):
 cdef class Stepping(Growing):
     @cython.binding(False)
     def decrement(self, n=1):
-        """Subtract `n`; as `increment`."""
+        """Subtract `n`. Limits and errors are those of `increment`."""
         cdef uint64_t step = simple(n)
-        if step and self._hot is not None and self._hot.unbatched() and self._hot.again(self.bucket, self.located, 0, step):
+        if (
+            step and self._hot is not None and self._hot.unbatched()
+            and self._hot.step_unlocked(self.bucket, self.located, 0, step)
+        ):
             return
         if step:
-            self.put(self.stepper(), self.place(), -n)
+            self.put(self.step_operation(), self.place(), -n)
         else:
             self._decrement(n)
 
 
 cdef inline uint64_t simple(object n) noexcept:
-    """A plain int from 1 to 2^63 - 1; 0 for all that needs a closer look."""
+    """Return `n` if it is an exact int from 1 to 2^63 - 1, or 0 if it needs full validation."""
     cdef int beyond = 0
     cdef long long step
     if type(n) is not int:

@@ -1,4 +1,4 @@
-# Kernels of the change feed.  crdtsync/kernels/pure/feed.py is the contract.
+# Kernels of the change feed. Contract: crdtsync/kernels/pure/feed.py.
 
 from cpython.unicode cimport PyUnicode_DecodeUTF8
 
@@ -28,7 +28,7 @@ cdef inline bint feed_starts(bytes data, bytes prefix) noexcept:
 
 
 cdef Py_ssize_t feed_head(bytes rowkey, bint records) except -1:
-    """Length of the row key's object prefix."""
+    """Return the length of the row key's object prefix."""
     cdef const unsigned char* data = feed_data(rowkey)
     cdef Py_ssize_t size = PyBytes_GET_SIZE(rowkey), at = 0
     cdef const unsigned char* end
@@ -42,7 +42,7 @@ cdef Py_ssize_t feed_head(bytes rowkey, bint records) except -1:
 
 
 cdef object feed_value(const Latest* latest, load):
-    """A payload's value.  Strings of up to 255 bytes, the most common ones, skip the general decoder."""
+    """Decode a payload. Strings of up to 255 bytes, the most common values, skip the general decoder."""
     cdef const unsigned char* at = latest.payload
     if latest.length >= 1 and at[0] == 0xA0 + latest.length - 1 and latest.length <= 32:
         return PyUnicode_DecodeUTF8(<const char*>at + 1, latest.length - 1, NULL)
@@ -52,7 +52,7 @@ cdef object feed_value(const Latest* latest, load):
 
 
 cdef object feed_field(list fields, Py_ssize_t at, const unsigned char* field, Py_ssize_t length):
-    """A field name.  Mostly it is the one that the last record had at this place, whose hash is known."""
+    """Return a field name. If the previous record had the same one here, reuse it along with its cached hash."""
     cdef const char* known
     cdef Py_ssize_t size
     if at < PyList_GET_SIZE(fields):
@@ -69,7 +69,7 @@ cdef object feed_field(list fields, Py_ssize_t at, const unsigned char* field, P
 
 
 cdef Py_ssize_t feed_object(seek, bytes key, Py_ssize_t most, Py_ssize_t size, list rows) except -2:
-    """Append the table's rows under a physical key prefix.  Returns their bytes, or -1 if it cannot read them all."""
+    """Append the table's rows under a physical key prefix. Returns their bytes, or -1 if it cannot read them all."""
     cdef bytes physical, value
     cdef Py_ssize_t taken = 0, key_size, length
     if PyBytes_GET_SIZE(key) >= FEED_LONG_KEY:
@@ -140,12 +140,12 @@ cdef class PrefixFilter:
             self.longest -= 1
 
     cdef int match(self, bytes rowkey, dict found) except -1:
-        """Whether a prefix matches.  Unless `found` is None, the row key is appended there under each that does."""
+        """Return whether a prefix matches. Unless `found` is None, append the row key to it under each match."""
         cdef const unsigned char* data = feed_data(rowkey)
         cdef Py_ssize_t at, size = min(PyBytes_GET_SIZE(rowkey), self.longest)
         cdef uint32_t state = FEED_HASH_START
         cdef bint matched = False
-        if data[0] == 0 or not (self.lengths[0] or self.firsts[data[0]]):  # an empty key has its closing NUL there
+        if data[0] == 0 or not (self.lengths[0] or self.firsts[data[0]]):  # for an empty key, data[0] is its final NUL
             return False
         for at in range(size + 1):
             if self.lengths[at] and self.slots[feed_slot(state)]:
@@ -210,7 +210,7 @@ cdef class PrefixFilter:
             rowkey = <bytes?>rowkeys[index]
             if feed_data(rowkey)[0] == 0 or not feed_starts(rowkey, prefix):
                 continue
-            if head is not None and feed_starts(rowkey, head):  # the rows of an object mostly come together
+            if head is not None and feed_starts(rowkey, head):  # an object's rows are usually adjacent
                 continue
             head = PyBytes_FromStringAndSize(PyBytes_AS_STRING(rowkey), feed_head(rowkey, records))
             if head not in seen:

@@ -1,12 +1,12 @@
-# Objects by name: their places, and handles of them.  crdtsync/kernels/pure/handles.py is the contract.
+# Creation of places and handles from key names. Contract: crdtsync/kernels/pure/handles.py.
 
 cdef extern from *:
     """
-    static CYTHON_INLINE PyObject* unmade(PyObject* kind, PyObject* empty) {
+    static CYTHON_INLINE PyObject* allocate(PyObject* kind, PyObject* empty) {
         return ((PyTypeObject*)kind)->tp_new((PyTypeObject*)kind, empty, NULL);
     }
     """
-    object unmade(object kind, tuple empty)  # an object before its __init__, without the ways of type.__call__
+    object allocate(object kind, tuple empty)  # allocates an object without __init__ or type.__call__
 
 cdef tuple EMPTY = ()
 
@@ -22,9 +22,9 @@ cdef class Places:
 
     def __init__(self, type kind not None, Py_ssize_t most, Py_ssize_t count):
         if not issubclass(kind, PlaceState):
-            raise TypeError("places are made of a subclass of PlaceState")
+            raise TypeError("kind must be a subclass of PlaceState")
         if count < 1:
-            raise ValueError("there must be a slot")
+            raise ValueError("count must be at least 1")
         self.kind = kind
         self.most = most
         self.slots = [None] * count
@@ -46,7 +46,7 @@ cdef class Places:
         prefix = name_prefix(name, code, self.most)
         if prefix is None:
             return None
-        place = <PlaceState>unmade(self.kind, EMPTY)
+        place = <PlaceState>allocate(self.kind, EMPTY)
         place.name = <str>name
         place.fields = EMPTY
         place.code = code
@@ -59,7 +59,7 @@ cdef class Places:
 
 
 cdef inline Py_ssize_t slot_of(object name, bytes code, Py_ssize_t count) except -1:
-    """Where a place is remembered: two types of one name, or the names of a row, are no neighbours by rule."""
+    """Return a place's cache slot. The type byte is added so that two types of one name do not collide."""
     cdef size_t hashed = <size_t>hash(name)
     if PyBytes_GET_SIZE(code):
         hashed += <unsigned char>PyBytes_AS_STRING(code)[0]
@@ -69,11 +69,11 @@ cdef inline Py_ssize_t slot_of(object name, bytes code, Py_ssize_t count) except
 @cython.final
 cdef class Handles:
     cdef object backend
-    cdef Places places  # of counters, which gain by a place that lasts: it remembers its cell
-    cdef Places recent  # of the other types: so few that replacing one does not wait for memory
+    cdef Places places  # for counters, whose places also cache the row key of their cell
+    cdef Places recent  # for other types; small enough to stay in the CPU cache
     cdef Writer writer
     cdef str bucket
-    cdef object kind  # of the last handle
+    cdef object kind  # class of the last handle
     cdef bytes code
 
     def __init__(self, backend, Places places not None):
@@ -93,7 +93,7 @@ cdef class Handles:
         if kind is not self.kind:
             code = kind.CODE
             self.kind, self.code = kind, code
-        handle = <HandleState?>unmade(kind, EMPTY)
+        handle = <HandleState?>allocate(kind, EMPTY)
         if isinstance(handle, Growing):  # its steps rely on `located`
             handle.located = self.places.of(name, code)
         elif is_name(name, self.places.most):
@@ -107,7 +107,7 @@ cdef class Handles:
 
 
 cdef inline int is_name(name, Py_ssize_t most) except -1:
-    """Whether name_prefix accepts it."""
+    """Return whether name_prefix accepts the name."""
     cdef Py_ssize_t size
     if type(name) is not str or not PyUnicode_IS_ASCII(name):
         return name_prefix(name, b"", most) is not None
@@ -140,7 +140,7 @@ def fast_handle(given):
 
 
 cdef Handles handles_of(owner):
-    """The Handles whose `make` is the `_object` of a bucket or a node; None where something else makes its handles."""
+    """Return the Handles whose `make` is a bucket's or node's `_object`, or None if it uses another factory."""
     make = getattr(owner, "_object", None)
     if PyCFunction_CheckExact(make) and PyCFunction_GET_SELF(make) != NULL:
         if type(<object>PyCFunction_GET_SELF(make)) is Handles:
@@ -149,13 +149,13 @@ cdef Handles handles_of(owner):
 
 
 cdef HandleState field_handle(HandleState outer, type kind, bytes code, name):
-    """The handle of an object in a field of a map; None for a name that the slow path must refuse."""
+    """Return the handle of an object in a map's field, or None for a name that the slow path must reject."""
     cdef HandleState handle
     backend = outer._backend
     cdef PlaceState place = place_inside(outer.place(), name, code, backend.depth_max, backend.key_bytes_max)
     if place is None:
         return None
-    handle = <HandleState?>unmade(kind, EMPTY)
+    handle = <HandleState?>allocate(kind, EMPTY)
     handle._backend = backend
     handle.located = place
     handle._hot = outer._hot
@@ -164,12 +164,12 @@ cdef HandleState field_handle(HandleState outer, type kind, bytes code, name):
 
 
 cdef PlaceState place_inside(PlaceState outer, field, bytes code, Py_ssize_t depth_max, Py_ssize_t most):
-    """As Place.inside, but None instead of an error."""
+    """Like Place.inside, but return None instead of raising."""
     cdef bytes level = field_prefix(outer.prefix, field, most)
     cdef PlaceState place
     if level is None or len(outer.fields) >= depth_max:
         return None
-    place = <PlaceState>unmade(type(outer), EMPTY)
+    place = <PlaceState>allocate(type(outer), EMPTY)
     place.name = outer.name
     place.fields = outer.fields + (field,)
     place.code = code
@@ -177,7 +177,7 @@ cdef PlaceState place_inside(PlaceState outer, field, bytes code, Py_ssize_t dep
     place.levels = (level,) + outer.levels
     place._actor = -1
     place._cell = b""
-    # Only text and bytes are in them.  A batch holds thousands, which the garbage collector need not traverse.
+    # These hold only str and bytes. A batch has thousands, which the garbage collector need not traverse.
     PyObject_GC_UnTrack(<void*>place.fields)
     PyObject_GC_UnTrack(<void*>place.levels)
     PyObject_GC_UnTrack(<void*>place)
@@ -185,7 +185,7 @@ cdef PlaceState place_inside(PlaceState outer, field, bytes code, Py_ssize_t dep
 
 
 cdef bytes field_prefix(bytes prefix, field, Py_ssize_t most):
-    """What the row keys of one field of the map `prefix` start with; None for an invalid field name."""
+    """Return the row key prefix of one field of the map `prefix`, or None for an invalid field name."""
     cdef const char* text
     cdef Py_ssize_t size = 0
     if type(field) is not str:

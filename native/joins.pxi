@@ -1,13 +1,13 @@
-# The join of two images of one row.
+# The join of two versions of a row. Contract: crdtsync/kernels/pure/joins.py.
 
 
 def row_join(bytes current, bytes incoming not None, dict clock not None, ids):
-    """The joined image, or None when nothing changes."""
+    """Return the joined row, or None if nothing changes."""
     return join_one(current, incoming, clock, ids)
 
 
 def rows_join(list current not None, list incoming not None, dict clock not None, ids):
-    """`row_join` over two lists of equal length."""
+    """Apply `row_join` to two lists of equal length."""
     cdef Py_ssize_t number, count = PyList_GET_SIZE(incoming)
     cdef list joined
     cdef object row
@@ -22,7 +22,7 @@ def rows_join(list current not None, list incoming not None, dict clock not None
 
 
 def row_mend(bytes current, bytes incoming not None, ids):
-    """The join by contexts and bodies alone, for repair; always an image."""
+    """Join two rows without consulting a version vector, for repair. Always returns a row."""
     cdef Image cur, inc
     parse(incoming, &inc)
     if current is None:
@@ -32,7 +32,7 @@ def row_mend(bytes current, bytes incoming not None, ids):
 
 
 def row_conflict(bytes current not None, bytes incoming not None):
-    """Whether both are registers and neither side had seen the other's winning write."""
+    """Return whether both rows are registers and neither side had seen the other's winning write."""
     cdef Image cur, inc
     parse(current, &cur)
     parse(incoming, &inc)
@@ -54,7 +54,7 @@ cdef object join_one(bytes current, bytes incoming, dict clock, object ids):
 
 
 cdef object join_parsed(bytes current, bytes incoming, dict clock, object ids, Image* cur, Image* inc):
-    """`row_join`; when it gives an image, `inc` is the incoming row, and `cur` the current one if there is any."""
+    """Implement `row_join`. If it returns a row, `inc` is the parsed incoming row and `cur` the current one, if any."""
     cdef uint64_t seen = 0
     cdef object joined
     if incoming is None:
@@ -77,7 +77,7 @@ cdef object join_parsed(bytes current, bytes incoming, dict clock, object ids, I
 
 
 cdef bytes join_images(bytes current, const Image* cur, const Image* inc, dict clock, object ids):
-    """The joined image; `current` itself when nothing changes."""
+    """Return the joined row, or `current` itself if nothing changes."""
     cdef Buffer out
     cdef Cell cell
     cdef const Image* winner
@@ -138,12 +138,12 @@ cdef inline void put_live(Buffer* out, const Walk* dot) noexcept nogil:
 
 
 cdef int join_live(Buffer* out, const Image* cur, const Image* inc, dict clock) except -1:
-    """Keep a dot that both have, or that the other side has not seen: add wins.  At most one of an actor survives."""
+    """Keep each dot that both sides have or that the other has not seen (add wins). At most one per actor survives."""
     cdef Walk mine = walk_live(cur), theirs = walk_live(inc)
     cdef Walk known = walk_context(cur), seen = walk_context(inc)
     cdef Py_ssize_t at = out.size
     cdef int width = varint_size(cur.lives + inc.lives)
-    cdef uint64_t count = 0, told
+    cdef uint64_t count = 0, covered
     cdef bint more_mine = step(&mine), more_theirs = step(&theirs), both
     out.size += width
     while more_mine or more_theirs:
@@ -161,8 +161,8 @@ cdef int join_live(Buffer* out, const Image* cur, const Image* inc, dict clock) 
             more_mine = step(&mine)
         else:
             if theirs.seq > seek(&known, theirs.actor):
-                seq_at(clock, theirs.actor, &told)
-                if theirs.seq > told:
+                seq_at(clock, theirs.actor, &covered)
+                if theirs.seq > covered:
                     put_live(out, &theirs)
                     count += 1
             more_theirs = step(&theirs)
@@ -171,7 +171,7 @@ cdef int join_live(Buffer* out, const Image* cur, const Image* inc, dict clock) 
 
 
 cdef int beats(const Latest* theirs, const Latest* mine, object ids) except -1:
-    """Whether their write wins: by stamp, then by actor id, which is the same on every replica."""
+    """Return whether their write wins: by timestamp, then by actor id, which is the same on every replica."""
     if theirs.stamp != mine.stamp:
         return theirs.stamp > mine.stamp
     if theirs.actor == mine.actor:
@@ -180,7 +180,7 @@ cdef int beats(const Latest* theirs, const Latest* mine, object ids) except -1:
 
 
 cdef int join_cells(Cell* out, const Cell* cur, const Cell* inc) except -1:
-    """The owner's part with the greater seq, the base with the greater base_seq; on ties the greater of each."""
+    """Take the counts with the greater seq and the base with the greater base_seq; on ties, the maximum of each."""
     if cur.owner != inc.owner:
         raise ValueError(f"cell owners differ: {cur.owner} and {inc.owner}")
     out[0] = cur[0]
@@ -192,6 +192,6 @@ cdef int join_cells(Cell* out, const Cell* cur, const Cell* inc) except -1:
         out.base_seq, out.base_p, out.base_n = inc.base_seq, inc.base_p, inc.base_n
     elif inc.base_seq == cur.base_seq:
         out.base_p, out.base_n = max(cur.base_p, inc.base_p), max(cur.base_n, inc.base_n)
-    if out.base_seq < out.start:  # a base from an earlier incarnation does not count
+    if out.base_seq < out.start:  # the base predates the cell's re-creation
         out.base_seq = out.base_p = out.base_n = 0
     return 0

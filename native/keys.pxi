@@ -1,4 +1,4 @@
-# Row keys: their grammar, and the keys column of a part.
+# The grammar of row keys, and the keys column of a chunk. Contract: crdtsync/kernels/pure/keys.py.
 
 cdef enum:
     ROW_KEY_MAX = 65536 + 1024
@@ -8,7 +8,7 @@ cdef enum:
 
 
 def keys_pack(list keys not None, dict positions not None):
-    """The keys column alone, cell tails turned into positions."""
+    """Pack only a keys column, with the actors of cells mapped to positions."""
     cdef Buffer out
     cdef bytes key, moved, previous = b""
     open_buffer(&out)
@@ -23,7 +23,7 @@ def keys_pack(list keys not None, dict positions not None):
 
 
 def keys_unpack(Py_ssize_t count, bytes keys not None, actors):
-    """The keys of a column without images, checked; positions kept as they are."""
+    """Validate and unpack a keys column that has no rows, with actor positions unchanged."""
     cdef Cursor cursor = over(keys, 0)
     cdef bytes key = b""
     cdef list out = []
@@ -40,7 +40,7 @@ def keys_unpack(Py_ssize_t count, bytes keys not None, actors):
 
 
 def keys_remap(list keys not None, list mapping not None):
-    """Keys with the positions in cell tails turned into local indexes."""
+    """Map the actor positions in the row keys of cells to local indexes."""
     cdef bytes key
     cdef list out = []
     for key in keys:
@@ -49,7 +49,7 @@ def keys_remap(list keys not None, list mapping not None):
 
 
 def keys_named(list keys not None, dict names not None):
-    """Positions of the row keys whose name is empty, or is among `names` (UTF-8)."""
+    """Return the indexes of the row keys whose name is empty or in `names` (UTF-8)."""
     cdef list found = []
     cdef Py_ssize_t number
     cdef bytes key
@@ -71,14 +71,14 @@ def keys_named(list keys not None, dict names not None):
 
 
 cdef struct Place:
-    # What a checked row key says.
-    int kind  # that its row must have
-    Py_ssize_t at  # of its type byte
-    Py_ssize_t fields  # around the object
+    # A parsed row key.
+    int kind  # the kind that its row must have
+    Py_ssize_t at  # offset of the type byte
+    Py_ssize_t fields  # number of enclosing fields
 
 
 def name_prefix(name, bytes code not None, Py_ssize_t most):
-    """The prefix of an object's row keys; None when the name may not be one."""
+    """Return the prefix of an object's row keys, or None for an invalid name."""
     cdef const char* text
     cdef Py_ssize_t size = 0, more = PyBytes_GET_SIZE(code)
     cdef bytes prefix
@@ -100,7 +100,7 @@ def name_prefix(name, bytes code not None, Py_ssize_t most):
 
 
 cdef int check_key(bytes key) except -1:
-    """The row kind that a key is made for.  ValueError when it does not follow the grammar."""
+    """Validate a row key and return the kind that its row must have. Raises ValueError."""
     cdef Place place
     if key is None:
         raise TypeError("row key must be bytes")
@@ -109,7 +109,7 @@ cdef int check_key(bytes key) except -1:
 
 
 cdef int place_key(const unsigned char* data, Py_ssize_t size, Place* place) except -1:
-    """Check a key.  ValueError when it does not follow the grammar."""
+    """Validate and parse a row key. Raises ValueError."""
     cdef Py_ssize_t at, tail
     cdef int kind
     cdef bint fits
@@ -164,7 +164,7 @@ cdef inline int kind_of_type(unsigned char letter) noexcept nogil:
 
 
 cdef Py_ssize_t check_name(const unsigned char* data, Py_ssize_t size, Py_ssize_t at, Py_ssize_t least) except -1:
-    """Check the name or field at `at`; the offset after its NUL."""
+    """Validate the name or field at `at`, and return the offset after its NUL."""
     cdef const unsigned char* end = NULL
     cdef Py_ssize_t length
     if at < size:
@@ -178,7 +178,7 @@ cdef Py_ssize_t check_name(const unsigned char* data, Py_ssize_t size, Py_ssize_
 
 
 cdef bint is_utf8(const unsigned char* at, const unsigned char* end) noexcept nogil:
-    """Strict UTF-8: no overlong form, no surrogate, nothing beyond U+10FFFF."""
+    """Check for strict UTF-8: no overlong form, no surrogate, nothing above U+10FFFF."""
     cdef unsigned char lead, low, high
     cdef int more
     while at < end:
@@ -215,7 +215,7 @@ cdef bint is_utf8(const unsigned char* at, const unsigned char* end) noexcept no
 
 
 cdef uint64_t cell_tail(bytes key) except? 0:
-    """The actor in the key of a cell."""
+    """Return the actor in a cell's row key."""
     if key is None:
         raise TypeError("row key must be bytes")
     if PyBytes_GET_SIZE(key) < TAIL:
@@ -228,7 +228,7 @@ cdef inline uint64_t tail_at(const unsigned char* tail) noexcept nogil:
 
 
 cdef bytes moved_key(bytes key, bint cell, object positions):
-    """The key with the actor of a cell's tail turned into its position."""
+    """Return the key with a cell's actor mapped to its position."""
     cdef uint64_t place
     cdef bytes moved
     cdef unsigned char* tail
@@ -247,7 +247,7 @@ cdef bytes moved_key(bytes key, bint cell, object positions):
 
 
 cdef inline int position(object positions, uint64_t actor, uint64_t* place) except -1:
-    """Where `actor` goes, in a dict or a list.  ValueError when it goes nowhere."""
+    """Look up the position of `actor` in a dict or a list. Raises ValueError if it has none."""
     cdef PyObject* found = NULL
     if type(positions) is list:
         if actor < <uint64_t>PyList_GET_SIZE(positions):
@@ -276,7 +276,7 @@ cdef int append_key(Buffer* out, bytes previous, bytes key) except -1:
 
 
 cdef bytes next_key(Cursor* cursor, bytes previous):
-    """The key at the cursor, as it stands."""
+    """Return the unvalidated key at the cursor."""
     cdef uint64_t rest, shared = next_lengths(cursor, PyBytes_GET_SIZE(previous), &rest)
     cdef bytes key
     key = PyBytes_FromStringAndSize(NULL, <Py_ssize_t>(shared + rest))
@@ -287,7 +287,7 @@ cdef bytes next_key(Cursor* cursor, bytes previous):
 
 
 cdef uint64_t next_lengths(Cursor* cursor, Py_ssize_t previous, uint64_t* rest) except? 0:
-    """Bytes that the key at the cursor shares with the one before, of `previous` bytes, and bytes that follow."""
+    """Return how many bytes the next key shares with the previous one, of `previous` bytes. Sets `rest`."""
     cdef Py_ssize_t start = cursor.at
     cdef uint64_t shared
     take(cursor, &shared)

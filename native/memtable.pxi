@@ -1,13 +1,13 @@
-# Rows looked up in layers, and put into one, column by column.  crdtsync/kernels/pure/memtable.py is the contract.
+# Batched memtable lookups and inserts. Contract: crdtsync/kernels/pure/memtable.py.
 
 
-cdef class _Sought:
-    # Some rows that are looked for in layers, together.
+cdef class _LookupBatch:
+    # A batch of row keys that are looked up in the layers together.
     cdef Buffer data  # their keys
     cdef Py_ssize_t ends[DICT_PROBES + 1]
     cdef Py_hash_t hashes[DICT_PROBES]
-    cdef PyObject* keys[DICT_PROBES]  # held; NULL: the row key is no object yet
-    cdef PyObject* images[DICT_PROBES]  # held; NULL: no layer has it
+    cdef PyObject* keys[DICT_PROBES]  # owned references; NULL: the row key has no Python object yet
+    cdef PyObject* images[DICT_PROBES]  # owned references; NULL: no layer has the row
     cdef int levels[DICT_PROBES]  # which layer has it
     cdef Py_ssize_t count
 
@@ -28,7 +28,7 @@ cdef class _Sought:
     cdef inline int add(
         self, const unsigned char* name, Py_ssize_t size, bytes code, const unsigned char* tail, Py_ssize_t more
     ) except -1:
-        """One more, under name NUL code tail.  There is room for `DICT_PROBES`."""
+        """Add the row key (name, NUL, code, tail). The batch holds up to `DICT_PROBES` keys."""
         cdef Py_ssize_t start = self.data.size, middle = PyBytes_GET_SIZE(code), number = self.count
         reserve(&self.data, size + 1 + middle + more)
         put_bytes(&self.data, name, size)
@@ -50,7 +50,7 @@ cdef class _Sought:
         return self.ends[number + 1] - self.ends[number]
 
     cdef inline bytes key(self, Py_ssize_t number):
-        """The row key as an object: the one that a layer has, or a new one."""
+        """Return the row key as an object, reusing a layer's if there is one."""
         if self.keys[number] == NULL:
             key = PyBytes_FromStringAndSize(<const char*>self.text(number), self.size(number))
             Py_INCREF(key)
@@ -58,12 +58,12 @@ cdef class _Sought:
         return <bytes><object>self.keys[number]
 
     cdef inline bytes image(self, Py_ssize_t number):
-        """What was found: an image, None: a row that is known to be absent; None, too, for a row that no layer has."""
+        """Return the row that was found, or None if it is known to be absent or is in no layer."""
         cdef bytes found = None if self.images[number] == NULL else <object>self.images[number]
         return found
 
     cdef int find(self, tuple layers) except -1:
-        """Look for all of them: the first layer that has one counts."""
+        """Look up all keys. The first layer that has a key wins."""
         cdef unsigned char left[DICT_PROBES]
         cdef const dict_entry* entries[DICT_PROBES]
         cdef const dict_entry* entry
@@ -178,7 +178,7 @@ def layer_put(
                 if old is not None:
                     origin[key] = old
                 fresh.append(key)
-            except BaseException:  # for want of memory: it is tried again, and must be fresh then, too
+            except BaseException:  # out of memory: the retry must see the row as new again
                 del rows[key]
                 raise
         if cached:
@@ -186,7 +186,7 @@ def layer_put(
 
 
 cdef int hint_rows(dict rows, list keys, Py_ssize_t first, Py_ssize_t last) except -1:
-    """These keys are about to be looked up."""
+    """Prefetch the dict entries of keys that are about to be looked up."""
     cdef Py_hash_t hashes[DICT_PROBES]
     cdef unsigned char which[DICT_PROBES]
     cdef const dict_entry* entries[DICT_PROBES]
@@ -215,13 +215,13 @@ def layer_note(LayerState layer not None, list keys not None, list images not No
 
 
 cdef struct LogEnd:
-    # The log that the last entry went into.
+    # The actor's log that received the last entry.
     PyObject* log  # a dict that the layer holds, or NULL
     uint64_t actor
 
 
 cdef int note_dots(LayerState layer, LogEnd* end, bytes key, bytes image, bytes old) except -1:
-    """Log those maximal events of a row that are none of the old one's."""
+    """Log the row's maximal events, except those that the old version had."""
     cdef Image row, known
     cdef Walk walk
     parse(image, &row)

@@ -1,4 +1,4 @@
-# A hash index of a memtable's row keys by key name.  It finds the rows of one key without sorting the memtable.
+# A hash index of a memtable's row keys by key name. It finds the rows of one key without sorting the memtable.
 #
 # It is built on demand from LayerState._fresh, which only grows, so writes pay nothing for it.
 
@@ -25,7 +25,7 @@ cdef class _NameIndex:
         PyMem_Free(self.slots)
 
     cdef int collect(self, bytes prefix, uint32_t hashed, Py_ssize_t most, list found) except -1:
-        """Append the row keys that start with `prefix`.  False: its key name has more than `most` rows."""
+        """Append the row keys that start with `prefix`. False: its key name has more than `most` rows."""
         cdef NameSlot* slot
         cdef uint32_t at, left
         cdef bytes rowkey
@@ -57,7 +57,7 @@ cdef class _NameIndex:
         while self.indexed < count:
             rowkey = <bytes?>self.keys[self.indexed]
             size = name_size(rowkey)
-            if slot == NULL or not self.is_named(slot, text_of(rowkey), size):  # a record's rows come together
+            if slot == NULL or not self.is_named(slot, text_of(rowkey), size):  # a record's rows are adjacent
                 if 2 * self.names >= self.mask:
                     self.grow()
                 hashed = <uint32_t>bytes_hash(text_of(rowkey), size)
@@ -75,7 +75,7 @@ cdef class _NameIndex:
         return starts_with(text_of(<bytes>rowkey), PyBytes_GET_SIZE(<bytes>rowkey), name, size)
 
     cdef NameSlot* slot_of(self, const unsigned char* name, Py_ssize_t size, uint32_t hashed) noexcept:
-        """The slot of a name, or the free one that it would take."""
+        """Return the slot of a name, or the free slot that it would take."""
         cdef size_t at = hashed & self.mask
         while self.slots[at].count:
             if self.slots[at].hash == hashed and self.is_named(self.slots + at, name, size):
@@ -112,7 +112,7 @@ cdef inline const unsigned char* text_of(bytes data) noexcept:
 
 
 cdef inline Py_ssize_t name_size(bytes rowkey) noexcept:
-    """Length of the key name with its NUL.  Python ends all bytes with a NUL, so there always is one."""
+    """Return the length of the key name with its NUL. Python terminates all bytes with a NUL, so there is one."""
     return <Py_ssize_t>strlen(PyBytes_AS_STRING(rowkey)) + 1
 
 

@@ -1,16 +1,16 @@
-# The object cache.  crdtsync/kernels/pure/objects.py is the contract.
+# The object cache. Contract: crdtsync/kernels/pure/objects.py.
 #
-# A *packed key* is one immutable bytes: all rows of one key in order, tombstones included.  Each row is the length of
-# its tail (the row key without the name and its NUL), the length of its image, the tail and the image.
+# A *packed key* is one bytes object with all rows of one key in order, tombstones included. Each row is the length of
+# its tail (the row key without the name and its NUL), the length of the encoded row, the tail and the encoded row.
 
 cdef enum:
     OBJECT_ROWS_MAX = 512
     OBJECT_BYTES_MAX = 65536
     ROW_HEAD = 8  # two lengths
-    ENTRY_OVERHEAD = 200  # bytes, about, that Python needs for an entry besides its name and rows
+    ENTRY_OVERHEAD = 200  # approximate bytes that Python needs for an entry besides its name and rows
     VALUE_OVERHEAD = 60
-    UNREAD_WRITES_MAX = 32  # rows written to an entry that nobody reads, after which it is dropped
-    ORDERED_KEY_MAX = 495  # storage.table.PREFIX + STEM: longer table keys are not in the order of their row keys
+    UNREAD_WRITES_MAX = 32  # an entry is dropped after this many writes without a read
+    ORDERED_KEY_MAX = 495  # PREFIX + STEM of storage.table.encoding: longer keys are not in row key order
 
 
 cdef struct Rows:
@@ -44,7 +44,7 @@ cdef inline bint next_row(Rows* rows) noexcept nogil:
 
 
 cdef Rows rows_under(bytes packed, const unsigned char* prefix, Py_ssize_t size) noexcept:
-    """A walk over the rows whose tails start with `prefix`."""
+    """Return a walk over the rows whose tails start with `prefix`."""
     cdef Rows rows = walk_rows(packed), found = rows
     cdef bint inside = False
     if size == 0:
@@ -78,7 +78,7 @@ cdef inline void set_row(
 
 
 cdef bytes with_row(bytes packed, bytes rowkey, bytes image):
-    """A packed key with one row added, replaced or (image None) removed; None when it becomes too large."""
+    """Return a packed key with one row added, replaced or (image None) removed, or None if it gets too large."""
     cdef Rows rows = walk_rows(packed)
     cdef Py_ssize_t skip = name_size(rowkey)
     cdef const unsigned char* start = rows.at
@@ -116,13 +116,13 @@ cdef Py_ssize_t row_count(bytes packed) noexcept:
 
 
 cdef inline Rows rows_of(bytes packed, bytes prefix) noexcept:
-    """A walk over the rows whose row keys start with `prefix`."""
+    """Return a walk over the rows whose row keys start with `prefix`."""
     cdef Py_ssize_t skip = name_size(prefix)
     return rows_under(packed, text_of(prefix) + skip, PyBytes_GET_SIZE(prefix) - skip)
 
 
 cdef list unpacked(bytes packed, bytes prefix, bytes after, Py_ssize_t limit):
-    """Up to `limit` rows that start with `prefix` and sort after `after`."""
+    """Return up to `limit` rows that start with `prefix` and sort after `after`."""
     cdef bytes head = prefix[: name_size(prefix)]
     cdef Rows rows = rows_of(packed, prefix)
     cdef list found = []
@@ -142,7 +142,7 @@ cdef inline bytes joined(bytes head, const unsigned char* tail, Py_ssize_t size)
 
 
 cdef str name_of(bytes rowkey):
-    """The key name that a row key or prefix starts with; None for a system row, and where the name does not end."""
+    """Return the key name that a row key or prefix starts with; None for a system row or an unterminated name."""
     cdef Py_ssize_t size = name_size(rowkey)
     if size == 1 or size > PyBytes_GET_SIZE(rowkey):
         return None
@@ -150,7 +150,7 @@ cdef str name_of(bytes rowkey):
 
 
 cdef Py_ssize_t type_offset(bytes rowkey) noexcept:
-    """Offset of the type byte of the innermost object; the key's length where there is none."""
+    """Return the offset of the innermost object's type byte, or the key's length if there is none."""
     cdef Py_ssize_t at = name_size(rowkey), size = PyBytes_GET_SIZE(rowkey)
     while at < size and text_of(rowkey)[at] == c"m":
         at += strlen(PyBytes_AS_STRING(rowkey) + at) + 1
@@ -184,10 +184,10 @@ cdef class _Cached:
     cdef str name
     cdef bytes packed  # None: too large; remembering that saves reading it again
     cdef Py_ssize_t position  # in ObjectCache.ring
-    cdef bint used  # since the hand last passed
+    cdef bint used  # since the CLOCK hand last passed
     cdef int writes  # since it was last read
-    cdef int value_bytes  # memory, about, that `value` takes; 0: there is none
-    cdef object value  # of the key's lwwregister, decoded; immutable
+    cdef int value_bytes  # approximate size of `value`; 0: no value is cached
+    cdef object value  # the decoded, immutable value of the key's lwwregister
 
     cdef inline Py_ssize_t weight(self) noexcept:
         cdef Py_ssize_t rows = 0 if self.packed is None else PyBytes_GET_SIZE(self.packed)
@@ -205,7 +205,7 @@ cdef class ObjectCache:
     cdef Py_ssize_t hand
     cdef object open_cursor
     cdef object table_error
-    cdef object snapshot  # that `cursor` belongs to
+    cdef object snapshot  # the snapshot that `cursor` belongs to
     cdef object cursor
     cdef bint loading  # the cursor is in use: a finalizer that reads meanwhile must not move it
 
@@ -240,7 +240,7 @@ cdef class ObjectCache:
         return <_Cached>found
 
     cdef int keep_value(self, _Cached entry, value, Py_ssize_t size) except -1:
-        """`value` is what the entry's register holds."""
+        """Cache `value`, the decoded value of the entry's register."""
         if entry.value_bytes or self.entries.get(entry.name) is not entry:  # a finalizer has read meanwhile
             return 0
         entry.value, entry.value_bytes = value, VALUE_OVERHEAD + <int>size
@@ -248,9 +248,9 @@ cdef class ObjectCache:
         return self.evict(0)
 
     cdef bytes get(self, BucketState bucket, str name, bint reading):
-        """The packed rows of a key, under the store's lock.  None: take the slow path.
+        """Return the packed rows of a key, or None if the slow path is needed. Needs the store's lock.
 
-        Without `reading` the key is about to be written and may well be new; its absence is not worth keeping.
+        Without `reading`, the key is about to be written and may well be new, so its absence is not cached.
         """
         cdef _Cached entry = self.lookup(bucket, name)
         cdef bytes packed, head
@@ -265,14 +265,14 @@ cdef class ObjectCache:
             packed = self.load(bucket, head, reading, &large)
             if large or (packed is not None and (reading or PyBytes_GET_SIZE(packed))):
                 self.add(bucket, name, packed)
-        except self.table_error:  # the slow path meets it again, and reports it
+        except self.table_error:  # the slow path hits the error again and reports it
             return None
         finally:
             self.loading = False
         return packed
 
     cdef bytes load(self, BucketState bucket, bytes head, bint reading, bint* large):
-        """Merge a key's rows from the memtables and the table.  None: too large, a long row key, or damage."""
+        """Merge a key's rows from the memtables and the table. None: too large, a long row key, or corruption."""
         cdef list keys = []
         cdef uint32_t hashed = <uint32_t>bytes_hash(text_of(head), name_size(head))
         cdef Merge merge
@@ -299,7 +299,7 @@ cdef class ObjectCache:
             close_buffer(&merge.out)
 
     cdef int merge_table(self, BucketState bucket, bytes head, bint reading, list keys, Merge* merge) except -1:
-        """Merge the table's rows with the memtables' `keys`, up to the table's last row.  False: give up."""
+        """Merge the table's rows with the memtables' `keys`, up to the table's last row. False: cannot be cached."""
         cdef bytes start = PyBytes_FromStringAndSize(NULL, PREFIX + merge.skip), key, value
         cdef Py_ssize_t size, length, skip = PREFIX + merge.skip
         big32(<unsigned char*>PyBytes_AS_STRING(start), <uint32_t>bucket.number)
@@ -331,7 +331,7 @@ cdef class ObjectCache:
                 return False
         return True
 
-    # -- bounding
+    # -- eviction
 
     cdef int add(self, BucketState bucket, str name, bytes packed) except -1:
         cdef _Cached entry = _Cached.__new__(_Cached)
@@ -371,13 +371,13 @@ cdef class ObjectCache:
         self.size -= entry.weight()
         return 0
 
-    # -- following writes
+    # -- write-through
 
     cdef inline bint is_empty(self) noexcept:
         return self.size == 0 and PyDict_GET_SIZE(self.set_sizes) == 0
 
     cdef void installed(self, str name, bytes rowkey, bytes before, bytes image) noexcept:
-        """A row has changed in the active memtable; `name` is its key's, or None where the caller does not have it.
+        """Update the cache for a row that changed in the active memtable. `name` is its key name, or None if unknown.
 
         No Python code may run between that change and this call.
         """
@@ -386,7 +386,7 @@ cdef class ObjectCache:
                 self.update_rows(name_of(rowkey) if name is None else name, rowkey, image)
             if PyDict_GET_SIZE(self.set_sizes):
                 self.update_size(rowkey, before, image)
-        except BaseException:  # no memory: an empty cache is exact, too
+        except BaseException:  # out of memory: an empty cache is consistent too
             self.clear()
 
     cdef int update_rows(self, str name, bytes rowkey, bytes image) except -1:
@@ -430,7 +430,7 @@ cdef struct Merge:
 cdef int merge_layers(
     BucketState bucket, list keys, const unsigned char* until, Py_ssize_t size, Merge* merge
 ) except -1:
-    """Merge the memtables' rows up to the row key `until` (NULL: all); whether one of them has that very key."""
+    """Merge the memtables' rows up to the row key `until` (NULL: all). Returns whether one has exactly that key."""
     cdef bytes rowkey, image
     cdef PyObject* found
     cdef int order = -1

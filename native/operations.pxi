@@ -1,8 +1,8 @@
-# Local operations: the new image of a row after event (actor, seq).
+# Local operations: the new row after the event (actor, seq). Contract: crdtsync/kernels/pure/operations.py.
 
 
 def presence_add(bytes image, actor, seq):
-    """The element is in: the new dot replaces the live dots that were observed."""
+    """Add the element. The new dot replaces all observed live dots."""
     return present(image, index(actor), u64(seq))
 
 
@@ -22,7 +22,7 @@ cdef bytes present(bytes image, uint64_t who, uint64_t event):
 
 
 def presence_remove(bytes image not None, actor, seq):
-    """The element is out.  A removal is an event with its own dot; without one it would be filtered as seen."""
+    """Remove the element. The removal needs its own dot, or peers would filter it out as already seen."""
     cdef Image row
     cdef Buffer out
     cdef uint64_t who = index(actor), event = u64(seq)
@@ -37,7 +37,7 @@ def presence_remove(bytes image not None, actor, seq):
 
 
 def values_set(bytes image, actor, seq, bytes payload):
-    """One value in the place of all that were observed; None clears."""
+    """Replace all observed values with one, or with none if `payload` is None."""
     cdef Image row
     cdef Buffer out
     cdef uint64_t who = index(actor), event = u64(seq)
@@ -60,7 +60,7 @@ def values_set(bytes image, actor, seq, bytes payload):
 
 
 def latest_set(bytes image, actor, seq, stamp, bytes payload, expiry=0):
-    """A write under `stamp`; payload None deletes.  `expiry` 0: never.  The caller sees to it that the stamp is new."""
+    """Write a register at `stamp`, which the caller must make new. Payload None deletes; `expiry` 0 means never."""
     cdef Image row
     cdef Latest latest
     latest.stamp = u64(stamp)
@@ -80,7 +80,7 @@ def latest_set(bytes image, actor, seq, stamp, bytes payload, expiry=0):
 
 
 def cell_add(bytes image, actor, seq, p, n):
-    """The owner adds `p` up and `n` down.  OverflowError when either sum would pass 2^63 - 1."""
+    """Add `p` increments and `n` decrements to the owner's cell. Raises OverflowError above 2^63 - 1."""
     cdef uint64_t up = u64(p), down = u64(n)
     return cell_moved(image, index(actor), u64(seq), up, down)
 
@@ -104,7 +104,7 @@ cdef bytes cell_moved(bytes image, uint64_t who, uint64_t event, uint64_t up, ui
 
 
 def cell_at(bytes image not None, actor, seq, p, n):
-    """The owner's cell after steps that have brought it to `p` and `n`, the last of them the event (actor, seq)."""
+    """Set the totals of the owner's cell to `p` and `n`, after steps of which the last was (actor, seq)."""
     cdef Image row
     cdef uint64_t up = u64(p), down = u64(n), who = index(actor), event = u64(seq)
     before_event(image, CELL, who, event, &row)
@@ -119,7 +119,7 @@ def cell_at(bytes image not None, actor, seq, p, n):
 
 
 def cell_reset(bytes image not None, actor, seq):
-    """The base becomes what `actor` has observed, so increments that it had not seen survive."""
+    """Set the cell's base to what `actor` has observed, so that concurrent increments survive."""
     cdef Image row
     cdef uint64_t who = index(actor), event = u64(seq)
     before_event(image, CELL, who, event, &row)
@@ -132,7 +132,7 @@ def cell_reset(bytes image not None, actor, seq):
 
 
 cdef inline uint64_t index(object actor) except? 0:
-    """An actor argument."""
+    """Validate and convert an actor argument."""
     cdef uint64_t value = u64(actor)
     if value > ACTOR_MAX:
         raise OverflowError("actor does not fit in 32 bits")
@@ -140,7 +140,7 @@ cdef inline uint64_t index(object actor) except? 0:
 
 
 cdef int before_event(bytes image, int kind, uint64_t actor, uint64_t seq, Image* row) except -1:
-    """Parse the row (None: an empty one) and see that the event comes after all that it has seen."""
+    """Parse the row (None: an empty one) and check that the event follows everything that it has seen."""
     if image is None:
         empty_image(row, kind)
     else:
@@ -151,13 +151,13 @@ cdef int before_event(bytes image, int kind, uint64_t actor, uint64_t seq, Image
 
 
 cdef int begin(Buffer* out, const Image* row, uint64_t actor, uint64_t seq, Py_ssize_t more) except -1:
-    """Write the kind and the context with the event in its place, and make room for `more` bytes of body."""
+    """Write the kind and the context including the event, and reserve `more` bytes for the body."""
     cdef Walk walk = walk_context(row)
     cdef const unsigned char* head = row.context
     cdef const unsigned char* tail = row.context
     cdef uint64_t events = row.events + 1
     reserve(out, row.body - row.context + 4 * VARINT_MAX + more)
-    if row.events <= 1 and (not step(&walk) or walk.actor == actor):  # as of most rows
+    if row.events <= 1 and (not step(&walk) or walk.actor == actor):  # the common case
         put_byte(out, <unsigned char>row.kind)
         put(out, 1)
         put(out, actor)
@@ -185,7 +185,7 @@ cdef int begin(Buffer* out, const Image* row, uint64_t actor, uint64_t seq, Py_s
 
 
 cdef bytes with_cell(const Image* row, uint64_t actor, uint64_t seq):
-    """The row after the event, with its cell as it stands in `row`."""
+    """Return the row after the event, with the cell that `row` holds."""
     cdef Buffer out
     open_buffer(&out)
     try:
@@ -197,7 +197,7 @@ cdef bytes with_cell(const Image* row, uint64_t actor, uint64_t seq):
 
 
 cdef bytes with_latest(const Image* row, const Latest* latest):
-    """The row after the write `latest`."""
+    """Return the row after the write `latest`."""
     cdef Buffer out
     open_buffer(&out)
     try:

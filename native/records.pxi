@@ -1,4 +1,4 @@
-# Records as operations.  crdtsync/kernels/pure/records.py is the contract.
+# Conversion of records to operations. Contract: crdtsync/kernels/pure/records.py.
 
 
 @cython.final
@@ -41,7 +41,7 @@ cdef class FastRecords:
         return _update_wrapper(__setitem__, method)
 
     cdef int add_record(self, list found, backend, const Limits* limits, PlaceState place, dict record) except -1:
-        """False: the slow path must look at the record."""
+        """Append a record's operations to `found`. Returns False if the slow path is needed."""
         cdef PlaceState inner
         for field, value in record.items():
             if type(value) is dict:
@@ -80,7 +80,7 @@ cdef inline int read_limits(backend, Limits* limits) except -1:
 
 
 cdef int write_through(HandleState handle, list operations) except -1:
-    """As HandleState.put, for several operations."""
+    """Like HandleState.put, for several operations."""
     cdef Writer writer = handle._hot
     if writer is None or writer.shut or writer.each or not writer.unbatched():
         handle._backend.write_all(operations)

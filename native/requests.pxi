@@ -1,4 +1,4 @@
-# Requests that write, read without a message object for each of their operations, and batches of verbs carried out.
+# A parser for write requests that avoids protobuf objects. Contract: crdtsync/kernels/pure/requests.py.
 
 cdef enum:
     TAKES_NOTHING = 0
@@ -18,7 +18,7 @@ cdef enum:
     WIRE_LENGTH = 2
     WIRE_FIXED32 = 5
 
-cdef object ODD = object()  # an argument that is not a simple one
+cdef object UNUSUAL = object()  # marks an argument that is not simple
 
 
 cdef struct Span:
@@ -27,7 +27,7 @@ cdef struct Span:
 
 
 cdef inline bint take_number(Span* span, uint64_t* value) noexcept:
-    """A number of up to nine bytes, 63 bits; False: there is none."""
+    """Read a varint of up to nine bytes (63 bits). Returns False if there is none."""
     cdef int shift = 0
     cdef unsigned char byte
     value[0] = 0
@@ -42,7 +42,7 @@ cdef inline bint take_number(Span* span, uint64_t* value) noexcept:
 
 
 cdef inline bint take_size(Span* span, Py_ssize_t* size) noexcept:
-    """The length of what follows, which must be there."""
+    """Read a length prefix. Returns False if fewer bytes follow."""
     cdef uint64_t value
     if not take_number(span, &value) or value > <uint64_t>(span.end - span.at):
         return False
@@ -58,7 +58,7 @@ cdef inline bint take_tag(Span* span, unsigned char tag) noexcept:
 
 
 def operations_read(bytes data not None, dict heads not None, other, Py_ssize_t most, Py_ssize_t bytes_max):
-    """(the fields that are no operations, the operations as (verb, place, argument)) of an ApplyRequest."""
+    """Split an ApplyRequest into (its other fields, its operations as (verb, place, argument))."""
     cdef Span span
     cdef const unsigned char* begin
     cdef Py_ssize_t size = 0, number = 0
@@ -107,7 +107,7 @@ def operations_read(bytes data not None, dict heads not None, other, Py_ssize_t 
 
 
 cdef inline bint is_only_argument(const unsigned char* at, const unsigned char* end) noexcept:
-    """Whether the rest of an operation is empty or one argument.  A second place or verb would override the head."""
+    """Return whether the rest is empty or one argument. A second place or verb would override the head."""
     cdef Span span
     cdef Py_ssize_t size = 0
     span.at, span.end = at, end
@@ -132,37 +132,37 @@ cdef object operation_read(
             if known != NULL:
                 meant = <tuple?><object>known
                 argument = argument_read(&span, meant[2], bytes_max)
-                if argument is not ODD:
+                if argument is not UNUSUAL:
                     return meant[0], meant[1], argument
     return other(PyBytes_FromStringAndSize(<const char*>at, end - at), head)
 
 
 cdef object argument_read(Span* span, int takes, Py_ssize_t bytes_max):
-    """The argument that follows; ODD when it is not a simple one."""
+    """Return the next argument, or UNUSUAL if it is not simple."""
     cdef Py_ssize_t size = 0
     cdef uint64_t zigzag
     cdef int64_t step
     cdef unsigned char tag
     cdef Buffer out
     if takes == TAKES_NOTHING:
-        return None if span.at == span.end else ODD
+        return None if span.at == span.end else UNUSUAL
     if not take_tag(span, TAG_ARGUMENT) or not take_size(span, &size) or size == 0 or span.at + size != span.end:
-        return ODD
+        return UNUSUAL
     tag = span.at[0]
     span.at += 1
     if takes != TAKES_VALUE:
         if tag != TAG_INTEGER or not take_number(span, &zigzag) or span.at != span.end:
-            return ODD
+            return UNUSUAL
         step = <int64_t>(zigzag >> 1) ^ -<int64_t>(zigzag & 1)
         if step == 0 or (step < 0 and takes == TAKES_GROWTH):
-            return ODD
+            return UNUSUAL
         return step
     if (tag != TAG_TEXT and tag != TAG_PACKED) or not take_size(span, &size) or span.at + size != span.end:
-        return ODD
+        return UNUSUAL
     if tag == TAG_PACKED:
-        return PyBytes_FromStringAndSize(<const char*>span.at, size) if is_plain(span.at, size, bytes_max) else ODD
+        return PyBytes_FromStringAndSize(<const char*>span.at, size) if is_plain(span.at, size, bytes_max) else UNUSUAL
     if size == 0 or size + TEXT_HEAD_MAX > bytes_max or not is_utf8(span.at, span.end):
-        return ODD
+        return UNUSUAL
     open_buffer(&out)
     try:
         reserve(&out, size + TEXT_HEAD_MAX)
@@ -171,54 +171,3 @@ cdef object argument_read(Span* span, int takes, Py_ssize_t bytes_max):
         return taken(&out)
     finally:
         close_buffer(&out)
-
-
-def operations_run(txn not None, list operations not None, Py_ssize_t first):
-    """Carry operations out inside a store's transaction; the number of the first one that has to go its own way."""
-    cdef dict rows, before, active
-    cdef list keys
-    cdef uint64_t actor, seq, floor
-    cdef bytes rowkey, image
-    cdef int way
-    cdef PyObject* found
-    cdef Py_ssize_t count = PyList_GET_SIZE(operations)
-    if txn.bulk is not None or txn._order is not None or not is_short(operations, first, count):
-        return first
-    rows, before, active, keys = txn.rows, txn.before, txn._active, txn.keys
-    below, floor = txn._bucket.below, txn._bucket.stamp_floor
-    actor, seq = txn.actor, txn.next
-    try:
-        while is_short(operations, first, count):
-            verb, held, argument = <tuple?>operations[first]
-            place = <PlaceState?>held
-            way = verb.way
-            try:
-                rowkey = row_of(way, place, argument, actor)
-                found = PyDict_GetItemWithError(rows, rowkey)
-                if found == NULL:
-                    found = PyDict_GetItemWithError(before, rowkey)
-                if found != NULL:
-                    image = <bytes?><object>found
-                else:
-                    found = PyDict_GetItemWithError(active, rowkey)
-                    image = <bytes?><object>found if found != NULL else below(rowkey)
-                    before[rowkey] = image
-                image = written(way, txn._hybrid, floor, image, actor, seq, argument)
-            except (ValueError, TypeError, OverflowError, MemoryError):
-                break  # its own way tells what is wrong
-            rows[rowkey] = image
-            keys.append(rowkey)
-            seq += 1
-            first += 1
-    finally:
-        txn.next = seq
-    return first
-
-
-cdef bint is_short(list operations, Py_ssize_t number, Py_ssize_t count) except -1:
-    """Whether there is such an operation, and it puts one row in a way that is known here."""
-    cdef tuple operation
-    if number >= count:
-        return False
-    operation = <tuple?>operations[number]
-    return <int>operation[0].way != LONG_WAY and not (<PlaceState?>operation[1]).levels

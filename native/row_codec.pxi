@@ -1,4 +1,6 @@
-# The row image.  `parse` checks every byte once; after it, entries are walked without checks.
+# The row format. Contract: crdtsync/kernels/pure/row_codec.py.
+#
+# `parse` validates every byte once. After that, entries are walked without checks.
 
 cdef enum:
     PRESENCE = 0
@@ -47,7 +49,7 @@ cdef struct Image:
 
 
 cdef struct Walk:
-    # A walk over checked entries of a context or of live dots.
+    # An iterator over validated entries of a context or of live dots.
     const unsigned char* at
     uint64_t left
     bint payloads
@@ -80,7 +82,7 @@ cdef inline Walk walk_live(const Image* image) noexcept nogil:
 
 
 cdef inline bint step(Walk* walk) noexcept nogil:
-    """The next entry; at the end False, and seq 0."""
+    """Advance to the next entry. At the end, returns False and sets seq to 0."""
     if walk.left == 0:
         walk.seq = 0
         return False
@@ -95,7 +97,7 @@ cdef inline bint step(Walk* walk) noexcept nogil:
 
 
 cdef inline uint64_t seek(Walk* walk, uint64_t actor) noexcept nogil:
-    """The seq of `actor`, or 0; actors must be sought in ascending order.  The walk begins before its first entry."""
+    """Return the seq of `actor`, or 0. Start with a new walk, and seek actors in ascending order."""
     while walk.actor < actor or walk.seq == 0:
         if not step(walk):
             return 0
@@ -103,13 +105,13 @@ cdef inline uint64_t seek(Walk* walk, uint64_t actor) noexcept nogil:
 
 
 cdef inline uint64_t context_of(const Image* image, uint64_t actor) noexcept nogil:
-    """The context's entry of one actor, or 0."""
+    """Return an actor's entry in the context, or 0."""
     cdef Walk walk = walk_context(image)
     return seek(&walk, actor)
 
 
 cdef inline void empty_image(Image* image, int kind) noexcept nogil:
-    """No row: no context, no body."""
+    """Initialize an absent row, without context or body."""
     image.data = image.context = image.body = image.live = NULL
     image.size = 0
     image.events = image.lives = 0
@@ -122,7 +124,7 @@ cdef int parse(bytes data, Image* image) except -1:
 
 
 cdef int parse_context(bytes data, Image* image) except -1:
-    """Kind and context alone."""
+    """Parse only the kind and the context."""
     cdef Cursor cursor = over(data, 0)
     return parse_head(&cursor, image)
 
@@ -254,13 +256,13 @@ cdef int parse_cell(Cursor* cursor, Image* image) except -1:
     take(cursor, &cell.base_seq)
     take(cursor, &cell.base_p)
     take(cursor, &cell.base_n)
-    if not (sound_owner(image) and sound_base(cell)):
+    if not (valid_owner(image) and valid_base(cell)):
         return fail(b"cell contradicts itself", body)
     return 0
 
 
 cdef bint plain_cell(bytes data, Image* image) noexcept:
-    """Parse a cell as most are: touched by its owner alone, and never reset.  False: it must be parsed, to tell."""
+    """Parse the common kind of cell: written only by its owner, and never reset. False: use `parse`."""
     cdef const unsigned char* at = <const unsigned char*>PyBytes_AS_STRING(data)
     cdef const unsigned char* end = at + PyBytes_GET_SIZE(data)
     cdef Cell* cell = &image.cell
@@ -275,12 +277,12 @@ cdef bint plain_cell(bytes data, Image* image) noexcept:
     end -= 3
     at += 2
     image.context = at
-    if not (quick(&at, end, &actor) and quick(&at, end, &seq)):
+    if not (try_varint(&at, end, &actor) and try_varint(&at, end, &seq)):
         return False
     image.body = at
     if not (
-        quick(&at, end, &cell.owner) and quick(&at, end, &cell.start) and quick(&at, end, &cell.seq)
-        and quick(&at, end, &cell.p) and quick(&at, end, &cell.n) and at == end
+        try_varint(&at, end, &cell.owner) and try_varint(&at, end, &cell.start) and try_varint(&at, end, &cell.seq)
+        and try_varint(&at, end, &cell.p) and try_varint(&at, end, &cell.n) and at == end
     ):
         return False
     cell.base_seq = cell.base_p = cell.base_n = 0
@@ -288,7 +290,7 @@ cdef bint plain_cell(bytes data, Image* image) noexcept:
 
 
 cdef inline int parse_register(const unsigned char* data, Py_ssize_t size, Image* image) except -1:
-    """As `parse_at`, and faster for a register as most are: live, and written by one actor only."""
+    """Like `parse_at`, but faster for the common kind of register: live, and written by one actor only."""
     cdef const unsigned char* at = data + 2
     cdef const unsigned char* end = data + size
     cdef Latest* latest = &image.latest
@@ -296,7 +298,7 @@ cdef inline int parse_register(const unsigned char* data, Py_ssize_t size, Image
     cdef uint64_t length
     if size < 9 or data[0] != LATEST or data[1] != 1:
         return parse_at(data, size, image)
-    if not (quick(&at, end, &latest.actor) and quick(&at, end, &latest.seq)):
+    if not (try_varint(&at, end, &latest.actor) and try_varint(&at, end, &latest.seq)):
         return parse_at(data, size, image)
     if latest.actor > ACTOR_MAX or latest.seq == 0:
         return parse_at(data, size, image)
@@ -306,17 +308,17 @@ cdef inline int parse_register(const unsigned char* data, Py_ssize_t size, Image
     if end - at <= dot or memcmp(image.context, at, dot):  # the winner is the context's only event
         return parse_at(data, size, image)
     at += dot
-    if not quick(&at, end, &latest.stamp) or at == end or at[0]:
+    if not try_varint(&at, end, &latest.stamp) or at == end or at[0]:
         return parse_at(data, size, image)
     at += 1
-    if not quick(&at, end, &length) or length != <uint64_t>(end - at):
+    if not try_varint(&at, end, &length) or length != <uint64_t>(end - at):
         return parse_at(data, size, image)
     latest.deleted, latest.expiry, latest.payload, latest.length = False, 0, at, end - at
     return 0
 
 
-cdef inline bint quick(const unsigned char** at, const unsigned char* end, uint64_t* value) noexcept nogil:
-    """The varint at `at`, which moves on.  False: cut off, longer than needed, or of more than 63 bits."""
+cdef inline bint try_varint(const unsigned char** at, const unsigned char* end, uint64_t* value) noexcept nogil:
+    """Read a varint and advance `at`. Returns False if it is truncated, not minimal or exceeds 63 bits."""
     cdef const unsigned char* byte = at[0]
     cdef uint64_t found
     cdef int shift = 7
@@ -340,7 +342,7 @@ cdef inline bint quick(const unsigned char** at, const unsigned char* end, uint6
     return True
 
 
-cdef inline bint sound_owner(const Image* image) noexcept nogil:
+cdef inline bint valid_owner(const Image* image) noexcept nogil:
     cdef const Cell* cell = &image.cell
     return (
         cell.owner <= ACTOR_MAX
@@ -351,7 +353,7 @@ cdef inline bint sound_owner(const Image* image) noexcept nogil:
     )
 
 
-cdef inline bint sound_base(const Cell* cell) noexcept nogil:
+cdef inline bint valid_base(const Cell* cell) noexcept nogil:
     if cell.base_seq == 0:
         return cell.base_p == 0 and cell.base_n == 0
     if cell.base_p > COUNT_MAX or cell.base_n > COUNT_MAX:
@@ -392,14 +394,14 @@ cdef inline void put_cell(Buffer* out, const Cell* cell) noexcept nogil:
 
 
 cdef inline int seq_at(dict clock, uint64_t actor, uint64_t* seq) except -1:
-    """A clock's entry of one actor, or 0."""
+    """Set `seq` to an actor's entry in a version vector, or 0."""
     cdef PyObject* entry = PyDict_GetItemWithError(clock, PyLong_FromUnsignedLongLong(actor))
     seq[0] = 0 if entry == NULL else u64(<object>entry)
     return 0
 
 
 cdef int clock_covers(dict clock, const Image* image) except -1:
-    """Whether `clock` covers the whole context."""
+    """Return whether `clock` covers the entire context."""
     cdef Walk walk = walk_context(image)
     cdef uint64_t seq
     while step(&walk):

@@ -1,27 +1,27 @@
-# Reading one row image.
+# Accessors for one encoded row. Contract: crdtsync/kernels/pure/rows.py.
 
 
 def row_kind(bytes image not None):
-    """PRESENCE, VALUES, LATEST or CELL."""
+    """Return PRESENCE, VALUES, LATEST or CELL."""
     return parse_kind(<const unsigned char*>PyBytes_AS_STRING(image), PyBytes_GET_SIZE(image))
 
 
 def row_context(bytes image not None):
-    """For each actor its last event known to have touched this row, ascending."""
+    """Return each actor's last event known to have touched this row, sorted by actor."""
     cdef Image row
     parse_context(image, &row)
     return dots(walk_context(&row))
 
 
 def row_dead(bytes image not None):
-    """No live dots, a deleted register, or a cell reset to its last event."""
+    """Return whether a row is a tombstone: no live dot, a deleted register, or a cell reset to its last event."""
     cdef Image row
     parse(image, &row)
     return dead(&row)
 
 
 def row_log_dots(bytes image not None):
-    """Dots under which the log names this row: its maximal events; for a register the winner alone."""
+    """Return the row's maximal events, under which the log indexes it: its context, or a register's winner."""
     cdef Image row
     parse(image, &row)
     if row.kind == LATEST:
@@ -30,7 +30,7 @@ def row_log_dots(bytes image not None):
 
 
 def row_live_dots(bytes image not None):
-    """Live dots; a register's winner; a cell's (owner, seq), dead or not."""
+    """Return the live dots, a register's winner, or a cell's (owner, seq). The last two even for a tombstone."""
     cdef Image row
     parse(image, &row)
     if row.kind == LATEST:
@@ -41,14 +41,14 @@ def row_live_dots(bytes image not None):
 
 
 def row_covered(bytes image not None, dict clock not None):
-    """Whether `clock` covers the row's whole context."""
+    """Return whether `clock` covers the row's entire context."""
     cdef Image row
     parse_context(image, &row)
     return <bint>clock_covers(clock, &row)
 
 
 def row_payloads(bytes image not None):
-    """Payloads of a VALUES row, ordered by payload bytes.  Two writers of one value give it twice."""
+    """Return the sorted payloads of a VALUES row. A value that two actors wrote appears twice."""
     cdef Image row
     cdef Walk walk
     cdef list payloads = []
@@ -61,7 +61,7 @@ def row_payloads(bytes image not None):
 
 
 def row_latest(bytes image not None):
-    """(stamp, actor, seq, payload or None when deleted, expiry or 0) of a LATEST row."""
+    """Return (stamp, actor, seq, payload or None if deleted, expiry or 0) of a LATEST row."""
     cdef Image row
     cdef object payload = None
     parse_kind_of(image, LATEST, &row)
@@ -71,7 +71,7 @@ def row_latest(bytes image not None):
 
 
 def row_cell(bytes image not None):
-    """(owner, start, seq, p, n, base_seq, base_p, base_n) of a CELL row."""
+    """Return (owner, start, seq, p, n, base_seq, base_p, base_n) of a CELL row."""
     cdef Image row
     parse_kind_of(image, CELL, &row)
     return (
@@ -81,7 +81,7 @@ def row_cell(bytes image not None):
 
 
 def row_cell_value(bytes image not None):
-    """What a CELL row adds to its counter: (p - n) - (base_p - base_n)."""
+    """Return a CELL row's contribution to its counter: (p - n) - (base_p - base_n)."""
     cdef Image row
     cdef uint64_t up, down
     parse_kind_of(image, CELL, &row)
@@ -95,7 +95,7 @@ def row_cell_value(bytes image not None):
 
 
 cdef int parse_kind_of(bytes image, int kind, Image* row) except -1:
-    """Parse an image that must be of one kind."""
+    """Parse a row that must have the given kind."""
     if kind == CELL and image is not None and plain_cell(image, row):
         return 0
     parse(image, row)

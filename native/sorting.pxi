@@ -1,12 +1,12 @@
-# Sorting without the GIL.  crdtsync/kernels/pure/sorting.py is the contract.
+# Sorting without the GIL. Contract: crdtsync/kernels/pure/sorting.py.
 
 
 cdef enum:
-    FEW = 256  # items up to which comparing them is faster
+    FEW = 256  # below this many items, a comparison sort is faster than a radix sort
 
 
 cdef struct Sortable:
-    uint64_t head  # the first bytes beyond those that all share, as a number: most comparisons need no more
+    uint64_t head  # the 8 key bytes after the common prefix, as a number; decides most comparisons
     const unsigned char* data
     Py_ssize_t size
     PyObject* item
@@ -94,7 +94,7 @@ cdef inline uint64_t head_of(const unsigned char* data, Py_ssize_t size) noexcep
 
 
 cdef void sort_all(Sortable* items, Sortable* spare, Py_ssize_t count) noexcept nogil:
-    """By heads, a byte at a time, from the last one on; then those of one head.  Without room to spare by comparing."""
+    """LSD radix sort by `head`, then sort runs of equal heads. Uses only qsort if `spare` is NULL."""
     cdef Py_ssize_t[256] ends
     cdef Py_ssize_t number, end, first
     cdef Sortable* held = items

@@ -1,4 +1,4 @@
-# What the compiled write path keeps at hand, as structures that Python can see.  crdtsync/kernels/pure/state.py is the contract.
+# Attributes that the fast paths access as C fields. Contract: crdtsync/kernels/pure/state.py.
 
 
 cdef class LayerState:
@@ -62,7 +62,7 @@ cdef class LayerState:
                 log, number = self.logged.get(self.recent_actor), <object>seq
                 if log is not None and log.get(number) == rowkey:
                     del log[number]
-        except BaseException:  # no memory; readers of the log skip an entry whose row has moved on
+        except BaseException:  # out of memory; readers of the log skip superseded entries
             pass
 
 
@@ -122,13 +122,13 @@ cdef class PlaceState:
 
 cdef class HandleState:
     cdef public object _backend
-    cdef PlaceState located  # None until it is needed: reading a register by its key needs none
-    cdef Places places  # these three make it then
+    cdef PlaceState located  # created lazily, because reading a register by its key needs no place
+    cdef Places places  # this and the next two fields create it
     cdef str key_name
     cdef bytes code
     cdef public Writer _hot
     cdef str bucket  # with `_hot`: the name of the bucket
-    cdef object read  # its value as of `read_epoch`
+    cdef object read  # the cached value as of `read_epoch`
     cdef uint64_t read_epoch  # see Writer.epoch; 0: none
 
     def __init__(self, backend, PlaceState place not None):
@@ -164,11 +164,11 @@ cdef class HandleState:
 
     @cython.binding(False)
     def _add(self, verb, element):
-        cdef bytes payload = self.simple(element)  # which can be hashed
+        cdef bytes payload = self.simple(element)  # scalars are hashable
         self.put(verb, self.place(), self._element(element) if payload is None else payload)
 
     cdef bytes simple(self, value):
-        """Canonical bytes of a value of a simple type; None: it needs a closer look."""
+        """Return the canonical encoding of a scalar, or None if the value needs the full encoder."""
         return None if self._hot is None else packed_value(value, self._hot.value_max)
 
     cdef int put(self, verb, PlaceState place, argument) except -1:

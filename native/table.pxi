@@ -1,16 +1,16 @@
-# What the row table says of changed rows.  crdtsync/kernels/pure/table.py is the contract.
+# Encoding and reading the row table's entries. Contract: crdtsync/kernels/pure/table.py.
 
 cdef enum:
     PLAIN_MAX = 506
     PREFIX = 4
-    KEY_MAX = 511  # of LMDB
+    KEY_MAX = 511  # LMDB's limit
     LOG_KEY = 16
 
 
 def table_rows(uint32_t number, list rows not None, dict origin not None, changes, physical):
     cdef Entries put = changes[0], log = changes[1], marks = changes[2], gone = changes[3], stale = changes[4]
     cdef Entries alive = changes[5]
-    cdef long long more = 0, deads = 0, size = 0
+    cdef long long more = 0, tombstones = 0, size = 0
     cdef bytes rowkey, image, old
     cdef PyObject* found
     cdef Key key
@@ -45,24 +45,24 @@ def table_rows(uint32_t number, list rows not None, dict origin not None, change
                     put_hashed(&hashed, rowkey, &old_row)
                     add_hash(&taken_away, hash_of(&hashed))
                 more -= 1
-                name_dots(&old_row, &new_row, &key, False, stale)
+                add_log_entries(&old_row, &new_row, &key, False, stale)
             if image is not None:
                 put_row(put, &key, rowkey, image)
-                name_dots(&new_row, &old_row, &key, True, log)
+                add_log_entries(&new_row, &old_row, &key, True, log)
             else:
                 put_key(gone, &key)
             if is_dead != was_dead:
-                deads += <int>is_dead - <int>was_dead
+                tombstones += <int>is_dead - <int>was_dead
                 put_key(marks if is_dead else alive, &key)
     finally:
         close_buffer(&hashed)
     added.high -= taken_away.high + (added.low < taken_away.low)
     added.low -= taken_away.low
-    return more, deads, size, <object>added.high << 64 | <object>added.low
+    return more, tombstones, size, <object>added.high << 64 | <object>added.low
 
 
 cdef struct Key:
-    # Of a row in the table.
+    # The physical key of a row in the table.
     unsigned char data[KEY_MAX]
     Py_ssize_t size
 
@@ -90,7 +90,7 @@ cdef int put_key(Entries out, const Key* key) except -1:
 
 
 cdef int put_row(Entries out, const Key* key, bytes rowkey, bytes image) except -1:
-    """A row with its checked value."""
+    """Add a row with its checksummed value."""
     cdef Fresh at
     cdef Py_ssize_t size = PyBytes_GET_SIZE(image), long = PyBytes_GET_SIZE(rowkey)
     cdef Py_ssize_t head = 5 if long <= PLAIN_MAX else 9 + long
@@ -106,7 +106,7 @@ cdef int put_row(Entries out, const Key* key, bytes rowkey, bytes image) except 
 
 
 cdef inline uint64_t log_seq(const Image* row, uint64_t actor) noexcept:
-    """Under which seq of an actor the log names a row, or 0."""
+    """Return the seq under which an actor's log indexes a row, or 0."""
     if row.size == 0:
         return 0
     if row.kind == LATEST:
@@ -114,28 +114,28 @@ cdef inline uint64_t log_seq(const Image* row, uint64_t actor) noexcept:
     return context_of(row, actor)
 
 
-cdef int name_dots(const Image* row, const Image* other, const Key* key, bint leads, Entries out) except -1:
-    """Log keys of a row's maximal events that are none of the other's; with `leads`, entries that lead to its key."""
+cdef int add_log_entries(const Image* row, const Image* other, const Key* key, bint with_value, Entries out) except -1:
+    """Add log keys for the maximal events of `row` that `other` lacks. `with_value` points them to `key`."""
     cdef Walk walk
     if row.kind == LATEST:
         if log_seq(other, row.latest.actor) != row.latest.seq:
-            name_dot(row.latest.actor, row.latest.seq, key, leads, out)
+            add_log_entry(row.latest.actor, row.latest.seq, key, with_value, out)
         return 0
     walk = walk_context(row)
     while step(&walk):
         if log_seq(other, walk.actor) != walk.seq:
-            name_dot(walk.actor, walk.seq, key, leads, out)
+            add_log_entry(walk.actor, walk.seq, key, with_value, out)
     return 0
 
 
-cdef int name_dot(uint64_t actor, uint64_t seq, const Key* key, bint leads, Entries out) except -1:
+cdef int add_log_entry(uint64_t actor, uint64_t seq, const Key* key, bint with_value, Entries out) except -1:
     cdef Fresh at
-    out.make(LOG_KEY, key.size if leads else 0, &at)  # four bytes of the key go, four of the crc come
+    out.make(LOG_KEY, key.size if with_value else 0, &at)  # the crc replaces the key's 4-byte bucket number
     memcpy(at.key, key.data, PREFIX)
     big32(at.key + 4, <uint32_t>actor)
     big32(at.key + 8, <uint32_t>(seq >> 32))
     big32(at.key + 12, <uint32_t>(seq & <uint64_t>0xFFFFFFFF))
-    if leads:
+    if with_value:
         set32(at.value, crc32(crc32(0, at.key, LOG_KEY), key.data, key.size))
         memcpy(at.value + 4, key.data + PREFIX, key.size - PREFIX)
     return 0
@@ -185,7 +185,7 @@ def table_read(list pairs not None, Py_ssize_t most, list rows not None):
 
 
 cdef inline tuple row_pair(bytes key, bytes image):
-    """A row.  It holds bytes alone, so that the garbage collector, which thousands of them call, need not look at it."""
+    """Return a (key, row) tuple that the garbage collector does not track: it holds only bytes, and there are many."""
     cdef tuple pair = (key, image)
     PyObject_GC_UnTrack(<void*>pair)
     return pair
@@ -196,7 +196,7 @@ def row_read(uint32_t number, bytes rowkey not None, bytes value not None):
 
 
 cdef bytes checked_image(uint32_t number, bytes rowkey, bytes value):
-    """Image of a row by its value in the table; None: a long key, or damage."""
+    """Return the encoded row in a table value, or None if it is corrupt or has a long key."""
     cdef unsigned char head[PREFIX]
     cdef Py_ssize_t length = PyBytes_GET_SIZE(value)
     cdef const unsigned char* data = <const unsigned char*>PyBytes_AS_STRING(value)
@@ -223,7 +223,7 @@ def log_read(list pairs not None, Py_ssize_t most, list rowkeys not None):
         at, data = <const unsigned char*>PyBytes_AS_STRING(key), <const unsigned char*>PyBytes_AS_STRING(value)
         if size < PREFIX or length < 4 or length >= most:
             break
-        # The row's key is the entry's first bytes and the value's last ones: one crc over both.
+        # The row's physical key is the entry's bucket prefix plus the rest of the value. The crc covers both.
         if get32(data) != crc32(crc32(crc32(0, at, size), at, PREFIX), data + 4, length - 4):
             break
         rowkeys.append(PyBytes_FromStringAndSize(<const char*>data + 4, length - 4))

@@ -1,4 +1,4 @@
-# Tokens as text: base64url without padding, of a checksum and the content, behind a prefix.
+# The text form of tokens. Contract: crdtsync/kernels/pure/tokens.py.
 
 cdef enum:
     TOKEN_PREFIX_SIZE = 3  # "c1."
@@ -13,7 +13,7 @@ del _number
 
 
 def token_wrap(bytes content not None):
-    """The token of a content."""
+    """Return the token that holds `content`."""
     cdef const unsigned char* digits = <const unsigned char*>PyBytes_AS_STRING(DIGITS)
     cdef const unsigned char* at
     cdef Py_ssize_t size = PyBytes_GET_SIZE(content) + 4, i = 0
@@ -48,7 +48,7 @@ def token_wrap(bytes content not None):
 
 
 def token_unwrap(str token not None):
-    """The content of a token; None for what `token_wrap` has not made: cut off, altered, or something else."""
+    """Return a token's content, or None if it is truncated, altered or not a result of `token_wrap`."""
     cdef const unsigned char* at
     cdef Py_ssize_t size = 0, i
     cdef uint32_t bits = 0

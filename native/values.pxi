@@ -1,4 +1,4 @@
-# Values of the simple types as canonical bytes.  crdtsync/kernels/pure/values.py is the contract.
+# Canonical encoding of scalars. Contract: crdtsync/kernels/pure/values.py.
 
 
 def value_pack(value, Py_ssize_t most):
@@ -48,7 +48,7 @@ cdef inline int text_head(unsigned char* head, Py_ssize_t size) noexcept:
 
 
 cdef int sized_head(unsigned char* head, unsigned char lead, Py_ssize_t size) noexcept:
-    """A lead byte, and the length in one, two or four bytes; 0 for what no MessagePack holds."""
+    """Write a lead byte and a length of 1, 2 or 4 bytes. Returns their size, or 0 if the length is too large."""
     if size <= 0xFF:
         return put_lead(head, lead, <uint64_t>size, 1)
     if size <= 0xFFFF:
@@ -59,7 +59,7 @@ cdef int sized_head(unsigned char* head, unsigned char lead, Py_ssize_t size) no
 
 
 cdef int int_head(unsigned char* head, object value) except -1:
-    """The shortest form of an int of 64 bits with a sign; 0 for those beyond."""
+    """Write the shortest form of a signed 64-bit int. Returns its size, or 0 for a larger int."""
     cdef int beyond = 0
     cdef long long number = PyLong_AsLongLongAndOverflow(value, &beyond)
     if beyond:
@@ -81,7 +81,7 @@ cdef int int_head(unsigned char* head, object value) except -1:
 
 
 cdef int float_head(unsigned char* head, double value) noexcept:
-    """-0.0 becomes 0.0; 0 for NaN."""
+    """Write a float, with -0.0 as 0.0. Returns its size, or 0 for NaN."""
     cdef uint64_t bits
     if value != value:
         return 0
@@ -91,7 +91,7 @@ cdef int float_head(unsigned char* head, double value) noexcept:
 
 
 cdef inline int put_lead(unsigned char* head, unsigned char lead, uint64_t value, int width) noexcept:
-    """A byte, and the last `width` bytes of `value`, the greatest first; how many bytes that are."""
+    """Write a lead byte and the low `width` bytes of `value`, big-endian. Returns their size."""
     cdef int at
     head[0] = lead
     for at in range(width, 0, -1):

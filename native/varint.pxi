@@ -1,8 +1,8 @@
-# Varints at the border to Python.
+# The Python interface of varints. Contract: crdtsync/kernels/pure/varint.py.
 
 
 def varint_encode(value):
-    """`value` (0..2^64-1) as 1 to 10 bytes.  TypeError, OverflowError."""
+    """Encode `value` (0..2^64-1) in 1 to 10 bytes. Raises TypeError or OverflowError."""
     cdef uint64_t number = u64(value)
     cdef Buffer out
     open_buffer(&out)
@@ -11,7 +11,7 @@ def varint_encode(value):
 
 
 def varint_decode(bytes data not None, Py_ssize_t offset):
-    """The varint at `offset`, and the offset after it.  ValueError when cut off, longer than needed, or beyond 2^64."""
+    """Return the varint at `offset`, and its end. Raises ValueError if it is truncated, not minimal or too large."""
     cdef Cursor cursor = over(data, offset)
     cdef uint64_t value
     take(&cursor, &value)
@@ -19,14 +19,14 @@ def varint_decode(bytes data not None, Py_ssize_t offset):
 
 
 cdef inline uint64_t u64(object value) except? 0:
-    """An int argument.  TypeError for anything else, OverflowError outside 0..2^64-1."""
+    """Convert an int argument. Raises TypeError for other types, and OverflowError outside 0..2^64-1."""
     if not isinstance(value, int):
         raise TypeError("an integer is required")
     return PyLong_AsUnsignedLongLong(value)
 
 
 cdef inline Cursor over(bytes data, Py_ssize_t offset) noexcept:
-    """A cursor over `data`, which the caller keeps alive."""
+    """Return a cursor over `data`, which the caller must keep alive."""
     cdef Cursor cursor
     cursor.data = <const unsigned char*>PyBytes_AS_STRING(data)
     cursor.at = offset

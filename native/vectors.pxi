@@ -1,8 +1,10 @@
-# Version vectors as plain dicts: compared entry by entry, most often by the identity of an entry alone.
+# Version vectors as dicts. Contract: crdtsync/kernels/pure/vectors.py.
+#
+# Equal entries are usually the same int object, so most comparisons are identity checks.
 
 
 def vector_join(dict x not None, dict y not None):
-    """The least clock that covers both, a new one: entries of `x` in their order, then what `y` adds."""
+    """Return the pointwise maximum as a new dict: the actors of `x` in order, then those that `y` adds."""
     cdef dict joined = x.copy()
     cdef PyObject *actor
     cdef PyObject *seq
@@ -15,7 +17,7 @@ def vector_join(dict x not None, dict y not None):
 
 
 def vector_covers(dict x not None, dict y not None):
-    """Whether `x` holds everything that `y` does."""
+    """Return whether `x` includes every event of `y`."""
     cdef PyObject *actor
     cdef PyObject *seq
     cdef Py_ssize_t at = 0
@@ -27,7 +29,7 @@ def vector_covers(dict x not None, dict y not None):
 
 
 def vector_missing(dict x not None, dict y not None):
-    """The entries of `y` that lie beyond `x`, in their order."""
+    """Return the entries of `y` that are ahead of `x`, in order."""
     cdef dict found = {}
     cdef PyObject *actor
     cdef PyObject *seq
@@ -40,7 +42,7 @@ def vector_missing(dict x not None, dict y not None):
 
 
 cdef inline bint beyond(dict clock, object actor, object seq) except -1:
-    """Whether an entry lies beyond a clock."""
+    """Return whether (actor, seq) is ahead of a version vector."""
     cdef PyObject *held = PyDict_GetItemWithError(clock, actor)
     if held == <PyObject *>seq:
         return False

@@ -1,11 +1,11 @@
-# The tail of the journal.  crdtsync/kernels/pure/wal_tail.py is the contract; these bytes are the same.
+# Appending records to the write-ahead log. Contract: crdtsync/kernels/pure/wal_tail.py.
 
 cdef enum:
     RECORD_SIZE = 24
     SLOT_SIZE = 28
     RUN = 1 << 29
 
-cdef uint32_t[16][256] CRC  # of zlib, by slices of 16 bytes
+cdef uint32_t[16][256] CRC  # slicing-by-16 tables for zlib's CRC-32
 
 
 cdef void make_crc() noexcept:
@@ -25,7 +25,7 @@ make_crc()
 
 
 cdef uint32_t crc32(uint32_t seed, const unsigned char* data, Py_ssize_t size) noexcept nogil:
-    """As zlib.crc32(data, seed)."""
+    """Equivalent to zlib.crc32(data, seed)."""
     cdef uint32_t crc = ~seed, second, third, fourth
     while size >= 16:
         crc ^= get32(data)
@@ -61,7 +61,7 @@ cdef uint32_t crc32(uint32_t seed, const unsigned char* data, Py_ssize_t size) n
 
 
 cdef inline uint32_t get32(const unsigned char* at) noexcept nogil:
-    """Four bytes, the least first."""
+    """Read a little-endian uint32."""
     return <uint32_t>at[0] | <uint32_t>at[1] << 8 | <uint32_t>at[2] << 16 | <uint32_t>at[3] << 24
 
 
@@ -81,7 +81,7 @@ cdef void encode_head(
     unsigned char* at, uint32_t length, uint32_t* crc, uint64_t number, uint64_t synced,
     const unsigned char* payload, Py_ssize_t size,
 ) noexcept nogil:
-    """The head of a record, and its crc; `crc` comes in as the seed."""
+    """Write a record's header. `crc` holds the seed on entry and the record's crc on return."""
     cdef unsigned char sealed[20]
     set32(sealed, length)
     set64(sealed + 4, number)
@@ -110,10 +110,10 @@ cdef class Tail:
     cdef object memory  # view of a mapped segment
     cdef unsigned char* base  # its first byte; NULL: it is not mapped
     cdef int file  # descriptor of a segment that is a file; -1: writes go through segment.write
-    cdef Py_ssize_t run  # where the slots of the open run begin; 0: no run is open
-    cdef uint32_t run_crc  # of the run, which seeds its slots
+    cdef Py_ssize_t run  # offset of the open run's slots; 0: no run is open
+    cdef uint32_t run_crc  # the run's crc, which seeds its slots
     cdef int turn
-    cdef bint alone  # a step may be written without the store's lock: nobody else runs meanwhile
+    cdef bint alone  # writing a step lets no other thread run, so it needs no lock
 
     def __init__(self, uint64_t next, uint32_t seed, uint64_t synced):
         self.next = next
@@ -174,14 +174,14 @@ cdef class Tail:
         cdef unsigned char[RECORD_SIZE] head
         cdef unsigned char[2 * SLOT_SIZE] slots
         cdef uint32_t crc = self.seed
-        cdef Py_ssize_t whole = RECORD_SIZE + size + 2 * SLOT_SIZE
+        cdef Py_ssize_t total = RECORD_SIZE + size + 2 * SLOT_SIZE
         cdef uint64_t number
         self.run = 0
         encode_head(head, <uint32_t>(size + 2 * SLOT_SIZE) | RUN, &crc, self.next, self.synced, payload, size)
         encode_slot(slots, seq, ups, downs, crc)
         memcpy(slots + SLOT_SIZE, slots, SLOT_SIZE)
         if self.base != NULL:
-            self.check_room(whole)
+            self.check_room(total)
             memcpy(self.base + self.offset, head, RECORD_SIZE)
             memcpy(self.base + self.offset + RECORD_SIZE, payload, size)
             memcpy(self.base + self.offset + RECORD_SIZE + size, slots, 2 * SLOT_SIZE)
@@ -189,14 +189,15 @@ cdef class Tail:
             self.put(
                 self.offset, <bytes>head[:RECORD_SIZE] + <bytes>payload[:size] + <bytes>slots[:2 * SLOT_SIZE]
             )
-        number = self.added(whole, get32(slots + 24))
+        number = self.added(total, get32(slots + 24))
         self.run = self.offset - 2 * SLOT_SIZE
         self.run_crc = crc
         self.turn = 1
         return number
 
     cdef int put(self, Py_ssize_t at, bytes data) except -1:
-        """Write by the system call alone, where there is a file; what that did not do whole, the segment does or refuses."""
+        """Call pwrite directly if there is a file. Otherwise, or if that falls short, let the segment write or raise.
+        """
         cdef const char* start = PyBytes_AS_STRING(data)
         cdef Py_ssize_t size = PyBytes_GET_SIZE(data), done = -1
         if self.file >= 0:

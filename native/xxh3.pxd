@@ -1,4 +1,4 @@
-# XXH3-128 without a seed, of 17 to 240 bytes: most rows.  A call of the library costs several times the hashing.
+# Unseeded XXH3-128 for 17 to 240 bytes, which covers most rows. A library call costs several times the hashing.
 
 from libc.stdint cimport uint64_t
 from libc.string cimport memcpy
@@ -11,7 +11,7 @@ cdef extern from *:
     #else
     #define crdtsync_little64(value) (value)
     #endif
-    static const unsigned char crdtsync_secret[144] = {  /* of the 192 bytes that XXH3 has, those that are needed here */
+    static const unsigned char crdtsync_secret[144] = {  /* the needed part of XXH3's 192-byte secret */
         0xb8, 0xfe, 0x6c, 0x39, 0x23, 0xa4, 0x4b, 0xbe, 0x7c, 0x01, 0x81, 0x2c, 0xf7, 0x21, 0xad, 0x1c,
         0xde, 0xd4, 0x6d, 0xe9, 0x83, 0x90, 0x97, 0xdb, 0x72, 0x40, 0xa4, 0xa4, 0xb7, 0xb3, 0x67, 0x1f,
         0xcb, 0x79, 0xe6, 0x4e, 0xcc, 0xc0, 0xe5, 0x78, 0x82, 0x5a, 0xd0, 0x7d, 0xcc, 0xff, 0x72, 0x21,
@@ -40,7 +40,7 @@ cdef struct Hash:
 
 
 cdef inline Hash xxh3_128(const unsigned char* data, uint64_t size) noexcept nogil:
-    """Of HASHED_LEAST to HASHED_MOST bytes."""
+    """Hash HASHED_LEAST to HASHED_MOST bytes."""
     cdef Hash hash
     cdef uint64_t at, low, high
     hash.low = size * PRIME_1

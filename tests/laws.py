@@ -13,8 +13,8 @@ from tests.lengths import cases
 
 State = TypeVar("State")
 SHARED = {"decode_slots", "encode_log", "encode_row"}  # plain Python for both
-# These take more than values, or fill what they get: test_requests.py, test_table.py, test_layers.py, test_bulk.py
-OTHERWISE = {"operations_read", "operations_run", "table_rows", "layer_find", "layer_note", "layer_put", "layer_rows",
+# These take more than values, or fill what they get: test_requests.py, test_table.py, test_memtable.py, test_bulk.py
+OTHERWISE = {"operations_read", "table_rows", "layer_find", "layer_note", "layer_put", "layer_rows",
              "log_read", "pairs_take", "row_read", "table_read", "wall_ms"}  # fmt: skip
 OTHERWISE |= {name for name in kernels.__all__ if name.startswith("fast_")}  # decorators: test_fast_paths.py
 BULK = {"cells_gather", "cells_step", "cells_sum", "images_of", "latests_set", "listings_merge", "payloads_pack",

@@ -1,10 +1,12 @@
-"""The one switch between the compiled kernels (crdtsync._native) and the plain ones (crdtsync.kernels.pure).
+"""The kernels: the hot, byte-level routines that encode, validate and merge rows.
 
-The compiled ones are used when they can be imported.  The environment variable CRDTSYNC_KERNELS=native|pure forces one;
-a forced choice that cannot be loaded is an ImportError.  `IMPLEMENTATION` names the one in use.
+Every kernel exists twice: compiled (`crdtsync._native`, built from native/) and in Python (`crdtsync.kernels.pure`,
+which documents the formats and rules). Import kernels from this module, which selects the compiled ones if they load.
+The environment variable CRDTSYNC_KERNELS=native|pure forces a choice, and the import fails with ImportError if that
+choice cannot be loaded. `IMPLEMENTATION` names the one in use.
 
-A clock is {local actor index: seq}.  Malformed bytes raise ValueError with what and where; numbers beyond their range
-raise OverflowError.  See crdtsync.kernels.pure for the format and the rules.
+Conventions: an `image` is an encoded row, and a `clock` is a version vector, {local actor index: seq}. Malformed bytes
+raise ValueError with the problem and its offset. Numbers out of range raise OverflowError.
 """
 
 from __future__ import annotations
@@ -26,7 +28,7 @@ if _forced not in ("", "native", "pure"):
 
 
 def _native_loads() -> bool:
-    """Whether to take the compiled kernels; ImportError when they are forced and missing."""
+    """Return whether to use the compiled kernels. Raises ImportError if they are forced but missing."""
     if _forced == "pure":
         return False
     try:
@@ -42,8 +44,8 @@ def _native_loads() -> bool:
 
 
 IMPLEMENTATION = "native" if _native_loads() else "pure"
-if not getattr(sys, "_is_gil_enabled", lambda: True)():  # a free-threaded Python; loading the compiled ones turns it on
-    raise ImportError("crdtsync needs Python's global interpreter lock, which is off.  Set PYTHON_GIL=1.")
+if not getattr(sys, "_is_gil_enabled", lambda: True)():  # free-threaded build; loading the extension enables the GIL
+    raise ImportError("crdtsync needs Python's global interpreter lock, which is off. Set PYTHON_GIL=1.")
 
 if TYPE_CHECKING or IMPLEMENTATION == "pure":
     from crdtsync.kernels.pure.batches import BatchState
@@ -84,7 +86,7 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
         values_set,
     )
     from crdtsync.kernels.pure.records import FastRecords
-    from crdtsync.kernels.pure.requests import operations_read, operations_run
+    from crdtsync.kernels.pure.requests import operations_read
     from crdtsync.kernels.pure.rows import (
         row_cell,
         row_cell_value,
@@ -154,7 +156,6 @@ else:
         log_read,
         name_prefix,
         operations_read,
-        operations_run,
         pairs_pack,
         pairs_take,
         part_check,
@@ -281,7 +282,6 @@ __all__ = [
     "log_read",
     "name_prefix",
     "operations_read",
-    "operations_run",
     "pairs_pack",
     "pairs_take",
     "part_check",

@@ -230,7 +230,7 @@ def test_columns_that_contradict_themselves_are_refused(module: Any) -> None:
         with pytest.raises(ValueError, match="offset"):
             module.images_of((), None, b"l", *bad, 0, 2)
     for first, last in ((0, 3), (-1, 1), (2, 1)):
-        with pytest.raises(ValueError, match="rows asked for"):
+        with pytest.raises(ValueError, match="requested rows"):
             module.images_of((), None, b"l", ends, data, first, last)
     with pytest.raises((IndexError, ValueError)):
         module.cells_step(module.BulkRows(), (), None, b"p", 3, 1, ends, data, 0, 2, array("q", [1]))

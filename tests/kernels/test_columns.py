@@ -155,7 +155,7 @@ def test_names_are_exactly_utf8(kernels: Any, name: bytes) -> None:
 
 def test_a_cell_lies_under_its_owner(kernels: Any) -> None:
     keys, images = columns_of(row_key(CELL, 1), kernels.cell_add(None, 0, 1, 1, 0))
-    with pytest.raises(ValueError, match="names another owner"):
+    with pytest.raises(ValueError, match="have different owners"):
         kernels.rows_unpack(1, keys, images, 2)
     with pytest.raises(ValueError, match="actor 1 is not in the table"):
         kernels.keys_unpack(1, keys, 1)

@@ -90,5 +90,5 @@ def test_classes_that_do_not_fit_are_refused(way: Any) -> None:
             handles.make(kind, "key")
     with pytest.raises(TypeError):
         way.Places(str, 255, 16)
-    with pytest.raises(ValueError, match="slot"):
+    with pytest.raises(ValueError, match="count must be at least 1"):
         way.Places(way.PlaceState, 255, 0)

@@ -1,9 +1,8 @@
-"""Requests read, and batches carried out, by the kernels: as protobuf reads them, as verbs do it, and both alike."""
+"""Both kernel implementations parse write requests as protobuf does."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -11,16 +10,11 @@ from google.protobuf.message import DecodeError
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from crdtsync.clocks.hybrid import HybridClock
 from crdtsync.config import ClusterSettings
-from crdtsync.datatypes.registry import BY_NAME, VERBS
-from crdtsync.kernels import IMPLEMENTATION
 from crdtsync.kernels.pure import requests as pure
 from crdtsync.rows import values
-from crdtsync.rows.keys import top
 from crdtsync.service.operations import NONE, Operations
 from crdtsync.service.places import Places
-from crdtsync.storage.txn import Txn
 from crdtsync.transport.pb import data_pb2 as pb
 from tests.laws import implementations, load
 from tests.lengths import cases
@@ -172,71 +166,3 @@ def test_heads_are_forgotten_at_the_bound(monkeypatch: pytest.MonkeyPatch) -> No
         data = pb.ApplyRequest(operations=[pb.Operation(place=place, verb="flag.enable")]).SerializeToString()
         assert operations.read(data) is not None
         assert len(operations._heads) <= 3
-
-
-# -- carrying out
-
-ARGUMENTS: dict[str, st.SearchStrategy[Any]] = {
-    "pncounter.add": st.integers(-5, 5).filter(bool) | st.just(2**63 - 1), "gcounter.increment": st.integers(1, 5),
-    "orset.add": st.sampled_from((b"\xa1x", b"\xa1y", b"\xc5\xff\xff" + b"x" * 65_535)), "gset.add": st.just(b"\xa1x"),
-    "orset.clear": st.none(), "orset.discard": st.just(b"\xa1x"), "lwwregister.set": st.just(b"\xa1x"),
-    "mvregister.set": st.just(b"\xa1x"), "flag.enable": st.none(), "flag.disable": st.none(),
-}  # fmt: skip
-DONE = st.sampled_from(sorted(ARGUMENTS)).flatmap(
-    lambda name: st.tuples(st.just(name), st.sampled_from("ab"), ARGUMENTS[name])
-)
-
-
-class EmptyBucket:
-    """What a transaction asks of a bucket."""
-
-    def __init__(self) -> None:
-        self.clock, self.stamp_floor, self.active = {3: 7}, 5, SimpleNamespace(rows={})
-
-    def below(self, rowkey: bytes) -> bytes | None:
-        return None
-
-    def scan(self, prefix: bytes, after: bytes, limit: int) -> list[Any]:
-        return []
-
-
-def state_after(operations: list[tuple[str, str, Any]], run: Callable[..., int]) -> Any:
-    """What a transaction holds, or how it was refused, when verbs that the kernel leaves go their own way."""
-    made = [
-        (VERBS[name], top(key, BY_NAME[name.partition(".")[0]].code), argument) for name, key, argument in operations
-    ]
-    bucket: Any = EmptyBucket()
-    txn = Txn(bucket, 3, HybridClock(lambda: 1000))
-    number, ways = run(txn, made, 0), 0
-    try:
-        while number < len(made):
-            verb, place, argument = made[number]
-            verb.run(txn, place, argument)
-            ways += 1
-            number = run(txn, made, number + 1)
-    except Exception as error:
-        return type(error), str(error)
-    txn.check()
-    return txn.rows, txn.before, txn.keys, txn.next
-
-
-@pytest.mark.parametrize("name", sorted({"pure", IMPLEMENTATION}))  # places are those of the kernels in use
-@given(operations=st.lists(DONE, max_size=12))
-@settings(max_examples=cases(200))
-def test_a_batch_is_carried_out_as_its_verbs_do(name: str, operations: list[tuple[str, str, Any]]) -> None:
-    run = pure.operations_run if name == "pure" else load("native").operations_run
-    assert state_after(operations, run) == state_after(operations, lambda txn, made, first: first)
-
-
-@pytest.mark.skipif(IMPLEMENTATION == "pure", reason="a matter of the compiled kernels")
-def test_single_rows_take_the_short_way() -> None:
-    short = [("pncounter.add", "a", 2), ("orset.add", "a", b"\xa1x"), ("lwwregister.set", "a", b"\xa1x"),
-             ("mvregister.set", "a", b"\xa1x"), ("flag.enable", "a", None), ("gcounter.increment", "b", 1)]  # fmt: skip
-    run, left = load("native").operations_run, []
-
-    def noted(txn: Any, made: list[Any], first: int) -> int:
-        left.append(run(txn, made, first))
-        return left[-1]
-
-    state_after(short, noted)
-    assert left == [len(short)]

@@ -1,28 +1,42 @@
-"""The kernels in plain Python: the readable reference, the oracle of the tests, and the fallback.
+"""The kernels in pure Python: the reference implementation, the oracle of the tests, and the fallback.
 
-Rows are immutable bytes; every kernel is a pure function of bytes.  native/ holds the same functions again, under the
-same stems and in the same order, byte for byte and error for error equal.
+Rows are immutable bytes, and most kernels are pure functions of bytes. Each module has a Cython counterpart of the same
+name in native/, which must return the same bytes and raise the same errors. Fast paths exist only there: their Python
+versions always defer to the slow path.
 
+Rows and merging:
     varint      unsigned LEB128, minimal length only
-    vectors     version vectors as plain dicts: joined and compared
-    image       the row image: context and body, decoded, checked and encoded
-    rows        reading one image
-    operations  local operations: a new image after one event
-    joins       the join of two images, with and without clock rules
-    keys        the row key grammar, and the keys column of a part
-    columns     rows packed into the columns of a part, and back
-    tail        the tail of the journal, where records are chained on
-    entries     what a commit puts into one database of the row table, brought into order
-    table       what the row table says of rows that have changed
-    values      values of the simple types as canonical bytes
-    state       attributes that the compiled write path keeps at hand
-    writing     the way of a single write: a transaction here, a short one there
-    handles     places and handles of objects, by name
-    digest      the order-free digest of live rows
-    parts       a part taken in: checked, brought to local indexes and joined, column by column
-    sorting     much, sorted without the GIL
-    layers      rows looked up in a bucket's layers, and put into one, likewise
-    bulk        many rows in one call
-    tokens      the text of tokens
-    requests    requests that write, read without a message object for each operation, and batches carried out
+    vectors     join and comparison of version vectors
+    row_codec   the row format (causal context and body): decoding, validation, encoding
+    rows        accessors for one encoded row
+    operations  local operations: the new row after one event
+    joins       the CRDT join of two versions of a row
+    digest      the order-independent digest of live rows
+    values      canonical encoding of scalar values
+
+Replication:
+    keys        the row key grammar, and the keys column of a chunk
+    columns     packing rows into the columns of a chunk, and unpacking them
+    chunks      validating, remapping and merging an incoming chunk
+
+Storage:
+    wal_tail    appending records to the write-ahead log
+    memtable    batched memtable lookups and inserts
+    objects     the object cache
+    table       encoding and reading entries of the row table
+    entries     sorted key-value pairs for a checkpoint
+    sorting     sorting without the GIL
+
+Fast paths and API:
+    state       attributes that compiled code accesses as C fields
+    handles     places and handles by key name
+    fast_read   single reads
+    fast_write  single writes, and the store's lock
+    drafts      several operations in one transaction
+    records     dicts written to maps
+    batches     adding an operation to an open batch
+    bulk        columnar reads and writes
+    feed        the change feed's inner loops
+    requests    parsing write requests without protobuf objects
+    tokens      the text form of tokens
 """

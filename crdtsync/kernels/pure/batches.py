@@ -1,6 +1,7 @@
 """The attributes of an open batch that the compiled kernels use.
 
-With them a handle notes a write of one row in the batch without a Python frame.  Here it always calls `Batch.add`.
+They let a compiled handle add a single-row write to the batch without a Python frame. The pure handles always call
+`Batch.add`.
 """
 
 from __future__ import annotations

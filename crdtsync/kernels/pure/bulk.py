@@ -1,16 +1,16 @@
-"""Many rows in one call: columns of names and arguments in, rows of a transaction out, values of many rows back.
+"""Kernels of bulk calls: they turn columns of keys and arguments into rows, and rows into columns of values.
 
-A column of texts is what Arrow makes of it: `offsets`, n + 1 native int64, and `data`, the UTF-8 of all texts; text i
-is data[offsets[i]:offsets[i + 1]].  A column of payloads or elements is the same with canonical bytes.  Columns come in
-as buffers, checked by `texts_check`, or made here.
+A column of texts has Arrow's layout: `offsets`, n + 1 native int64, and `data`, the UTF-8 of all texts. Text i is
+data[offsets[i]:offsets[i + 1]]. A column of payloads or elements is the same with canonical encodings. Columns are
+buffers that were either validated by `texts_check` or built here.
 
-Rows are looked for in `layers`, dicts of images by row key, the first that has one (None: a row known to be absent);
-then `below` is asked, or, when that is None, the row is absent.  Kernels that read ask it row by row: `below(rowkey)`.
+`layers` are dicts from row key to encoded row (None: known to be absent), searched in order. A row that is in none of
+them is requested from the callback `below`, or is absent if `below` is None. Reading kernels call `below(rowkey)` for
+each row. Writing kernels call it once, with a list of row keys.
 
-The kernels that write put into BulkRows what `get` and `put` of a transaction (crdtsync.storage.txn) would note: one
-event for each text from `first` to before `last`, in order.  Rows that no layer has are asked of `below` all at once:
-it takes their row keys and gives their images.  They give the index of the text at which they stopped (-1: none; the
-transaction is to be dropped), the number of events, and the bytes of the row keys and images put.
+Writing kernels record in BulkRows what a transaction's `get` and `put` would (crdtsync.storage.txn): one event for each
+text in range(first, last), in order. They return the index of the text at which they stopped (-1 if none; otherwise the
+transaction must be dropped), the number of events, and the bytes of row keys and rows written.
 """
 
 from __future__ import annotations
@@ -37,7 +37,10 @@ pack = msgspec.msgpack.Encoder().encode
 
 
 def texts_pack(texts: list[Any], most: int) -> tuple[bytes, bytes, int]:
-    """(offsets, data, index of the first that is no str of 1 to `most` bytes of UTF-8 without NUL, or -1)."""
+    """Pack strings into a column. Returns (offsets, data, index of the first invalid entry or -1).
+
+    A valid entry is a str of 1 to `most` bytes of UTF-8 without NUL.
+    """
     data, ends = bytearray(), [0]
     for number, text in enumerate(texts):
         packed = _encoded(text, most)
@@ -49,7 +52,7 @@ def texts_pack(texts: list[Any], most: int) -> tuple[bytes, bytes, int]:
 
 
 def _encoded(text: Any, most: int) -> bytes:
-    """UTF-8 of a text; empty when it may not be one."""
+    """Return the UTF-8 of a valid text, or b"" for an invalid one."""
     if type(text) is not str:
         return b""
     try:
@@ -60,10 +63,10 @@ def _encoded(text: Any, most: int) -> bytes:
 
 
 def texts_check(offsets: Any, data: Any, most: int) -> int:
-    """Index of the first text that is not UTF-8 of 1 to `most` bytes without NUL, or not within `data`; -1: none."""
+    """Return the index of the first text outside `data` or not 1 to `most` bytes of UTF-8 without NUL, or -1."""
     ends, size = _integers(offsets), len(memoryview(data).cast("B"))
     if not ends:
-        raise ValueError("a column has one offset more than texts")
+        raise ValueError("a column needs at least one offset")
     if not 0 <= ends[0] <= size:
         return 0
     for number in range(len(ends) - 1):
@@ -74,10 +77,10 @@ def texts_check(offsets: Any, data: Any, most: int) -> int:
 
 
 def payloads_pack(values: list[Any], most: int) -> tuple[bytes, bytes, int]:
-    """(ends, payloads, -1): canonical bytes of None, bools, ints of 64 bits, floats, strs and bytes.
+    """Encode None, bools, 64-bit ints, floats, strs and bytes into a column. Returns (ends, payloads, -1).
 
-    With the index of the first value that is none of these, is NaN or not text, or takes more than `most` bytes, and
-    empty columns: crdtsync.rows.values knows the rest, and what to say.
+    For any other value, NaN, a lone surrogate or more than `most` bytes, returns empty columns and the value's index.
+    The caller then falls back to crdtsync.rows.values, which encodes the value or raises the error.
     """
     data, ends = bytearray(), [0]
     for number, value in enumerate(values):
@@ -90,7 +93,7 @@ def payloads_pack(values: list[Any], most: int) -> tuple[bytes, bytes, int]:
 
 
 def _packed(value: Any) -> bytes:
-    """Canonical bytes of a simple value; empty for another."""
+    """Return the canonical encoding of a scalar, or b"" for any other value."""
     kind = type(value)
     if value is None or kind is bool or (kind is int and -(2**63) <= value < 2**64) or kind is bytes:
         return pack(value)
@@ -114,14 +117,14 @@ def _int64(values: Sequence[int]) -> bytes:
 
 
 def _integers(buffer: Any) -> Any:
-    """A buffer of int64 as a sequence."""
+    """View a buffer as a sequence of int64."""
     return memoryview(buffer).cast("B").cast("q")
 
 
 def _texts(offsets: Any, data: Any, first: int, last: int) -> Iterator[tuple[int, bytes]]:
     ends, view = _integers(offsets), memoryview(data).cast("B")
     if not 0 <= first <= last < len(ends):
-        raise ValueError("the rows asked for are not in the column")
+        raise ValueError("the requested rows are outside the column")
     for number in range(first, last):
         if not 0 <= ends[number] <= ends[number + 1] <= len(view):
             raise ValueError("an offset is not in the column")
@@ -132,20 +135,20 @@ def _texts(offsets: Any, data: Any, first: int, last: int) -> Iterator[tuple[int
 
 
 class BulkRows:
-    """Rows that bulk calls have put, in columns, each row once, in the order in which they were met first."""
+    """The rows that bulk calls have written, in columns. Each row appears once, in order of first use."""
 
     __slots__ = ("_places", "before", "events", "images", "keys")
 
     def __init__(self, expected: int = 0) -> None:
-        """Room is made for `expected` rows."""
+        """Create an empty set of rows with capacity for `expected` of them."""
         self.keys: list[bytes] = []
         self.images: list[bytes | None] = []
-        self.before: list[bytes | None] = []  # what was there, of rows that the first layer does not have
+        self.before: list[bytes | None] = []  # previous versions of the rows that are not in the first layer
         self.events: list[bytes] = []  # row key of each event
         self._places: dict[bytes, int] = {}
 
     def find(self, rowkeys: list[bytes], layers: Layers, below: BelowMany) -> list[int]:
-        """The places of the rows that the next events are about; new ones get theirs."""
+        """Record one event per row key and return the rows' indexes. New rows are looked up and appended."""
         missing: list[bytes] = []
         for rowkey in rowkeys:
             self.events.append(rowkey)
@@ -167,7 +170,7 @@ class BulkRows:
         return [self._places[rowkey] for rowkey in rowkeys]
 
     def put(self, place: int, image: bytes) -> int:
-        """The new image of a row; the bytes of its key and of that."""
+        """Replace a row. Returns the size in bytes of its key and new encoding."""
         self.images[place] = image
         return len(self.keys[place]) + len(image)
 
@@ -176,7 +179,7 @@ def cells_step(
     rows: BulkRows, layers: Layers, below: BelowMany, code: bytes, actor: int, seq: int,
     offsets: Any, data: Any, first: int, last: int, steps: Any,
 ) -> Done:  # fmt: skip
-    """Steps (int64) of the own cells of counters, as `cell_add`; 0 makes no event.  Stops at a cell that is full."""
+    """Add `steps` (int64) to this actor's cells like `cell_add`. 0 creates no event. Stops at an overflow."""
     tail, amounts = b"\0" + code + actor.to_bytes(4, "big"), _integers(steps)
     moved = [(number, name, amounts[number]) for number, name in _texts(offsets, data, first, last) if amounts[number]]
     size, places = 0, rows.find([name + tail for _, name, _ in moved], layers, below)
@@ -193,7 +196,7 @@ def presences_add(
     rows: BulkRows, layers: Layers, below: BelowMany, code: bytes, actor: int, seq: int,
     offsets: Any, data: Any, first: int, last: int, ends: Any, elements: Any,
 ) -> Done:  # fmt: skip
-    """Elements of sets, as `presence_add`; (ends, elements) is their column.  Never stops."""
+    """Add the elements in the column (ends, elements) to sets like `presence_add`. Never stops early."""
     added = zip(_texts(offsets, data, first, last), _texts(ends, elements, first, last), strict=True)
     rowkeys = [name + b"\0" + code + element for (_, name), (_, element) in added]
     size, places = 0, rows.find(rowkeys, layers, below)
@@ -206,9 +209,9 @@ def latests_set(
     rows: BulkRows, layers: Layers, below: BelowMany, code: bytes, actor: int, seq: int,
     offsets: Any, data: Any, first: int, last: int, ends: Any, payloads: Any, now: int, floor: int, most: int,
 ) -> Done:  # fmt: skip
-    """Values of registers, as `latest_set`: stamped `now`, or just after what they replace or the stamp `floor`.
+    """Set registers like `latest_set`. Each timestamp is at least `now`, and later than `floor` and the old value's.
 
-    Stops at one that would be stamped beyond `most`.
+    Stops at a register whose timestamp would exceed `most`.
     """
     tail, wanted = b"\0" + code, _texts(ends, payloads, first, last)
     size, places = 0, rows.find([name + tail for _, name in _texts(offsets, data, first, last)], layers, below)
@@ -236,9 +239,9 @@ def cells_sum(
     layers: Layers, below: Below, code: bytes, actors: list[int], offsets: Any, data: Any, first: int, last: int,
     out: Any,
 ) -> int:  # fmt: skip
-    """Values of counters whose cells are those of `actors`, into `out` (int64) at the places of their texts.
+    """Sum each counter's cells of `actors` into `out` (int64), at the index of the counter's key.
 
-    Gives the index of one whose value does not fit, or -1.
+    Returns the index of the first counter whose value does not fit, or -1.
     """
     values = memoryview(out).cast("B").cast("q")
     tails = [code + actor.to_bytes(4, "big") for actor in actors]
@@ -254,7 +257,7 @@ def cells_sum(
 def images_of(
     layers: Layers, below: Below, code: bytes, offsets: Any, data: Any, first: int, last: int
 ) -> list[bytes | None]:
-    """Images of objects that are one row."""
+    """Return the encoded rows of single-row objects, with None for those that are absent."""
     return [_found(layers, below, name + b"\0" + code) for _, name in _texts(offsets, data, first, last)]
 
 
@@ -264,7 +267,7 @@ def images_of(
 def listings_merge(
     listings: Sequence[Sequence[tuple[bytes, bytes | None]]], horizon: bytes | None
 ) -> list[tuple[bytes, bytes]]:
-    """Rows of several layers, lists in order, the newest last, up to the row key `horizon`; without what is gone."""
+    """Merge sorted listings (newest last) up to the row key `horizon`, dropping rows whose newest version is None."""
     merged: dict[bytes, bytes | None] = {}
     for listing in listings:
         merged.update(listing)
@@ -281,11 +284,11 @@ def listings_merge(
 def cells_gather(
     rows: list[tuple[bytes, bytes]], code: bytes, most: int, whole: bool
 ) -> tuple[bytes, bytes, bytes, int, int]:
-    """Counters of type `code` among rows in order: a column of their keys, and their values (int64).
+    """Collect the keys and values (int64) of up to `most` counters of type `code` from sorted rows.
 
-    At most `most` of them.  A counter that the last row belongs to may go on beyond the rows, unless they are the
-    `whole`: then it is left out, and its rows are not used.  Rows of other types are used wherever they end.
-    Gives (offsets, data, values, number of rows used, index of a counter whose value does not fit or -1).
+    Unless `whole` says that no more rows follow, the counter of the last row may be incomplete: it is left out, and its
+    rows are not consumed. Rows of other types are always consumed. Returns (offsets, data, values, rows consumed, index
+    of a counter whose value does not fit or -1).
     """
     data, ends, values = bytearray(), [0], array("q")
     used = 0
@@ -307,7 +310,7 @@ def cells_gather(
 
 
 def _object_end(rows: list[tuple[bytes, bytes]], start: int) -> tuple[int, int]:
-    """Where the rows of the object end that begins at `start`, and where its name does."""
+    """Return the index past the last row of the object that begins at `start`, and the length of its name."""
     name = rows[start][0].index(0)
     prefix = rows[start][0][: name + 2]
     end = start + 1
@@ -319,9 +322,9 @@ def _object_end(rows: list[tuple[bytes, bytes]], start: int) -> tuple[int, int]:
 def singles_gather(
     rows: list[tuple[bytes, bytes]], code: bytes, most: int
 ) -> tuple[bytes, bytes, list[bytes], int]:
-    """Objects of type `code` that are one row, among rows in order: a column of their keys, and their images.
+    """Collect up to `most` live single-row objects of type `code` from sorted rows.
 
-    At most `most` of them, live ones.  Gives (offsets, data, images, number of rows used).
+    Returns (key offsets, key data, encoded rows, rows consumed).
     """
     data, ends, images = bytearray(), [0], list[bytes]()
     tail = b"\0" + code

@@ -1,4 +1,4 @@
-"""A part taken in: checked in one pass, brought to local indexes, and joined with what is here, column by column."""
+"""Receiving a chunk (`part`): validating it in one pass, remapping its actors, and merging it with local rows."""
 
 from __future__ import annotations
 
@@ -18,28 +18,32 @@ Images = list[bytes | None]
 def part_check(
     count: int, keys: bytes, images: bytes, actors: int, stamp_last: int, depth_max: int, bytes_max: int
 ) -> tuple[list[int], list[int], bytes, bytes, bool]:
-    """Check every byte of a part, as `rows_unpack` does.  ValueError says what is wrong.
+    """Validate every byte of a chunk like `rows_unpack`. Raises ValueError.
 
-    Gives of each actor in its table the last event that a row names (0: none); the numbers of the rows of which
-    kernels cannot tell that values and elements are canonical, sums go up, and stamps (`stamp_last`), nesting
-    (`depth_max`) and sizes (`bytes_max`) are within their bounds; the first and the last key, without the actor of a
-    cell; and whether the keys ascend, so that none comes twice.
+    Returns:
+
+    - for each actor in the chunk's table, the highest seq in any row (0 if none);
+    - the indexes of the rows that need a full check, because the kernel cannot confirm that values and elements are
+      canonical, that a G-Counter only grows, or that timestamps (`stamp_last`), nesting (`depth_max`) and sizes
+      (`bytes_max`) are within their limits;
+    - the first and the last row key, without a cell's actor;
+    - whether the keys are strictly ascending, which rules out duplicates.
     """
     rows = rows_unpack(count, keys, images, actors)
     last, unclear, ascending, before = [0] * actors, [], True, b""
     for number, (key, image) in enumerate(rows):
         for actor, seq in decode_context(image)[0].items():
             last[actor] = max(last[actor], seq)
-        if not _is_clear(key, decode(image), stamp_last, depth_max, bytes_max):
+        if not _needs_no_full_check(key, decode(image), stamp_last, depth_max, bytes_max):
             unclear.append(number)
         ascending &= before < key
         before = key
-    first, final = (_stem(*rows[0]), _stem(*rows[-1])) if rows else (b"", b"")
+    first, final = (_key_without_actor(*rows[0]), _key_without_actor(*rows[-1])) if rows else (b"", b"")
     return last, unclear, first, final, ascending
 
 
 def part_distinct(count: int, images: bytes) -> bool:
-    """Whether each event leads to one row alone, of the images column of a part that has been checked."""
+    """Return whether no dot belongs to more than one row, given the `images` column of a validated chunk."""
     dots, at = list[tuple[int, int]](), 0
     for _ in range(count):
         start = at
@@ -51,11 +55,11 @@ def part_distinct(count: int, images: bytes) -> bool:
     return len(set(dots)) == len(dots)
 
 
-def _stem(key: bytes, image: bytes) -> bytes:
+def _key_without_actor(key: bytes, image: bytes) -> bytes:
     return key[:-TAIL] if image[0] == CELL else key
 
 
-def _is_clear(key: bytes, image: Image, stamp_last: int, depth_max: int, bytes_max: int) -> bool:
+def _needs_no_full_check(key: bytes, image: Image, stamp_last: int, depth_max: int, bytes_max: int) -> bool:
     at, fields = key.index(0) + 1, 0
     while key[at] == ord("m"):
         at, fields = key.index(0, at + 1) + 1, fields + 1
@@ -72,7 +76,7 @@ def _is_clear(key: bytes, image: Image, stamp_last: int, depth_max: int, bytes_m
 
 
 def is_plain(value: bytes, bytes_max: int) -> bool:
-    """Whether bytes are seen to be canonical MessagePack of None, a bool, a number, a string or bytes."""
+    """Return whether `value` is canonical MessagePack for None, a bool, a number, a string or bytes."""
     if not 0 < len(value) <= bytes_max:
         return False
     tag, size = value[0], len(value) - 1
@@ -98,7 +102,7 @@ def is_plain(value: bytes, bytes_max: int) -> bool:
     return False
 
 
-# The first byte -> (bytes of the length or number, the least length or number that takes so many).
+# Lead byte -> (width of the length or number, the value closest to zero that needs this width).
 _TEXTS = {0xD9: (1, 32), 0xDA: (2, 1 << 8), 0xDB: (4, 1 << 16)}
 _BINARIES = {0xC4: (1, 0), 0xC5: (2, 1 << 8), 0xC6: (4, 1 << 16)}
 _UNSIGNED = {0xCC: (1, 1 << 7), 0xCD: (2, 1 << 8), 0xCE: (4, 1 << 16), 0xCF: (8, 1 << 32)}
@@ -114,7 +118,7 @@ def _is_text(data: bytes) -> bool:
 
 
 def part_rows(count: int, keys: bytes, images: bytes, mapping: list[int]) -> tuple[list[bytes], list[bytes]]:
-    """Keys and images of a part that has been checked, positions turned into local indexes."""
+    """Return the keys and rows of a validated chunk, with actor positions remapped to local indexes."""
     rows = rows_remap(rows_unpack(count, keys, images, len(mapping)), mapping)
     return [key for key, _ in rows], [image for _, image in rows]
 
@@ -122,11 +126,15 @@ def part_rows(count: int, keys: bytes, images: bytes, mapping: list[int]) -> tup
 def rows_merge(
     keys: list[bytes], current: Images, incoming: list[bytes], clock: Clock, ids: Sequence[int], alarm: int
 ) -> tuple[list[bytes], list[bytes], Images, int, list[int], list[int]]:
-    """`row_join` over columns.
+    """Apply `row_join` to columns of rows.
 
-    Gives keys, images and earlier images of the rows that change, how many of these are registers with an incoming
-    stamp beyond `alarm`, and the numbers, among all rows, of two kinds of them: registers with a conflict
-    (`row_conflict`), and rows of which the two images let one event have two contents, or one actor go backwards.
+    Returns:
+
+    - the keys, new versions and previous versions of the rows that change;
+    - how many of those are registers whose incoming timestamp exceeds `alarm`;
+    - the input indexes of changed registers with a conflict (`row_conflict`);
+    - the input indexes of changed rows that suggest equivocation: one dot with two contents, or an actor that
+      regresses.
     """
     if not len(keys) == len(current) == len(incoming):
         raise ValueError("lists differ in length")
@@ -170,7 +178,7 @@ def _is_suspect(mine: Image, theirs: Image) -> bool:
 
 
 def pairs_pack(keys: list[bytes], images: Images, head: bytes = b"") -> bytes:
-    """Key, image, key, image, ... as items of a MessagePack array, after `head`; None is a row that is gone."""
+    """Append key, row, key, row, ... to `head` as MessagePack array items. None marks a row that was removed."""
     if len(keys) != len(images):
         raise ValueError("lists differ in length")
     return head + b"".join(_binary(item) for pair in zip(keys, images, strict=True) for item in pair)

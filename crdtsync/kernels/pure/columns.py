@@ -1,7 +1,7 @@
-"""Rows packed into the two columns of a part, and back.
+"""Packing rows into the two columns of a chunk, and unpacking them.
 
-Images column: per row varint length, image.  In a part actors are positions in the part's own table; packing and
-remapping sort contexts and live dots anew.
+The `images` column holds a varint length and the encoded row for each row. Within a chunk, actors are positions in the
+chunk's own actor table, so packing and remapping re-sort contexts and live dots.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ Rows = list[tuple[bytes, bytes]]
 
 
 def rows_pack(rows: Rows, positions: dict[int, int]) -> tuple[bytes, bytes]:
-    """(keys column, images column), local indexes turned into positions.  ValueError for an actor without one."""
+    """Return the (keys, images) columns, with actors mapped to positions. Raises ValueError if one has none."""
     keys, images, previous = bytearray(), bytearray(), b""
     for key, image in rows:
-        moved_key, moved = _moved(key, image, positions)
+        moved_key, moved = _remap_row(key, image, positions)
         append_key(keys, previous, moved_key)
         images += varint_encode(len(moved)) + moved
         previous = moved_key
@@ -26,7 +26,7 @@ def rows_pack(rows: Rows, positions: dict[int, int]) -> tuple[bytes, bytes]:
 
 
 def rows_unpack(count: int, keys: bytes, images: bytes, actors: int) -> Rows:
-    """The rows of a part, every byte of them checked; positions kept as they are.  ValueError says what is wrong."""
+    """Validate a chunk completely and return its rows, with actor positions unchanged. Raises ValueError."""
     if not isinstance(keys, bytes) or not isinstance(images, bytes):
         raise TypeError("column must be bytes")
     rows, key_at, image_at, key = [], 0, 0, b""
@@ -56,22 +56,22 @@ def _check_row(key: bytes, kind: int, image: bytes, actors: int) -> None:
     if last >= actors:
         raise ValueError(f"actor {last} is not in the table")
     if kind == CELL and cell_tail(key) != parsed.cell.owner:
-        raise ValueError("row key names another owner than the cell")
+        raise ValueError("row key and cell have different owners")
 
 
 def rows_remap(rows: Rows, mapping: list[int]) -> Rows:
-    """Rows with positions turned into local indexes, in keys and images."""
-    return [_moved(key, image, mapping) for key, image in rows]
+    """Map the actor positions in row keys and rows to local indexes."""
+    return [_remap_row(key, image, mapping) for key, image in rows]
 
 
-def _moved(key: bytes, image: bytes, positions: Positions) -> tuple[bytes, bytes]:
+def _remap_row(key: bytes, image: bytes, positions: Positions) -> tuple[bytes, bytes]:
     parsed = decode(image)
     if parsed.kind == CELL:
         key = with_tail(key, position(positions, cell_tail(key)))
-    return key, encode(_move(parsed, positions))
+    return key, encode(_remap_image(parsed, positions))
 
 
-def _move(image: Image, positions: Positions) -> Image:
+def _remap_image(image: Image, positions: Positions) -> Image:
     context = {position(positions, actor): seq for actor, seq in image.context.items()}
     if len(context) != len(image.context):
         raise ValueError("two actors share a position")
@@ -86,7 +86,7 @@ def _move(image: Image, positions: Positions) -> Image:
 
 
 def rows_actors(rows: Rows) -> set[int]:
-    """Every actor that a row names: a context names them all."""
+    """Return every actor that the rows mention. A row's context lists all of its actors."""
     actors: set[int] = set()
     for _, image in rows:
         decode_kind(image)
@@ -95,7 +95,7 @@ def rows_actors(rows: Rows) -> set[int]:
 
 
 def rows_beyond(rows: Rows, clock: Clock) -> int:
-    """Position of the first row with an event beyond `clock`, or -1."""
+    """Return the index of the first row with an event that `clock` does not cover, or -1."""
     for number, (_, image) in enumerate(rows):
         decode_kind(image)
         if any(clock.get(actor, 0) < seq for actor, seq in decode_context(image)[0].items()):
@@ -104,7 +104,7 @@ def rows_beyond(rows: Rows, clock: Clock) -> int:
 
 
 def rows_newer(rows: Rows, clock: Clock) -> Rows:
-    """The rows with a maximal event beyond `clock`: all of a context are maximal, but of a register's the winner."""
+    """Return the rows with a maximal event (see `row_log_dots`) that `clock` does not cover."""
     found = []
     for key, image in rows:
         row = decode(image)

@@ -1,7 +1,7 @@
-"""The digest of live rows: a sum of hashes, so that it does not depend on order and can be kept up to date.
+"""The digest of live rows. It is a sum of hashes, so it is order-independent and can be updated incrementally.
 
-Hashed is (varint len, key without a cell's actor, meaning).  Meaning holds no actor and no context: equal replicas
-have different indexes, and know of different events that changed nothing.
+A row's hash covers (varint length, key without a cell's actor, content). The content omits actors and the context,
+because converged replicas have different actor indexes and may know different events that changed nothing.
 
     PRESENCE  varint n, seqs of the live dots, ascending
     VALUES    varint n, n x (seq, len, payload), ascending by (seq, payload)
@@ -21,26 +21,26 @@ MASK = 2**128 - 1
 
 
 def rows_digest(rows: list[tuple[bytes, bytes | None]]) -> int:
-    """Sum modulo 2^128 of xxh3_128 over live rows; None and dead rows give 0."""
+    """Return the sum of xxh3_128 over the live rows, modulo 2^128. None and tombstones count as 0."""
     total = 0
     for key, image in rows:
         if image is None:
             continue
         parsed = decode(image)
         if not is_dead(parsed):
-            total += xxhash.xxh3_128_intdigest(_hashed(key, parsed))
+            total += xxhash.xxh3_128_intdigest(_hash_input(key, parsed))
     return total & MASK
 
 
-def _hashed(key: bytes, image: Image) -> bytes:
+def _hash_input(key: bytes, image: Image) -> bytes:
     if image.kind == CELL:
         if len(key) < TAIL:
             raise ValueError("row key of a cell is too short")
         key = key[:-TAIL]
-    return varint_encode(len(key)) + key + _meaning(image)
+    return varint_encode(len(key)) + key + _content(image)
 
 
-def _meaning(image: Image) -> bytes:
+def _content(image: Image) -> bytes:
     if image.kind == CELL:
         cell = image.cell
         return b"".join(map(varint_encode, (cell.seq, cell.p, cell.n, cell.base_p, cell.base_n)))

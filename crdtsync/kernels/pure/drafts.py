@@ -1,8 +1,8 @@
-"""The fast path of several operations in one transaction.  Here there is none: each takes the slow path.
+"""The fast path for several operations in one transaction. The pure version always defers to the slow path.
 
-The compiled draft runs verbs that put one row, in map fields too, and `lwwregister.assign`.  It checks the types of
-fields against the key's rows from the object cache, with the transaction's own rows laid over them.  It stops at any
-other verb, at a key that has a deadline or is too large for the cache, and at whatever would be refused.
+The compiled draft runs single-row operations, in map fields too, and `lwwregister.assign`. It checks the types of
+fields against the key's rows from the object cache, overlaid with the transaction's own rows. It stops at any other
+operation, at a key that has a deadline or is too large for the cache, and at anything that would raise an error.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ Images = dict[bytes, bytes | None]
 
 
 class Draft:
-    """Works on the containers of a transaction, which Python code may add to between two calls."""
+    """Runs operations on a transaction's containers, which Python code may also add to between calls."""
 
     def __init__(
         self, bucket: Any, hybrid: Any, actor: int, first: int, rows: Images, before: Images, keys: list[bytes]
@@ -21,9 +21,9 @@ class Draft:
         """The arguments are the attributes of crdtsync.storage.txn.Txn."""
 
     def run(self, operations: list[Any], first: int) -> int:
-        """Run operations from number `first` on; returns the number of the first one that needs the slow path."""
+        """Run operations from index `first` on. Returns the index of the first one that needs the slow path."""
         return first
 
     def scan(self, prefix: bytes, after: bytes, limit: int) -> list[tuple[bytes, bytes]] | None:
-        """As Txn.scan, for a prefix within a small key.  None: take the slow path."""
+        """Scan a prefix within a small key like `Txn.scan`. Returns None if the slow path is needed."""
         return None

@@ -1,4 +1,4 @@
-"""What a commit puts into one database of the row table, or deletes from it: keys with values, brought into order."""
+"""Sorted key-value pairs that a commit writes to, or deletes from, one database of the row table."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ _key = itemgetter(0)
 
 
 class Entries:
-    """Entries are added, sorted, and read any number of times; of those with one key, the last one added comes last.
+    """A list of entries that is filled, sorted, and then read any number of times. The sort is stable.
 
-    The compiled ones keep all of them in two blocks of memory, with no object an entry.
+    The compiled class keeps all entries in two blocks of memory, without a Python object per entry.
     """
 
     __slots__ = ("_pairs",)
@@ -24,16 +24,16 @@ class Entries:
         return len(self._pairs)
 
     def __iter__(self) -> Iterator[bytes]:
-        """All keys."""
+        """Yield all keys."""
         yield from map(_key, self._pairs)
 
     def add(self, pairs: list[tuple[bytes, bytes]]) -> None:
-        """More keys with their values."""
+        """Add keys with their values."""
         for key, value in pairs:
             self._add(key, value)
 
     def add_keys(self, keys: list[bytes]) -> None:
-        """More keys, whose values are empty."""
+        """Add keys with empty values."""
         for key in keys:
             self._add(key, b"")
 
@@ -43,14 +43,14 @@ class Entries:
         self._pairs.append((key, value))
 
     def sort(self) -> None:
-        """Bring them into the order of keys, without the GIL when compiled."""
+        """Sort by key. The compiled class releases the GIL."""
         self._pairs.sort(key=_key)
 
     def after(self, key: bytes) -> int:
-        """Number of the first sorted entry beyond `key`."""
+        """Return the index of the first sorted entry whose key is greater than `key`."""
         return bisect_right(self._pairs, key, key=_key)
 
     def pairs(self, start: int, stop: int) -> Iterator[tuple[bytes, bytes]]:
-        """Keys and values of those with the numbers `start` <= number < `stop`."""
+        """Yield the (key, value) pairs at indexes range(start, stop)."""
         yield from self._pairs[max(start, 0) : max(stop, 0)]
 

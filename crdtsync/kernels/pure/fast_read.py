@@ -1,8 +1,8 @@
-"""The fast path of reads.  Here there is none: every read takes the slow path.
+"""The fast path for reads. The pure version always defers to the slow path.
 
-The compiled decorators answer from the memtables, the row cache and the object cache without a Python frame.  They call
-the decorated function for everything else: remote handles, closed nodes, keys with a deadline, damaged buckets, large
-objects, and fields that hold sets, mvregisters, extension types or several types.
+The compiled decorators answer from the memtables, the row cache and the object cache without a Python frame. They call
+the decorated function for everything else: remote handles, closed nodes, keys with a deadline, buckets with corrupt
+rows, large objects, and fields that hold sets, mvregisters, extension types or several types.
 """
 
 from __future__ import annotations

@@ -1,15 +1,15 @@
-"""The way of a single write.  Here it is always the long one, a transaction; the compiled kernels have a short one.
+"""The fast path for single writes. The pure version always defers to the slow path, a transaction.
 
-What the compiled ones add, and why nobody can tell:
+The compiled version adds the following, none of which callers can observe:
 
-- One verb that writes one row is done in one call under the store's lock: find the row, make the event, change the
-  image, journal it, take it into the layer.  Whatever is not simple goes the long way, which also tells refusals.
-- A counter's cell that is written twice in a row opens a **run** in the journal (see tail.py).  From then on its
-  steps are written into the run without the lock, until somebody takes the lock: then, before that one sees anything,
-  the steps are taken into the layer.  This needs no more than the GIL: it is kept from the look at the lock to the
-  step's last byte, so a step falls wholly before or after whatever is done under the lock.
-- Nothing has to be told for such a step.  The write that opened the run has woken flusher and engine, and neither has
-  taken the lock since, or the run would be closed: both will find the steps.
+- A single-row operation runs in one call under the store's lock: find the row, allocate the dot, change the row, append
+  it to the WAL, and install it in the memtable. Anything unusual takes the slow path, which also raises errors.
+- Two consecutive writes to a counter's cell open a *run* in the WAL (see wal_tail.py). Further steps are written into
+  the run without the lock until a thread takes the lock, which first installs them in the memtable. The GIL is enough
+  for this: it is held from checking the lock to writing the step's last byte, so a step happens entirely before or
+  after anything done under the lock.
+- Such a step needs no notification. The write that opened the run woke the flusher and the engine, and neither has
+  taken the lock since, or the run would be closed. Both will therefore find the steps.
 """
 
 from __future__ import annotations
@@ -23,96 +23,96 @@ from crdtsync.kernels.pure.feed import PrefixFilter
 from crdtsync.kernels.pure.state import HandleState, PlaceState
 from crdtsync.kernels.pure.wal_tail import Tail
 
-# How a verb writes its one row: a counter's cell (of steps up, or of both), a set's element, the object's only row (a
-# presence, one value, all values).
+# How an operation writes its single row: not on the fast path; a counter's cell (increments only, or both directions);
+# a set element; or the object's only row (a presence row, an LWW value, a multi-value row).
 LONG_WAY, BY_GROWTH, BY_STEP, BY_ELEMENT, BY_PRESENCE, BY_VALUE, BY_VALUES = range(7)
 
 
 def wall_ms() -> int:
-    """Milliseconds since the epoch, by the system's clock.  The compiled writer looks at that one by itself."""
+    """Return the system time in milliseconds since 1970. The compiled writer reads this clock directly."""
     return time.time_ns() // 1_000_000
 
 
 class Signal:
-    """An event for one thread that waits, clears, and then looks for everything; `up` tells whether it is set.
+    """An event for a single thread that waits, clears it, and then checks for all pending work.
 
-    It may be down while the event is set: then it is set once more.  It is not up while the event is cleared, but for
-    what was there before `clear` returned, which is looked for next.
+    `up` approximates whether it is set. It may be False while the event is set, which only causes a redundant `set`. It
+    is True on a cleared event only for work that arrived before `clear` returned, which the waiter checks for next.
 
-    Not a threading.Event: ^C in the Python code of its `set` may leave the lock in it held, and the next one hangs.
+    threading.Event is unsuitable: ^C during its `set` can leave its internal lock held, and the next call then hangs.
     """
 
     def __init__(self) -> None:
         self.up = False
-        self._raised: queue.SimpleQueue[None] = queue.SimpleQueue()  # holds something while it is set
+        self._raised: queue.SimpleQueue[None] = queue.SimpleQueue()  # non-empty while the event is set
 
     def set(self) -> None:
-        """Wake whoever waits."""
+        """Wake the waiting thread."""
         self.up = True
         self._raised.put(None)
 
     def clear(self) -> None:
-        """Wait from here on."""
+        """Reset the event."""
         while not self._raised.empty():
             self._raised.get()
         self.up = False
 
     def wait(self) -> None:
-        """Return once it has been set."""
+        """Block until the event is set."""
         self._raised.put(self._raised.get())
 
 
 class Writer:
-    """The writing side of one open store, and its lock."""
+    """The write state of one open store, and its lock."""
 
     def __init__(self, core: Any, dirty_max: int, batch_max: int, value_max: int, each: bool) -> None:
-        """`core`: the store; bounds in bytes; `each`: whether every write waits for the disk."""
+        """`core` is the store, the limits are in bytes, and `each` means that every write waits for the disk."""
         self.core = core
         self.engine: Any = None  # its `state` decides, under the lock, whether a write may go ahead
         self.batches: Any = None  # context variable: the open batch
         self.batch_owner: Any = None  # the `writer` of the batches that belong to this store
-        self.seek: Any = None  # finds a value of the row table's present snapshot; None: not asked for yet
-        self.told: Any = None  # called after a write, if anybody wants to know
-        self.load: Any = None  # decodes the payloads that the fast path of reads does not know
+        self.seek: Any = None  # looks up a value in the row table's current snapshot; None until first needed
+        self.told: Any = None  # optional callback that runs after a write
+        self.load: Any = None  # decodes the payloads that the read fast path cannot
         self.guard: Any = None  # `guard(row keys, images)` raises to refuse a write; None: every write is allowed
-        # The rows that the change feed wants, set while it listens.  If it is the only listener, the fast path skips
+        # The rows that the change feed wants, set while it listens. If it is the only listener, the fast path skips
         # the notification of other rows.
         self.interest: PrefixFilter | None = None
-        self.shut = False  # no more writes: the long way says why
+        self.shut = False  # writes are refused; the slow path raises the reason
         self.tail: Tail | None = None
-        self.own = -1  # actor index that this start writes under; -1: it has not written
-        self.dirty = 0  # bytes, about, that wait for a checkpoint
-        self.syncing = False  # the journal is being synced, without the lock
+        self.own = -1  # this incarnation's actor index; -1 before its first write
+        self.dirty = 0  # approximate bytes waiting for a checkpoint
+        self.syncing = False  # the WAL is being synced, outside the lock
         self.lock: Any = threading.RLock()
 
     def write(self, name: str, verb: Any, place: PlaceState, argument: Any) -> int:
-        """Do it in the bucket `name`; number of the journal record, or 0: nothing was done, take the long way."""
+        """Run an operation in the bucket `name`. Returns its WAL record number, or 0 if the slow path is needed."""
         return 0
 
     def write_all(self, name: str, operations: list[Any]) -> int:
-        """As `write`, for operations that take effect together (see drafts.py); -1 when they changed nothing."""
+        """Like `write`, for an atomic list of operations (see drafts.py). Returns -1 if they changed nothing."""
         return 0
 
     def sync(self) -> bool:
-        """Make every record so far durable, as `Core.flush` does.  False: nothing was done, take the long way.
+        """Make all records durable like `Core.flush`. Returns False, having done nothing, if the slow path is needed.
 
-        The short way is for one who waits while nobody else syncs, and a segment that has been synced before: the first
-        sync of a segment takes those before it along.  Raises JournalFailed.
+        The fast path applies if no other thread is syncing and the segment has been synced before, because a segment's
+        first sync must also cover the earlier segments. Raises JournalFailed.
         """
         return False
 
 
 class Growing(HandleState):
-    """A handle whose steps up may go the short way."""
+    """Base class of counter handles whose increments can take the fast path."""
 
     __slots__ = ()
 
     def increment(self, n: int = 1) -> None:
-        """Add `n`, magnitude up to 2^63 - 1; 0 changes nothing, and a gcounter takes no negative ones.
+        """Add `n`, whose magnitude may be up to 2^63 - 1. 0 changes nothing, and a gcounter rejects negative steps.
 
-        A node's cell holds up to 2^63 - 1 of ups, and as much of downs.  A reset makes room again only when the cell is
-        collected: every member must have the reset, and nothing may have been added here since.  Raises NegativeStep,
-        CounterOverflow, InvalidValue.
+        A node's increments can total 2^63 - 1, and so can its decrements. A reset frees that capacity only once the
+        node's cell is garbage-collected, which requires that every member has the reset and that this node has added
+        nothing since. Raises NegativeStep, CounterOverflow or InvalidValue.
         """
         self._increment(n)
 
@@ -121,12 +121,12 @@ class Growing(HandleState):
 
 
 class Stepping(Growing):
-    """A handle whose steps may go the short way."""
+    """Base class of counter handles whose increments and decrements can take the fast path."""
 
     __slots__ = ()
 
     def decrement(self, n: int = 1) -> None:
-        """Subtract `n`; as `increment`."""
+        """Subtract `n`. Limits and errors are those of `increment`."""
         self._decrement(n)
 
     def _decrement(self, n: int) -> None:

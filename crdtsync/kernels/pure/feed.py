@@ -12,12 +12,12 @@ from crdtsync.kernels.pure.table import LOG_KEY, log_read, table_read
 Pair = tuple[bytes, bytes]
 Pairs = list[Pair]
 PREFIX_MAX = 256  # a key and its NUL
-KEY_MAX = 511  # of LMDB
+KEY_MAX = 511  # LMDB's limit
 LONG_KEY = 495  # physical keys of this length or more are not stored in the order of their row keys
 
 
 class PrefixFilter:
-    """A multiset of row key prefixes.  No prefix matches a system row, not even the empty one.
+    """A multiset of row key prefixes. No prefix matches a system row, not even the empty one.
 
     The compiled class takes the same time for any number of prefixes.
     """
@@ -32,14 +32,14 @@ class PrefixFilter:
         return tuple(sorted(self._counts))
 
     def add(self, prefix: bytes) -> None:
-        """Add a prefix once more.  Raises ValueError if it is longer than PREFIX_MAX."""
+        """Add a prefix once more. Raises ValueError if it is longer than PREFIX_MAX."""
         if len(prefix) > PREFIX_MAX:
             raise ValueError("prefix is too long")
         self._counts[prefix] += 1
         self._lengths[len(prefix)] += 1
 
     def remove(self, prefix: bytes) -> None:
-        """Undo one `add`.  Raises KeyError."""
+        """Undo one `add`. Raises KeyError."""
         if prefix not in self._counts:
             raise KeyError(prefix)
         self._counts[prefix] -= 1
@@ -48,11 +48,11 @@ class PrefixFilter:
         self._lengths -= Counter([len(prefix)])
 
     def wants(self, rowkey: bytes) -> bool:
-        """Whether the row key starts with one of the prefixes."""
+        """Return whether the row key starts with one of the prefixes."""
         return bool(self.matches([rowkey]))
 
     def matches(self, rowkeys: list[bytes]) -> dict[bytes, list[bytes]]:
-        """For each prefix that some of the row keys start with, those keys in their order."""
+        """Group the row keys, in order, by each prefix that they start with."""
         found: dict[bytes, list[bytes]] = {}
         for rowkey in rowkeys:
             if rowkey[:1] > b"\0":
@@ -65,9 +65,9 @@ class PrefixFilter:
     def log_entries(
         pairs: Iterator[Pair], stop: bytes, most: int, seqs: list[int], rowkeys: list[bytes]
     ) -> Pair | None:
-        """Append seq and row key of entries of the table's log, up to the key `stop` or until there are `most` seqs.
+        """Append the seq and row key of the table's log entries, until the key `stop` or until there are `most` seqs.
 
-        Stops early at an entry that is corrupt or leads to a shortened key, and returns it.
+        Stops early at an entry that is corrupt or points to a shortened key, and returns that entry.
         """
         while len(seqs) < most and (pair := next(pairs, None)) is not None and pair[0] < stop:
             if len(pair[0]) != LOG_KEY.size or not log_read([pair], KEY_MAX, rowkeys):
@@ -77,9 +77,9 @@ class PrefixFilter:
 
     @staticmethod
     def new_objects(rowkeys: list[bytes], prefix: bytes, records: bool, seen: set[bytes]) -> list[tuple[bytes, int]]:
-        """(object prefix, index of its first row key) of the objects under `prefix` that are not in `seen` yet.
+        """Return (object prefix, index of its first row key) for the objects under `prefix` not yet in `seen`.
 
-        They are added to `seen`.  With `records` a top-level map is one object.  Raises ValueError for a bad row key.
+        Adds them to `seen`. With `records`, a top-level map is one object. Raises ValueError for a malformed row key.
         """
         found = []
         for index, rowkey in enumerate(rowkeys):
@@ -98,10 +98,10 @@ class PrefixFilter:
     def table_objects(
         seek: Callable[[bytes], Iterator[Pair]], bucket: bytes, heads: Sequence[bytes], most: int, size: int
     ) -> list[tuple[Pairs, int, bool]]:
-        """(rows, their bytes, True) of each object in the table, until they have `size` bytes in all.
+        """Read objects from the table as (rows, their bytes, True), until they total `size` bytes.
 
-        `seek(key)` gives the table from a physical key on; `bucket` is what those keys start with.  An object with more
-        than `most` rows or `size` bytes, a corrupt row or a long key is ([], 0, False).
+        `seek(key)` iterates over the table from a physical key on, and `bucket` is the prefix of those keys. An object
+        with more than `most` rows or `size` bytes, a corrupt row or a long key is returned as ([], 0, False).
         """
         objects: list[tuple[Pairs, int, bool]] = []
         total = 0
@@ -116,9 +116,9 @@ class PrefixFilter:
     def flat_record(
         rows: Sequence[Pair], skip: int, rowkey: bytes, load: Callable[[bytes], Any], fields: list[str]
     ) -> tuple[dict[str, Any], int, int] | None:
-        """(value, stamp, actor) of a map whose fields are all LWW registers, `rowkey` among them; else None.
+        """Return (value, stamp, actor) of a map whose fields are all LWW registers, `rowkey` among them, or None.
 
-        Stamp and actor are those of `newest_register`; `skip` is the length of the map's prefix.  The compiled kernel
+        Stamp and actor are those of `newest_register`; `skip` is the length of the map's prefix. The compiled kernel
         keeps field names in `fields`, to share them with the next record.
         """
         record = {}
@@ -133,7 +133,7 @@ class PrefixFilter:
 
     @staticmethod
     def newest_register(rows: Sequence[Pair], rowkey: bytes) -> tuple[int, int] | None:
-        """(stamp, actor) of the last written register among the rows; None unless `rowkey` is such a register."""
+        """Return (stamp, actor) of the newest register among the rows, or None if `rowkey` is not one of them."""
         registers = {key: row.latest for key, image in rows if (row := decode(image)).kind == LATEST}
         return max((latest.stamp, latest.actor) for latest in registers.values()) if rowkey in registers else None
 

@@ -1,7 +1,7 @@
-"""Objects by name: their places, and handles of them.
+"""Creation of places and handles from key names.
 
-A place is remembered in the slot that its name leads to, in the place of the one before, so the memory is bounded and
-nothing is ever searched through.  What is gained is a counter's cell that is remembered with its place.
+Places are kept in a direct-mapped cache: a new place replaces the one in its slot, so memory is bounded and lookups
+never search. The benefit is that a counter's place also caches the row key of its cell.
 """
 
 from __future__ import annotations
@@ -17,19 +17,19 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 class Places:
-    """Places of objects by name; the same for all buckets."""
+    """A cache of places by key name and type, shared by all buckets."""
 
     def __init__(self, kind: type[PlaceState], most: int, count: int) -> None:
-        """Of class `kind`, for names of up to `most` bytes; at most `count` are remembered."""
+        """Cache up to `count` places of class `kind`, for names of up to `most` bytes."""
         if not issubclass(kind, PlaceState):
-            raise TypeError("places are made of a subclass of PlaceState")
+            raise TypeError("kind must be a subclass of PlaceState")
         if count < 1:
-            raise ValueError("there must be a slot")
+            raise ValueError("count must be at least 1")
         self._kind, self._most = kind, most
         self._slots: list[PlaceState | None] = [None] * count
 
     def of(self, name: object, code: bytes) -> PlaceState | None:
-        """The place of the object of type `code` under a key; None when the name may not be one, see `name_prefix`."""
+        """Return the place of the object of type `code` under a key, or None if `name_prefix` rejects the name."""
         if type(name) is not str:
             return None
         slot = (hash(name) + sum(code[:1])) % len(self._slots)
@@ -44,14 +44,14 @@ class Places:
 
 
 class Handles:
-    """Handles of one bucket's objects."""
+    """A factory for the handles of one bucket's objects."""
 
     def __init__(self, backend: Any, places: Places) -> None:
-        """`backend._place(name, code)` is asked about names that may not be one, and says why not."""
+        """Invalid names are passed to `backend._place(name, code)`, which raises the error."""
         self._backend, self._places = backend, places
 
     def make(self, kind: type[H], name: object, /) -> H:
-        """The handle `kind` of the object under the key `name`; its type is that of the handle."""
+        """Return a handle of class `kind` for the key `name`. The class determines the object's type."""
         code: bytes = kind.CODE  # type: ignore[attr-defined]
         place = self._places.of(name, code)
         if place is None:

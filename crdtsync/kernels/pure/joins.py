@@ -1,8 +1,8 @@
-"""The join of two images of one row: total, commutative, associative, idempotent, ties included.
+"""The join of two versions of a row. It is total, commutative, associative and idempotent, even for ties.
 
-`clock` is the receiver's exact clock from before the transfer.  Because it is exact, a row whose whole context it
-covers holds nothing new, and a live dot that it covers, on a row that is not here, was removed and stays removed.
-`ids` maps local actor indexes to 64-bit ids: a tie between registers must fall the same way on every replica.
+`clock` is the receiver's exact version vector from before the delta. Because it is exact, a row whose entire context it
+covers holds nothing new, and a live dot that it covers, on a row that is absent locally, was removed and stays removed.
+`ids` maps local actor indexes to 64-bit ids, so that every replica breaks a tie between registers the same way.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ Clock = dict[int, int]
 
 
 def row_join(current: bytes | None, incoming: bytes, clock: Clock, ids: Sequence[int]) -> bytes | None:
-    """The joined image, or None when nothing changes."""
+    """Return the joined row, or None if nothing changes."""
     inc = decode(incoming)
     if _covers(clock, inc.context):
         return None
     if current is None:
         if inc.kind in (LATEST, CELL) and _covers(clock, live_dots(inc)):
-            return None  # absent here, and seen: it was removed and collected
+            return None  # seen but absent: it was removed and garbage-collected
         return encode(_join(Image(inc.kind, {}), inc, clock, ids))
     joined = encode(_join(decode(current), inc, clock, ids))
     return None if joined == current else joined
@@ -41,21 +41,21 @@ def row_join(current: bytes | None, incoming: bytes, clock: Clock, ids: Sequence
 def rows_join(
     current: list[bytes | None], incoming: list[bytes], clock: Clock, ids: Sequence[int]
 ) -> list[bytes | None]:
-    """`row_join` over two lists of equal length."""
+    """Apply `row_join` to two lists of equal length."""
     if len(current) != len(incoming):
         raise ValueError("lists differ in length")
     return [row_join(mine, theirs, clock, ids) for mine, theirs in zip(current, incoming, strict=True)]
 
 
 def row_mend(current: bytes | None, incoming: bytes, ids: Sequence[int]) -> bytes:
-    """The join by contexts and bodies alone, for repair; always an image."""
+    """Join two rows without consulting a version vector, for repair. Always returns a row."""
     inc = decode(incoming)
     cur = Image(inc.kind, {}) if current is None else decode(current)
     return encode(_join(cur, inc, {}, ids))
 
 
 def row_conflict(current: bytes, incoming: bytes) -> bool:
-    """Whether both are registers and neither side had seen the other's winning write."""
+    """Return whether both rows are registers and neither side had seen the other's winning write."""
     cur, inc = decode(current), decode(incoming)
     if cur.kind != LATEST or inc.kind != LATEST:
         return False
@@ -80,9 +80,9 @@ def _join(cur: Image, inc: Image, clock: Clock, ids: Sequence[int]) -> Image:
 
 
 def _join_live(cur: Image, inc: Image, clock: Clock) -> dict[int, tuple[int, bytes]]:
-    """Keep a dot that both have, or that the other side has not seen: add wins.
+    """Keep each dot that both sides have or that the other side has not seen, so that adds win.
 
-    At most one dot of an actor survives: of two, the older lies within the context of the side with the newer.
+    At most one dot per actor survives: the older of two is within the context of the side that has the newer.
     """
     kept = {
         actor: (seq, payload)
@@ -106,9 +106,9 @@ def _join_latest(cur: Latest, inc: Latest, ids: Sequence[int]) -> Latest:
 
 
 def _join_cell(cur: Cell, inc: Cell) -> Cell:
-    """The owner's part with the greater seq, the base with the greater base_seq.
+    """Take the owner's counts from the side with the greater seq, and the base from that with the greater base_seq.
 
-    On equal seqs correct rows are equal; the componentwise maximum keeps the join sound for rows that are not.
+    Correct rows with equal seqs are equal. The componentwise maximum keeps the join sound for incorrect ones.
     """
     if cur is NO_CELL:
         return inc
@@ -123,6 +123,6 @@ def _join_cell(cur: Cell, inc: Cell) -> Cell:
         base_seq, base_p, base_n = inc.base_seq, inc.base_p, inc.base_n
     elif inc.base_seq == base_seq:
         base_p, base_n = max(base_p, inc.base_p), max(base_n, inc.base_n)
-    if base_seq < start:  # a base from an earlier incarnation does not count
+    if base_seq < start:  # the base predates the cell's re-creation
         base_seq = base_p = base_n = 0
     return Cell(cur.owner, start, seq, p, n, base_seq, base_p, base_n)

@@ -1,4 +1,4 @@
-"""Row keys: their grammar, and the keys column of a part.
+"""The grammar of row keys, and the keys column of a chunk.
 
     rowkey := name 0x00 object | 0x00 extension      name: 1..255 bytes of UTF-8 without NUL
     object := 'm' field 0x00 object                  field: 0..255 bytes, same rules
@@ -7,10 +7,10 @@
     tail   := g p: 4-byte big-endian actor | s o: element bytes, at least one | f l v: empty
     extension := 'A'..'Z' kind bytes                 kind: the row kind, one byte; a cell's last 4 bytes are its actor
 
-An extension key states its own row kind, so the kernels need no change for a new type.  Its type validates the rest.
+An extension key states its own row kind, so the kernels need no change for a new type. Its type validates the rest.
 
-The column: per key varint length of the prefix shared with the key before (at most 255), varint length of the rest,
-the rest.  Without the cap a few hostile bytes a row would unpack into megabytes.
+The column is prefix-compressed. Each key is a varint length of the prefix shared with the previous key (at most 255), a
+varint length of the rest, and the rest. Without the cap, a few hostile bytes per row could unpack into megabytes.
 """
 
 from __future__ import annotations
@@ -34,9 +34,9 @@ Positions = dict[int, int] | list[int]
 
 
 def name_prefix(name: object, code: bytes, most: int) -> bytes | None:
-    """`name` in UTF-8, NUL and `code`: what the row keys of an object begin with.
+    """Return the prefix of an object's row keys: `name` in UTF-8, NUL and `code`.
 
-    None when it is no str of 1 to `most` bytes without NUL and lone surrogates.
+    Returns None unless `name` is a str of 1 to `most` bytes without NUL or lone surrogates.
     """
     try:
         text = name.encode() if type(name) is str else b""
@@ -46,7 +46,7 @@ def name_prefix(name: object, code: bytes, most: int) -> bytes | None:
 
 
 def check_key(key: bytes) -> int:
-    """The row kind that a key is made for.  ValueError when it does not follow the grammar."""
+    """Validate a row key and return the kind that its row must have. Raises ValueError."""
     if len(key) > ROW_KEY_MAX:
         raise ValueError("row key is too long")
     at = 1 if len(key) > 1 and key[0] == 0 and key[1] in EXTENSIONS else _check_name(key, 0, 1)
@@ -74,7 +74,7 @@ def check_key(key: bytes) -> int:
 
 
 def _check_name(key: bytes, at: int, least: int) -> int:
-    """Check the name or field at `at`; the offset after its NUL."""
+    """Validate the name or field at `at`, and return the offset after its NUL."""
     end = key.find(b"\0", at)
     if end < 0 or not least <= end - at <= NAME_MAX:
         raise ValueError(f"row key has a bad name at offset {at}")
@@ -86,19 +86,19 @@ def _check_name(key: bytes, at: int, least: int) -> int:
 
 
 def cell_tail(key: bytes) -> int:
-    """The actor in the key of a cell."""
+    """Return the actor in a cell's row key."""
     if len(key) < TAIL:
         raise ValueError("row key of a cell is too short")
     return int.from_bytes(key[-TAIL:], "big")
 
 
 def with_tail(key: bytes, actor: int) -> bytes:
-    """The key of the same counter's cell of another actor."""
+    """Return a cell's row key with its actor replaced."""
     return key[:-TAIL] + actor.to_bytes(TAIL, "big")
 
 
 def position(positions: Positions, actor: int) -> int:
-    """Where `actor` goes.  ValueError when it goes nowhere."""
+    """Return the position that `actor` maps to. Raises ValueError if it has none."""
     try:
         place = positions[actor]
     except LookupError:
@@ -118,7 +118,7 @@ def append_key(column: bytearray, previous: bytes, key: bytes) -> None:
 
 
 def next_key(column: bytes, at: int, previous: bytes) -> tuple[bytes, int]:
-    """The key at `at`, as it stands, and the offset after it."""
+    """Return the unvalidated key at `at`, and the offset after it."""
     start = at
     shared, at = varint_decode(column, at)
     if shared > len(previous) or shared > SHARED_MAX:
@@ -132,17 +132,17 @@ def next_key(column: bytes, at: int, previous: bytes) -> tuple[bytes, int]:
 
 
 def keys_pack(keys: list[bytes], positions: dict[int, int]) -> bytes:
-    """The keys column alone, cell tails turned into positions."""
+    """Pack only a keys column, with the actors of cells mapped to positions."""
     column, previous = bytearray(), b""
     for key in keys:
-        moved = _moved(key, positions)
+        moved = _remap_key(key, positions)
         append_key(column, previous, moved)
         previous = moved
     return bytes(column)
 
 
 def keys_unpack(count: int, keys: bytes, actors: int) -> list[bytes]:
-    """The keys of a column without images, checked; positions kept as they are."""
+    """Validate and unpack a keys column that has no rows, with actor positions unchanged."""
     if not isinstance(keys, bytes):
         raise TypeError("column must be bytes")
     out, at, previous = [], 0, b""
@@ -157,14 +157,14 @@ def keys_unpack(count: int, keys: bytes, actors: int) -> list[bytes]:
 
 
 def keys_remap(keys: list[bytes], mapping: list[int]) -> list[bytes]:
-    """Keys with the positions in cell tails turned into local indexes."""
-    return [_moved(key, mapping) for key in keys]
+    """Map the actor positions in the row keys of cells to local indexes."""
+    return [_remap_key(key, mapping) for key in keys]
 
 
 def keys_named(keys: list[bytes], names: dict[bytes, Any]) -> list[int]:
-    """Positions of the row keys whose name is empty, or is among `names` (UTF-8)."""
+    """Return the indexes of the row keys whose name is empty or in `names` (UTF-8)."""
     return [number for number, key in enumerate(keys) if not (name := key.partition(b"\0")[0]) or name in names]
 
 
-def _moved(key: bytes, positions: Positions) -> bytes:
+def _remap_key(key: bytes, positions: Positions) -> bytes:
     return with_tail(key, position(positions, cell_tail(key))) if check_key(key) == CELL else key

@@ -1,4 +1,4 @@
-"""Rows looked up in a bucket's layers, and put into one, column by column."""
+"""Batched lookups in, and inserts into, a bucket's memtables (`layer`)."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ Images = list[bytes | None]
 
 
 def layer_find(bucket: Any, keys: list[bytes]) -> Images:
-    """Images of rows of a BucketState, or None; under the store's lock.  Raises RowDamaged."""
+    """Return a BucketState's encoded row, or None, for each key. Needs the store's lock. Raises RowDamaged."""
     active = bucket.active.rows
     if bucket.frozen is None and not bucket.table_dirty:
         return [active.get(key) for key in keys]
@@ -23,43 +23,44 @@ def layer_find(bucket: Any, keys: list[bytes]) -> Images:
 
 
 def layer_rows(layer: LayerState, keys: list[bytes]) -> list[tuple[bytes, bytes | None]]:
-    """Rows of a layer that has all of them."""
+    """Return (key, row) pairs from a memtable that contains all of `keys`."""
     return list(zip(keys, map(layer.rows.__getitem__, keys), strict=True))
 
 
 def layer_put(
     layer: LayerState, keys: list[bytes], images: Images, before: Images, objects: ObjectCache | None = None
 ) -> None:
-    """Take in rows: images (None: collected), and what each row was until now; None will do for what the layer has.
+    """Install rows in a memtable, and update `objects`, the bucket's object cache, after each one.
 
-    `objects`, the bucket's object cache, is kept in step with each row.
+    `images` are the new rows (None: garbage-collected). `before` are their previous versions, which may be None for
+    rows that the memtable already has.
     """
     if not len(keys) == len(images) == len(before):
         raise ValueError("lists differ in length")
-    mine, origin, pending = layer.rows, layer.origin, layer.pending
+    rows, origin, pending = layer.rows, layer.origin, layer.pending
     for key, image, old in zip(keys, images, before, strict=True):
         if pending is not None and key not in pending:
-            pending[key] = mine.get(key, old)
+            pending[key] = rows.get(key, old)
         size = None
         if objects is not None and objects.set_sizes:
-            size, live = size_change(objects, key, mine.get(key, old), image)
-        fresh = key not in mine
-        mine[key] = image
-        if fresh:  # no call in between, where ^C might come
+            size, live = size_change(objects, key, rows.get(key, old), image)
+        fresh = key not in rows
+        rows[key] = image
+        if fresh:  # no call since the assignment, so ^C cannot interrupt here
             try:
                 if old is not None:
                     origin[key] = old
                 layer._fresh.append(key)
-            except BaseException:  # for want of memory, or ^C: it is tried again, and must be fresh then, too
-                del mine[key]
-                layer._order = None  # it may be among the fresh ones already
+            except BaseException:  # out of memory, or ^C: the retry must see the row as new again
+                del rows[key]
+                layer._order = None  # the key may already be in `_fresh`
                 raise
         if size is not None:
             size.live = live
 
 
 def layer_note(layer: LayerState, keys: list[bytes], images: Images, before: Images) -> None:
-    """Log those maximal events of rows that were not there before."""
+    """Add the rows' maximal events to the memtable's log, except those that the previous versions had."""
     if not len(keys) == len(images) == len(before):
         raise ValueError("lists differ in length")
     for key, image, old in zip(keys, images, before, strict=True):

@@ -1,7 +1,7 @@
-"""Local operations: the new image of a row after event (actor, seq).
+"""Local operations: each returns the new encoded row after the event (actor, seq).
 
-An event comes after everything its row has seen: `seq` must lie beyond the context's entry of its actor, else
-ValueError.  Bytes given as `image` are decoded and checked in full.
+An event follows everything that its row has seen, so `seq` must exceed the actor's entry in the row's context, or
+ValueError is raised. `image`, the previous row, is fully validated.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from crdtsync.kernels.pure.varint import u64
 
 
 def _before(image: bytes | None, kind: int, actor: int, seq: int) -> tuple[Image, dict[int, int]]:
-    """The decoded row (an empty one for None) and its context after the event."""
+    """Return the decoded row (an empty one for None) and its context after the event."""
     if u64(actor) > ACTOR_MAX:
         raise OverflowError("actor does not fit in 32 bits")
     u64(seq)
@@ -42,13 +42,13 @@ def _payload(payload: bytes | None) -> bytes | None:
 
 
 def presence_add(image: bytes | None, actor: int, seq: int) -> bytes:
-    """The element is in: the new dot replaces the live dots that were observed."""
+    """Add the element. The new dot replaces all observed live dots."""
     _, context = _before(image, PRESENCE, actor, seq)
     return encode(Image(PRESENCE, context, {actor: (seq, b"")}))
 
 
 def presence_remove(image: bytes, actor: int, seq: int) -> bytes:
-    """The element is out.  A removal is an event with its own dot; without one it would be filtered as seen."""
+    """Remove the element. The removal needs its own dot, or peers would filter it out as already seen."""
     if image is None:
         raise TypeError("image must be bytes")
     _, context = _before(image, PRESENCE, actor, seq)
@@ -56,14 +56,14 @@ def presence_remove(image: bytes, actor: int, seq: int) -> bytes:
 
 
 def values_set(image: bytes | None, actor: int, seq: int, payload: bytes | None) -> bytes:
-    """One value in the place of all that were observed; None clears."""
+    """Replace all observed values with one, or with none if `payload` is None."""
     _payload(payload)
     _, context = _before(image, VALUES, actor, seq)
     return encode(Image(VALUES, context, {} if payload is None else {actor: (seq, payload)}))
 
 
 def latest_set(image: bytes | None, actor: int, seq: int, stamp: int, payload: bytes | None, expiry: int = 0) -> bytes:
-    """A write under `stamp`; payload None deletes.  `expiry` 0: never.  The caller sees to it that the stamp is new."""
+    """Write a register at `stamp`, which the caller must make new. Payload None deletes; `expiry` 0 means never."""
     _payload(payload)
     u64(stamp)
     if u64(expiry) and payload is None:
@@ -73,7 +73,7 @@ def latest_set(image: bytes | None, actor: int, seq: int, stamp: int, payload: b
 
 
 def cell_add(image: bytes | None, actor: int, seq: int, p: int, n: int) -> bytes:
-    """The owner adds `p` up and `n` down.  OverflowError when either sum would pass 2^63 - 1."""
+    """Add `p` increments and `n` decrements to the owner's cell. Raises OverflowError above 2^63 - 1."""
     u64(p), u64(n)
     parsed, context = _before(image, CELL, actor, seq)
     cell = Cell(actor, seq, seq, 0, 0, 0, 0, 0) if image is None else parsed.cell
@@ -85,7 +85,7 @@ def cell_add(image: bytes | None, actor: int, seq: int, p: int, n: int) -> bytes
 
 
 def cell_at(image: bytes, actor: int, seq: int, p: int, n: int) -> bytes:
-    """The owner's cell after steps that have brought it to `p` and `n`, the last of them the event (actor, seq)."""
+    """Set the totals of the owner's cell to `p` and `n`, after steps of which the last was (actor, seq)."""
     if image is None:
         raise TypeError("image must be bytes")
     u64(p), u64(n)
@@ -99,7 +99,7 @@ def cell_at(image: bytes, actor: int, seq: int, p: int, n: int) -> bytes:
 
 
 def cell_reset(image: bytes, actor: int, seq: int) -> bytes:
-    """The base becomes what `actor` has observed, so increments that it had not seen survive."""
+    """Set the cell's base to what `actor` has observed, so that concurrent increments survive."""
     if image is None:
         raise TypeError("image must be bytes")
     parsed, context = _before(image, CELL, actor, seq)

@@ -1,7 +1,7 @@
-"""The fast path of writing records.  Here there is none: every record takes the slow path.
+"""The fast path for writing records. The pure version always defers to the slow path.
 
-The compiled one turns a plain dict into operations, and hands them to `Writer.write_all` unless a batch is open.  It
-leaves other mappings, empty dicts, dicts that replace a nested map, and whatever is refused to the slow path.
+The compiled version turns a plain dict into operations, and passes them to `Writer.write_all` unless a batch is open.
+It leaves other mappings, empty dicts, dicts that replace a nested map, and invalid input to the slow path.
 """
 
 from __future__ import annotations
@@ -16,10 +16,10 @@ class FastRecords:
     """Decorators for the methods of a map's handle, and the conversion that they share."""
 
     def __init__(self, assign: Any, encode: Callable[[Any, Any], bytes | None]) -> None:
-        """`assign` is the verb of a field.  `encode(backend, value)` gives a register's payload, or None to decline."""
+        """`assign` is the operation for a field. `encode(backend, value)` returns a payload, or None to decline."""
 
     def operations(self, backend: Any, place: Any, record: Any) -> list[Any] | None:
-        """As handles.records.record_operations.  None: take the slow path."""
+        """Convert a record like handles.records.record_operations. Returns None if the slow path is needed."""
         return None
 
     def update(self, method: F) -> F:

@@ -1,4 +1,4 @@
-"""The row image, decoded and checked in full, and encoded canonically: equal rows are equal bytes.
+"""The row format: decoding with full validation, and canonical encoding, in which equal rows are equal bytes.
 
     u8 kind
     varint n, n x (varint actor, varint seq)          context: n >= 1, actors strictly ascending, seq >= 1
@@ -9,7 +9,7 @@
     CELL      varint owner, start, seq, p, n, base_seq, base_p, base_n; 1 <= start <= seq, within the context; counts
               below 2^63; the base all zero, or start <= base_seq <= seq (and at seq, within p and n)
 
-Actors are local indexes (or, in a part, positions in its actor table), below 2^32.
+Actors are local indexes (in a chunk, positions in its actor table), below 2^32.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ DELETED, EXPIRES = 1, 2
 
 
 class Latest(NamedTuple):
-    """Body of a register: the winning write.  `payload` None: deleted.  `expiry` 0: never."""
+    """The body of a register: the winning write. `payload` is None if deleted; `expiry` is 0 for never."""
 
     stamp: int
     actor: int
@@ -36,7 +36,7 @@ class Latest(NamedTuple):
 
 
 class Cell(NamedTuple):
-    """Body of a counter cell: the owner's part (start, seq, p, n) and what a reset has observed (base_*)."""
+    """The body of a counter cell: the owner's counts (start, seq, p, n) and what a reset has observed (base_*)."""
 
     owner: int
     start: int
@@ -53,7 +53,7 @@ NO_CELL = Cell(0, 0, 0, 0, 0, 0, 0, 0)
 
 
 class Image(NamedTuple):
-    """A decoded image; only the body of its kind is meaningful."""
+    """A decoded row. Only the body that matches its kind is meaningful."""
 
     kind: int
     context: Mapping[int, int]
@@ -63,7 +63,7 @@ class Image(NamedTuple):
 
 
 def decode(image: bytes) -> Image:
-    """The image as values.  ValueError says what is wrong and at which offset."""
+    """Decode and validate a row. Raises ValueError with the problem and its offset."""
     kind = decode_kind(image)
     context, at = decode_context(image)
     if kind == LATEST:
@@ -81,7 +81,7 @@ def decode(image: bytes) -> Image:
 
 
 def decode_kind(image: bytes) -> int:
-    """The kind alone."""
+    """Return only the row's kind."""
     if not isinstance(image, bytes):
         raise TypeError("image must be bytes")
     if not image:
@@ -92,7 +92,7 @@ def decode_kind(image: bytes) -> int:
 
 
 def decode_context(image: bytes) -> tuple[dict[int, int], int]:
-    """The context alone, and the offset of the body."""
+    """Return only the row's context, and the offset of its body."""
     count, at = varint_decode(image, 1)
     if count == 0:
         raise ValueError("context is empty at offset 1")
@@ -178,20 +178,20 @@ def _decode_cell(image: bytes, at: int, context: Mapping[int, int]) -> tuple[Cel
         numbers.append(number)
     cell = Cell(*numbers)
     owner, start, seq, p, n, base_seq, base_p, base_n = cell
-    sound = owner <= ACTOR_MAX and 1 <= start <= seq <= context.get(owner, 0) and max(p, n, base_p, base_n) <= COUNT_MAX
+    valid = owner <= ACTOR_MAX and 1 <= start <= seq <= context.get(owner, 0) and max(p, n, base_p, base_n) <= COUNT_MAX
     if base_seq == 0:
-        sound = sound and base_p == base_n == 0
+        valid = valid and base_p == base_n == 0
     else:
-        sound = sound and start <= base_seq <= seq
+        valid = valid and start <= base_seq <= seq
         if base_seq == seq:
-            sound = sound and base_p <= p and base_n <= n
-    if not sound:
+            valid = valid and base_p <= p and base_n <= n
+    if not valid:
         raise ValueError(f"cell contradicts itself at offset {body}")
     return cell, at
 
 
 def encode(image: Image) -> bytes:
-    """The one encoding of a row; what `decode` reads."""
+    """Return the canonical encoding of a row."""
     out = bytearray((image.kind,))
     out += varint_encode(len(image.context))
     for actor, seq in sorted(image.context.items()):
@@ -225,7 +225,7 @@ def _encode_latest(out: bytearray, latest: Latest) -> None:
 
 
 def live_dots(image: Image) -> dict[int, int]:
-    """The dots that keep a row in being: actor -> seq."""
+    """Return the dots that keep a row alive, as {actor: seq}."""
     if image.kind == LATEST:
         return {image.latest.actor: image.latest.seq}
     if image.kind == CELL:
@@ -234,7 +234,7 @@ def live_dots(image: Image) -> dict[int, int]:
 
 
 def is_dead(image: Image) -> bool:
-    """No live dot, a deleted register, or a cell reset to its last event."""
+    """Return whether a row is a tombstone: no live dot, a deleted register, or a cell reset to its last event."""
     if image.kind == LATEST:
         return image.latest.payload is None
     if image.kind == CELL:

@@ -1,4 +1,4 @@
-"""Reading one row image."""
+"""Accessors for one encoded row."""
 
 from __future__ import annotations
 
@@ -18,23 +18,23 @@ Dots = list[tuple[int, int]]
 
 
 def row_kind(image: bytes) -> int:
-    """PRESENCE, VALUES, LATEST or CELL."""
+    """Return PRESENCE, VALUES, LATEST or CELL."""
     return decode_kind(image)
 
 
 def row_context(image: bytes) -> Dots:
-    """For each actor its last event known to have touched this row, ascending."""
+    """Return each actor's last event known to have touched this row, sorted by actor."""
     decode_kind(image)
     return list(decode_context(image)[0].items())
 
 
 def row_dead(image: bytes) -> bool:
-    """No live dots, a deleted register, or a cell reset to its last event."""
+    """Return whether a row is a tombstone: no live dot, a deleted register, or a cell reset to its last event."""
     return is_dead(decode(image))
 
 
 def row_log_dots(image: bytes) -> Dots:
-    """Dots under which the log names this row: its maximal events; for a register the winner alone."""
+    """Return the row's maximal events, under which the log indexes it: its context, or a register's winner."""
     parsed = decode(image)
     if parsed.kind == LATEST:
         return [(parsed.latest.actor, parsed.latest.seq)]
@@ -42,18 +42,18 @@ def row_log_dots(image: bytes) -> Dots:
 
 
 def row_live_dots(image: bytes) -> Dots:
-    """Live dots; a register's winner; a cell's (owner, seq), dead or not."""
+    """Return the live dots, a register's winner, or a cell's (owner, seq). The last two even for a tombstone."""
     return list(live_dots(decode(image)).items())
 
 
 def row_covered(image: bytes, clock: Clock) -> bool:
-    """Whether `clock` covers the row's whole context."""
+    """Return whether `clock` covers the row's entire context."""
     decode_kind(image)
     return all(clock.get(actor, 0) >= seq for actor, seq in decode_context(image)[0].items())
 
 
 def row_payloads(image: bytes) -> list[bytes]:
-    """Payloads of a VALUES row, ordered by payload bytes.  Two writers of one value give it twice."""
+    """Return the sorted payloads of a VALUES row. A value that two actors wrote appears twice."""
     parsed = decode(image)
     if parsed.kind != VALUES:
         raise ValueError(f"row kind is {parsed.kind}, not {VALUES}")
@@ -61,7 +61,7 @@ def row_payloads(image: bytes) -> list[bytes]:
 
 
 def row_latest(image: bytes) -> tuple[int, int, int, bytes | None, int]:
-    """(stamp, actor, seq, payload or None when deleted, expiry or 0) of a LATEST row."""
+    """Return (stamp, actor, seq, payload or None if deleted, expiry or 0) of a LATEST row."""
     parsed = decode(image)
     if parsed.kind != LATEST:
         raise ValueError(f"row kind is {parsed.kind}, not {LATEST}")
@@ -70,7 +70,7 @@ def row_latest(image: bytes) -> tuple[int, int, int, bytes | None, int]:
 
 
 def row_cell(image: bytes) -> tuple[int, int, int, int, int, int, int, int]:
-    """(owner, start, seq, p, n, base_seq, base_p, base_n) of a CELL row."""
+    """Return (owner, start, seq, p, n, base_seq, base_p, base_n) of a CELL row."""
     parsed = decode(image)
     if parsed.kind != CELL:
         raise ValueError(f"row kind is {parsed.kind}, not {CELL}")
@@ -79,6 +79,6 @@ def row_cell(image: bytes) -> tuple[int, int, int, int, int, int, int, int]:
 
 
 def row_cell_value(image: bytes) -> int:
-    """What a CELL row adds to its counter: (p - n) - (base_p - base_n)."""
+    """Return a CELL row's contribution to its counter: (p - n) - (base_p - base_n)."""
     _, _, _, p, n, _, base_p, base_n = row_cell(image)
     return (p - n) - (base_p - base_n)

@@ -1,4 +1,4 @@
-"""Sorting of much, in turns: what is compiled sorts without the GIL, so that other threads go on."""
+"""Sorting of large lists that are filled and drained in slices. The compiled sort releases the GIL."""
 
 from __future__ import annotations
 
@@ -13,27 +13,27 @@ def _key(item: Any) -> bytes:
 
 
 class Sorter:
-    """Items, which are bytes or tuples that begin with their key, by key; no key may come twice.
+    """Sorts items by key. An item is bytes, or a tuple that starts with its key. Keys must be unique.
 
-    Items are added, all of them are sorted, and they are taken.
+    Call `add` any number of times, then `sort`, then `take` until it returns nothing.
     """
 
     def __init__(self) -> None:
         self._items: list[Any] = []
-        self._given = 0
+        self._taken = 0
 
     def add(self, items: list[Any]) -> None:
-        """More items.  TypeError for a key that is not bytes."""
+        """Add items. Raises TypeError for a key that is not bytes."""
         for item in items:
             _key(item)
             self._items.append(item)
 
     def sort(self) -> None:
-        """Bring what has not been taken into order."""
-        self._items[self._given :] = sorted(self._items[self._given :], key=_key)
+        """Sort the items that have not been taken."""
+        self._items[self._taken :] = sorted(self._items[self._taken :], key=_key)
 
     def take(self, most: int) -> list[Any]:
-        """The next items, up to `most`; none when all have been taken."""
-        found = self._items[self._given : self._given + max(most, 0)]
-        self._given += len(found)
+        """Return up to `most` of the next items, or [] when all have been taken."""
+        found = self._items[self._taken : self._taken + max(most, 0)]
+        self._taken += len(found)
         return found

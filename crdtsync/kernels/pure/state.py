@@ -1,6 +1,6 @@
-"""What the compiled write path keeps at hand: the attributes of layers, buckets, places and handles.
+"""Base classes with the attributes of memtables, buckets, places and handles that the fast paths use.
 
-The classes above the kernels build on these; in the compiled kernels they are C structures that Python can see.
+Higher layers subclass them. The compiled versions are C structures whose fields Python can access.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class CacheState:
 
 
 class BucketState:
-    """A bucket's layers and clocks; see crdtsync.storage.bucket.Bucket."""
+    """A bucket's memtables and version vectors; see crdtsync.storage.bucket.Bucket."""
 
     number: int
     state: int
@@ -57,7 +57,7 @@ class BucketState:
 
 
 class PlaceState:
-    """Where one object lives; see crdtsync.rows.keys.Place."""
+    """The location of one object; see crdtsync.rows.keys.Place."""
 
     __slots__ = ("_actor", "_cell", "code", "fields", "levels", "name", "prefix")
 
@@ -65,17 +65,17 @@ class PlaceState:
         self, name: str, fields: tuple[str, ...], code: bytes, prefix: bytes, levels: tuple[bytes, ...]
     ) -> None:
         self.name = name  # key
-        self.fields = fields  # path inside the key's map, () for an object of its own
+        self.fields = fields  # path inside the key's map; () for a top-level object
         self.code = code  # type byte
         self.prefix = prefix  # all row keys of the object start with this; it ends with the type byte
-        self.levels = levels  # prefixes of the field the object lives in and of the fields around it, innermost first
+        self.levels = levels  # prefixes of the object's field and of the enclosing fields, innermost first
         self._actor = -1
         self._cell = b""
 
     def cell(self, actor: int) -> bytes:
-        """Row key of a counter's cell; the last one is remembered, as one actor writes all the time.
+        """Return the row key of a counter's cell. The last result is cached, since the actor rarely changes.
 
-        Called under the store's lock: the two attributes change together.
+        Call it under the store's lock: the two cached attributes must change together.
         """
         if actor != self._actor:
             self._cell = self.prefix + actor.to_bytes(4, "big")
@@ -84,7 +84,7 @@ class PlaceState:
 
 
 class HandleState:
-    """What every handle holds; see crdtsync.handles.base.Handle."""
+    """The attributes of every handle; see crdtsync.handles.base.Handle."""
 
     __slots__ = ("_backend", "_hot", "_place")
 
@@ -94,15 +94,15 @@ class HandleState:
         self._hot = backend.writer
 
     def _write(self, verb: Any, place: Any, argument: Any) -> None:
-        """Have the backend do it; the compiled kernels try the short way of a single write first."""
+        """Run an operation through the backend. The compiled version tries the fast path first."""
         self._backend.write(verb, place, argument)
 
     def _set(self, verb: Any, value: Any) -> None:
-        """`_write` of a value, which `_encode` makes bytes of; the compiled kernels know simple ones themselves."""
+        """Call `_write` with a value encoded by `_encode`. The compiled version encodes scalars itself."""
         self._write(verb, self._place, self._encode(value))
 
     def _add(self, verb: Any, element: Any) -> None:
-        """The same of a set's element, and `_element`."""
+        """Like `_set`, for a set element encoded by `_element`."""
         self._write(verb, self._place, self._element(element))
 
     def _encode(self, value: Any) -> bytes:

@@ -1,6 +1,6 @@
-"""What the row table says of rows that have changed: checked values, log entries, marks of dead rows.
+"""Encoding and reading the row table's entries: checksummed rows, log entries and tombstone marks.
 
-docs/reference/store-format.md, "Row table", is the text.
+The format is specified in docs/reference/store-format.md, "Row table".
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from crdtsync.kernels.pure.entries import Entries
 from crdtsync.kernels.pure.rows import row_dead, row_log_dots
 
 PLAIN, LONG = b"\0", b"\1"
-PLAIN_MAX = 506  # bytes of a row key that is its own physical key, behind the bucket's number
+PLAIN_MAX = 506  # longest row key that is stored verbatim, after the bucket number
 LOG_KEY = struct.Struct(">IIQ")  # bucket, actor, seq
 NUMBER = struct.Struct(">I")
 LENGTH = struct.Struct("<I")
@@ -25,24 +25,24 @@ Pairs = list[tuple[bytes, bytes]]
 
 
 class TableChanges(NamedTuple):
-    """What a commit says of rows; `table_rows` adds to it."""
+    """The changes that one commit makes to the row table. `table_rows` adds to them."""
 
     rows: Entries
     log: Entries
-    marks: Entries  # of dead rows
+    marks: Entries  # tombstone marks to add
     gone: Entries  # keys of rows to delete
-    stale: Entries  # of log entries
-    alive: Entries  # of marks
+    stale: Entries  # keys of log entries to delete
+    alive: Entries  # keys of tombstone marks to delete
 
 
 def encode_row(key: bytes, rowkey: bytes, image: bytes) -> bytes:
-    """The checked value of a row under its physical `key`."""
+    """Return the checksummed value of a row under its physical `key`."""
     body = PLAIN + image if len(rowkey) <= PLAIN_MAX else LONG + LENGTH.pack(len(rowkey)) + rowkey + image
     return LENGTH.pack(zlib.crc32(body, zlib.crc32(key))) + body
 
 
 def encode_log(key: bytes, row: bytes) -> bytes:
-    """The checked value of a log entry that leads to the row with the physical key `row`."""
+    """Return the checksummed value of a log entry that points to the row with the physical key `row`."""
     return LENGTH.pack(zlib.crc32(row, zlib.crc32(key))) + row[PREFIX:]
 
 
@@ -53,11 +53,11 @@ def table_rows(
     changes: tuple[Entries, Entries, Entries, Entries, Entries, Entries],
     physical: Callable[[int, bytes], bytes],
 ) -> tuple[int, int, int, int]:
-    """Add what becomes of `rows` of bucket `number`, given by keys and images; `origin` has the images in the table.
+    """Add the changes that store `rows` in bucket `number`. `origin` has the versions now in the table.
 
-    `changes` is a TableChanges; `physical` gives the keys of rows whose own are too long.  Gives by how many the rows
-    grow in number, and the dead ones among them, the bytes of all keys and images written, and what has become of the
-    digest, modulo 2^128.
+    `changes` is a TableChanges, and `physical` returns the physical key for a row key that is too long. Returns the
+    change in the number of rows, the change in the number of tombstones, the bytes of keys and rows written, and the
+    change in the digest modulo 2^128.
     """
     more = dead = size = 0
     out = TableChanges(*changes)
@@ -83,7 +83,7 @@ def table_rows(
 
 
 def pairs_take(pairs: Iterator[tuple[bytes, bytes]], most: int, size: int) -> tuple[Pairs, bool]:
-    """The next pairs, `most` at most, and none after they have `size` bytes; and whether there may be more."""
+    """Take up to `most` pairs, stopping once they total `size` bytes. Also returns whether there may be more."""
     taken: Pairs = []
     while len(taken) < most and size > 0:
         pair = next(pairs, None)
@@ -95,9 +95,9 @@ def pairs_take(pairs: Iterator[tuple[bytes, bytes]], most: int, size: int) -> tu
 
 
 def table_read(pairs: Pairs, most: int, rows: Pairs) -> int:
-    """Add the rows that these keys and values of the row table are; their number.
+    """Decode pairs of the row table, append them to `rows`, and return their number.
 
-    Ends at the first that is damaged, or whose key has `most` bytes or more.
+    Stops at the first pair that is corrupt, or whose key has `most` bytes or more.
     """
     for number, (key, value) in enumerate(pairs):
         if not isinstance(key, bytes) or not isinstance(value, bytes):
@@ -111,7 +111,7 @@ def table_read(pairs: Pairs, most: int, rows: Pairs) -> int:
 
 
 def row_read(number: int, rowkey: bytes, value: bytes) -> bytes | None:
-    """Image of one row of bucket `number`, from its value in the row table; None: damaged, or the key is a long one."""
+    """Return the encoded row in a table value of bucket `number`, or None if it is corrupt or has a long key."""
     if len(value) < 6 or len(rowkey) > PLAIN_MAX or value[4:5] != PLAIN:
         return None
     if LENGTH.unpack_from(value)[0] != zlib.crc32(value[4:], zlib.crc32(NUMBER.pack(number) + rowkey)):
@@ -120,9 +120,9 @@ def row_read(number: int, rowkey: bytes, value: bytes) -> bytes | None:
 
 
 def log_read(pairs: Pairs, most: int, rowkeys: list[bytes]) -> int:
-    """Add the row keys that these entries of the table's log lead to; their number.
+    """Append the row keys that entries of the table's log point to, and return their number.
 
-    Ends at the first that is damaged, or leads to a physical key of `most` bytes or more.
+    Stops at the first entry that is corrupt, or points to a physical key of `most` bytes or more.
     """
     for number, (key, value) in enumerate(pairs):
         if not isinstance(key, bytes) or not isinstance(value, bytes):

@@ -1,4 +1,4 @@
-"""Tokens as text: base64url without padding, of a checksum and the content, behind a prefix."""
+"""The text form of tokens: a prefix, then a checksum and the content in base64url without padding."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ TOKEN_PREFIX = "c1."
 
 
 def token_wrap(content: bytes) -> str:
-    """The token of a content."""
+    """Return the token that holds `content`."""
     plain = zlib.crc32(content).to_bytes(4, "big") + content
     return TOKEN_PREFIX + base64.urlsafe_b64encode(plain).rstrip(b"=").decode()
 
 
 def token_unwrap(token: str) -> bytes | None:
-    """The content of a token; None for what `token_wrap` has not made: cut off, altered, or something else."""
+    """Return a token's content, or None if it is truncated, altered or not a result of `token_wrap`."""
     text = token[len(TOKEN_PREFIX) :]
     try:
         plain = base64.b64decode(text + "=" * (-len(text) % 4), b"-_", validate=True)

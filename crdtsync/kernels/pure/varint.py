@@ -7,7 +7,7 @@ ONE_BYTE = [bytes((value,)) for value in range(0x80)]
 
 
 def u64(value: int) -> int:
-    """`value`, if it is an int in 0..2^64-1.  TypeError, OverflowError."""
+    """Return `value` if it is an int in 0..2^64-1. Raises TypeError or OverflowError."""
     if not isinstance(value, int):
         raise TypeError("an integer is required")
     if value < 0 or value > U64_MAX:
@@ -16,7 +16,7 @@ def u64(value: int) -> int:
 
 
 def varint_encode(value: int) -> bytes:
-    """`value` (0..2^64-1) as 1 to 10 bytes.  TypeError, OverflowError."""
+    """Encode `value` (0..2^64-1) in 1 to 10 bytes. Raises TypeError or OverflowError."""
     if type(value) is int and 0 <= value < 0x80:
         return ONE_BYTE[value]  # most varints
     rest = u64(value)
@@ -29,7 +29,7 @@ def varint_encode(value: int) -> bytes:
 
 
 def varint_decode(data: bytes, offset: int) -> tuple[int, int]:
-    """The varint at `offset`, and the offset after it.  ValueError when cut off, longer than needed, or beyond 2^64."""
+    """Return the varint at `offset`, and its end. Raises ValueError if it is truncated, not minimal or too large."""
     if not isinstance(data, bytes):
         raise TypeError("data must be bytes")
     if 0 <= offset < len(data) and data[offset] < 0x80:

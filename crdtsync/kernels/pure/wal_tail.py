@@ -1,9 +1,9 @@
-"""The tail of the journal: where records are chained on.  docs/reference/store-format.md, "Journal", is the text.
+"""Appending CRC-chained records to the write-ahead log. docs/reference/store-format.md specifies the format.
 
-A **run** is a record with two slots at its end, for a counter's cell that is written again and again: as long as
-nothing follows it and no sync has begun, the next step of the same cell goes into the older of the two slots.  The
-first step is in both: an empty slot could not be told from one that a disk has lost.  What follows is chained on the
-last step: a disk that loses it, and keeps the record behind it, has lost that one, too.
+A *run* is a record that ends with two slots, for a counter's cell that is written repeatedly. As long as no record
+follows it and no sync has begun, the cell's next step overwrites the older slot. The first step is written to both,
+because an empty slot would be indistinguishable from one that the disk lost. The next record's CRC is chained on the
+last step, so if the disk loses that step, the following record is invalid too.
 """
 
 from __future__ import annotations
@@ -14,33 +14,33 @@ from typing import Any
 
 RECORD = struct.Struct("<IIQQ")  # length and flags, crc, number, synced number
 SEALED = struct.Struct("<IQQ")  # what a record's crc covers before its payload
-SLOT = struct.Struct("<QQQI")  # seq, ups, downs, crc of these under the record's crc
+SLOT = struct.Struct("<QQQI")  # seq, increments, decrements, and their crc seeded with the record's crc
 RUN = 1 << 29  # flag of a record that ends with two slots
 SLOTS_SIZE = 2 * SLOT.size
 
 
 def encode_record(payload: bytes, flags: int, number: int, synced: int, seed: int) -> tuple[bytes, int]:
-    """(bytes of a record, its crc)."""
+    """Return (encoded record, its crc)."""
     length = len(payload) | flags
     crc = zlib.crc32(payload, zlib.crc32(SEALED.pack(length, number, synced), seed))
     return RECORD.pack(length, crc, number, synced) + payload, crc
 
 
 def encode_run(payload: bytes, number: int, synced: int, seed: int) -> tuple[bytes, int]:
-    """(bytes of a run up to its slots, its crc): the length counts the slots, the crc does not cover them."""
+    """Return (encoded run without its slots, its crc). The length includes the slots, but the crc does not."""
     length = (len(payload) + SLOTS_SIZE) | RUN
     crc = zlib.crc32(payload, zlib.crc32(SEALED.pack(length, number, synced), seed))
     return RECORD.pack(length, crc, number, synced) + payload, crc
 
 
 def encode_slot(seq: int, ups: int, downs: int, seed: int) -> bytes:
-    """A slot of the run whose crc is `seed`."""
+    """Encode a slot of the run whose crc is `seed`."""
     body = SLOT.pack(seq, ups, downs, 0)[:-4]
     return body + zlib.crc32(body, seed).to_bytes(4, "little")
 
 
 def decode_slots(data: bytes, seed: int) -> tuple[tuple[int, int, int, int], bool] | None:
-    """((seq, ups, downs, crc) of the later of two slots, whether the other is sound, too); None when neither is."""
+    """Return ((seq, ups, downs, crc) of the newer valid slot, whether both are valid), or None if neither is."""
     good: list[tuple[int, int, int, int]] = []
     for at in (0, SLOT.size):
         seq, ups, downs, crc = SLOT.unpack_from(data, at)
@@ -54,38 +54,38 @@ def _crc_of(slot: bytes) -> int:
 
 
 class Tail:
-    """The open end of the journal's current segment.  Room and failures are its owner's to look after."""
+    """The end of the current WAL segment. Its owner checks for space and handles failures."""
 
     __slots__ = ("_at", "_crc", "_turn", "next", "offset", "seed", "segment", "synced", "synced_offset")
 
     def __init__(self, next: int, seed: int, synced: int) -> None:
-        """`next`: number of the next record; `seed`: what it is chained on; `synced`: last number known durable."""
+        """`next` is the next record's number, `seed` the crc it is chained on, `synced` the last durable number."""
         self.next, self.seed, self.synced = next, seed, synced
         self.segment: Any = None
         self.offset = 0
-        self.synced_offset = 0  # up to where the segment has been synced; 0: not since it was begun
-        self._at = 0  # where the slots of the open run begin; 0: no run is open
-        self._turn = 0  # the slot that the next step goes into
-        self._crc = 0  # of the run, which seeds its slots
+        self.synced_offset = 0  # the segment is synced up to here; 0: not yet synced
+        self._at = 0  # offset of the open run's slots; 0: no run is open
+        self._turn = 0  # the slot that the next step overwrites
+        self._crc = 0  # the run's crc, which seeds its slots
 
     def begin(self, segment: Any, offset: int) -> None:
-        """Go on in another segment."""
+        """Continue in another segment."""
         self.seal()
         self.segment, self.offset, self.synced_offset = segment, offset, 0
 
     def let_go(self) -> None:
-        """The segment is about to be closed."""
+        """Release the segment before it is closed."""
         self.seal()
         self.segment = None
 
     def append(self, payload: bytes, flags: int = 0) -> int:
-        """Add a record; its number.  Raises OSError: then nothing is known about it."""
+        """Append a record and return its number. Raises OSError, after which the record's state is unknown."""
         self._at = 0
         data, crc = encode_record(payload, flags, self.next, self.synced, self.seed)
         return self._added(data, crc)
 
     def append_run(self, payload: bytes, seq: int, ups: int, downs: int) -> int:
-        """Add a run, open, with its first step; its number.  Raises OSError."""
+        """Append an open run with its first step, and return its number. Raises OSError."""
         self._at = 0
         data, crc = encode_run(payload, self.next, self.synced, self.seed)
         slots = self.offset + len(data)
@@ -102,7 +102,7 @@ class Tail:
         return number
 
     def step(self, seq: int, ups: int, downs: int) -> None:
-        """Put a step into the open run, over the older of its slots.  Raises OSError, ValueError without a run."""
+        """Write a step over the open run's older slot. Raises OSError, or ValueError if no run is open."""
         if not self._at:
             raise ValueError("no run is open")
         slot = encode_slot(seq, ups, downs, self._crc)
@@ -111,9 +111,9 @@ class Tail:
 
     @property
     def open(self) -> bool:
-        """Whether the last record is a run that takes more steps."""
+        """Whether the last record is a run that accepts more steps."""
         return self._at > 0
 
     def seal(self) -> None:
-        """The open run takes no more steps: what a sync is to make durable, or a checkpoint counts, must stay."""
+        """Close the open run. A record must not change once a sync or a checkpoint covers it."""
         self._at = 0
