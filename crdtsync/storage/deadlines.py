@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import heapq
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 from crdtsync.datatypes.expiry import HEAD, Deadline, Get, deadline_of, is_void, scopes_around
 from crdtsync.kernels import CELL, LATEST, PRESENCE, cell_reset, latest_set, presence_remove, row_kind, values_set
 from crdtsync.rows.packed import Row
-
-if TYPE_CHECKING:
-    from crdtsync.storage.bucket import Bucket
 
 NOBODY = 2**32 - 1, 1  # the event of a tombstone that is only shown, never stored
 NEVER = 2**63
@@ -95,10 +92,24 @@ class Deadlines:
         return heap[0][0] if heap else NEVER
 
 
+class RowSource(Protocol):
+    """The part of `Bucket` that `Unexpired` wraps."""
+
+    deadlines: Deadlines
+
+    def get(self, rowkey: bytes) -> bytes | None: ...
+
+    def scan(self, prefix: bytes, after: bytes = b"", limit: int = 1000) -> list[Row]: ...
+
+    def stretch(self, prefix: bytes, start: bytes, limit: int) -> tuple[list[Row], bytes | None]: ...
+
+    def summarized(self, prefix: bytes, limit: int | None = None) -> list[Row]: ...
+
+
 class Unexpired:
     """A bucket as readers see it at one moment: expired rows that have not been removed yet appear as tombstones."""
 
-    def __init__(self, bucket: Bucket, now_us: int) -> None:
+    def __init__(self, bucket: RowSource, now_us: int) -> None:
         self._bucket, self._now = bucket, now_us
 
     def get(self, rowkey: bytes) -> bytes | None:

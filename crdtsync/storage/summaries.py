@@ -5,16 +5,11 @@ A summary is built by one scan when its object is first read, and is then update
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from crdtsync.datatypes.registry import TYPES
 from crdtsync.datatypes.typeinfo import Summary
 from crdtsync.rows.keys import MAP, after_object, name_of, object_prefix
 from crdtsync.rows.packed import Row
-from crdtsync.rows.txn import SLICE, rows_below
-
-if TYPE_CHECKING:
-    from crdtsync.storage.bucket import Bucket
+from crdtsync.rows.txn import SLICE, Scanner, rows_below
 
 # Type bytes of the places that are, or may hold, an object with a summary.
 SUMMARIZED = (b"", MAP, *(code for code, info in TYPES.items() if info.summary is not None))
@@ -28,7 +23,7 @@ class Summaries:
     def __init__(self) -> None:
         self.by_name: dict[bytes, dict[bytes, Summary]] = {}  # key -> {object prefix: summary}
 
-    def rows(self, bucket: Bucket, prefix: bytes, limit: int | None = None) -> list[Row]:
+    def rows(self, bucket: Scanner, prefix: bytes, limit: int | None = None) -> list[Row]:
         """The rows below a prefix, with a summary's rows in the place of each object that has one.
 
         With `limit` it stops once it has so many.  Raises RowDamaged.
@@ -55,7 +50,7 @@ class Summaries:
                 after, size = rows[-1][0], min(4 * size, SLICE)
         return found
 
-    def _of(self, bucket: Bucket, prefix: bytes) -> list[Row]:
+    def _of(self, bucket: Scanner, prefix: bytes) -> list[Row]:
         name = name_of(prefix)
         held = self.by_name[name] = self.by_name.pop(name, {})
         summary = held.get(prefix)
