@@ -1,12 +1,13 @@
-"""Backups: online, consistent, checksummed, portable, incremental by token.
+"""Backups: online, consistent, checksummed, portable, and incremental by token.
 
-    writing    a cut of an open store as a stream of bytes, and as a file (`Node.backup`, `Node.backup_stream`)
-    verifying  every byte of backups read and judged
-    restoring  a chain of backups into an empty directory
-    records, content, reading, chain    the file itself; docs/reference/backup-format.md says what its bytes mean
+- `writer` turns a snapshot of an open store into a byte stream or a file (`Node.backup`, `Node.backup_stream`).
+- `verifier` reads and validates every byte of one or more backups.
+- `restorer` builds a store in an empty directory from a chain of backups.
+- `framing`, `content`, `reader` and `chain` implement the file format, docs/reference/backup-format.md.
 
-A backup is a transfer that waits in a file: rows of one state with that state's clock as the claim.  What an
-incremental one needs besides is in docs/reference/backup-format.md, "Sections".  Merging one into a running node is `Node.restore`.
+A backup is a delta stored in a file: rows read from one state, together with that state's version vector. An
+incremental backup may also have to record which rows are gone; see "Sections" in the format document. To merge a backup
+into a running node, use `Node.restore`.
 """
 
 from __future__ import annotations

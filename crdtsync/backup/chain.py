@@ -1,4 +1,4 @@
-"""A chain of backups: one full backup, and further ones that each build on what those before it hold."""
+"""Backup chains: one full backup followed by incremental backups, each building on the ones before it."""
 
 from __future__ import annotations
 
@@ -17,44 +17,44 @@ Path = str | os.PathLike[str]
 
 
 def as_list(paths: Path | Sequence[Path]) -> list[Path]:
-    """One path or several as a list."""
+    """Return one path or a sequence of paths as a list."""
     return [paths] if isinstance(paths, str | os.PathLike) else list(paths)
 
 
 class Chain:
-    """Backups in the order in which they build on each other; their files are closed until somebody reads on."""
+    """Backups in the order in which they must be applied. Each file stays closed until its rows are read."""
 
     def __init__(self, paths: Sequence[Path]) -> None:
-        """`paths` in any order.  Raises BackupMismatch, BackupDamaged, UnsupportedFormat, OSError."""
+        """Order `paths`, given in any order. Raises BackupMismatch, BackupDamaged, UnsupportedFormat, OSError."""
         if not paths:
-            raise BackupMismatch("No backup was named.")
-        self.backups = _in_order([_look_at(path) for path in paths])
+            raise BackupMismatch("No backup file was given.")
+        self.backups = _in_order([_read_header(path) for path in paths])
 
     @property
     def last(self) -> Backup:
-        """The one whose state the chain leads to."""
+        """The newest backup, whose state the chain restores."""
         return self.backups[-1]
 
 
-def _look_at(path: Path) -> Backup:
-    """What a file says of itself.  Of a long chain not all may be open at once: a process has only so many."""
+def _read_header(path: Path) -> Backup:
+    """Read a backup's header and sections, then close it: a long chain could exhaust the file descriptors."""
     with Backup(path) as backup:
         return backup
 
 
 def _in_order(backups: list[Backup]) -> list[Backup]:
     full = [backup for backup in backups if not backup.incremental]
-    if len(full) > 1:  # what builds on a backup of nothing is a full one
+    if len(full) > 1:  # an increment on a backup of an empty store also counts as full
         full = [backup for backup in full if backup.sections] or full[:1]
     if len(full) != 1:
         names = ", ".join(backup.path for backup in full) or "none"
-        raise BackupMismatch(f"A chain begins with one full backup; here that is {names}.")
-    ordered, left = full, sorted((backup for backup in backups if backup.incremental), key=_events)
+        raise BackupMismatch(f"A chain needs exactly one full backup; found {names}.")
+    ordered, left = full, sorted((backup for backup in backups if backup.incremental), key=_event_count)
     state = {section.name: section.clock for section in full[0].sections}
     while left:
         following = next((backup for backup in left if _builds_on(backup, state)), None)
         if following is None:
-            raise _misfit(left[0], ordered[-1])
+            raise _chain_error(left[0], ordered[-1])
         for section in following.sections:
             state[section.name] = section.clock
         ordered.append(following)
@@ -63,65 +63,70 @@ def _in_order(backups: list[Backup]) -> list[Backup]:
 
 
 def _builds_on(backup: Backup, state: dict[str, Clock]) -> bool:
-    """Whether the backup leads on from `state`: its base is there, and nothing that it has not seen or cannot drop."""
+    """Return whether the backup can follow `state`: every section can, and the backup has seen all of `state`."""
     reached = {section.name: section.clock for section in backup.sections}
     based = all(_can_follow(section, state.get(section.name, {})) for section in backup.sections)
     return based and all(covers(reached.get(name, {}), clock) for name, clock in state.items())
 
 
 def _can_follow(section: Section, held: Clock) -> bool:
-    """Whether the section makes its own state of one at `held`: it names what is gone, or nothing of that can be."""
+    """Return whether applying the section to a bucket at `held` gives exactly the section's state.
+
+    The bucket must cover the section's base. The section must also list the kept keys, unless no row of the bucket can
+    have been garbage-collected.
+    """
     return covers(held, section.base) and (section.kept or not held or covers(held, section.floor))
 
 
-def _events(backup: Backup) -> int:
+def _event_count(backup: Backup) -> int:
     return sum(sum(section.flat_clock[1::2]) for section in backup.sections)
 
 
-def _misfit(backup: Backup, before: Backup) -> BackupMismatch:
+def _chain_error(backup: Backup, before: Backup) -> BackupMismatch:
     parent = f" It names {backup.header.parent} as its parent." if backup.header.parent else ""
     return BackupMismatch(
         f"{backup.path} does not build on {before.path} ({before.header.id}).{parent}",
-        hint="Name the full backup and every one between; `crdtsync backup verify` shows what builds on what.",
+        hint="Give the full backup and every increment after it; `crdtsync backup verify` shows each one's parent.",
     )
 
 
 class Link(NamedTuple):
-    """Where one backup stands among others."""
+    """The identity of one backup and of its parent."""
 
     id: str
     token: str
-    parent: str  # id of what it builds on; "": not known, or nothing
-    base: str  # token of what it builds on; "": nothing
+    parent: str  # id of the parent; "" if unknown or if there is none
+    base: str  # token of the parent; "" for a full backup
 
     def follows(self, other: Link) -> bool:
-        """Whether it builds on the other.  Of several with one token, without an id, it may be any."""
+        """Return whether this backup builds on `other`. Without a parent id, any backup with the token matches."""
         return other.id == self.parent if self.parent else other.token == self.base
 
 
 def lineage(since: Path, folders: Iterable[Path]) -> set[str]:
-    """Ids of the backup at `since`, and of all that it builds on, as far as the files in `folders` tell.
+    """Return the ids of the backup `since` and of all its ancestors that can be found in `folders`.
 
-    A str is the token of the backup, not its path.  Raises BackupDamaged, UnsupportedFormat, OSError for `since`.
+    If `since` is a str, it is the backup's token, not its path. Raises BackupDamaged, UnsupportedFormat, OSError if
+    `since` cannot be read.
     """
-    beside = [link for folder in folders for link in _links(folder)]
-    left = [link for link in beside if link.token == since] if isinstance(since, str) else [_link(since)]
+    candidates = [link for folder in folders for link in _links(folder)]
+    left = [link for link in candidates if link.token == since] if isinstance(since, str) else [_link(since)]
     found: set[str] = set()
     while left:
         link = left.pop()
         if link.id not in found:
             found.add(link.id)
-            left += [other for other in beside if link.follows(other)]
+            left += [other for other in candidates if link.follows(other)]
     return found
 
 
 def _links(folder: Path) -> Iterator[Link]:
     for name in os.listdir(folder):
-        with contextlib.suppress(CrdtsyncError, OSError):  # what is no backup
+        with contextlib.suppress(CrdtsyncError, OSError):  # skip files that are not backups
             yield _link(os.path.join(folder, name))
 
 
 def _link(path: Path) -> Link:
-    backup = _look_at(path)
+    backup = _read_header(path)
     header, base = backup.header, {section.name: section.base for section in backup.sections if section.flat_base}
     return Link(header.id, header.token, header.parent, make_token(header.cluster, base) if base else "")

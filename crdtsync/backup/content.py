@@ -1,4 +1,4 @@
-"""What the records of a backup say: header, sections, rows, kept keys.  docs/reference/backup-format.md, the tables."""
+"""The payloads of backup records: header, sections, rows and kept keys. See docs/reference/backup-format.md."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from crdtsync.storage.sync.validate import check_clock
 
 
 class Header(msgspec.Struct, frozen=True, kw_only=True):
-    """Who made a backup, when, and by which bounds."""
+    """Which node made a backup, when, and under which limits."""
 
     id: str
     created: int  # ms since the epoch
@@ -28,7 +28,7 @@ class Header(msgspec.Struct, frozen=True, kw_only=True):
     version: str
 
     def config(self) -> Config:
-        """Settings by which the rows are judged.  Raises ConfigError."""
+        """Return the settings against which the backup's rows are validated. Raises ConfigError."""
         message = max(self.settings.part_bytes_max + 2 * 1024 * 1024, 16 * 1024 * 1024)
         segment = max(2 * self.settings.batch_bytes_max, 16 * 1024 * 1024)
         config = Config(
@@ -38,7 +38,7 @@ class Header(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Section(msgspec.Struct, frozen=True, array_like=True):
-    """One bucket of a backup; clocks are flat lists of actor id, seq."""
+    """One bucket of a backup. Version vectors are flat lists of actor id, seq."""
 
     name: str
     flat_base: list[int]
@@ -51,30 +51,30 @@ class Section(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def base(self) -> Clock:
-        """What whoever takes the section must hold."""
+        """The version vector that a bucket must cover before this section is applied."""
         return _clock(self.flat_base)
 
     @property
     def clock(self) -> Clock:
-        """What it holds then."""
+        """The bucket's version vector after this section is applied."""
         return _clock(self.flat_clock)
 
     @property
     def floor(self) -> Clock:
-        """The contexts of all rows collected."""
+        """The GC horizon: the join of the causal contexts of all garbage-collected rows."""
         return _clock(self.flat_floor)
 
     def check(self) -> None:
-        """Refuse what no store has.  Raises ValueError, BadTransfer, InvalidKey."""
+        """Reject a section that no store could have written. Raises ValueError, BadTransfer, InvalidKey."""
         check_bucket(self.name)
         for flat in (self.flat_base, self.flat_clock, self.flat_floor):
             if len(flat) % 2 or len(_clock(flat)) != len(flat) // 2:
-                raise ValueError("a clock is not made of pairs, or names an actor twice")
+                raise ValueError("a version vector has an odd length or names an actor twice")
             check_clock(_clock(flat), "clock")
         if not self.flat_clock or not covers(self.clock, self.base) or not covers(self.clock, self.floor):
-            raise ValueError("the clock is empty, or does not cover base and floor")
+            raise ValueError("the version vector is empty or does not cover the base and the GC horizon")
         if not self.kept and self.flat_base and not covers(self.base, self.floor):
-            raise ValueError("it builds on a clock below its floor, and does not say what is gone")
+            raise ValueError("its base is behind its GC horizon, but it does not list the kept keys")
         if not 0 <= self.stamp_floor <= STAMP_FLOOR_LAST or self.rows < 0:
             raise ValueError("a number is out of range")
         if self.digest is not None and len(self.digest) != 16:
@@ -82,7 +82,7 @@ class Section(msgspec.Struct, frozen=True, array_like=True):
 
 
 class RowsRecord(msgspec.Struct, frozen=True, array_like=True):
-    """Rows of a section, as on the wire."""
+    """A chunk of a section's rows, encoded as on the wire."""
 
     section: int
     actors: list[int]
@@ -92,7 +92,7 @@ class RowsRecord(msgspec.Struct, frozen=True, array_like=True):
 
 
 class KeptRecord(msgspec.Struct, frozen=True, array_like=True):
-    """The end of a stretch of keys, and which of them are still there."""
+    """The end of a key range, and the unchanged keys in that range that still exist."""
 
     section: int
     until: bytes
@@ -119,7 +119,7 @@ decode_end = msgspec.msgpack.Decoder(EndRecord).decode
 
 
 def flat(clock: Clock) -> list[int]:
-    """A clock as one list, ascending: equal clocks give equal bytes."""
+    """Flatten a version vector in actor order, so that equal vectors encode to equal bytes."""
     return [number for entry in sorted(clock.items()) for number in entry]
 
 
@@ -128,20 +128,20 @@ def _clock(numbers: list[int]) -> Clock:
 
 
 class Summary(msgspec.Struct, frozen=True, kw_only=True):
-    """What a backup is, for people and programs."""
+    """A description of one backup."""
 
     id: str
     parent: str
     cluster: int
     node: str
     created: int  # ms since the epoch
-    token: str  # where the cut stands: pass it as `since` to the next backup
+    token: str  # position of the snapshot; pass it as `since` to the next backup
     incremental: bool
     buckets: int
     rows: int  # in the file
-    kept: int  # keys named as still there
+    kept: int  # keys listed as unchanged and still present
     bytes: int
 
     def plain(self) -> dict[str, Any]:
-        """As plain values, for JSON."""
+        """Return the fields as a dict that can be encoded as JSON."""
         return {**msgspec.structs.asdict(self), "cluster": f"{self.cluster:016x}"}

@@ -1,4 +1,4 @@
-"""The frame of a backup file: records chained by their checksums.  docs/reference/backup-format.md, first part."""
+"""The framing of a backup file: records chained by their checksums. See docs/reference/backup-format.md."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ HEADER, CONTENTS, ROWS, KEPT, END = 1, 2, 3, 4, 5
 KINDS = (HEADER, CONTENTS, ROWS, KEPT, END)
 COMPRESSED = 1
 HEAD = struct.Struct("<IIBB")  # length of the stored payload, crc, kind, flags
-CHAIN = struct.Struct("<IBBI")  # what the crc covers before the payload: crc before, kind, flags, length
+CHAIN = struct.Struct("<IBBI")  # checksummed ahead of the payload: previous crc, kind, flags, length
 STORED_MAX = 2**31
-SMALL_MAX = 64 * 1024 * 1024  # bytes of an expanded payload before the header has told what parts may hold
-LEVEL = 1  # of zlib: rows compress well by any, and a backup should not wait for the processor
+SMALL_MAX = 64 * 1024 * 1024  # limit on a decompressed payload, in bytes, until the header gives the chunk size
+LEVEL = 1  # zlib level: rows compress well at any level, and a backup should not be CPU-bound
 DIGEST_BYTES = 32
 
 
@@ -25,8 +25,8 @@ def _checksum(before: int, kind: int, flags: int, stored: bytes) -> int:
     return zlib.crc32(stored, zlib.crc32(CHAIN.pack(before, kind, flags, len(stored))))
 
 
-class Framer:
-    """Makes records, one after the other."""
+class RecordWriter:
+    """Encodes the records of one file in sequence."""
 
     def __init__(self) -> None:
         self.records = 0
@@ -35,7 +35,7 @@ class Framer:
         self._hash = blake2b(MAGIC, digest_size=DIGEST_BYTES)
 
     def record(self, kind: int, payload: bytes) -> bytes:
-        """The bytes of the next record; compressed when that makes it smaller."""
+        """Return the next record, with its payload compressed if that makes it smaller."""
         packed = zlib.compress(payload, LEVEL)
         flags = COMPRESSED if len(packed) < len(payload) else 0
         stored = packed if flags else payload
@@ -47,23 +47,23 @@ class Framer:
         return framed
 
     def digest(self) -> bytes:
-        """BLAKE2b-256 of everything so far."""
+        """Return the BLAKE2b-256 of all bytes so far."""
         return self._hash.digest()
 
 
 class Record(NamedTuple):
-    """One record, its checksum verified and its payload expanded."""
+    """A record whose checksum has been verified and whose payload has been decompressed."""
 
     kind: int
     payload: bytes
-    before: bytes  # digest of the file before it; only of the end
+    before: bytes  # digest of the file before this record; set only for END
 
 
-class Unframer:
-    """Reads records, one after the other.  Every fault is BackupDamaged, with the file and the place in it."""
+class RecordReader:
+    """Decodes the records of one file in sequence. Corruption raises BackupDamaged with the path and offset."""
 
     def __init__(self, file: BinaryIO, path: str, size: int) -> None:
-        """Raises BackupDamaged, UnsupportedFormat."""
+        """Read and check the magic bytes. Raises BackupDamaged, UnsupportedFormat."""
         self.path, self.records = path, 0
         self.expanded_max = SMALL_MAX
         self.offset = 0
@@ -71,7 +71,7 @@ class Unframer:
         self._hash = blake2b(digest_size=DIGEST_BYTES)
         magic = file.read(len(MAGIC))
         if magic and len(magic) < len(MAGIC) and MAGIC.startswith(magic):
-            raise self.fault("the file is cut off")
+            raise self.fault("the file is truncated")
         if magic[:7] == MAGIC[:7] and magic != MAGIC:
             raise UnsupportedFormat(f"{path} is a backup of format {magic[7:]!r}; this crdtsync reads {MAGIC[7:]!r}.")
         if magic != MAGIC:
@@ -79,34 +79,34 @@ class Unframer:
         self._hash.update(magic)
 
     def fault(self, what: str) -> BackupDamaged:
-        """The error that says what is wrong with the record at hand."""
+        """Return an error that reports the problem `what` at the current record."""
         return BackupDamaged(f"{self.path}: record {self.records + 1} at byte {self.offset:,}: {what}.")
 
-    def go_on(self) -> BinaryIO:
-        """Open the file again where it was left: another one in its place does not go on with our checksum."""
-        self._file = open(self.path, "rb")  # noqa: SIM115 - closed by whom it is given to
+    def reopen(self) -> BinaryIO:
+        """Reopen the file at the current offset. If it has been replaced, the checksum chain will fail."""
+        self._file = open(self.path, "rb")  # noqa: SIM115 - closed by the caller
         self._file.seek(self.offset)
         return self._file
 
     def _read(self, length: int) -> bytes:
         data = self._file.read(length)
         if len(data) < length:
-            raise self.fault("the file is cut off")
+            raise self.fault("the file is truncated")
         return data
 
     def next(self) -> Record:
-        """The next record."""
+        """Read the next record."""
         head = self._read(HEAD.size)
         length, crc, kind, flags = HEAD.unpack(head)
         if kind not in KINDS or flags not in (0, COMPRESSED):
-            raise self.fault(f"its kind {kind} with flags {flags} is not known")
+            raise self.fault(f"unknown kind {kind} or flags {flags}")
         if length > min(STORED_MAX, self._size - self.offset - HEAD.size):
-            raise self.fault("the file is cut off, or the length is wrong")
+            raise self.fault("the file is truncated, or the length is wrong")
         stored = self._read(length)
         if _checksum(self._crc, kind, flags, stored) != crc:
             raise self.fault("it fails its checksum")
         before = self._hash.digest() if kind == END else b""
-        payload = self._expand(stored) if flags else stored
+        payload = self._decompress(stored) if flags else stored
         self._crc = crc
         self._hash.update(head)
         self._hash.update(stored)
@@ -114,16 +114,16 @@ class Unframer:
         self.offset = self._file.tell()
         return Record(kind, payload, before)
 
-    def _expand(self, stored: bytes) -> bytes:
-        machine = zlib.decompressobj()
+    def _decompress(self, stored: bytes) -> bytes:
+        decompressor = zlib.decompressobj()
         try:
-            payload = machine.decompress(stored, self.expanded_max)
+            payload = decompressor.decompress(stored, self.expanded_max)
         except zlib.error as error:
-            raise self.fault(f"it cannot be expanded ({error})") from error
-        if machine.unconsumed_tail or machine.unused_data or not machine.eof:
-            raise self.fault("it does not expand to what it should")
+            raise self.fault(f"it cannot be decompressed ({error})") from error
+        if decompressor.unconsumed_tail or decompressor.unused_data or not decompressor.eof:
+            raise self.fault("it does not expand to one complete payload within the size limit")
         return payload
 
     def at_end(self) -> bool:
-        """Whether nothing follows."""
+        """Return whether the end of the file has been reached."""
         return not self._file.read(1)

@@ -1,4 +1,4 @@
-"""Reading a backup file: every byte is checked before it is believed, and rows are judged like those of a stranger."""
+"""Reads a backup file. Every byte is checksummed before use, and rows are validated as untrusted input."""
 
 from __future__ import annotations
 
@@ -17,19 +17,19 @@ from crdtsync.kernels import keys_unpack
 from crdtsync.rows.packed import PackedRows
 from crdtsync.storage.sync.validate import Staged, check_part, check_table
 
-EXPANDED = 4  # times part_bytes_max that a payload may expand to, beyond records.SMALL_MAX
+EXPANDED = 4  # a payload may decompress to framing.SMALL_MAX plus this many times part_bytes_max
 T = TypeVar("T")
 
 
 class Rows(NamedTuple):
-    """Rows of a section."""
+    """A validated chunk of a section's rows."""
 
     section: int
     staged: Staged
 
 
 class Kept(NamedTuple):
-    """The end of a stretch of keys of a section: `keys` of it are still there."""
+    """The end of a key range in a section. `keys` are the unchanged keys in the range that still exist."""
 
     section: int
     until: bytes
@@ -37,29 +37,29 @@ class Kept(NamedTuple):
 
 
 class Backup:
-    """One backup file.  Header and sections are read at once, the rest by `parts`, which opens it again if need be."""
+    """One backup file. The header and sections are read on open; `parts` reads the rest, reopening if needed."""
 
     header: Header
     sections: list[Section]
     config: Config
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
-        """Raises BackupDamaged, UnsupportedFormat, OSError."""
+        """Open the file and read its header and sections. Raises BackupDamaged, UnsupportedFormat, OSError."""
         self.path = os.fspath(path)
-        if not stat.S_ISREG(os.stat(self.path).st_mode):  # what is no file may keep us waiting for ever
-            raise BackupDamaged(f"{self.path} is not a crdtsync backup: it is no plain file.")
+        if not stat.S_ISREG(os.stat(self.path).st_mode):  # reading a pipe or a device could block forever
+            raise BackupDamaged(f"{self.path} is not a crdtsync backup: it is not a regular file.")
         self._file: BinaryIO = open(self.path, "rb")  # noqa: SIM115 - closed by close()
         try:
             self.bytes = os.fstat(self._file.fileno()).st_size
-            self._records = framing.Unframer(self._file, self.path, self.bytes)
-            self._begin()
+            self._records = framing.RecordReader(self._file, self.path, self.bytes)
+            self._read_head()
         except BaseException:
             self._file.close()
             raise
         self.rows = self.kept = 0
 
-    def _begin(self) -> None:
-        """The two records that every backup starts with."""
+    def _read_head(self) -> None:
+        """Read the header and contents records that start every backup."""
         self.header = self._decode(framing.HEADER, content.decode_header)
         try:
             self.config = self.header.config()
@@ -82,14 +82,14 @@ class Backup:
     def _decode(self, kind: int, decode: Callable[[bytes], T]) -> T:
         record = self._records.next()
         if record.kind != kind:
-            raise BackupDamaged(f"{self.path}: a record of kind {record.kind} where one of kind {kind} belongs.")
-        return self._content(record.payload, decode)
+            raise BackupDamaged(f"{self.path}: expected a record of kind {kind}, found kind {record.kind}.")
+        return self._decode_payload(record.payload, decode)
 
-    def _content(self, payload: bytes, decode: Callable[[bytes], T]) -> T:
+    def _decode_payload(self, payload: bytes, decode: Callable[[bytes], T]) -> T:
         try:
             return decode(payload)
         except (msgspec.DecodeError, ValueError) as error:
-            raise self._records.fault(f"its content does not fit ({error})") from error
+            raise self._records.fault(f"its payload cannot be decoded ({error})") from error
 
     @property
     def incremental(self) -> bool:
@@ -101,40 +101,40 @@ class Backup:
         """Bytes read so far."""
         return self._records.offset
 
-    # -- the rest
+    # -- rows and kept keys
 
     def parts(self) -> Iterator[Rows | Kept]:
-        """Everything after the contents; to be iterated to its end, where the whole file is known to be sound.
+        """Yield the records that follow the contents. The file is fully verified only once the iterator is exhausted.
 
         Raises BackupDamaged.
         """
         if self._file.closed:
-            self._file = self._records.go_on()
-        at, ended = 0, False  # the section at hand, and whether its last stretch has ended
+            self._file = self._records.reopen()
+        at, ended = 0, False  # the current section, and whether its last key range has ended
         while True:
             record = self._records.next()
             if record.kind == framing.END:
                 self._end(record)
-                self._check_stretches(at, len(self.sections), ended)
+                self._check_ranges(at, len(self.sections), ended)
                 return
             if record.kind not in (framing.ROWS, framing.KEPT):
                 raise BackupDamaged(f"{self.path}: a second record of kind {record.kind}.")
             part = self._rows(record) if record.kind == framing.ROWS else self._kept(record)
             if part.section != at:
-                self._check_stretches(at, part.section, ended)
+                self._check_ranges(at, part.section, ended)
                 at, ended = part.section, False
             if ended:
                 raise self._records.fault("it comes after the end of its bucket")
             ended = isinstance(part, Kept) and part.until == b""
             yield part
 
-    def _check_stretches(self, first: int, stop: int, ended: bool) -> None:
-        """Every section from `first` to before `stop` that names what is kept must have done so to its end."""
+    def _check_ranges(self, first: int, stop: int, ended: bool) -> None:
+        """Check that each section in range(first, stop) that lists kept keys has listed them to its end."""
         for number in range(first, stop):
             if self.sections[number].kept and not (ended and number == first):
-                raise BackupDamaged(f"{self.path}: bucket {self.sections[number].name!r} is not told to its end.")
+                raise BackupDamaged(f"{self.path}: bucket {self.sections[number].name!r} is incomplete.")
         if stop < first:
-            raise self._records.fault("its bucket was over before")
+            raise self._records.fault("its bucket has already ended")
 
     def _section(self, number: int) -> Section:
         if not 0 <= number < len(self.sections):
@@ -142,25 +142,27 @@ class Backup:
         return self.sections[number]
 
     def _rows(self, record: framing.Record) -> Rows:
-        told = self._content(record.payload, content.decode_rows)
-        section = self._section(told.section)
+        decoded = self._decode_payload(record.payload, content.decode_rows)
+        section = self._section(decoded.section)
         staged = self._checked(
-            lambda: check_part(PackedRows(tuple(told.actors), told.count, told.keys, told.images), self.config)
+            lambda: check_part(
+                PackedRows(tuple(decoded.actors), decoded.count, decoded.keys, decoded.images), self.config
+            )
         )
         at = staged.beyond(section.clock)
         if at >= 0:
-            raise self._records.fault(f"row {staged.rows[at][0]!r} has an event beyond the clock of the backup")
-        self.rows += told.count
-        return Rows(told.section, staged)
+            raise self._records.fault(f"row {staged.rows[at][0]!r} has an event beyond the backup's version vector")
+        self.rows += decoded.count
+        return Rows(decoded.section, staged)
 
     def _kept(self, record: framing.Record) -> Kept:
-        told = self._content(record.payload, content.decode_kept)
-        if not self._section(told.section).kept:
-            raise self._records.fault("its bucket does not say what is kept")
-        self._checked(lambda: check_table(told.actors, self.header.actors_max))
-        self._checked(lambda: keys_unpack(told.count, told.keys, len(told.actors)))
-        self.kept += told.count
-        return Kept(told.section, told.until, PackedRows(tuple(told.actors), told.count, told.keys, b""))
+        decoded = self._decode_payload(record.payload, content.decode_kept)
+        if not self._section(decoded.section).kept:
+            raise self._records.fault("it lists kept keys for a bucket that has none")
+        self._checked(lambda: check_table(decoded.actors, self.header.actors_max))
+        self._checked(lambda: keys_unpack(decoded.count, decoded.keys, len(decoded.actors)))
+        self.kept += decoded.count
+        return Kept(decoded.section, decoded.until, PackedRows(tuple(decoded.actors), decoded.count, decoded.keys, b""))
 
     def _checked(self, check: Callable[[], Any]) -> Any:
         try:
@@ -171,15 +173,15 @@ class Backup:
             raise self._records.fault(str(error)) from error
 
     def _end(self, record: framing.Record) -> None:
-        end = self._content(record.payload, content.decode_end)
+        end = self._decode_payload(record.payload, content.decode_end)
         found = content.EndRecord(self._records.records - 1, self.rows, self.kept, record.before)
         if end != found:
-            raise BackupDamaged(f"{self.path}: the totals or the digest at its end do not fit what it holds.")
+            raise BackupDamaged(f"{self.path}: the totals or the digest in its end record do not match its content.")
         if not self._records.at_end():
-            raise BackupDamaged(f"{self.path}: something follows its end.")
+            raise BackupDamaged(f"{self.path}: there is data after its end record.")
 
     def summary(self) -> Summary:
-        """What it is; rows and kept keys as read so far."""
+        """Return the backup's summary. `rows` and `kept` count what has been read so far."""
         header = self.header
         return Summary(
             id=header.id, parent=header.parent, cluster=header.cluster, node=header.node, created=header.created,
@@ -187,10 +189,10 @@ class Backup:
             kept=self.kept, bytes=self.bytes,
         )  # fmt: skip
 
-    # -- the end
+    # -- closing
 
     def close(self) -> None:
-        """Let go of the file."""
+        """Close the file."""
         self._file.close()
 
     def __enter__(self) -> Backup:
@@ -201,6 +203,9 @@ class Backup:
 
 
 def read_summary(path: str | os.PathLike[str]) -> Summary:
-    """What a backup is, by its beginning alone: rows and kept keys count 0.  Raises as Backup does."""
+    """Return the summary of the backup at `path` from its header alone, so `rows` and `kept` are 0.
+
+    Raises BackupDamaged, UnsupportedFormat, OSError.
+    """
     with Backup(path) as backup:
         return backup.summary()

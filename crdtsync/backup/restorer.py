@@ -1,18 +1,18 @@
-"""Restoring a chain of backups into an empty directory.
+"""Restores a chain of backups into an empty directory.
 
-The store that comes out has the rows and the clock of the last cut, and nothing else of its source: a name, a store id
-and, with its first write, an actor of its own.  So no dot is used twice, whatever became of the source.
+The new store takes only the rows and version vectors of the last backup. It gets its own name, store id and, with its
+first write, actor. So no dot is ever reused, whatever happened to the source node.
 
-By default it belongs to the cluster of the backup without being a member: it is a joiner, which writes nothing and
-forgets nothing before a member has let it in (`join=`).  If it turns out to lie below the cluster's floor, it
-starts over by the rules, and nothing returns from the dead.  With `new_cluster` it is the first member of a cluster of
-its own, which the old one refuses to talk to.  It must be one of the two: a store that went on writing and collecting
-for itself, and then met its old cluster under the same id, would have forgotten deletions that nobody else has seen.
+By default the store belongs to the backup's cluster as a joining node. It neither writes nor garbage-collects until a
+member admits it (`join=`). If it turns out to be behind the cluster's GC horizon, it does a full resync, so deleted
+rows do not come back. With `new_cluster` it is the first member of a new cluster, and the old cluster refuses to talk
+to it. There is no third option: a store that wrote and garbage-collected on its own, and later met its old cluster
+under the same id, would have dropped tombstones that no other node has seen.
 
-The store is built in a directory inside the target, and takes its place at the end, its marker last.  Until then the
-target is not a store, and a crash leaves something that nobody opens by mistake and that the next restore clears away.
-The lock file stays, whatever becomes of the restore: somebody may have opened it and be about to lock it.
-What else lies in the target (a certificate, settings, the backup itself) is not touched.
+The store is built in a staging directory inside the target and moved into place at the end, the marker file last. Until
+then the target is not a store, so a crash leaves nothing that can be opened by mistake, and the next restore removes
+the leftovers. The lock file is left in place even if the restore fails, because another process may have opened it and
+be about to lock it. Other files in the target (a certificate, settings, the backup itself) are not touched.
 """
 
 from __future__ import annotations
@@ -40,13 +40,13 @@ from crdtsync.storage.wal.mmap_disk import full_disk, hand_over, sync_directory
 
 
 class Restored(msgspec.Struct, frozen=True, kw_only=True):
-    """What a restore made."""
+    """The result of a restore."""
 
     node: str  # name of the restored node
-    cluster: int  # that it belongs to
+    cluster: int  # id of the cluster that it belongs to
     rows: int
     backup: Summary  # the last of the chain
-    members: list[str]  # addresses of members of the backup's cluster, as they were then
+    members: list[str]  # addresses of the cluster's members when the backup was made
 
 
 def restore(
@@ -58,12 +58,18 @@ def restore(
     force: bool = False,
     progress: Progress | None = None,
 ) -> Restored:
-    """Make a store in `directory` from a full backup and those that build on it; see the module's text.
+    """Build a store in `directory` from a full backup and the incremental backups that follow it.
 
-    `name` is the node's name (empty: one is minted).  `force` replaces a closed crdtsync store that is there, never
-    anything else, and no store that one of `paths` lies in the files of; once the new store is built, an interruption
-    leaves neither.  `progress` is told bytes read and in all of the file at hand.  Raises FileThere, BackupMismatch,
-    BackupDamaged, UnsupportedFormat, StoreInUse, ForeignDirectory, InvalidKey, DiskFull, OSError.
+    - `paths`: the backup files, in any order.
+    - `name`: the node's name; generated if empty.
+    - `new_cluster`: make the node the first member of a new cluster. By default it must join the backup's cluster
+      (`join=`) before it can write.
+    - `force`: replace a closed crdtsync store in `directory`. Nothing else is ever replaced, nor is a store that has
+      one of `paths` among its own files. An interruption while the new store is moved into place leaves neither store.
+    - `progress`: called with the bytes read and the total bytes of the current file.
+
+    Raises FileThere, BackupMismatch, BackupDamaged, UnsupportedFormat, StoreInUse, ForeignDirectory, InvalidKey,
+    DiskFull, OSError.
     """
     if name:
         check_name(name, "A node name", BUCKET_MAX)
@@ -76,43 +82,43 @@ def restore(
         try:
             _prepare(target, force, chain)
         except CrdtsyncError:
-            if fresh and not (target / MARKER).exists():  # nobody can open it: elsewhere, somebody may be at the lock
+            if fresh and not (target / MARKER).exists():  # not a store, so no other process is about to lock it
                 (target / LOCK).unlink(missing_ok=True)
             raise
         held.callback(_drop_stage, target)
         _make_stage(target)
         restored = _build(chain, target / STAGE, name, new_cluster, progress)
         with full_disk(str(target)):
-            _put_in_place(target / STAGE, target)
+            _install_stage(target / STAGE, target)
     return restored
 
 
 def _prepare(target: FilePath, force: bool, chain: Chain) -> None:
-    """Refuse a target that holds something, before anything is changed; `force` gives up a store."""
+    """Reject a non-empty target before changing anything, unless it is a store and `force` is set."""
     names = set(os.listdir(target)) - {LOCK}
-    interrupted = STAGE in names and MARKER not in names  # what a restore has left of a store is none
+    interrupted = STAGE in names and MARKER not in names  # leftovers of an interrupted restore are not a store
     others = sorted(name for name in names - {STAGE} if not (interrupted and is_own(name)))
     if others and not force:
         hint = FileThere.hint if interrupted or MARKER in names else "Choose an empty directory."
         raise FileThere(f"{target} is not empty: it holds {others[0]!r}.", hint=hint)
     if others and not interrupted:
-        check_marker(target)  # raises ForeignDirectory: what is no store is not overwritten even so
+        check_marker(target)  # raises ForeignDirectory: even `force` replaces only a store
     for backup in chain.backups:
-        _check_apart(FilePath(backup.path), target)
+        _check_backup_outside(FilePath(backup.path), target)
     if interrupted:
         _clear(target)
     shutil.rmtree(target / STAGE, ignore_errors=True)
 
 
-def _check_apart(backup: FilePath, target: FilePath) -> None:
-    """Refuse a backup that lies among the files of the store that is to be replaced: it would go with them."""
+def _check_backup_outside(backup: FilePath, target: FilePath) -> None:
+    """Reject a backup that is among the files of the store being replaced, since it would be deleted too."""
     file, place = backup.resolve(), target.resolve()
     if file.is_relative_to(place) and is_own(file.relative_to(place).parts[0]):
-        raise FileThere(f"{backup} lies among the files of the store in {target}.", hint="Move it out of there first.")
+        raise FileThere(f"{backup} is among the files of the store in {target}.", hint="Move it elsewhere first.")
 
 
 def _clear(target: FilePath) -> None:
-    """Remove what is a store's own."""
+    """Remove the store's own files from the target, except the staging directory and the lock."""
     for entry in list(os.scandir(target)):
         if entry.name in (STAGE, LOCK) or not is_own(entry.name):
             continue
@@ -124,19 +130,23 @@ def _clear(target: FilePath) -> None:
 
 def _make_stage(target: FilePath) -> None:
     make_directory(target / STAGE)
-    hand_over(target / STAGE)  # and with it all that is made in there
+    hand_over(target / STAGE)  # files created inside then get the same owner
 
 
 def _drop_stage(target: FilePath) -> None:
-    """An empty stage stays where a store was given up beside other files: else they would bar the next restore."""
+    """Remove the staging directory.
+
+    If the target is left with other files but no store, an empty one stays: it marks the restore as interrupted, so
+    that those files do not block the next one.
+    """
     shutil.rmtree(target / STAGE, ignore_errors=True)
     names = set(os.listdir(target)) - {LOCK}
     if names and MARKER not in names:
         _make_stage(target)
 
 
-def _put_in_place(stage: FilePath, target: FilePath) -> None:
-    """The marker goes first and comes last: in between there is no store."""
+def _install_stage(stage: FilePath, target: FilePath) -> None:
+    """Move the staged store into place. The marker is removed first and installed last, so no partial store opens."""
     (target / MARKER).unlink(missing_ok=True)
     try:
         sync_directory(target)
@@ -146,7 +156,7 @@ def _put_in_place(stage: FilePath, target: FilePath) -> None:
                 os.replace(stage / entry, target / entry)
         sync_directory(target)
         os.replace(stage / MARKER, target / MARKER)
-    except BaseException:  # without its stage, half a store would be taken for somebody else's
+    except BaseException:  # without the staging directory, a partial store would look like foreign files
         _clear(target)
         raise
     sync_directory(target)
@@ -157,7 +167,7 @@ def _build(chain: Chain, stage: FilePath, name: str, new_cluster: bool, progress
     config = msgspec.structs.replace(chain.last.config, name=name, durability="os")
     store = open_loaded(chain, stage, config, progress)
     try:
-        _belong(store, header.cluster, new_cluster)
+        _assign_cluster(store, header.cluster, new_cluster)
         rows = sum(bucket.count() for bucket in store.named.values())
         return Restored(
             node=store.node,
@@ -171,7 +181,7 @@ def _build(chain: Chain, stage: FilePath, name: str, new_cluster: bool, progress
 
 
 def open_loaded(chain: Chain, path: Path, config: Config, progress: Progress | None) -> Store:
-    """A new store in an empty directory, filled from the chain; it belongs to no cluster yet."""
+    """Create a store in an empty directory and load the chain into it. The store belongs to no cluster yet."""
     store = Store.open(path, config)
     try:
         for backup in chain.backups:
@@ -185,10 +195,10 @@ def open_loaded(chain: Chain, path: Path, config: Config, progress: Progress | N
 
 
 def load(store: Store, backup: Backup, progress: Progress | None) -> None:
-    """Bring a store that nobody uses from what a backup builds on to what it holds."""
+    """Apply one backup to a store that is not in use and already holds the backup's base."""
     sections = backup.sections
-    starts = [b""] * len(sections)  # where the stretch at hand begins
-    written: set[bytes] = set()  # keys of rows since it began
+    starts = [b""] * len(sections)  # per section, the start of the current key range
+    written: set[bytes] = set()  # keys of the rows loaded in the current range
     for part in backup.parts():
         section = sections[part.section]
         if isinstance(part, Rows):
@@ -205,17 +215,17 @@ def load(store: Store, backup: Backup, progress: Progress | None) -> None:
 
 
 def _check_digests(store: Store, backup: Backup) -> None:
-    """The rows now mean what they meant at the source."""
+    """Check that each bucket has the same digest as it had at the source."""
     for section in backup.sections:
         bucket = store.bucket(section.name)
         if section.digest is not None and bucket is not None:
             digest = bucket.digest().to_bytes(16, "big")
             if digest != section.digest:
-                raise BackupMismatch(f"The rows of bucket {section.name!r} do not make the digest of {backup.path}.")
+                raise BackupMismatch(f"The rows of bucket {section.name!r} do not match the digest in {backup.path}.")
 
 
-def _belong(store: Store, cluster: int, new_cluster: bool) -> None:
-    """A joiner of its old cluster, or the first member of a new one."""
+def _assign_cluster(store: Store, cluster: int, new_cluster: bool) -> None:
+    """Make the store a joining node of its old cluster, or the first member of a new one."""
     store.publish(store.random.getrandbits(64) | 1 if new_cluster else cluster)
     state = MEMBER if new_cluster else JOINING
     store.put_members([MemberRecord(node=store.node, epoch=1, state=state, start=store.start)])

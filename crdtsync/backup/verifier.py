@@ -1,4 +1,4 @@
-"""`verify`: read every byte of backups, and say in plain words what is wrong."""
+"""Verifies backups: reads every byte and reports problems in plain words."""
 
 from __future__ import annotations
 
@@ -16,32 +16,33 @@ from crdtsync.kernels import rows_digest
 
 
 class Report(msgspec.Struct):
-    """What a verification found."""
+    """The result of `verify`."""
 
-    problems: list[str] = []  # empty: all is sound
+    problems: list[str] = []  # empty if all backups are intact
     notes: list[str] = []
-    backups: list[Summary] = []  # of those that are sound
+    backups: list[Summary] = []  # summaries of the backups that could be read
 
     @property
     def ok(self) -> bool:
-        """Whether nothing is wrong."""
+        """Whether no problem was found."""
         return not self.problems
 
     def refuse(self) -> None:
-        """Raise BackupDamaged when something is wrong."""
+        """Raise BackupDamaged with the first problem, if there is one."""
         if self.problems:
             raise BackupDamaged(self.problems[0])
 
     def lines(self) -> list[str]:
-        """The report as text, one finding a line."""
-        told = [f"WRONG  {problem}" for problem in self.problems]
-        return [*told, *(f"note   {note}" for note in self.notes)]
+        """Return the report as text, one finding per line."""
+        problems = [f"WRONG  {problem}" for problem in self.problems]
+        return [*problems, *(f"note   {note}" for note in self.notes)]
 
 
 def verify(paths: Path | Sequence[Path], progress: Progress | None = None) -> Report:
-    """Check one backup, or several and that they form a chain.  Nothing is changed.  Raises OSError.
+    """Verify the backups at `paths`, and that they form a chain if there are several. Changes nothing.
 
-    `progress` is told bytes read and bytes in all of the file at hand.
+    `progress` is called with the bytes read and the total bytes of the current file. Corruption is returned in the
+    report. Raises OSError.
     """
     files = as_list(paths)
     report = Report()
@@ -49,11 +50,11 @@ def verify(paths: Path | Sequence[Path], progress: Progress | None = None) -> Re
         _verify_file(path, report, progress)
     if report.ok and (len(files) > 1 or not report.backups[0].incremental):
         try:
-            report.notes.append(_restorable(Chain(files)))
+            report.notes.append(_describe_chain(Chain(files)))
         except CrdtsyncError as error:
             report.problems.append(error.message)
     elif report.ok:
-        report.notes.append("This backup builds on another: name those before it, too, to check the chain.")
+        report.notes.append("This backup builds on another: give the earlier backups too, to check the chain.")
     return report
 
 
@@ -76,7 +77,7 @@ def _verify_file(path: Path, report: Report, progress: Progress | None) -> None:
 
 
 def _read_all(backup: Backup, report: Report, progress: Progress | None) -> None:
-    """Every record; of full buckets also that rows and digest go together."""
+    """Read every record. For buckets backed up in full, also check the row count and the digest."""
     digests = [0] * len(backup.sections)
     counts = [0] * len(backup.sections)
     for part in backup.parts():
@@ -88,12 +89,12 @@ def _read_all(backup: Backup, report: Report, progress: Progress | None) -> None
     for section, digest, count in zip(backup.sections, digests, counts, strict=True):
         full = not section.flat_base
         if full and section.digest is not None and section.digest != (digest % 2**128).to_bytes(16, "big"):
-            report.problems.append(f"{backup.path}: the rows of bucket {section.name!r} do not make its digest.")
+            report.problems.append(f"{backup.path}: the rows of bucket {section.name!r} do not match its digest.")
         if full and count != section.rows:
             report.problems.append(f"{backup.path}: bucket {section.name!r} has {count} rows, not {section.rows}.")
 
 
-def _restorable(chain: Chain) -> str:
+def _describe_chain(chain: Chain) -> str:
     steps = len(chain.backups)
     what = "This backup restores" if steps == 1 else f"These {steps} backups restore"
     return f"{what} {sum(section.rows for section in chain.last.sections):,} rows."

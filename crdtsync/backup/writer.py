@@ -1,6 +1,7 @@
-"""Writing a backup: a cut of an open store as a stream of bytes, and that stream as a file.
+"""Writes a backup: turns a snapshot of an open store into a byte stream, and that stream into a file.
 
-Memory holds one part at a time.  Writers of the store go on; see storage/backup/snapshot.py for what a cut costs.
+Only one chunk is in memory at a time, and writes to the store continue meanwhile. See storage/backup/snapshot.py for
+the cost of holding a snapshot.
 """
 
 from __future__ import annotations
@@ -27,47 +28,48 @@ from crdtsync.storage.store import Store
 from crdtsync.storage.util import atomic_file
 
 Clocks = dict[str, Clock]  # bucket -> {actor id: seq}
-Progress = Callable[[int, int | None], None]  # rows read so far, and in all as far as that is known
+Progress = Callable[[int, int | None], None]  # called with the rows read so far, and the total if known
 
 
 class Since(NamedTuple):
-    """What a backup builds on: clocks by bucket, and the id of the backup that held them ("": not known)."""
+    """The base of an incremental backup: version vectors by bucket, and the parent backup's id ("" if unknown)."""
 
     clocks: Clocks
     parent: str = ""
 
 
 class Stream(Iterator[bytes]):
-    """The bytes of one backup, piece by piece, from the state of the moment it was made.
+    """An iterator over the bytes of one backup, taken from the store's state when the stream was created.
 
-    Iterate to the end and then look at `summary`; `close` gives it up (or use `with`).  One thread at a time.
+    `summary` is set once the iterator is exhausted. `close`, or leaving a `with` block, aborts it. Not thread-safe.
     """
 
     def __init__(self, store: Store, token: Callable[[Clocks], str], since: Since | None = None) -> None:
-        """`store` belongs to a cluster.  `token` makes a token of clocks.
+        """Take a snapshot of `store`, which must belong to a cluster. `token` encodes version vectors as a token.
 
-        Raises BackupMismatch for a `since` that the store does not hold, StartingOver, and what Store.cut raises.
+        Raises BackupMismatch if the store lacks events of `since`, StartingOver, MembershipMisuse, and the errors of
+        `Store.cut`.
         """
         self._store, self._cut = store, store.cut()
         try:
-            self._check_whole()
+            self._check_bootstrapped()
             self.sections = self._contents(since)
             self._header = self._make_header(token, since)
         except BaseException:
             self._cut.close()
             raise
-        self._framer = framing.Framer()
-        self.rows = self.kept = self.looked_at = 0
+        self._framer = framing.RecordWriter()
+        self.rows = self.kept = self.rows_read = 0
         self.summary: Summary | None = None
-        self._pieces = self._make()
+        self._pieces = self._generate()
 
-    def _check_whole(self) -> None:
-        """A node that is getting in holds some buckets and not others."""
+    def _check_bootstrapped(self) -> None:
+        """Reject a node that is joining or in a full resync: it holds only some of the buckets."""
         state = next((record.state for record in self._cut.members if record.node == self._store.node), "member")
         if state == "evicted":
-            raise StartingOver("The node takes the cluster's state anew: it has no state of its own to back up.")
+            raise StartingOver("The node is doing a full resync and has no state of its own to back up.")
         if state == "joining":
-            raise MembershipMisuse("The node has not joined its cluster to the end yet.", hint="Back up a member.")
+            raise MembershipMisuse("The node has not finished joining its cluster.", hint="Back up a member.")
 
     def _contents(self, since: Since | None) -> list[Section]:
         clocks: dict[str, Clock] = {} if since is None else {name: c for name, c in since.clocks.items() if c}
@@ -75,7 +77,7 @@ class Stream(Iterator[bytes]):
         for name, clock in clocks.items():
             if not covers(held.get(name, {}), clock):
                 raise BackupMismatch(
-                    f"Bucket {name!r} lacks events that the backup to build on holds.",
+                    f"Bucket {name!r} lacks events that the parent backup contains.",
                     hint="Make a full backup, or back up a node that has caught up with it.",
                 )
         return [_section(bucket, clocks.get(bucket.name, {}), since is not None) for bucket in self._cut.buckets]
@@ -97,16 +99,16 @@ class Stream(Iterator[bytes]):
 
     @property
     def total(self) -> int | None:
-        """How many rows will be looked at; None when only the log knows."""
+        """The number of rows that will be read, or None if that depends on the event log."""
         full = all(section.kept or not section.flat_base for section in self.sections)
         return sum(section.rows for section in self.sections) if full else None
 
-    # -- the pieces
+    # -- producing records
 
     def __next__(self) -> bytes:
         return next(self._pieces)
 
-    def _make(self) -> Generator[bytes, None, None]:
+    def _generate(self) -> Generator[bytes, None, None]:
         with contextlib.closing(self._cut), self._store.counting():
             framer = self._framer
             yield framing.MAGIC + framer.record(framing.HEADER, content.encode(self._header))
@@ -121,7 +123,7 @@ class Stream(Iterator[bytes]):
     def _bucket(self, number: int, bucket: CutBucket) -> Iterator[bytes]:
         section = self.sections[number]
         if section.kept:
-            yield from self._stretches(number, bucket, section.base)
+            yield from self._key_ranges(number, bucket, section.base)
             return
         rows = self._cut.rows_beyond(bucket, section.base) if section.flat_base else self._cut.rows(bucket)
         part: list[Row] = []
@@ -134,15 +136,15 @@ class Stream(Iterator[bytes]):
                 part, size = [], 0
         yield from self._rows(number, part)
 
-    def _stretches(self, number: int, bucket: CutBucket, base: Clock) -> Iterator[bytes]:
-        """Rows and kept keys in key order; a stretch does not end between cells of one counter."""
+    def _key_ranges(self, number: int, bucket: CutBucket, base: Clock) -> Iterator[bytes]:
+        """Yield changed rows and kept keys, range by range in key order. A range never splits a counter's cells."""
         known = self._store.actors.inward(base)
         rows: list[Row] = []
         kept: list[bytes] = []
         size, until = 0, b""
         for row in self._cut.rows(bucket):
             if size >= self._store.config.part_bytes and row[0] >= until:
-                yield from self._stretch(number, rows, kept, until)
+                yield from self._key_range(number, rows, kept, until)
                 rows, kept, size = [], [], 0
             key, image = row
             beyond = any(seq > known.get(actor, 0) for actor, seq in row_log_dots(image))
@@ -153,20 +155,20 @@ class Stream(Iterator[bytes]):
                 kept.append(key)
                 size += len(key)
             until = after_object(object_prefix(key)) if row_kind(image) == CELL else key + b"\0"
-        yield from self._stretch(number, rows, kept, b"")
+        yield from self._key_range(number, rows, kept, b"")
 
-    def _stretch(self, number: int, rows: list[Row], kept: list[bytes], until: bytes) -> Iterator[bytes]:
+    def _key_range(self, number: int, rows: list[Row], kept: list[bytes], until: bytes) -> Iterator[bytes]:
         yield from self._rows(number, rows)
         keys = self._store.packed_keys(kept)
         self.kept += keys.count
-        self.looked_at += keys.count
+        self.rows_read += keys.count
         record = content.KeptRecord(number, until, list(keys.actors), keys.count, keys.keys)
         yield self._framer.record(framing.KEPT, content.encode(record))
 
     def _rows(self, number: int, rows: list[Row]) -> Iterator[bytes]:
         for part in self._store.packed_parts(rows):
             self.rows += part.count
-            self.looked_at += part.count
+            self.rows_read += part.count
             yield self._framer.record(framing.ROWS, content.encode(_rows_record(number, part)))
 
     def _summarize(self) -> Summary:
@@ -177,10 +179,10 @@ class Stream(Iterator[bytes]):
             buckets=len(self.sections), rows=self.rows, kept=self.kept, bytes=self._framer.bytes,
         )  # fmt: skip
 
-    # -- the end
+    # -- closing
 
     def close(self) -> None:
-        """Give the backup up, or let go of one that is complete.  A second call does nothing."""
+        """Release the snapshot, aborting the backup if it is incomplete. Idempotent."""
         self._pieces.close()
         self._cut.close()
 
@@ -192,9 +194,9 @@ class Stream(Iterator[bytes]):
 
 
 def _section(bucket: CutBucket, base: Clock, follows: bool) -> Section:
-    """What the backup says of a bucket; `follows`: it builds on another, whose `base` may be empty for this bucket."""
-    # A row that was live at `base`, or that a backup between the two holds, can be gone only if its removal, which
-    # `base` does not hold, was collected here.
+    """Build a bucket's section. `follows` is true for an incremental backup, even if this bucket's `base` is empty."""
+    # A row that was live at `base`, or that an intermediate backup holds, can be missing only if its removal is newer
+    # than `base` and the tombstone has been garbage-collected here.
     gone = follows and not covers(base, bucket.floor)
     digest = None if bucket.digest is None else bucket.digest.to_bytes(16, "big")
     return Section(
@@ -213,15 +215,15 @@ def write_file(
     progress: Progress | None,
     check: Callable[[Path], None] = lambda partial: None,
 ) -> Summary:
-    """Write a backup to `path`; see `write_pieces`.  Raises what reading the cut raises, too."""
+    """Write a backup stream to `path` with `write_pieces`. Also raises any error from reading the snapshot."""
 
-    def told() -> Iterator[bytes]:
+    def with_progress() -> Iterator[bytes]:
         for piece in stream:
             yield piece
             if progress is not None:
-                progress(stream.looked_at, stream.total)
+                progress(stream.rows_read, stream.total)
 
-    write_pieces(told(), path, force, check)
+    write_pieces(with_progress(), path, force, check)
     assert stream.summary is not None, "the stream has been read to its end"
     return stream.summary
 
@@ -232,10 +234,10 @@ def write_pieces(
     force: bool,
     check: Callable[[Path], None] = lambda partial: None,
 ) -> None:
-    """Write pieces to `path`: whole, durable and under that name, or not at all.
+    """Write `pieces` to `path` atomically and durably.
 
-    `check` may refuse the complete file, under its temporary name, by raising.  Raises FileThere without `force`,
-    DiskFull, OSError.
+    `check` is called with the complete file under its temporary name, and may reject it by raising. Raises FileThere
+    (unless `force` is set), DiskFull, OSError.
     """
     target = Path(path)
     check_free(target, force)
@@ -243,18 +245,19 @@ def write_pieces(
 
 
 def check_free(target: Path, force: bool, since: str | os.PathLike[str] | None = None) -> None:
-    """Raise FileThere when something is at `target`, which `force` does not overwrite or may not.
+    """Raise FileThere if `target` exists and must not be overwritten.
 
-    `since` is the backup to build on, its path or (a str) its token: without it, and those that it builds on itself,
-    the new one could not be restored.  Raises BackupDamaged, UnsupportedFormat, OSError for a file that is none.
+    `since` is the parent of the new backup, as a path or (if a str) a token. Even `force` does not overwrite it or its
+    ancestors, because the new backup could not be restored without them. Raises BackupDamaged, UnsupportedFormat,
+    OSError if the file `since` is not a readable backup.
     """
     atomic_file.check_free(target, force)
     if not since or not target.exists():
         return
     try:
         replaced = read_summary(target).id
-    except CrdtsyncError:  # no backup that could be restored
+    except CrdtsyncError:  # not a restorable backup
         return
     folders = {target.parent, *(() if isinstance(since, str) else (Path(since).parent,))}
     if replaced in lineage(since, folders):
-        raise FileThere(f"{target} is a backup that the new one is to build on.", hint="Choose another place.")
+        raise FileThere(f"{target} is a backup that the new one has to build on.", hint="Choose another path.")

@@ -1,4 +1,7 @@
-"""The actor table of a store: small index <-> 64-bit id.  Index 0 is the private actor, with id 0 until published."""
+"""A store's actor table, which maps small local indexes to 64-bit actor ids and back.
+
+Index 0 is the private actor. Its id is 0 until the store is published (first gets a cluster).
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ PRIVATE = 0
 
 
 class Actors:
-    """Indexes are given out in order; once journaled they are never taken back."""
+    """Indexes are assigned in order. Once an index is in the WAL it is never reassigned."""
 
     __slots__ = ("ids", "index")
 
@@ -19,7 +22,7 @@ class Actors:
         self.index: dict[int, int] = {0: PRIVATE}
 
     def add(self, first: int, ids: Iterable[int]) -> None:
-        """Take in ids for the indexes from `first` on; known ones stay as they are."""
+        """Assign `ids` to the indexes starting at `first`. Repeating a call changes nothing."""
         for index, actor in enumerate(ids, first):
             if index == len(self.ids):
                 self.ids.append(actor)
@@ -27,26 +30,26 @@ class Actors:
             self.index[actor] = index
 
     def drop(self, first: int) -> None:
-        """Take the ids from index `first` on out again: what they were for was refused."""
+        """Remove the ids from index `first` on, because the change that added them was rejected."""
         for actor in self.ids[first:]:
             del self.index[actor]
         del self.ids[first:]
 
     def publish(self, actor: int) -> None:
-        """Give the private actor its id.  Id 0 goes on to mean it here, for tokens from before."""
+        """Give the private actor its id. Id 0 stays a local alias for it, so earlier tokens remain valid."""
         self.ids[PRIVATE] = actor
         self.index[actor] = PRIVATE
 
     def unknown(self, ids: Iterable[int]) -> list[int]:
-        """Those ids that have no index yet, each once."""
+        """Return the ids that have no index yet, without duplicates."""
         return [actor for actor in dict.fromkeys(ids) if actor not in self.index]
 
     def outward(self, clock: Clock) -> Clock:
-        """A clock of indexes as a clock of ids."""
+        """Convert a version vector from indexes to ids."""
         ids = self.ids
         return {ids[index]: seq for index, seq in clock.items()}
 
     def inward(self, clock: Clock) -> Clock:
-        """A clock of ids as a clock of indexes; ids that are not known here are left out."""
+        """Convert a version vector from ids to indexes, dropping unknown ids."""
         index = self.index
         return {index[actor]: seq for actor, seq in clock.items() if actor in index}

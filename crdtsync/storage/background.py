@@ -1,4 +1,4 @@
-"""The two threads of an open store: one syncs the journal, one writes checkpoints.  Neither dies in silence."""
+"""The two background threads of an open store: the flusher syncs the WAL, the checkpointer writes checkpoints."""
 
 from __future__ import annotations
 
@@ -11,35 +11,35 @@ from crdtsync.errors import Closed, CrdtsyncError, JournalFailed
 from crdtsync.storage.store import Store
 
 log = logging.getLogger("crdtsync.storage")
-LOOK = 0.1  # s between looks at the bounds that start a checkpoint early
-PAUSE = 1.0  # s after a failure
-MAINTAIN = 60.0  # s between housekeeping of the row table
+POLL_INTERVAL = 0.1  # seconds between checks of the thresholds that start a checkpoint early
+PAUSE = 1.0  # seconds to wait after a failure
+MAINTAIN = 60.0  # seconds between maintenance runs on the row table
 
 
 class Worker:
-    """A thread that runs one round after another until it is stopped; a failure is counted, logged, and tried again."""
+    """A thread that calls a function in a loop until stopped. A failure is counted, logged and retried."""
 
-    def __init__(self, name: str, store: Store, rounds: Callable[[], None]) -> None:
-        self.store, self.rounds = store, rounds
+    def __init__(self, name: str, store: Store, step: Callable[[], None]) -> None:
+        self.store, self.step = store, step
         self.stopping = threading.Event()
         self.thread = threading.Thread(target=self._run, name=f"crdtsync-{name}-{store.node}", daemon=True)
 
     def _run(self) -> None:
         while not self.stopping.is_set():
             try:
-                self.rounds()
+                self.step()
             except Closed:
                 return
             except CrdtsyncError:  # counted and logged where it was raised
                 self.stopping.wait(PAUSE)
             except Exception:
                 self.store.counters["background_failed"] += 1
-                log.exception("%s failed and goes on", self.thread.name)
+                log.exception("%s failed and will retry", self.thread.name)
                 self.stopping.wait(PAUSE)
 
 
 class Background:
-    """Flusher and checkpointer of one store."""
+    """The flusher and the checkpointer of one store."""
 
     def __init__(self, store: Store) -> None:
         self.store = store
@@ -54,12 +54,12 @@ class Background:
         self._checkpointer.thread.start()
 
     def ended(self) -> list[str]:
-        """Names of threads that have ended without being told to."""
+        """Return the names of threads that have exited without being stopped."""
         workers = (self._flusher, self._checkpointer)
         return [w.thread.name for w in workers if not w.thread.is_alive() and not w.stopping.is_set()]
 
     def stop(self) -> None:
-        """Stop both threads; what they have begun is finished first.  A second call does nothing."""
+        """Stop both threads, waiting for work in progress to finish. Idempotent."""
         for worker in (self._flusher, self._checkpointer):
             worker.stopping.set()
         self.store.appended.set()
@@ -68,7 +68,7 @@ class Background:
                 worker.thread.join()
 
     def _flush(self) -> None:
-        """One sync for everybody: at once after a pause, gathering for `flush_interval` while writes keep coming."""
+        """Run one group commit: immediately after an idle period, else after batching writes for `flush_interval`."""
         store, config = self.store, self.store.config
         store.appended.wait()
         while not self._flusher.stopping.is_set():
@@ -82,22 +82,23 @@ class Background:
                 store.flush()
             store.prepare()
         except JournalFailed:
-            if not store.journal_failure():  # the next segment cannot be made for now: all is synced
+            if not store.journal_failure():  # everything is synced; only the next segment could not be created
                 raise
-            self._flusher.stopping.wait()  # nothing is written any more until the store is opened again
-        except CrdtsyncError:  # there is no room for the next segment, or the store is closed: all is synced
+            self._flusher.stopping.wait()  # the WAL accepts no writes until the store is reopened
+        except CrdtsyncError:  # no space for the next segment, or the store is closed; everything is synced
             raise
         except Exception:
-            store.appended.set()  # the next round syncs it, also when nothing else is written
+            store.appended.set()  # retry the sync in the next round even if nothing else is written
             raise
         self._flushed = time.monotonic()
 
     def _checkpoint(self) -> None:
-        """Housekeeping, and a checkpoint every interval, or as soon as much is dirty; a pause gives memory back."""
+        """Run maintenance, and checkpoint once per interval or when enough is dirty. When idle, release memory."""
         store, config = self.store, self.store.config
-        self._checkpointer.stopping.wait(min(LOOK, config.checkpoint_interval))
+        self._checkpointer.stopping.wait(min(POLL_INTERVAL, config.checkpoint_interval))
         now = time.monotonic()
-        if now - self._maintained >= MAINTAIN:  # first: it ends old backups, for want of whose pages the next may fail
+        # Maintenance comes first: it aborts expired backups, whose pinned pages could make the checkpoint fail.
+        if now - self._maintained >= MAINTAIN:
             self._maintained = now
             store.maintain()
         if now - self._checkpointed >= config.checkpoint_interval or store.dirty >= config.checkpoint_bytes:

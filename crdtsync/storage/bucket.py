@@ -1,4 +1,8 @@
-"""One bucket: its rows through all layers, its clocks, its digest.  The store's lock guards all of it."""
+"""One bucket: its rows in the memtables and the row table, its version vectors and its digest.
+
+The store's lock guards all state here. A row that fails its checksum is quarantined: reading it raises RowDamaged until
+a peer repairs it. The *event log* maps each dot to the row that it changed, and is how deltas are found.
+"""
 
 from __future__ import annotations
 
@@ -32,8 +36,8 @@ from crdtsync.storage.deadlines import Deadlines
 from crdtsync.storage.memtable import Layer
 from crdtsync.storage.summaries import Summaries
 from crdtsync.storage.table.encoding import (
-    AT_ONCE,
     DEAD,
+    DECODE_BATCH,
     KEY_MAX,
     LOG,
     PREFIX,
@@ -53,27 +57,27 @@ from crdtsync.storage.table.encoding import (
 from crdtsync.storage.table.kv import BYTES_AT_ONCE, Snapshot
 from crdtsync.storage.util.assign import Attribute
 
-ABSENT = b"absent"  # compared by identity: what a look-up returns that found nothing, not even a None
-ANY = b""  # no physical key: stands for all of them
-LIVE, HIDDEN, DROPPED = 0, 1, 2  # states: in use; taking in a scan; waiting for its rows to be deleted
+ABSENT = b"absent"  # sentinel, compared by identity: the lookup found no entry, not even None
+ANY = b""  # wildcard that stands for every physical key
+LIVE, HIDDEN, DROPPED = 0, 1, 2  # states: in use; receiving a snapshot transfer; waiting for its rows to be deleted
 
 
 class Bucket(BucketState):
-    """Rows by row key, with the clock that says which events they hold.  Clocks are {actor index: seq}."""
+    """Rows by row key, and the version vector of the events that they contain. Vectors are {actor index: seq}."""
 
     def __init__(
         self, number: int, name: str, lock: AbstractContextManager[Any], snapshot: Callable[[], Snapshot], cache: int
     ) -> None:
-        """`lock` is the store's; `snapshot` gives the current snapshot of the row table, renewed after each commit."""
+        """`lock` is the store's lock. `snapshot` returns the row table's current snapshot, renewed by each commit."""
         self.lock = lock
         self.number, self.name, self.state = number, name, LIVE
         self.clock: Clock = {}
         self.synced: Clock = {}
-        self.unsynced: Clock = {}  # entries of `clock` that moved since the last sync began
-        self.outward: tuple[Clock, int, Clock] | None = None  # see `Serving.clock`; None once an entry of `clock` moves
+        self.unsynced: Clock = {}  # entries of `clock` that have changed since the last sync began
+        self.outward: tuple[Clock, int, Clock] | None = None  # cached `clock` by actor id; None after it changes
         self.floor: Clock = {}
         self.stamp_floor = 0
-        self.table_clock: Clock = {}  # covers every log entry of the row table: beyond it no look-up is needed
+        self.table_clock: Clock = {}  # covers the row table's event log, so later events need no table lookup
         self.active: Layer = Layer()
         self.frozen: Layer | None = None
         self.cache = Cache(cache)
@@ -81,36 +85,36 @@ class Bucket(BucketState):
         self.deadlines = Deadlines(self.peek)
         self.expiring = self.deadlines.by_name
         self.summaries = Summaries()
-        self.on_system: Callable[[Bucket, bytes, bytes | None], None] | None = None  # a system row has changed
-        self.damaged: dict[bytes, bytes] = {}  # physical key -> row key (b"" when it is lost, too) of rows set aside
-        self.mending: dict[bytes, bytes] = {}  # rows set aside whose repair waits for the claim of their events
-        self._dots: dict[bytes, Clock] = {}  # physical key of a row set aside -> events under which the log lists it
-        self._listed: set[bytes] = set()  # those of these keys that an entry of the log names
-        self._doubtful: set[bytes] | None = None  # see `doubtful`; None: not known yet
+        self.on_system: Callable[[Bucket, bytes, bytes | None], None] | None = None  # called when a system row changes
+        self.damaged: dict[bytes, bytes] = {}  # quarantined rows: physical key -> row key (b"" if that is lost too)
+        self.mending: dict[bytes, bytes] = {}  # repaired rows, held back until `clock` covers their events
+        self._dots: dict[bytes, Clock] = {}  # quarantined physical key -> its events in the event log
+        self._listed: set[bytes] = set()  # the quarantined keys that the event log refers to
+        self._unreadable: set[bytes] | None = None  # cached result of `unreadable_keys`; None until computed
         self.stale: dict[str, list[bytes]] = {}  # database -> keys that the next checkpoint deletes first
         self.rows = self.dead = 0  # in the row table
-        self.staged: dict[str, Any] | None = None  # state of a staged scan, kept with the hidden bucket that holds it
-        self.told: Clock | None = None  # while changes wait to be told to listeners: the clock from before them
-        self.meta_dirty = False  # something besides rows is to be written by the next checkpoint
-        self.table_dirty = False  # this number has, or may have, rows or log entries in the table
+        self.staged: dict[str, Any] | None = None  # state of the snapshot transfer that this hidden bucket receives
+        self.told: Clock | None = None  # while listeners have not been notified of changes: `clock` before them
+        self.meta_dirty = False  # the next checkpoint must write something other than rows
+        self.table_dirty = False  # the table has, or may have, rows or event log entries under this number
         self.on_damage: Callable[[Bucket], None] = _ignore
         self.table_version = 0  # number of commits that touched this bucket
-        # Last whole look at the dead rows of the table: (stable clock, table version, rows that must wait).
+        # The last complete GC pass over the table's tombstones: (stable vector, table version, tombstones kept).
         self.examined: tuple[Clock, int, int] | None = None
-        self.walk = b""  # where the next look at dead rows begins
+        self.walk = b""  # key at which the next GC pass resumes
         self._snapshot = snapshot
-        self._digest: int | None = 0  # without what the layers have pending; None: must be counted from the rows
+        self._digest: int | None = 0  # excludes the memtables' changes; None if it must be recomputed from the rows
 
     # -- reading
 
     def get(self, rowkey: bytes) -> bytes | None:
-        """Image of a row, or None.  Raises RowDamaged when it was set aside."""
+        """Return the encoded row, or None. Raises RowDamaged if the row is quarantined."""
         with self.lock:
             image = self.active.rows.get(rowkey, ABSENT)
             return self.below(rowkey) if image is ABSENT else image
 
     def below(self, rowkey: bytes) -> bytes | None:
-        """As `get`, of a row that the active layer does not have; under the lock."""
+        """Like `get`, for a row that is not in the active memtable. The caller holds the lock."""
         if self.frozen is not None:
             image = self.frozen.rows.get(rowkey, ABSENT)
             if image is not ABSENT:
@@ -125,14 +129,14 @@ class Bucket(BucketState):
         return image
 
     def in_table(self, rowkey: bytes) -> bytes | None:
-        """As `below`, of a row that neither the frozen layer nor the cache has; the cache does not get it."""
-        image = read_row(self._snapshot(), self.number, rowkey, self.set_aside)
+        """Like `below`, for a row that is in neither the frozen memtable nor the cache. Does not cache it."""
+        image = read_row(self._snapshot(), self.number, rowkey, self.quarantine)
         if self.damaged:
-            self._refuse_doubtful(rowkey, image)
+            self._check_readable(rowkey, image)
         return image
 
     def below_many(self, rowkeys: list[bytes]) -> list[bytes | None]:
-        """As `below`, of many rows at once.  The cache does not get them: they are about to be written."""
+        """Like `below`, for many rows. Does not cache them, because they are about to be overwritten."""
         frozen = {} if self.frozen is None else self.frozen.rows
         if not self.table_dirty:
             return [frozen.get(key) for key in rowkeys]
@@ -146,35 +150,38 @@ class Bucket(BucketState):
                 unknown.append(key)
             else:
                 found[key] = image
-        found.update(self._of_table(unknown))
+        found.update(self._read_table(unknown))
         return [found.get(key) for key in rowkeys]
 
     def fetch(self, rowkeys: list[bytes]) -> dict[bytes, bytes | None]:
-        """As `below`, of many rows that neither the layers nor the cache have; the cache gets them."""
+        """Like `below`, for many rows that are in neither the memtables nor the cache. Caches them."""
         found: dict[bytes, bytes | None] = dict.fromkeys(rowkeys)
-        found.update(self._of_table(list(found)))
+        found.update(self._read_table(list(found)))
         self.cache.put_many(found)
         return found
 
-    def _of_table(self, rowkeys: list[bytes]) -> list[Row]:
-        """Those rows that the table has.  Raises RowDamaged."""
-        found = read_many(self._snapshot(), self.number, rowkeys, self.set_aside)
+    def _read_table(self, rowkeys: list[bytes]) -> list[Row]:
+        """Return those of the rows that are in the row table. Raises RowDamaged."""
+        found = read_many(self._snapshot(), self.number, rowkeys, self.quarantine)
         if self.damaged:
             images = dict(found)
             for key in rowkeys:
-                self._refuse_doubtful(key, images.get(key))
+                self._check_readable(key, images.get(key))
         return found
 
-    def _refuse_doubtful(self, rowkey: bytes, image: bytes | None) -> None:
-        """Raise RowDamaged for a row that was set aside, and for one that is not there since its key was damaged."""
+    def _check_readable(self, rowkey: bytes, image: bytes | None) -> None:
+        """Raise RowDamaged if the row is quarantined, or may be missing because its key was corrupted."""
         key = physical(self.number, rowkey)
         if key in self.damaged:
             raise RowDamaged(f"Row {rowkey!r} of bucket {self.name!r} fails its checksum.")
-        if image is None and not self.doubtful().isdisjoint((key, ANY)):
+        if image is None and not self.unreadable_keys().isdisjoint((key, ANY)):
             raise RowDamaged(f"Row {rowkey!r} of bucket {self.name!r} may be one whose key was damaged.")
 
     def layers(self) -> tuple[tuple[dict[bytes, bytes | None], ...], Callable[[bytes], bytes | None] | None]:
-        """Where rows are found without asking the table, and who asks it then; under the lock, and good as long."""
+        """Return the in-memory dicts to search for a row, and a function for the rest (None if the table is empty).
+
+        The result is valid only while the caller holds the lock.
+        """
         layers = [self.active.rows]
         if self.frozen is not None:
             layers.append(self.frozen.rows)
@@ -183,17 +190,18 @@ class Bucket(BucketState):
         return (*layers, *self.cache.generations), self.below
 
     def peek(self, rowkey: bytes) -> bytes | None:
-        """As `get`, but None for a row that was set aside."""
+        """Like `get`, but return None for a quarantined row."""
         try:
             return self.get(rowkey)
         except RowDamaged:
             return None
 
     def scan(self, prefix: bytes, after: bytes = b"", limit: int = 1000, skip_damaged: bool = False) -> list[Row]:
-        """Up to `limit` rows that start with `prefix`, beyond the row key `after`, in order, dead ones among them.
+        """Return up to `limit` rows that start with `prefix` and sort after `after`, in order, including tombstones.
 
-        Fewer only at the end, whatever their size.  Raises RowDamaged when a row in the range was set aside, since a
-        value made of the others would be wrong; `skip_damaged` leaves such rows out.
+        Returns fewer only at the end of the range, however large the rows are. Raises RowDamaged if the range contains
+        a quarantined row, because a value computed from the others would be wrong; `skip_damaged` omits such rows
+        instead.
         """
         found: list[Row] = []
         start: bytes | None = after + b"\0" if after else b""
@@ -204,34 +212,39 @@ class Bucket(BucketState):
         return found
 
     def summarized(self, prefix: bytes, limit: int | None = None) -> list[Row]:
-        """The rows of a key, field or object for reading its value; see Summaries.rows."""
+        """Return the rows needed to read the value of a key, field or object; see `Summaries.rows`."""
         with self.lock:
             return self.summaries.rows(self, prefix, limit)
 
     def stretch(
         self, prefix: bytes, start: bytes, limit: int, skip_damaged: bool = False
     ) -> tuple[list[Row], bytes | None]:
-        """As `scan`, from the row key `start` on, but none after BYTES_AT_ONCE; and where to go on (None: the end)."""
+        """Like `scan`, but from the row key `start` inclusive, and limited to about `BYTES_AT_ONCE` bytes.
+
+        Returns the rows and the key at which the next page starts, or None at the end of the range.
+        """
         start, stop = max(start, prefix), after(prefix) if prefix else None
         with self.lock:
             while True:
-                rows, horizon = self._slice(start, stop, limit, skip_damaged)
+                rows, last_key = self._merge_sources(start, stop, limit, skip_damaged)
                 some, _ = pairs_take(iter(rows), limit, BYTES_AT_ONCE)
                 if len(some) < len(rows):
                     return some, some[-1][0] + b"\0"
-                if horizon is None:
+                if last_key is None:
                     return rows, None
-                start = horizon + b"\0"
+                start = last_key + b"\0"
                 if rows:
                     return rows, start
 
-    def _slice(self, start: bytes, stop: bytes | None, limit: int, skip: bool) -> tuple[list[Row], bytes | None]:
-        """Rows of all layers up to a horizon; None: there are no more."""
+    def _merge_sources(
+        self, start: bytes, stop: bytes | None, limit: int, skip: bool
+    ) -> tuple[list[Row], bytes | None]:
+        """Merge the table and the memtables. Return the rows and the last key covered, or None if no rows remain."""
         found: list[Row] = []
         layered: list[list[tuple[bytes, bytes | None]]] = []
         ends: list[bytes] = []
         if self.table_dirty:
-            rows = read_rows(self._snapshot(), self.number, start, stop, self.set_aside, limit)
+            rows = read_rows(self._snapshot(), self.number, start, stop, self.quarantine, limit)
             found, more = pairs_take(rows, limit, BYTES_AT_ONCE)
             if more:
                 ends.append(found[-1][0])
@@ -242,40 +255,41 @@ class Bucket(BucketState):
                     ends.append(keys[-1])
                 if keys:
                     layered.append(layer_rows(layer, keys))
-        horizon = min(ends) if ends else None
+        last_key = min(ends) if ends else None
         if self.damaged and not skip:
-            self._refuse_damaged(start, horizon or stop)
+            self._check_range_readable(start, last_key or stop)
         if not layered:
-            return found, horizon
-        return listings_merge([found, *layered], horizon), horizon
+            return found, last_key
+        return listings_merge([found, *layered], last_key), last_key
 
-    def _refuse_damaged(self, start: bytes, last: bytes | None) -> None:
-        """Raise RowDamaged when a row in the range cannot be read; of a long row key its beginning decides."""
-        for key in self.doubtful():
+    def _check_range_readable(self, start: bytes, last: bytes | None) -> None:
+        """Raise RowDamaged if a row in the range is unreadable. Long row keys are compared by their stem."""
+        for key in self.unreadable_keys():
             stem = key[PREFIX : PREFIX + STEM]
             if key == ANY or (start[:STEM] <= stem and (last is None or stem <= last)):
                 raise RowDamaged(f"Row {stem!r} of bucket {self.name!r} fails its checksum.")
 
-    def set_aside(self, key: bytes, value: bytes) -> None:
-        """A row of the table fails its checksum."""
+    def quarantine(self, key: bytes, value: bytes) -> None:
+        """Quarantine a row of the table that failed its checksum."""
         found: dict[bytes, bytes] = {}
         rowkey = rowkey_of(key, value) or b""
-        # In a layer it is repaired, and not yet written to the table: a scan still meets the broken image there.
-        if key not in self.damaged and not self._in_layers(rowkey):
+        # A row that is also in a memtable has been repaired: scans meet the corrupt copy until the next checkpoint.
+        if key not in self.damaged and not self._in_memtables(rowkey):
             found[key] = rowkey
-        # A damaged key may be that of another row, whose next image would leave no trace of the one that is gone.
+        # A corrupt key may now equal another row's key. The next write to that row would erase all trace of the
+        # displaced one, so quarantine that too.
         gone = displaced(self._snapshot(), self.number, value)
-        if gone is not None and physical(self.number, gone) not in self.damaged and not self._in_layers(gone):
-            found[physical(self.number, gone)] = b""  # no repair will do: the table may hold one key twice
+        if gone is not None and physical(self.number, gone) not in self.damaged and not self._in_memtables(gone):
+            found[physical(self.number, gone)] = b""  # not repairable: the table may hold one key twice
         if found:
             self.summaries.by_name.clear()
-            self.cache.clear()  # what it has of the row would be written to, and the repair would undo that
-            self._doubtful, self.meta_dirty = None, True
+            self.cache.clear()  # a write could build on a cached copy of the row, and the repair would undo that write
+            self._unreadable, self.meta_dirty = None, True
             self.damaged.update(found)
             self.on_damage(self)
 
     def damaged_clock(self) -> Clock:
-        """Events under which the table's log lists the rows set aside."""
+        """Return the version vector of the quarantined rows' events, according to the table's event log."""
         wanted = {key: self._dots.get(key) for key in self.damaged}
         if None in wanted.values():
             found: dict[bytes, Clock] = {key: {} for key in self.damaged}
@@ -283,7 +297,7 @@ class Bucket(BucketState):
             for at, value in self._snapshot().range(LOG, head, end):
                 _, actor, seq = LOG_KEY.unpack(at)
                 row = decode_log(at, value)
-                # A damaged entry may be of any of these rows: who has its event has what it led to.
+                # A corrupt entry may belong to any of these rows. A peer that has its event has its row too.
                 for key in found if row is None else [row]:
                     if key in found:
                         found[key][actor] = max(seq, found[key].get(actor, 0))
@@ -296,68 +310,71 @@ class Bucket(BucketState):
         return clock
 
     def doubt_keys(self) -> None:
-        """A row set aside that no entry of the log names was damaged in its key: it may have been any row."""
+        """Forget the row key of each quarantined row that the event log does not refer to.
+
+        Such a row's key is itself corrupt, so it could have been any row.
+        """
         self.damaged_clock()
         for key in [key for key, rowkey in self.damaged.items() if rowkey and key not in self._listed]:
             self.damaged[key] = b""
             self.meta_dirty = True
 
-    def doubtful(self) -> set[bytes]:
-        """Physical keys of rows that cannot be read; with ANY among them each row that is not found may be one, too.
+    def unreadable_keys(self) -> set[bytes]:
+        """Return the physical keys of unreadable rows. If the set contains ANY, every missing row is suspect too.
 
-        The log names every row.  One that it names and nobody finds was damaged in its key.
+        The event log refers to every row, so a row that it refers to but that cannot be found has a corrupt key.
         """
-        if self._doubtful is None:
+        if self._unreadable is None:
             self.damaged_clock()
             found = set(self.damaged)
-            strange = found - self._listed
-            if strange:
-                lost, whole = self._lost()
+            unlisted = found - self._listed
+            if unlisted:
+                lost, log_intact = self._missing_rows()
                 found |= lost
-                # A damaged log, and one made of what was left of a damaged table, may lack the name.
-                if NUMBER.pack(self.number) in strange or (not whole and len(lost) < len(strange)):
+                # An event log that is corrupt, or was rebuilt by salvage, may not refer to the lost row.
+                if NUMBER.pack(self.number) in unlisted or (not log_intact and len(lost) < len(unlisted)):
                     found.add(ANY)
-            self._doubtful = found
-        return self._doubtful
+            self._unreadable = found
+        return self._unreadable
 
-    def _lost(self) -> tuple[set[bytes], bool]:
-        """Physical keys of rows that the log names and nobody finds; and whether all of the log can be read."""
-        snapshot, whole, lost = self._snapshot(), True, set[bytes]()
+    def _missing_rows(self) -> tuple[set[bytes], bool]:
+        """Return the physical keys that the event log refers to but that are missing, and whether it is intact."""
+        snapshot, log_intact, lost = self._snapshot(), True, set[bytes]()
         layers = [layer.rows for layer in (self.active, self.frozen) if layer is not None]
         known = {physical(self.number, rowkey) for rows in layers for rowkey in rows} | self.damaged.keys()
         for at, value in snapshot.range(LOG, NUMBER.pack(self.number), NUMBER.pack(self.number + 1)):
             key = decode_log(at, value)
             if key is None:
-                whole = False
+                log_intact = False
             elif key not in known and snapshot.get(ROWS, key) is None:
                 lost.add(key)
-        return lost, whole
+        return lost, log_intact
 
     def clear_damaged(self, key: bytes) -> None:
-        """A row that was set aside gets a new image: the next checkpoint clears what leads to the old one."""
+        """Take a row out of quarantine as it is overwritten. The next checkpoint deletes its old index entries."""
         if key not in self.damaged:
-            if self._doubtful:  # it may be one whose key was damaged
-                self._doubtful.discard(key)
+            if self._unreadable:  # it may be a row that was lost to a corrupt key
+                self._unreadable.discard(key)
             return
         snapshot, head = self._snapshot(), NUMBER.pack(self.number)
         entries = snapshot.range(LOG, head, NUMBER.pack(self.number + 1))
-        # Damaged entries stay: they may lead to other rows, and keep `rows_beyond` from trusting the log.
+        # Corrupt entries stay: they may refer to other rows, and they stop `rows_beyond` from trusting the log.
         listed = [at for at, value in entries if decode_log(at, value) == key]
         dead = snapshot.get(DEAD, key) is not None
-        del self.damaged[key]  # not before all has been read: the table may be unreadable elsewhere, too
-        self._doubtful = None
+        del self.damaged[key]  # only after the reads above, which raise if the table is corrupt elsewhere
+        self._unreadable = None
         self.stale.setdefault(LOG, []).extend(listed)
         self.stale.setdefault(DEAD, []).append(key)
         self.rows -= 1
         self.dead -= dead
         self.meta_dirty, self._digest = True, None
 
-    # -- the log
+    # -- the event log
 
     def few_beyond(self, clock: Clock, most: int, bytes_max: int) -> list[Row] | None:
-        """These rows, when `most` log entries are enough to find them; under the lock.  Raises RowDamaged.
+        """Like `rows_beyond`, but return None unless `most` event log entries suffice. Raises RowDamaged.
 
-        Where they have more than `bytes_max` bytes, as many as show that.
+        Stops as soon as the rows exceed `bytes_max` bytes. The caller holds the lock.
         """
         keys = list(islice(self._entries(clock), most + 1))
         if len(keys) > most or None in keys:
@@ -366,7 +383,7 @@ class Bucket(BucketState):
         size = 0
         for key in dict.fromkeys(filter(None, keys)):
             image = self.get(key)
-            if image is None and not self._in_layers(key):  # its key was damaged: who reads all rows will find it
+            if image is None and not self._in_memtables(key):  # corrupt key: a full scan will detect it
                 return None
             if image is not None and is_beyond(image, clock):
                 rows.append((key, image))
@@ -375,12 +392,15 @@ class Bucket(BucketState):
                     break
         return rows
 
-    def _in_layers(self, rowkey: bytes) -> bool:
-        """Whether what the table has of a row is old."""
+    def _in_memtables(self, rowkey: bytes) -> bool:
+        """Return whether a memtable has the row, which makes the table's copy stale."""
         return rowkey in self.active.rows or (self.frozen is not None and rowkey in self.frozen.rows)
 
     def rows_beyond(self, clock: Clock) -> Iterator[Row]:
-        """All rows with a maximal event beyond `clock`, in no order, each once; under the lock.  Raises RowDamaged."""
+        """Yield each row that has a maximal event beyond `clock` once, in no particular order.
+
+        The caller holds the lock. Raises RowDamaged.
+        """
         active = self.active.rows
         for key in self._candidates(clock):
             image = active[key] if key in active else self.below(key)
@@ -388,15 +408,15 @@ class Bucket(BucketState):
                 yield key, image
 
     def changed_since(self, clock: Clock) -> list[bytes]:
-        """The keys of these rows, in order."""
+        """Return the sorted keys of `rows_beyond(clock)`."""
         with self.lock:
             return sorted(key for key, _ in self.rows_beyond(clock))
 
     def _candidates(self, clock: Clock) -> Iterator[bytes]:
-        """Row keys of the events beyond `clock`, each once, by the logs of all layers; some have moved on since."""
+        """Yield the distinct row keys of the logged events beyond `clock`. Some events may have been superseded."""
         found: dict[bytes, None] = {}
         for key in self._entries(clock):
-            if key is None:  # the log is damaged: the rows alone tell the same, slower
+            if key is None:  # the event log is corrupt: fall back to a full scan
                 yield from (key for key, _ in self.all_rows() if key not in found)
                 return
             if key not in found:
@@ -404,9 +424,9 @@ class Bucket(BucketState):
                 yield key
 
     def _entries(self, clock: Clock) -> Iterator[bytes | None]:
-        """What the logs say of events beyond `clock`: row keys, and None for a damaged entry.
+        """Yield the row key of each logged event beyond `clock`, or None for a corrupt entry.
 
-        What waits for a checkpoint is bounded; the table may hold much more: it is read as asked.
+        The memtables are bounded, but the table may hold far more entries, so it is read lazily.
         """
         behind = [(actor, clock.get(actor, 0)) for actor, seq in self.clock.items() if seq > clock.get(actor, 0)]
         for layer in filter(None, (self.active, self.frozen)):
@@ -417,10 +437,10 @@ class Bucket(BucketState):
                 yield from self.table_beyond(self._snapshot(), actor, known)
 
     def table_beyond(self, snapshot: Snapshot, actor: int, known: int) -> Iterator[bytes | None]:
-        """Row keys by the log in the table; None for a damaged entry, or a long key whose row is damaged."""
+        """Yield row keys from the table's event log. Ends with None at a corrupt entry or a corrupt long-key row."""
         start, stop = LOG_KEY.pack(self.number, actor, known + 1), LOG_KEY.pack(self.number, actor + 1, 0)
         pairs = snapshot.range(LOG, start, stop)
-        while some := list(islice(pairs, AT_ONCE)):
+        while some := list(islice(pairs, DECODE_BATCH)):
             keys: list[bytes] = []
             done = log_read(some, KEY_MAX, keys)
             yield from keys
@@ -432,20 +452,20 @@ class Bucket(BucketState):
                     return
 
     def _rowkey(self, snapshot: Snapshot, key: bytes) -> bytes | None:
-        """Row key of a physical key: long ones are found with the row."""
+        """Return the row key for a physical key. A long row key is stored in the row's value."""
         if len(key) < KEY_MAX:
             return key[4:]
         value = snapshot.get(ROWS, key)
         return None if value is None else rowkey_of(key, value)
 
     def all_rows(self, skip_damaged: bool = False) -> Iterator[Row]:
-        """Every row in order, slice by slice."""
+        """Yield every row in key order, reading page by page."""
         start: bytes | None = b""
         while start is not None:
             rows, start = self.stretch(b"", start, 1000, skip_damaged)
             yield from rows
 
-    # -- changing
+    # -- writing
 
     def install_events(
         self,
@@ -456,9 +476,10 @@ class Bucket(BucketState):
         images: list[bytes | None],
         before: list[bytes | None],
     ) -> None:
-        """Take in rows that local events `first` and on have changed, each the one whose key is in `events`.
+        """Install the rows changed by consecutive local events, starting at seq `first`.
 
-        `before` is what each of the rows was until now; None will do for what the active layer has.
+        `events` has the row key of each event. `before` has each row's previous encoding, or may have None for a row
+        that is in the active memtable.
         """
         active = self.active
         updated = self._index(keys, images, before)
@@ -469,15 +490,15 @@ class Bucket(BucketState):
         self.outward = None
 
     def install(self, keys: list[bytes], images: Sequence[bytes | None], before: Sequence[bytes | None]) -> None:
-        """Take in rows that came from elsewhere (None: collected); `before` is what each was until now."""
+        """Install rows that no local event produced (None: garbage-collected). `before` has their old encodings."""
         updated = self._index(keys, images, before)
-        self.active.take_in(keys, list(images), list(before), self.objects)
+        self.active.add_rows(keys, list(images), list(before), self.objects)
         self.summaries.attach(updated)
 
     def _index(
         self, keys: list[bytes], images: Sequence[bytes | None], before: Sequence[bytes | None]
     ) -> dict[bytes, Summary]:
-        """Bring deadlines and summaries up to date with rows about to be installed; returns the summaries to attach."""
+        """Update deadlines and summaries for rows about to be installed. Return the summaries to reattach."""
         changes = []
         for at in keys_named(keys, self.summaries.by_name):
             if keys[at].startswith(SYSTEM):
@@ -487,14 +508,14 @@ class Bucket(BucketState):
         return self.summaries.detach(changes) if changes else {}
 
     def note_system(self, rowkey: bytes, image: bytes | None) -> None:
-        """A system row has this image now."""
+        """Handle a change to a system row."""
         if rowkey.startswith(expiry.HEAD):
             self.deadlines.note(rowkey, image)
         if self.on_system is not None:
             self.on_system(self, rowkey, image)
 
     def load_deadlines(self) -> None:
-        """Index the deadlines of the row table; once, when the store is opened."""
+        """Index the deadlines in the row table. Called once, when the store is opened."""
         start: bytes | None = b""
         while start is not None:
             rows, start = self.stretch(expiry.HEAD, start, 1000, skip_damaged=True)
@@ -502,8 +523,8 @@ class Bucket(BucketState):
                 self.deadlines.note(*row)
 
     def claim(self, clock: Clock) -> None:
-        """Join events into the clock; their effects are in the rows."""
-        # RULE: of a hidden bucket nothing counts as synced: a sync may end after it has taken its place
+        """Merge `clock` into the bucket's version vector. The rows must already contain those events."""
+        # RULE: syncs never advance a hidden bucket's synced vector, because one may finish after the bucket is live
         mine, unsynced = self.clock, {} if self.state == HIDDEN else self.unsynced
         for actor, seq in clock.items():
             if seq > mine.get(actor, 0):
@@ -511,7 +532,7 @@ class Bucket(BucketState):
         self.outward, self.meta_dirty = None, True
 
     def raise_floor(self, floor: Clock, stamp_floor: int) -> None:
-        """Join into the floor and the stamp floor."""
+        """Advance the GC horizon and the stamp floor."""
         for actor, seq in floor.items():
             if seq > self.floor.get(actor, 0):
                 self.floor[actor] = seq
@@ -519,17 +540,17 @@ class Bucket(BucketState):
         self.meta_dirty = True
 
     def drop(self) -> None:
-        """Nothing reads or writes it any more."""
+        """Mark the bucket as dropped. It is not read or written again."""
         self.state, self.staged, self.meta_dirty = DROPPED, None, True
         self.active, self.unsynced = Layer(), {}
         self.objects.clear()
 
     def is_dirty(self) -> bool:
-        """Whether a checkpoint has something to write."""
+        """Return whether a checkpoint has anything to write."""
         return self.meta_dirty or bool(self.active.rows)
 
     def count(self) -> int:
-        """Number of rows in all layers."""
+        """Return the number of rows in the table and the memtables."""
         total = self.rows
         for layer in (self.active, self.frozen):
             if layer is not None:
@@ -539,42 +560,47 @@ class Bucket(BucketState):
     # -- the digest
 
     def digest(self) -> int:
-        """Sum modulo 2^128 over the live rows.  Raises RowDamaged when it must be counted and a row was set aside."""
+        """Return the sum of the live rows' hashes modulo 2^128.
+
+        Raises RowDamaged if it must be recomputed while a row is quarantined.
+        """
         with self.lock:
             folded = self.active.fold() + (self.frozen.fold() if self.frozen is not None else 0)
             if self._digest is None:
-                self._digest = self._count() - folded
+                self._digest = self._compute_digest() - folded
             return (self._digest + folded) % 2**128
 
     def fold_frozen(self, folded: int) -> int | None:
-        """The digest of the frozen state; the checkpoint, without the store's lock, has hashed the layer's rows."""
+        """Return the digest as of the frozen memtable, given the sum that the checkpoint hashed outside the lock."""
         with self.lock:
             if self.frozen is not None:
                 self.frozen.take_folded(folded)
             return None if self._digest is None else (self._digest + folded) % 2**128
 
-    def melted(self, frozen: Layer, size: int) -> list[Attribute]:
-        """What changes here when the frozen layer has come into the table; its keys and images take `size` bytes."""
-        self.cache.replace(frozen.rows, size)  # which nobody asks for these rows as long as the layer is there
+    def after_checkpoint(self, frozen: Layer, size: int) -> list[Attribute]:
+        """Return the assignments to make once the frozen memtable is in the table. `size` is its keys and rows in
+        bytes.
+        """
+        self.cache.replace(frozen.rows, size)  # safe to do early: the frozen memtable still shadows these rows
         digest = None if self._digest is None else self._digest + frozen.fold()
         return [(self, "_digest", digest), (self, "table_version", self.table_version + 1), (self, "frozen", None)]
 
-    def _count(self) -> int:
+    def _compute_digest(self) -> int:
         fresh = Layer()
         fresh.rows.update(self.all_rows())
         return fresh.fold()
 
-    # -- the record of the bucket in the table
+    # -- the bucket's record in the row table
 
     def encode(self) -> list[Any]:
-        """The bucket as the row table keeps it; digest and counts are filled in by the checkpoint."""
+        """Return the bucket's record for the row table. The checkpoint fills in the digest and the counts."""
         return [
             None, self.rows, self.dead, self.name, self.state, flat(self.clock), flat(self.floor), self.stamp_floor,
             [item for pair in self.damaged.items() for item in pair], self.staged,
         ]  # fmt: skip
 
     def decode(self, record: list[Any]) -> None:
-        """Take the state from a record of the row table."""
+        """Load the bucket's state from its record in the row table."""
         digest, self.rows, self.dead, _, self.state, clock, floor, self.stamp_floor, damaged, self.staged = record
         self.clock, self.floor = unflat(clock), unflat(floor)
         self.synced, self.table_clock = dict(self.clock), dict(self.clock)
@@ -584,11 +610,14 @@ class Bucket(BucketState):
 
 
 def _ignore(bucket: Bucket) -> None:
-    """Nobody wants to hear of damage."""
+    """Do nothing; the default for `on_damage`."""
 
 
 def is_beyond(image: bytes, clock: Clock) -> bool:
-    """Whether a maximal event of a row lies beyond `clock`; all of a context are maximal, but of a register's one."""
+    """Return whether a maximal event of the row is beyond `clock`.
+
+    All events in a row's causal context are maximal, except in an LWW register, where only the winner is.
+    """
     if image[0] != LATEST:
         return not row_covered(image, clock)
     actor, seq = row_log_dots(image)[0]

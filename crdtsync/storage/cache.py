@@ -1,7 +1,7 @@
-"""A bucket's caches, under one bound: clean rows, and small objects (see crdtsync.kernels.pure.objects).
+"""A bucket's caches of clean rows and of small objects (see crdtsync.kernels.pure.objects), under one size limit.
 
-Rows are kept in two generations; the older one is dropped when the younger is full.  The object cache starts with no
-share of the bound, and gets up to half of it as it fills.
+Rows are kept in two generations; the old one is dropped when the young one is full. The object cache starts with no
+share of the limit and grows to at most half of it.
 """
 
 from __future__ import annotations
@@ -9,65 +9,65 @@ from __future__ import annotations
 from crdtsync.kernels import CacheState, ObjectCache, SetSize
 from crdtsync.storage.table.cursors import TableError, open_cursor
 
-ROW_OVERHEAD = 150  # bytes, about, that Python needs for a row besides its key and image
-OBJECTS_FIRST = 65_536  # bytes that the object cache gets first
-BYTES_PER_SET_SIZE = 65_536  # of the bound, for each set whose size is kept
+ROW_OVERHEAD = 150  # approximate bytes that Python needs per row, beyond its key and encoding
+OBJECTS_FIRST = 65_536  # the object cache's initial share, in bytes
+BYTES_PER_SET_SIZE = 65_536  # one set size is cached per this many bytes of the limit
 
 
 class Cache(CacheState):
-    """Images by row key; None is a row known to be absent.  `bytes_max` bounds both generations and the objects."""
+    """Encoded rows by row key; None marks a row known to be absent. `bytes_max` covers the object cache too."""
 
     __slots__ = ("_old", "_old_bytes", "_young", "_young_bytes", "bytes_max", "objects")
 
     def __init__(self, bytes_max: int) -> None:
         self.objects = ObjectCache(open_cursor, TableError)
         self._young_bytes = self._old_bytes = 0
-        self._become({}, {})
+        self._set_generations({}, {})
         self.resize(bytes_max)
 
     def resize(self, bytes_max: int) -> None:
-        """Set the bound."""
+        """Set the size limit."""
         self.bytes_max = bytes_max
-        self._share(self.objects.bytes_max)
+        self._set_object_share(self.objects.bytes_max)
 
     def grow_objects(self) -> None:
         """Double the share of the object cache, which is full."""
-        self._share(max(2 * self.objects.bytes_max, OBJECTS_FIRST))
+        self._set_object_share(max(2 * self.objects.bytes_max, OBJECTS_FIRST))
 
-    def _share(self, wanted: int) -> None:
+    def _set_object_share(self, wanted: int) -> None:
         self.objects.resize(min(wanted, self.bytes_max // 2))
         self.objects.may_grow = wanted < self.bytes_max // 2
         if not self._fits(self._young_bytes):
             self._clear_rows()
         elif not self._fits(self._old_bytes):
             self._old_bytes = 0
-            self._become(self._young, {})
+            self._set_generations(self._young, {})
 
     def _fits(self, size: int) -> bool:
-        """Whether one generation may hold so many bytes."""
+        """Return whether one generation may hold `size` bytes."""
         return 2 * size <= self.bytes_max - self.objects.bytes_max
 
     def keep_size(self, prefix: bytes, size: SetSize) -> None:
-        """Have writes keep the size of a set current; the oldest such size makes room for it."""
+        """Cache a set's size, which writes then keep up to date. Evicts the oldest sizes to make room."""
         sizes = self.objects.set_sizes
         while len(sizes) > self.bytes_max // BYTES_PER_SET_SIZE:
             del sizes[next(iter(sizes))]
         sizes[prefix] = size
 
-    def _become(self, young: dict[bytes, bytes | None], old: dict[bytes, bytes | None]) -> None:
+    def _set_generations(self, young: dict[bytes, bytes | None], old: dict[bytes, bytes | None]) -> None:
         self._young, self._old = young, old
-        self.generations = young, old  # to look in without bringing anything to the younger one: each write does
+        self.generations = young, old  # for lookups that do not promote the row, as on every write
 
     @property
     def size(self) -> int:
-        """Bytes held, about."""
+        """Approximate size in bytes."""
         return self._young_bytes + self._old_bytes + self.objects.size
 
     def __len__(self) -> int:
         return len(self._young) + len(self._old)
 
     def get(self, key: bytes, absent: bytes | None) -> bytes | None:
-        """The image, or `absent` when nothing is known of the row."""
+        """Return the cached row, or `absent` on a miss."""
         image = self._young.get(key, absent)
         if image is absent:
             image = self._old.get(key, absent)
@@ -76,13 +76,13 @@ class Cache(CacheState):
         return image
 
     def put(self, key: bytes, image: bytes | None) -> None:
-        """Remember a row of the table."""
+        """Cache a row read from the table."""
         if key not in self._young:
             self._make_room(len(key) + len(image or b"") + ROW_OVERHEAD)
         self._young[key] = image
 
     def put_many(self, rows: dict[bytes, bytes | None]) -> None:
-        """Remember rows of the table that it has nothing of; not when they are more than one generation."""
+        """Cache rows read from the table, none of them cached yet. Does nothing if they exceed one generation."""
         size = sum(map(len, rows)) + sum(map(len, filter(None, rows.values()))) + ROW_OVERHEAD * len(rows)
         if self._fits(size):
             self._make_room(size)
@@ -91,11 +91,11 @@ class Cache(CacheState):
     def _make_room(self, size: int) -> None:
         if not self._fits(self._young_bytes + size):
             self._old_bytes, self._young_bytes = self._young_bytes, 0
-            self._become({}, self._young)
+            self._set_generations({}, self._young)
         self._young_bytes += size
 
     def replace(self, rows: dict[bytes, bytes | None], size: int) -> None:
-        """Rows that a checkpoint has just written, `size` bytes of keys and images: what was known of them is old."""
+        """Replace stale entries with rows that a checkpoint has just written. `size` is their total bytes."""
         size += ROW_OVERHEAD * len(rows)
         if not self._fits(size):
             self._clear_rows()
@@ -104,10 +104,10 @@ class Cache(CacheState):
         self._young.update(rows)
 
     def clear(self) -> None:
-        """Forget everything."""
+        """Empty both caches."""
         self.objects.clear()
         self._clear_rows()
 
     def _clear_rows(self) -> None:
         self._young_bytes = self._old_bytes = 0
-        self._become({}, {})
+        self._set_generations({}, {})

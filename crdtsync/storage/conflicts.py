@@ -1,4 +1,4 @@
-"""Conflicts of last-writer-wins registers: two writes, neither of which had seen the other, and which one is shown."""
+"""Conflicts in last-writer-wins registers: two concurrent writes, of which only one stays visible."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import msgspec
 
 
 class Conflict(msgspec.Struct, frozen=True):
-    """What lost, and to whom.  A payload of None is a deletion."""
+    """The winning and the losing write of a conflict. A payload of None is a deletion."""
 
     bucket: str
     rowkey: bytes

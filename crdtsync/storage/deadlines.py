@@ -1,4 +1,4 @@
-"""A bucket's deadlines in memory, and a view of its rows without those that have expired."""
+"""The in-memory index of a bucket's expiry deadlines, and a view of the bucket that hides expired rows."""
 
 from __future__ import annotations
 
@@ -9,25 +9,25 @@ from crdtsync.datatypes.expiry import HEAD, Deadline, Get, deadline_of, is_void,
 from crdtsync.kernels import CELL, LATEST, PRESENCE, cell_reset, latest_set, presence_remove, row_kind, values_set
 from crdtsync.rows.packed import Row
 
-NOBODY = 2**32 - 1, 1  # the event of a tombstone that is only shown, never stored
+PLACEHOLDER_DOT = 2**32 - 1, 1  # placeholder dot for tombstones that are returned to readers but never stored
 NEVER = 2**63
 
 
 class Deadlines:
-    """An index of the deadline rows.  The store's lock guards it."""
+    """An index of the deadline rows, guarded by the store's lock. A *scope* is the key or field that expires."""
 
     def __init__(self, get: Get) -> None:
-        """`get` finds a row of the bucket."""
+        """`get` looks up a row of the bucket."""
         self.by_name: dict[str, dict[bytes, Deadline]] = {}  # key -> {scope: deadline}
         self.used = False  # whether there has been a deadline since the store was opened
         self._get = get
         self._count = 0
-        # Heaps of (time, scope), outdated entries included: of all deadlines, and of those not yet taken.
+        # Heaps of (time, scope) that may hold outdated entries: all deadlines, and those `take` has not returned.
         self._all: list[tuple[int, bytes]] = []
         self._untaken: list[tuple[int, bytes]] = []
 
     def note(self, rowkey: bytes, image: bytes | None) -> None:
-        """A deadline row has this image now."""
+        """Update the index after a deadline row has changed."""
         scope, deadline = rowkey[len(HEAD) :], deadline_of(image)
         name = _name(scope)
         scopes = self.by_name.setdefault(name, {})
@@ -48,35 +48,35 @@ class Deadlines:
         return self._count
 
     def of(self, scope: bytes) -> Deadline | None:
-        """The deadline of one key or field, void or not."""
+        """Return the deadline of a key or field, even if it is void."""
         return self.by_name.get(_name(scope), {}).get(scope)
 
     def first_of(self, scopes: list[bytes]) -> int:
-        """The earliest deadline that applies to one of these keys and fields; NEVER if there is none."""
+        """Return the earliest deadline in force among `scopes`, or NEVER."""
         found = ((scope, self.of(scope)) for scope in scopes)
         return min((it.at for scope, it in found if it and not is_void(it, self._get, scope)), default=NEVER)
 
     def around(self, rowkey: bytes) -> int:
-        """The same of the key and fields that a row lies in."""
+        """Return the earliest deadline in force on the key and the fields that contain a row, or NEVER."""
         return self.first_of(scopes_around(rowkey)) if _name(rowkey) in self.by_name else NEVER
 
     def earliest(self) -> int:
-        """The earliest deadline of all; NEVER if there is none."""
+        """Return the earliest deadline in the bucket, or NEVER."""
         return self._top(self._all)
 
     def earliest_untaken(self) -> int:
-        """The same of those that `take` has not returned."""
+        """Return the earliest deadline that `take` has not returned, or NEVER."""
         return self._top(self._untaken)
 
     def due(self, until: int, most: int) -> list[bytes]:
-        """Up to `most` scopes whose deadline is no later than `until`, the earliest first."""
+        """Return up to `most` scopes whose deadline is no later than `until`, earliest first."""
         found = self._pop(self._all, until, most)
         for scope, at in found.items():  # they stay hidden until their rows are removed
             heapq.heappush(self._all, (at, scope))
         return list(found)
 
     def take(self, until: int, most: int) -> list[bytes]:
-        """As `due`, but it goes on behind the deadlines that it has returned before."""
+        """Like `due`, but skip the deadlines that earlier calls have returned."""
         return list(self._pop(self._untaken, until, most))
 
     def _pop(self, heap: list[tuple[int, bytes]], until: int, most: int) -> dict[bytes, int]:
@@ -113,25 +113,25 @@ class Unexpired:
         self._bucket, self._now = bucket, now_us
 
     def get(self, rowkey: bytes) -> bytes | None:
-        """As Bucket.get."""
+        """See `Bucket.get`."""
         image = self._bucket.get(rowkey)
         return None if image is None else self.hide([(rowkey, image)])[0][1]
 
     def scan(self, prefix: bytes, after: bytes = b"", limit: int = 1000) -> list[Row]:
-        """As Bucket.scan."""
+        """See `Bucket.scan`."""
         return self.hide(self._bucket.scan(prefix, after, limit))
 
     def stretch(self, prefix: bytes, start: bytes, limit: int) -> tuple[list[Row], bytes | None]:
-        """As Bucket.stretch."""
-        rows, going_on = self._bucket.stretch(prefix, start, limit)
-        return self.hide(rows), going_on
+        """See `Bucket.stretch`."""
+        rows, next_start = self._bucket.stretch(prefix, start, limit)
+        return self.hide(rows), next_start
 
     def summarized(self, prefix: bytes, limit: int | None = None) -> list[Row]:
-        """As Bucket.summarized."""
+        """See `Bucket.summarized`."""
         return self.hide(self._bucket.summarized(prefix, limit))
 
     def hide(self, rows: list[Row]) -> list[Row]:
-        """The rows, with tombstones in the place of the expired ones."""
+        """Return the rows with the expired ones replaced by tombstones."""
         around, now = self._bucket.deadlines.around, self._now
         return [(rowkey, _tombstone(image) if around(rowkey) <= now else image) for rowkey, image in rows]
 
@@ -146,7 +146,7 @@ def _name(rowkey: bytes) -> str:
 def _tombstone(image: bytes) -> bytes:
     kind = row_kind(image)
     if kind == LATEST:
-        return latest_set(None, *NOBODY, 1, None)
+        return latest_set(None, *PLACEHOLDER_DOT, 1, None)
     if kind == CELL:
-        return cell_reset(image, *NOBODY)
-    return presence_remove(image, *NOBODY) if kind == PRESENCE else values_set(None, *NOBODY, None)
+        return cell_reset(image, *PLACEHOLDER_DOT)
+    return presence_remove(image, *PLACEHOLDER_DOT) if kind == PRESENCE else values_set(None, *PLACEHOLDER_DOT, None)

@@ -1,4 +1,4 @@
-"""The directory of a store: what it is, whether it is ours, and that nobody else has it open."""
+"""A store's directory: the marker file that identifies it, and the lock that keeps other processes out."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ _guard = threading.Lock()
 
 
 class Directory:
-    """An existing or new store directory, held by this handle until `close`."""
+    """A new or existing store directory, locked until `close`."""
 
     def __init__(self, path: str | os.PathLike[str], create: bool = True) -> None:
-        """Without `create`, a directory without a store is refused, too.
+        """Lock the directory. If it has no store, create one if `create` is set and fail otherwise.
 
         Raises StoreInUse, ForeignDirectory, UnsupportedFormat, StoreDamaged, DiskFull, ConfigError, OSError.
         """
-        self.path = check_path(path).absolute()  # the process may go elsewhere, where another store may lie
+        self.path = check_path(path).absolute()  # after a chdir, a relative path could name another store
         if create:
             make_directory(self.path)
         if not self.path.is_dir():
@@ -55,11 +55,11 @@ class Directory:
 
     @property
     def journal(self) -> Path:
-        """The directory of journal segments."""
+        """The directory of WAL segments."""
         return self.path / JOURNAL
 
     def close(self) -> None:
-        """Let others open it."""
+        """Release the lock."""
         with _guard:
             if _open.get(self._identity) is self:
                 del _open[self._identity]
@@ -67,21 +67,21 @@ class Directory:
                 os.close(self._fd)
 
 
-def _let_go_in_child() -> None:
-    """A lock lives until its last copy is closed: a forked child would hold it after its parent has gone."""
+def _close_locks_in_child() -> None:
+    """Close inherited lock files in a forked child, which would otherwise hold the locks after its parent exits."""
     global _guard
-    _guard = threading.Lock()  # some thread of the parent may have held it
+    _guard = threading.Lock()  # a thread of the parent may have held it during the fork
     for directory in _open.values():
         with contextlib.suppress(OSError):
             os.close(directory._fd)
     _open.clear()
 
 
-os.register_at_fork(after_in_child=_let_go_in_child)
+os.register_at_fork(after_in_child=_close_locks_in_child)
 
 
 def check_path(path: str | os.PathLike[str]) -> Path:
-    """The path of a directory.  Raises ConfigError for what is none; "" would be the current directory."""
+    """Return `path` as a Path. Raises ConfigError if it is invalid or empty ("" would mean the current directory)."""
     if not isinstance(path, str | os.PathLike) or not isinstance(os.fspath(path), str):
         raise ConfigError(f"The path is of type {type(path).__name__}; it must be a str, a pathlib.Path or None.")
     if not os.fspath(path) or "\0" in os.fspath(path):
@@ -90,50 +90,50 @@ def check_path(path: str | os.PathLike[str]) -> Path:
 
 
 def make_directory(path: Path) -> None:
-    """Make it if it is not there.  Raises ForeignDirectory where a file is in the way, DiskFull, OSError."""
+    """Create the directory if it is missing. Raises ForeignDirectory if a file is in the way, DiskFull, OSError."""
     try:
         with full_disk(str(path)):
             path.mkdir(mode=0o700, parents=True, exist_ok=True)
     except (FileExistsError, NotADirectoryError):
         taken = next(place for place in (path, *path.parents) if os.path.lexists(place))
         raise ForeignDirectory(
-            f"{path} cannot be a directory: {taken} is something else.",
-            hint="Give the path of a directory, or of none yet.",
+            f"{path} cannot be a directory: {taken} exists and is not a directory.",
+            hint="Give the path of a directory, or a path that does not exist yet.",
         ) from None
 
 
 MARKER_HINT = (
-    "Where the rest is whole (`crdtsync check DIR` tells), copy this one file from another store that the same version "
-    "of crdtsync has written; else start from a peer or a backup."
+    "If `crdtsync check DIR` finds nothing else wrong, copy this file from another store written by the same version "
+    "of crdtsync. Otherwise recover from a peer or a backup."
 )
 
 
 def check_marker(path: Path) -> bool:
-    """Whether there is a store; refuse a directory that holds something else, or a format that is not known here."""
+    """Return whether the directory holds a store. Raise if it holds other files or an unsupported format."""
     try:
         text = (path / MARKER).read_bytes()
     except IsADirectoryError:
         raise ForeignDirectory(f"{path / MARKER} is a directory: {path} is not a crdtsync store.") from None
     except FileNotFoundError:
         others = sorted(entry.name for entry in os.scandir(path) if entry.name != LOCK)
-        if (path / MARKER).exists():  # somebody else has made the store meanwhile
+        if (path / MARKER).exists():  # another process has just created the store
             return check_marker(path)
         if others == [f"{MARKER}.new"] or not others:
             return False
         raise ForeignDirectory(
             f"{path} holds {others[0]!r} but no {MARKER} file: it is not a crdtsync store."
         ) from None
-    words = text.decode("ascii", "replace").removeprefix("crdtsync store, format ").partition(";")[0]
-    major, dot, minor = words.partition(".")
+    version = text.decode("ascii", "replace").removeprefix("crdtsync store, format ").partition(";")[0]
+    major, dot, minor = version.partition(".")
     if not (text.startswith(b"crdtsync store, format ") and dot and major.isdigit() and minor.isdigit()):
         raise StoreDamaged(f"{path / MARKER} does not name a format: {text[:60]!r}.", hint=MARKER_HINT)
     if int(major) > MAJOR:
-        raise UnsupportedFormat(f"{path} has format {words}; this crdtsync reads up to {MAJOR}.")
+        raise UnsupportedFormat(f"{path} has format {version}; this crdtsync reads up to {MAJOR}.")
     return True
 
 
 def write_marker(path: Path) -> None:
-    """Make the directory ours; atomic, so that a crash leaves an empty directory or a marked one."""
+    """Write the marker file atomically, so that a crash leaves the directory either empty or marked."""
     temporary = path / f"{MARKER}.new"
     with full_disk(MARKER), open(temporary, "w", encoding="ascii") as file:
         file.write(TEXT.format(MAJOR, MINOR))
@@ -146,7 +146,7 @@ def write_marker(path: Path) -> None:
 
 
 def lock_file(path: Path) -> int:
-    """Take the lock and leave our pid in the file; the kernel lets go of it when the process ends, however it ends."""
+    """Lock the file, write this process's pid to it and return its descriptor. The kernel unlocks it on any exit."""
     if path.is_dir():
         raise ForeignDirectory(f"{path} is a directory: {path.parent} is not a crdtsync store.")
     fresh = not path.exists()
@@ -160,7 +160,7 @@ def lock_file(path: Path) -> int:
         holder = os.pread(fd, 32, 0).decode("ascii", "replace").strip() or "unknown"
         os.close(fd)
         raise StoreInUse(f"{path.parent} is open in another process (pid {holder}).") from None
-    with contextlib.suppress(OSError):  # a full disk: the pid is for people only
+    with contextlib.suppress(OSError):  # the disk may be full, and the pid is only informational
         os.ftruncate(fd, 0)
         os.pwrite(fd, b"%d\n" % os.getpid(), 0)
     return fd

@@ -1,6 +1,6 @@
-"""The features of the other members, kept in the side file `features`.
+"""The features that other members advertise, kept in the side file `features`.
 
-The journal and the row table keep member records without their features.
+Member records in the WAL and the row table do not include features.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from crdtsync.storage.util.sidefile import SideFile
 from crdtsync.storage.wal.disk import Disk
 
 FILE = "features"
-Entry = tuple[int, tuple[str, ...]]  # a start of a node, and the features that it had then
+Entry = tuple[int, tuple[str, ...]]  # a node's incarnation, and its features in that incarnation
 
 
 class MemberFeatures:
@@ -26,11 +26,11 @@ class MemberFeatures:
         self._saved = self._file.read()
 
     def restore(self, members: Members) -> Members:
-        """The recovered records with their features."""
+        """Return the recovered member records with their features added."""
         restored = dict(members)
         for node, (start, features) in self._saved.items():
-            # The file is written first, so it may be ahead of the journal.  If it is behind, it could not be
-            # written, and the member may have been downgraded since.
+            # The file is written first, so it may be ahead of the WAL. If it is behind, writing it failed, and the
+            # member may have been downgraded since.
             if node in members and start >= members[node].start:
                 restored[node] = msgspec.structs.replace(members[node], features=features)
         return restored

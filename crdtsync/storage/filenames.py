@@ -1,6 +1,6 @@
-"""Which names in the directory of a store are the store's own.  Whatever else lies there is somebody else's.
+"""The names in a store's directory that belong to the store. All other entries are left alone.
 
-FORMAT.md says what they hold; those with a dot in front are directories of work under way.
+docs/reference/store-format.md describes the files. Names with a leading dot are temporary working directories.
 """
 
 from __future__ import annotations
@@ -10,8 +10,8 @@ from crdtsync.storage.integrity.clean_shutdown import NOTE, NOTE_MAKING
 
 STAGE = ".restoring"  # where a restore builds the store
 SCRATCH = ".merging"  # where a chain of backups is restored before it is merged
-RECEIVED = ".received-"  # begins the name of a directory for backups that are sent to be merged
-SOCKET = "admin.sock"  # where operators reach the node; a killed one leaves it
+RECEIVED = ".received-"  # prefix of the directories that hold backups uploaded for a merge
+SOCKET = "admin.sock"  # the admin socket; left behind if the node is killed
 
 OWN = frozenset((
     MARKER, f"{MARKER}.new", LOCK, JOURNAL, NOTE, NOTE_MAKING, SOCKET, STAGE, SCRATCH,
@@ -20,5 +20,5 @@ OWN = frozenset((
 
 
 def is_own(name: str) -> bool:
-    """Whether an entry of that name goes when the store goes."""
+    """Return whether an entry with this name is deleted together with the store."""
     return name in OWN or name.startswith(RECEIVED)

@@ -1,7 +1,7 @@
-"""Requests that were answered: a write that comes again under its id is told its first answer, not made again.
+"""The table of idempotency keys (request ids). A retried write gets its original result and is not applied again.
 
-The ids of a store stand in the order in which they came, numbered, and leave in that order: by count, then by age.
-They belong to a bucket's name, so a bucket that starts over keeps them.  docs/reference/store-format.md, "Requests", is the text.
+Ids are numbered in arrival order and evicted in that order, by count and then by age. They are scoped to a bucket's
+name, so they survive a full resync. See "Idempotency keys" in docs/reference/store-format.md.
 """
 
 from __future__ import annotations
@@ -15,112 +15,113 @@ from crdtsync.storage.table.kv import Changes
 from crdtsync.storage.txn import Txn
 from crdtsync.storage.util.assign import Attribute
 
-DIGEST_BYTES = 8  # of a request's operations: enough to notice a mix-up
+DIGEST_BYTES = 8  # digest of a request's operations; long enough to detect an id reused by mistake
 NUMBER = struct.Struct(">Q")
-OVERHEAD = 200  # bytes, about, that Python needs for an id beyond its text
+OVERHEAD = 200  # approximate bytes that Python needs per id, beyond its text
 ENTRY = struct.Struct("<QQIQ8s")  # number, ms, actor, seq, digest
 
 
 class Request(NamedTuple):
-    """What a caller says of a write: its id, and a digest of its operations (`DIGEST_BYTES`)."""
+    """A write's idempotency key, and a digest of its operations (`DIGEST_BYTES` long)."""
 
     id: str
     digest: bytes
 
 
 class Answer(NamedTuple):
-    """What became of a write."""
+    """The outcome of a write."""
 
     actor: int  # index of the actor of its events
-    seq: int  # its last event; 0: it changed nothing
-    repeated: bool = False  # the answer is that of an earlier write with the same id
+    seq: int  # its last event, or 0 if it changed nothing
+    repeated: bool = False  # this is the stored outcome of an earlier write with the same id
     result: Any = None  # what the last operation returned
 
     @classmethod
     def of(cls, txn: Txn) -> Answer:
-        """The answer to a transaction that has just run."""
+        """Return the outcome of a transaction that has just run."""
         return cls(txn.actor, txn.next - 1, False, txn.result) if txn.keys else cls(0, 0, False, txn.result)
 
 
 class Entry(NamedTuple):
-    """One request that was answered."""
+    """One completed request."""
 
     number: int
     ms: int  # wall time of the write, milliseconds since 1970
     actor: int
     seq: int
     digest: bytes
-    result: bytes = b""  # canonical bytes of what the write returned; empty: nothing
+    result: bytes = b""  # canonical encoding of the write's return value; empty if it had none
 
     @classmethod
     def unpack(cls, packed: bytes) -> Entry:
-        """The inverse of `pack`."""
+        """Decode the output of `pack`."""
         number, ms, actor, seq, digest = ENTRY.unpack_from(packed)
         return cls(number, ms, actor, seq, digest, packed[ENTRY.size :])
 
     def pack(self) -> bytes:
-        """The compact form that is kept in memory."""
+        """Return the compact form that is kept in memory."""
         return ENTRY.pack(*self[:-1]) + self.result
 
 
 class Mark(NamedTuple):
-    """Where the requests stood at the cut of a checkpoint."""
+    """The position of the idempotency table when a checkpoint began."""
 
-    last: int  # number that the next one was to get
-    size: int  # bytes that count as dirty until those before it are saved
+    last: int  # the next request number at that moment
+    size: int  # bytes that count as dirty until the earlier requests are saved
 
 
 class Unsaved(NamedTuple):
-    """What the table lacks of the requests up to a cut, and what it has too much of."""
+    """The entries that a checkpoint must add to the row table, and the numbers that it must delete."""
 
     cut: Mark
     entries: list[tuple[bytes, bytes]]
     gone: list[int]
 
     def write(self, changes: Changes) -> None:
-        """Add all of it to a commit.  Runs without the store's lock."""
+        """Add these changes to a commit. Runs without the store's lock."""
         changes.delete(REQUESTS, [NUMBER.pack(number) for number in self.gone])
         changes.put(REQUESTS, [_row(key, Entry.unpack(packed)) for key, packed in self.entries])
 
 
 class Requests:
-    """The ids that are known.  The store's lock guards all of it."""
+    """The retained idempotency keys of a store, guarded by the store's lock."""
 
     def __init__(self, most: int, age_max: float) -> None:
-        """At most `most` ids are kept, none longer than `age_max` seconds."""
+        """Keep at most `most` ids, each for at most `age_max` seconds."""
         self._most, self._age_ms = most, int(age_max * 1000)
-        self._next = 0  # number that the next one gets
+        self._next = 0  # number of the next request
         self._held: dict[bytes, bytes] = {}
-        self._order: deque[bytes] = deque()  # keys of `_held`, the oldest first
-        self._saved = self._offered = 0  # numbers below are in the table; may be in it, if the commit came through
-        self._pending = 0  # bytes that came since the last commit
-        self._gone: list[int] = []  # numbers that the table has, or may have, and that are forgotten
-        self.bytes = 0  # that memory needs for them, about
+        self._order: deque[bytes] = deque()  # keys of `_held`, oldest first
+        # Numbers below `_saved` are in the row table. Numbers below `_offered` are too, if their commit succeeded.
+        self._saved = self._offered = 0
+        self._pending = 0  # bytes added since the last commit
+        self._gone: list[int] = []  # evicted numbers that are, or may be, in the row table
+        self.bytes = 0  # approximate memory use
 
     def __len__(self) -> int:
         return len(self._held)
 
     def find(self, bucket: str, id: str, now_ms: int) -> Entry | None:
-        """The entry of an id in a bucket, None when it is not known (any more)."""
+        """Return the entry for an id in a bucket, or None if it is unknown or has been evicted."""
         self.trim(now_ms)
         packed = self._held.get(_key(bucket, id))
         return None if packed is None else Entry.unpack(packed)
 
     def age(self, now_ms: int) -> float | None:
-        """Seconds for which the oldest id has been kept: at the bound, a retry is safe for that long.  None: no id."""
+        """Return the age of the oldest id in seconds, or None. In a full table, a retry is safe for that long."""
         if not self._order:
             return None
         return max(0, now_ms - int(ENTRY.unpack_from(self._held[self._order[0]])[1])) / 1000
 
     def note(self, request: Request, bucket: str, now_ms: int, result: bytes = b"") -> list[Any]:
-        """What the journal says of a request about to be answered: number, bucket, id, digest, ms, any result."""
-        noted = [self._next, bucket, request.id, request.digest, now_ms]
-        return [*noted, result] if result else noted
+        """Return the WAL fields for a new request: number, bucket, id, digest, ms, and the result if there is one."""
+        fields = [self._next, bucket, request.id, request.digest, now_ms]
+        return [*fields, result] if result else fields
 
-    def add(self, noted: list[Any], actor: int, seq: int) -> int:
-        """Take in a request that was answered with an event, once; the bytes that wait for a checkpoint with it."""
-        number, bucket, id, digest, ms, *result = noted
-        if number < self._next:  # a replay of what the table holds already
+    def add(self, fields: list[Any], actor: int, seq: int) -> int:
+        """Add a completed request unless its number is known. Return the bytes that this makes dirty."""
+        number, bucket, id, digest, ms, *result = fields
+        if number < self._next:  # WAL replay of an entry that the row table already has
             return 0
         size = self._keep(_key(bucket, id), Entry(number, ms, actor, seq, digest, *result))
         self._pending += size
@@ -128,20 +129,20 @@ class Requests:
         return size
 
     def load(self, value: list[Any]) -> None:
-        """Take in what the table holds, in its order."""
+        """Load an entry from the row table. Entries must be loaded in key order."""
         number, bucket, id, digest, ms, actor, seq, *result = value
         self._saved = self._offered = number + 1
         self._keep(_key(bucket, id), Entry(number, ms, actor, seq, digest, *result))
 
     def skip(self, number: int) -> None:
-        """The table holds an entry of this number that cannot be read: the next commit deletes it."""
+        """Skip an unreadable entry of the row table. The next commit deletes it."""
         self._gone.append(number)
         self._saved = self._offered = self._next = number + 1
 
     def _keep(self, key: bytes, entry: Entry) -> int:
-        if key in self._held:  # when it came again it was forgotten already, under a bound that has been raised since
+        if key in self._held:  # the id was reused after eviction, and the limits have been raised since
             self._order.remove(key)
-            self._forget(key)
+            self._evict(key)
         packed = entry.pack()
         size = len(key) + len(packed) + OVERHEAD
         self._held[key] = packed
@@ -151,16 +152,16 @@ class Requests:
         return size
 
     def trim(self, now_ms: int) -> None:
-        """Forget the oldest ones beyond the bounds."""
+        """Evict the oldest ids that exceed the count or age limit."""
         while self._order:
             key = self._order[0]
             ms = ENTRY.unpack_from(self._held[key])[1]
             if len(self._order) <= self._most and ms + self._age_ms >= now_ms:
                 return
             self._order.popleft()
-            self._forget(key)
+            self._evict(key)
 
-    def _forget(self, key: bytes) -> None:
+    def _evict(self, key: bytes) -> None:
         packed = self._held.pop(key)
         number = ENTRY.unpack_from(packed)[0]
         self.bytes -= len(key) + len(packed) + OVERHEAD
@@ -170,16 +171,16 @@ class Requests:
     # -- checkpoints
 
     def is_dirty(self) -> bool:
-        """Whether a checkpoint has something to write."""
+        """Return whether a checkpoint has anything to write."""
         return bool(self._pending or self._gone)
 
     def mark(self) -> Mark:
-        """Where they stand now."""
+        """Return the current position, for a checkpoint."""
         return Mark(self._next, self._pending)
 
     def unsaved(self, cut: Mark) -> Unsaved:
-        """What a commit of this cut is to write."""
-        # RULE: no id reaches the table ahead of its write: the journal may lose what it has not synced
+        """Return the changes that a checkpoint at `cut` must commit."""
+        # RULE: an id never reaches the row table before its write does, because the WAL may lose unsynced records
         entries = []
         for key in reversed(self._order):
             packed = self._held[key]
@@ -192,7 +193,7 @@ class Requests:
         return Unsaved(cut, entries, list(self._gone))
 
     def saved(self, written: Unsaved) -> list[Attribute]:
-        """What changes here when a commit with this has come through."""
+        """Return the assignments to make once `written` has been committed."""
         return [
             (self, "_saved", written.cut.last),
             (self, "_pending", self._pending - written.cut.size),
@@ -205,7 +206,7 @@ def _key(bucket: str, id: str) -> bytes:
 
 
 def _row(key: bytes, entry: Entry) -> tuple[bytes, bytes]:
-    """Key and checked value in the row table."""
+    """Return an entry's key and checksummed value in the row table."""
     bucket, _, id = key.decode().partition("\0")
     at = NUMBER.pack(entry.number)
     items = [entry.number, bucket, id, entry.digest, entry.ms, entry.actor, entry.seq]

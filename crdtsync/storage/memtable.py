@@ -1,7 +1,8 @@
-"""A layer: the rows that changed since a checkpoint, above the row table.
+"""The memtable: the rows that have changed since the last checkpoint, layered over the row table.
 
-A bucket has an active layer, and a frozen one while a checkpoint writes it.  A row is looked up in the active layer,
-the frozen one, the cache of clean rows, and the table, in this order.
+A bucket has an active memtable, and also a frozen one while a checkpoint is writing it. A lookup tries the active
+memtable, the frozen one, the cache of clean rows and the row table, in that order. Identifiers that contain `layer`
+refer to memtables.
 """
 
 from __future__ import annotations
@@ -13,49 +14,49 @@ from sortedcontainers import SortedList
 from crdtsync.kernels import LayerState, ObjectCache, Sorter, layer_note, layer_put, rows_digest
 
 FOLD = 4096  # rows hashed at once
-MANY = 1000  # keys from which on the sorter's way, which lets go of the GIL, is worth it
+MANY = 1000  # above this many keys it pays to use Sorter, which releases the GIL
 Run = tuple[int, int, list[bytes]]  # actor, seq of the first of consecutive local events, row key of each
-Arrived = tuple[list[bytes], list[bytes | None], list[bytes | None]]  # keys, images, what the rows were until then
-ROW_OVERHEAD = 300  # bytes, about, that Python needs for a dirty row besides its key and images
+Arrived = tuple[list[bytes], list[bytes | None], list[bytes | None]]  # keys, encoded rows, their previous encodings
+ROW_OVERHEAD = 300  # approximate bytes that Python needs per dirty row, beyond its key and encodings
 
 
 class Layer(LayerState):
-    """Dirty rows.  `None` as an image is a row that was collected."""
+    """Dirty rows by row key. A value of None marks a garbage-collected row."""
 
     __slots__ = ()
 
     def __init__(self) -> None:
         self.rows: dict[bytes, bytes | None] = {}
-        self.origin: dict[bytes, bytes | None] = {}  # image below this layer, of the rows that had one
-        # Rows that the digest does not count yet, as it counts them; None until it is first asked for: all of them.
+        self.origin: dict[bytes, bytes | None] = {}  # each row's encoding below this memtable, if it had one
+        # Rows changed since the last `fold`, with the encoding that it counted. None before the first: all rows.
         self.pending: dict[bytes, bytes | None] | None = None
-        self.log: dict[int, dict[int, bytes]] = {}  # actor -> {seq: row key}; may name rows that have moved on since
-        self.arrived: list[Arrived] = []  # rows from elsewhere that are not in the log yet
-        self.runs: list[Run] = []  # events of batches that are not in the log yet
-        self.size = 0  # bytes, about: of the journal records that brought the rows
+        self.log: dict[int, dict[int, bytes]] = {}  # event log, actor -> {seq: row key}; may hold superseded events
+        self.arrived: list[Arrived] = []  # non-local rows that are not in the event log yet
+        self.runs: list[Run] = []  # events of local batches that are not in the event log yet
+        self.size = 0  # approximate bytes of the WAL records that produced the rows
         self._folded = 0
-        self._fresh: list[bytes] = []  # row keys in the order of their arrival
+        self._fresh: list[bytes] = []  # row keys in insertion order
         self._sorted = 0  # how many of them are in `_order`
-        self._order: SortedList[bytes] | None = SortedList()  # None: of no use, to be made from `rows`
-        self._ragged: set[int] = set()  # actors whose log is not in the order of seq
+        self._order: SortedList[bytes] | None = SortedList()  # None if it must be rebuilt from `rows`
+        self._ragged: set[int] = set()  # actors whose event log is not sorted by seq
 
-    def take_in(
+    def add_rows(
         self, keys: list[bytes], images: list[bytes | None], before: list[bytes | None], objects: ObjectCache
     ) -> None:
-        """Take in rows that came from elsewhere.  Their events come into the log when somebody asks for it."""
+        """Add rows that no local event produced. Their events are added to the event log lazily."""
         layer_put(self, keys, images, before, objects)
         self.arrived.append((keys, images, before))
 
     def note_events(self, actor: int, first: int, keys: list[bytes]) -> None:
-        """The log entries of consecutive local events, `first` and on.  The log gets them when somebody asks for it."""
+        """Record consecutive local events starting at seq `first`. They are added to the event log lazily."""
         self.runs.append((actor, first, keys))
 
     def beyond(self, actor: int, seq: int) -> Iterator[bytes]:
-        """Row keys of an actor's events after `seq`, latest first, rows that have moved on since among them."""
+        """Yield the row keys of an actor's events after `seq`, newest first, including superseded events."""
         while self.arrived:
             last = self.arrived[-1]
             layer_note(self, *last)
-            if self.arrived and self.arrived[-1] is last:  # else the handler of a signal has asked meanwhile
+            if self.arrived and self.arrived[-1] is last:  # else a signal handler has re-entered this method
                 del self.arrived[-1]
         for run in self.runs:
             self._note(*run)
@@ -65,7 +66,7 @@ class Layer(LayerState):
             return
         if actor in self._ragged:
             log = self.log[actor] = dict(sorted(log.items()))
-            self._ragged.discard(actor)  # not before: there may be no memory to sort it, and it would pass for sorted
+            self._ragged.discard(actor)  # only after the sort, which may raise MemoryError
         for number in reversed(log):
             if number <= seq:
                 return
@@ -73,12 +74,12 @@ class Layer(LayerState):
 
     def _note(self, actor: int, first: int, keys: list[bytes]) -> None:
         log = self.log.setdefault(actor, {})
-        if log and next(reversed(log)) > first:  # of a single write, which comes into the log at once
+        if log and next(reversed(log)) > first:  # a later single write has already been logged directly
             self._ragged.add(actor)
         log.update(zip(range(first, first + len(keys)), keys, strict=True))
 
     def keys(self, start: bytes, stop: bytes | None) -> Iterable[bytes]:
-        """Row keys with start <= key < stop, in order."""
+        """Return the row keys with start <= key < stop, in order."""
         order = self._order
         if order is None or self._sorted < len(self._fresh):
             order = self._order = self._ordered()
@@ -86,9 +87,9 @@ class Layer(LayerState):
         return found
 
     def _ordered(self) -> SortedList[bytes]:
-        """All row keys: the fresh ones are sorted into the others."""
+        """Merge the new keys into the sorted list of all row keys, and return it."""
         order, fresh = self._order, self._fresh[self._sorted :]
-        # No order until that is done: ^C may leave it half done, and then it is rebuilt.
+        # Invalidate the order first, so that it is rebuilt if KeyboardInterrupt leaves the merge half done.
         self._order, self._sorted = None, len(self._fresh)
         if order is None:
             order, fresh = SortedList(), list(self.rows)
@@ -101,15 +102,15 @@ class Layer(LayerState):
         return order
 
     def take_folded(self, folded: int) -> None:
-        """As `fold`, of rows that change no more and have all been hashed."""
+        """Set the result of `fold`, for a caller that has hashed all the rows itself."""
         self.pending, self._folded = {}, folded
 
     def fold(self) -> int:
-        """What the rows add to the digest, less what the rows below them added; only what is new is hashed."""
+        """Return this memtable's change to the digest: its rows minus those they replace. Hashes only new changes."""
         rows, origin, folded = self.rows, self.origin, self._folded
         counted = [(key, origin.get(key)) for key in rows] if self.pending is None else list(self.pending.items())
-        for at in range(0, len(counted), FOLD):  # slices, so that other threads get a turn in between
+        for at in range(0, len(counted), FOLD):  # in slices, so that other threads can run
             before = counted[at : at + FOLD]
             folded += rows_digest([(key, rows[key]) for key, _ in before]) - rows_digest(before)
-        self.take_folded(folded)  # at once: of what ^C ends nothing may count, or it would count again
+        self.take_folded(folded)  # only at the end: an interrupted fold must not be counted twice
         return folded

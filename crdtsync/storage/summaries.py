@@ -13,8 +13,8 @@ from crdtsync.rows.txn import SLICE, Scanner, rows_below
 
 # Type bytes of the places that are, or may hold, an object with a summary.
 SUMMARIZED = (b"", MAP, *(code for code, info in TYPES.items() if info.summary is not None))
-KEYS_MAX = 100_000  # keys of a bucket whose summaries are kept, some 50 MB; the least recently read go first
-FIRST_SLICE = 16  # rows: reading a record passes over at most so many rows of a ledger in it
+KEYS_MAX = 100_000  # keys per bucket whose summaries are cached, about 50 MB; evicted in LRU order
+FIRST_SLICE = 16  # reading a record scans at most this many rows of a ledger inside it
 
 
 class Summaries:
@@ -24,13 +24,13 @@ class Summaries:
         self.by_name: dict[bytes, dict[bytes, Summary]] = {}  # key -> {object prefix: summary}
 
     def rows(self, bucket: Scanner, prefix: bytes, limit: int | None = None) -> list[Row]:
-        """The rows below a prefix, with a summary's rows in the place of each object that has one.
+        """Return the rows under a prefix, replacing those of each summarized object with its summary's rows.
 
-        With `limit` it stops once it has so many.  Raises RowDamaged.
+        Stops once it has `limit` rows. Raises RowDamaged.
         """
         known = self.by_name.get(name_of(prefix), ())
         if prefix in known:
-            return self._of(bucket, prefix)
+            return self._summary_rows(bucket, prefix)
         found: list[Row] = []
         after, size = b"", FIRST_SLICE
         while limit is None or len(found) < limit:
@@ -40,7 +40,7 @@ class Summaries:
             for row in rows:
                 head = object_prefix(row[0])
                 if TYPES[head[-1:]].summary is not None:
-                    found += self._of(bucket, head)
+                    found += self._summary_rows(bucket, head)
                     after, size = after_object(head), FIRST_SLICE
                     break
                 found.append(row)
@@ -50,7 +50,7 @@ class Summaries:
                 after, size = rows[-1][0], min(4 * size, SLICE)
         return found
 
-    def _of(self, bucket: Scanner, prefix: bytes) -> list[Row]:
+    def _summary_rows(self, bucket: Scanner, prefix: bytes) -> list[Row]:
         name = name_of(prefix)
         held = self.by_name[name] = self.by_name.pop(name, {})
         summary = held.get(prefix)
@@ -63,9 +63,9 @@ class Summaries:
         return summary.rows(prefix)
 
     def detach(self, changes: list[tuple[bytes, bytes | None, bytes | None]]) -> dict[bytes, Summary]:
-        """Take out the summaries that (row key, before, after) changes touch, and return them updated.
+        """Remove the summaries affected by `changes`, a list of (row key, before, after), and return them updated.
 
-        `attach` puts them back once the rows are installed; if that never happens, they are built again.
+        `attach` puts them back once the rows are installed. If that never happens, they are rebuilt when next read.
         """
         updated: dict[bytes, Summary] = {}
         for rowkey, before, after in changes:
@@ -76,6 +76,6 @@ class Summaries:
         return updated
 
     def attach(self, updated: dict[bytes, Summary]) -> None:
-        """The end of `detach`."""
+        """Put back the summaries that `detach` returned."""
         for prefix, summary in updated.items():
             self.by_name.setdefault(name_of(prefix), {})[prefix] = summary

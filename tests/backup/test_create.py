@@ -103,7 +103,7 @@ def test_nothing_is_overwritten_unless_forced(tmp_path: Path) -> None:
         with pytest.raises(FileThere, match="there already"):
             node.backup(tmp_path / "b")
         os.mkfifo(tmp_path / "pipe")
-        with pytest.raises(FileThere, match="no file"):
+        with pytest.raises(FileThere, match="not a regular file"):
             node.backup(tmp_path / "pipe", force=True)
         assert (tmp_path / "pipe").is_fifo()
         with pytest.raises(FileThere, match="directory"):

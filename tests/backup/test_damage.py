@@ -112,12 +112,12 @@ def test_a_newer_format_says_so(files: tuple[Path, Path], tmp_path: Path) -> Non
 def forged(path: Path, target: Path, change: Callable[[list[tuple[int, Any]]], None]) -> None:
     """The file again with some payloads changed, framed and totalled as a writer would."""
     with open(path, "rb") as file:
-        reader, plain = framing.Unframer(file, str(path), path.stat().st_size), []
+        reader, plain = framing.RecordReader(file, str(path), path.stat().st_size), []
         while not plain or plain[-1][0] != framing.END:
             record = reader.next()
             plain.append((record.kind, msgspec.msgpack.decode(record.payload)))
     change(plain)
-    framer, out, rows, kept = framing.Framer(), framing.MAGIC, 0, 0
+    framer, out, rows, kept = framing.RecordWriter(), framing.MAGIC, 0, 0
     for kind, payload in plain:
         if kind == framing.END:
             payload = [framer.records, rows, kept, framer.digest()]
@@ -237,7 +237,7 @@ def test_kept_keys_that_are_not_there_are_refused(files: tuple[Path, Path], tmp_
 
 
 def test_a_payload_that_would_fill_the_memory_is_refused(tmp_path: Path) -> None:
-    framer = framing.Framer()
+    framer = framing.RecordWriter()
     (tmp_path / "b").write_bytes(framing.MAGIC + framer.record(framing.HEADER, bytes(framing.SMALL_MAX + 1)))
     assert "does not expand" in verify(tmp_path / "b").problems[0]
     assert content.decode_contents(content.encode([])) == []

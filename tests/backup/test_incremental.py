@@ -127,7 +127,7 @@ def test_a_bucket_that_the_parent_did_not_have_yet_brings_nothing_back(tmp_path:
 
 
 def test_rows_that_have_not_changed_are_not_held_in_memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    for module, slice_rows in ((snapshot, "SLICE"), (loading, "SLICE"), (encoding, "AT_ONCE")):
+    for module, slice_rows in ((snapshot, "SLICE"), (loading, "SLICE"), (encoding, "DECODE_BATCH")):
         monkeypatch.setattr(module, slice_rows, 20)
     with opened(tmp_path / "a", part_bytes=50_000) as node:
         for number in range(500):

@@ -170,7 +170,7 @@ def test_a_backup_among_the_files_of_the_store_is_not_given_up_with_them(backup:
     before = {path: path.read_bytes() for path in (tmp_path / "source").rglob("*") if path.is_file()}
     (tmp_path / "link").symlink_to(tmp_path / "source")
     for place in (tmp_path / "source", tmp_path / "link"):
-        with pytest.raises(FileThere, match="lies among the files"):
+        with pytest.raises(FileThere, match="is among the files"):
             restore(inside, place, force=True)
     before.pop(tmp_path / "source" / "lock")  # it holds the pid of who had it last
     assert {path: path.read_bytes() for path in before} == before

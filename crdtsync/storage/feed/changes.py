@@ -1,8 +1,8 @@
-"""Which objects of a bucket have changed, and their rows: what the change feed reads from a store.
+"""What the change feed reads from a store: which objects of a bucket have changed, and their rows.
 
-`LogScan` lists the objects that changed after a version vector, `KeyScan` all objects.  Both work in bounded steps
-under the store's lock, hold no snapshot between steps, and know a position from which a new scan would go on.  An
-object is named by its *head*, the prefix that its row keys share.
+`LogScan` lists the objects that changed after a version vector, and `KeyScan` lists all objects. Both work in bounded
+steps under the store's lock, hold no snapshot between steps, and track a position from which a new scan can resume. An
+object is identified by its *head*, the prefix that its row keys share.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from crdtsync.storage.store import Store
 
 WINDOW = 2500  # log entries or rows that one step reads: about a millisecond
-Object = tuple[list[Row], int, bool]  # rows, their bytes, whether they are all that the object has
+Object = tuple[list[Row], int, bool]  # rows, their size in bytes, whether they are the complete object
 Entries = tuple[list[int], list[bytes]]  # ascending seqs of one actor, and the row key of each
 
 
@@ -50,7 +50,7 @@ Changed = tuple[bytes, bytes, Origin]  # head, key of a changed row, origin unle
 
 
 class Scan(ABC):
-    """Objects that were found and not yet passed.  `fill` finds more."""
+    """A cursor over objects. `fill` adds objects to `found`, and `advance` consumes them."""
 
     def __init__(self, store: Store, name: str, key_prefix: bytes, records: bool) -> None:
         """With `records` a top-level map counts as one object."""
@@ -60,7 +60,7 @@ class Scan(ABC):
     @property
     @abstractmethod
     def done(self) -> bool:
-        """Whether everything has been passed."""
+        """Whether every object has been consumed."""
 
     @abstractmethod
     def fill(self) -> None:
@@ -68,14 +68,14 @@ class Scan(ABC):
 
     @abstractmethod
     def advance(self, count: int) -> None:
-        """Pass the first `count` of `found`."""
+        """Consume the first `count` entries of `found`."""
 
 
 class LogScan(Scan):
-    """The objects that changed between a position and the start of the scan, actor by actor in the order of events.
+    """The objects that changed between a position and the start of the scan, actor by actor in event order.
 
-    An object is listed once, unless more than `seen_max` others come between two of its events.  That is enough,
-    because whoever reads it now sees all of those events.
+    An object is listed once, unless more than `seen_max` others come between two of its events. Once is enough, because
+    reading the object now reflects all of those events.
     """
 
     def __init__(self, store: Store, name: str, key_prefix: bytes, records: bool, after: Clock, seen_max: int) -> None:
@@ -102,11 +102,11 @@ class LogScan(Scan):
         return not self._actors
 
     def position(self) -> Clock:
-        """The events whose objects have been passed, by actor id."""
+        """Return the version vector, by actor id, of the events whose objects have been consumed."""
         return self._store.actors.outward(self._position)
 
     def unread(self) -> int:
-        """The number of events between the position and the end."""
+        """Return the number of events between the position and the end."""
         return sum(self._end[actor] - self._position.get(actor, 0) for actor in self._actors)
 
     def _check(self, clock: Clock) -> None:
@@ -183,13 +183,13 @@ class LogScan(Scan):
                 return seqs, rowkeys
         except lmdb.Error:
             pass
-        # The log is corrupt, but the rows name their events, too.
+        # The event log is corrupt. Rebuild the entries from the dots in the rows.
         self._memory, self._use_table = [_row_entries(bucket, actor, after)], False
         return [], []
 
 
 def _layer_entries(layer: Layer, actor: int, after: int) -> Entries:
-    """A copy of the end of an actor's log in a memtable: at least the entries beyond `after`."""
+    """Copy the tail of an actor's event log in a memtable, including at least the entries beyond `after`."""
     if next(layer.beyond(actor, after), None) is None:  # also brings the log up to date and into order
         return [], []
     log = layer.log[actor]
@@ -211,7 +211,7 @@ def _slice(entries: Entries, after: int, until: int) -> Entries:
 
 
 def _merge(sources: list[Entries], until: int) -> tuple[list[int], list[bytes], int]:
-    """The entries of all sources in order, up to the seq to which every source is complete; and that seq."""
+    """Merge the sources in order, up to the seq to which all of them are complete. Also return that seq."""
     sources = [source for source in sources if source[0]]
     end = min((seqs[-1] for seqs, _ in sources if len(seqs) == WINDOW), default=until)
     if len(sources) == 1:
@@ -226,7 +226,7 @@ class KeyScan(Scan):
 
     def __init__(self, store: Store, name: str, key_prefix: bytes, records: bool, start: bytes) -> None:
         super().__init__(store, name, key_prefix, records)
-        self.start: bytes | None = start  # row key at which the objects not yet passed begin; None: there are none
+        self.start: bytes | None = start  # row key at which the unconsumed objects begin; None if there are none
         self._next: bytes | None = start
 
     @property
@@ -249,7 +249,7 @@ class KeyScan(Scan):
 
 
 def origin_of(image: bytes, known: Clock, now_ms: int) -> Origin:
-    """The origin of a row's state.  Of several writers it names one with an event beyond `known`, if there is one."""
+    """Return the origin of a row's state. Among several writers, prefer one with an event beyond `known`."""
     if row_kind(image) == LATEST:
         stamp, actor = row_latest(image)[:2]
         return Origin(actor, ms_of_stamp(stamp), True)
@@ -260,10 +260,10 @@ def origin_of(image: bytes, known: Clock, now_ms: int) -> Origin:
 def read_objects(
     store: Store, name: str, heads: Sequence[bytes], rows_max: int, bytes_max: int = BYTES_AT_ONCE
 ) -> list[Object]:
-    """The rows of objects, tombstones included, for each head in order.
+    """Return the rows of each object in `heads`, in order, including tombstones.
 
-    Reads up to `rows_max` rows of each, and no further object once it has `bytes_max` bytes.  Call it under the
-    store's lock.  Raises RowDamaged.
+    Reads up to `rows_max` rows per object, and starts no further object once it has `bytes_max` bytes. The caller holds
+    the store's lock. Raises RowDamaged.
     """
     bucket = store.bucket(name)
     if bucket is None:
@@ -272,7 +272,7 @@ def read_objects(
     layers = [layer for layer in (bucket.frozen, bucket.active) if layer and any(layer.keys(first, stop))]
     objects: list[Object] = [([], 0, not bucket.table_dirty)] * len(heads)
     if bucket.table_dirty and not bucket.damaged:
-        with suppress(lmdb.Error):  # `stretch` meets it again, and raises StoreDamaged
+        with suppress(lmdb.Error):  # `stretch` hits the same error below and raises StoreDamaged
             seek = seeker(store.reader(), ROWS)
             objects = PrefixFilter.table_objects(seek, prefix(bucket.number), heads, rows_max, bytes_max)
     if not layers and all(map(itemgetter(2), objects)):
@@ -294,7 +294,7 @@ def read_objects(
 
 
 def _summarized(bucket: Bucket, head: bytes, most: int) -> list[Row] | None:
-    """The rows of a large ledger, or a record with one, by its summary; None if they are still more than `most`."""
+    """Return the summarized rows of a large ledger, or of a record with one. Return None if they reach `most`."""
     if head[-1:] not in SUMMARIZED:
         return None
     rows = bucket.summarized(head, most)
@@ -302,7 +302,7 @@ def _summarized(bucket: Bucket, head: bytes, most: int) -> list[Row] | None:
 
 
 def _overlay(below: Object, layer: Layer, head: bytes, most: int) -> Object:
-    """An object's rows with those of a memtable on top; incomplete if that has more than `most`."""
+    """Overlay a memtable's rows on an object. The result is incomplete if the memtable has more than `most`."""
     keys = list(islice(layer.keys(head, after_object(head)), most + 1)) if below[2] else []
     if not keys:
         return below
@@ -316,5 +316,5 @@ def _overlay(below: Object, layer: Layer, head: bytes, most: int) -> Object:
 
 
 def size_of(rows: list[Row]) -> int:
-    """The bytes of keys and images."""
+    """Return the total bytes of the rows' keys and encodings."""
     return sum(map(len, chain.from_iterable(rows)))

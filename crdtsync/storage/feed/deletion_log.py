@@ -1,11 +1,12 @@
 """The deletion log: which objects lost rows to garbage collection, kept for the change feed.
 
-The event log leads only to rows that exist.  When a tombstone is collected, its events move here, so a reader that has
-not seen them still learns that the object changed.  The log is local to one store and never delays collection.
+The event log refers only to rows that exist. When a tombstone is collected, its events move here, so a reader that has
+not seen them still learns that the object changed. The log is local to one store and never delays collection.
 
-Each bucket has a *horizon*: a version vector beyond which its log is complete.  The horizon rises when old entries are
-dropped, and when the store takes over state from which tombstones were collected elsewhere.  A reader whose position
-does not cover it may have missed a deletion.  Version vectors here use actor indexes.  docs/reference/store-format.md has the bytes.
+Each bucket has a *horizon*: a version vector beyond which its log is complete. The horizon rises when old entries are
+dropped, and when the store installs state from which another node has collected tombstones. A reader whose position
+does not cover it may have missed a deletion. Version vectors here use actor indexes. The encoding is in
+docs/reference/store-format.md.
 """
 
 from __future__ import annotations
@@ -65,7 +66,7 @@ class BucketLog:
     saved: int = 0
 
     def encode(self) -> list[Any]:
-        """The value under the bucket's meta key."""
+        """Return the value to store under the bucket's meta key."""
         periods = [[*period[:3], flat(period.clock)] for period in self.periods]
         return [flat(self.horizon), self.lost, self.private, periods]
 
@@ -74,15 +75,15 @@ Added = tuple[str, dict[int, list[Deletion]]]  # one collection: bucket name, en
 
 
 class DeletionCut(NamedTuple):
-    """What one checkpoint saves."""
+    """The part of the deletion log that one checkpoint saves."""
 
     added: list[Added]
     states: list[tuple[str, int, Clock, list[Any]]]  # bucket name, version, horizon, encoded state
-    buckets: int  # that have a state, changed or not
+    buckets: int  # number of buckets that have a state, changed or not
     corrupt: list[bytes]  # meta keys to delete
 
     def write(self, snapshot: Snapshot, changes: Changes) -> list[tuple[str, int]]:
-        """Add the cut to a commit.  Returns name and version of the buckets that have nothing left to sweep."""
+        """Add this to a commit. Return the name and version of each bucket that has nothing left to sweep."""
         horizons = {name: horizon for name, _, horizon, _ in self.states}
         pairs = {}
         for name, by_actor in self.added:
@@ -159,18 +160,18 @@ class DeletionLog:
         self.bytes -= log.periods.pop(0).size
 
     def raise_horizon(self, name: str, clock: Clock) -> None:
-        """Deletions within `clock` may be missing from the log."""
+        """Record that deletions covered by `clock` may be missing from the log."""
         if not covers(self.horizon(name), clock):
             log = self._changing(name)
             log.horizon = join(log.horizon, clock)
 
     def distrust(self, name: str, floor: Clock) -> None:
-        """Any entry may be missing: the horizon rises to all that was ever collected, the GC horizon `floor`."""
+        """Assume that any entry may be missing: raise the log's horizon to the GC horizon `floor`."""
         private = self.private(name)
         self.raise_horizon(name, join(floor, {PRIVATE: private}) if private else floor)
 
     def note_resync(self, name: str, before: Clock, clock: Clock, floor: Clock) -> None:
-        """A member's state (`clock`, `floor`) has replaced a bucket that was at `before`."""
+        """Record that a full resync replaced a bucket at `before` with a member's state (`clock`, `floor`)."""
         self.raise_horizon(name, floor)
         lost = {actor for actor, seq in before.items() if seq > clock.get(actor, 0)}
         if lost:  # rows vanished without an event, so no earlier position can be continued
@@ -179,14 +180,14 @@ class DeletionLog:
             log.lost = sorted(lost.union(log.lost))
 
     def note_private(self, name: str, seq: int) -> None:
-        """The store gets its first peer, which will never hear that events up to `seq` were collected."""
+        """Record that events up to `seq` were collected before the store had a peer, so peers never learn of it."""
         if seq:
             self._changing(name).private = seq
 
     # -- reading
 
     def horizon(self, name: str) -> Clock:
-        """The version vector beyond which the bucket's log is complete."""
+        """Return the version vector beyond which the bucket's log is complete."""
         log = self._logs.get(name)
         return {} if log is None else log.horizon
 
@@ -196,7 +197,7 @@ class DeletionLog:
         return 0 if log is None else log.private
 
     def reaches(self, name: str, position: Clock, clock: Clock) -> bool:
-        """Whether every deletion after `position` is still known, in a bucket that is at `clock`."""
+        """Return whether every deletion after `position` is still known, for a bucket that is at `clock`."""
         log = self._logs.get(name)
         if log is None:
             return True
@@ -205,7 +206,7 @@ class DeletionLog:
         return all(position.get(actor, 0) >= min(seq, clock.get(actor, 0)) for actor, seq in log.horizon.items())
 
     def read(self, snapshot: Snapshot, name: str, actor: int, after: int, until: int, most: int) -> list[Deletion]:
-        """An actor's first `most` entries with `after` < seq <= `until`, in order.  Raises StoreDamaged."""
+        """Return an actor's first `most` entries with `after` < seq <= `until`, in order. Raises StoreDamaged."""
         if name not in self._logs:
             return []
         pairs = snapshot.range(DELETIONS, entry_key(name, actor, after + 1), entry_key(name, actor, until + 1))
@@ -219,18 +220,18 @@ class DeletionLog:
     # -- checkpoints and recovery
 
     def is_dirty(self) -> bool:
-        """Whether a checkpoint has something to write or to sweep."""
+        """Return whether a checkpoint has anything to write or to sweep."""
         return any(log.version != log.saved for log in self._logs.values())
 
     def cut(self) -> DeletionCut:
-        """The unsaved part of the log as of now."""
+        """Return the part of the log that is not saved yet."""
         names = {name for name, _ in self._added}
         dirty = [(name, log) for name, log in self._logs.items() if log.version != log.saved or name in names]
         states = [(name, log.version, log.horizon, log.encode()) for name, log in dirty]
         return DeletionCut(list(self._added), states, len(self._logs), self._corrupt)
 
     def saved(self, cut: DeletionCut, finished: list[tuple[str, int]]) -> None:
-        """The cut is in the table.  May be called again with the same cut."""
+        """Record that `cut` has been committed to the table. Idempotent."""
         written = {id(added) for added in cut.added}
         self._added = [added for added in self._added if id(added) not in written]
         self._corrupt = []
@@ -258,7 +259,7 @@ class DeletionLog:
 
 
 def entries_of(rows: Iterable[Row], now_ms: int) -> dict[int, list[Deletion]]:
-    """The entries for tombstones that are collected at `now_ms`: for each object, the last event of each actor."""
+    """Return the entries for tombstones collected at `now_ms`: for each object, the last event of each actor."""
     last: dict[tuple[int, bytes], Deletion] = {}
     for rowkey, image in rows:
         if rowkey.startswith(SYSTEM):
@@ -276,12 +277,12 @@ def entries_of(rows: Iterable[Row], now_ms: int) -> dict[int, list[Deletion]]:
 
 
 def entry_key(name: str, actor: int, seq: int) -> bytes:
-    """The key of an entry in the table."""
+    """Return the table key of an entry."""
     return name.encode() + b"\0" + DOT.pack(actor, seq)
 
 
 def decode_entry(key: bytes, value: bytes) -> Deletion:
-    """An entry from the table.  Raises StoreDamaged."""
+    """Decode an entry of the table. Raises StoreDamaged."""
     head, ms, exact = decode_meta(key, value, "entry of the deletion log")
     return Deletion(int.from_bytes(key[-8:], "big"), head, ms, exact)
 

@@ -14,7 +14,7 @@ FILE = "writers"
 
 
 class Writers:
-    """Node names by actor id.  An actor belongs to one node for ever, so the first name recorded for it stays."""
+    """Node names by actor id. An actor never moves to another node, so the first name recorded for it is final."""
 
     def __init__(self, disk: Disk, counters: Counter[str], actors_max: int) -> None:
         self._file = SideFile(disk, FILE, dict[int, str], counters)

@@ -1,4 +1,4 @@
-"""`check(path)`: verify all of a closed store that can be verified, and say in plain words what is wrong."""
+"""Offline verification of a closed store, with problems reported in plain words."""
 
 from __future__ import annotations
 
@@ -36,54 +36,54 @@ from crdtsync.storage.wal.mmap_disk import PlainDisk
 from crdtsync.storage.wal.record_types import members_of
 from crdtsync.storage.wal.replay import describe, replay
 
-SHOWN = 100  # problems that are told one by one
+PROBLEMS_MAX = 100  # most problems to list individually
 
 
 class Report(msgspec.Struct):
-    """What a check found."""
+    """The result of `check`."""
 
     path: str
-    problems: list[str] = []  # empty: the store is sound
-    notes: list[str] = []  # what is worth knowing and not wrong
-    figures: dict[str, int] = {}  # what was looked at: buckets, rows, dead_rows, log_entries, actors, journal_records
+    problems: list[str] = []  # empty if the store is intact
+    notes: list[str] = []  # observations that are not problems
+    figures: dict[str, int] = {}  # items checked: buckets, rows, dead_rows, log_entries, actors, journal_records
 
     @property
     def ok(self) -> bool:
-        """Whether nothing is wrong."""
+        """Whether no problem was found."""
         return not self.problems
 
     def problem(self, text: str) -> None:
-        """Something is wrong."""
+        """Record a problem."""
         self.figures["problems"] = self.figures.get("problems", 0) + 1
-        if len(self.problems) < SHOWN:
+        if len(self.problems) < PROBLEMS_MAX:
             self.problems.append(text)
 
     def count(self, what: str, by: int = 1) -> None:
-        """Something was looked at."""
+        """Add to the number of items checked."""
         self.figures[what] = self.figures.get(what, 0) + by
 
     def lines(self) -> list[str]:
-        """The report as text, one finding a line."""
-        told = [f"WRONG  {problem}" for problem in self.problems]
+        """Return the report as text, one finding per line."""
+        lines = [f"WRONG  {problem}" for problem in self.problems]
         hidden = self.figures.get("problems", 0) - len(self.problems)
         if hidden:
-            told.append(f"WRONG  ... and {hidden} more.")
-        told += [f"note   {note}" for note in self.notes]
+            lines.append(f"WRONG  ... and {hidden} more.")
+        lines += [f"note   {note}" for note in self.notes]
         seen = ", ".join(counted(value, name.replace("_", " ")) for name, value in self.figures.items())
         verdict = "is sound" if self.ok else "is DAMAGED"
-        return [*told, f"{self.path} {verdict} ({seen})."]
+        return [*lines, f"{self.path} {verdict} ({seen})."]
 
 
 def counted(number: int, what: str) -> str:
-    """The number before its noun, which is given in the plural."""
+    """Format a number with its noun. `what` is given in the plural."""
     one = what.removesuffix("ies") + "y" if what.endswith("ies") else what.removesuffix("s")
     return f"{number:,} {one if number == 1 else what}"
 
 
 def check(path: str | os.PathLike[str]) -> Report:
-    """Check a closed store.  Nothing is changed.
+    """Verify the closed store at `path` without changing it.
 
-    Raises FileNotFoundError, StoreInUse, ForeignDirectory, UnsupportedFormat: there is nothing to check then.
+    Raises FileNotFoundError, StoreInUse, ForeignDirectory or UnsupportedFormat if the store cannot be checked at all.
     """
     report = Report(str(path))
     if not Path(path).is_dir():
@@ -94,16 +94,16 @@ def check(path: str | os.PathLike[str]) -> Report:
         report.problem(error.message)
         return report
     try:
-        if _structure(directory.path / TABLE, report):
-            _table(directory.path, report)
-        _rescue_files(directory.path, report)
+        if _check_structure(directory.path / TABLE, report):
+            _check_table(directory.path, report)
+        _check_rescue_files(directory.path, report)
     finally:
         directory.close()
     return report
 
 
-def _structure(table: Path, report: Report) -> bool:
-    """Whether LMDB may be let near the file: it aborts the process over some kinds of damage."""
+def _check_structure(table: Path, report: Report) -> bool:
+    """Return whether LMDB can safely open the file. Some kinds of corruption make it abort the process."""
     if not table.exists():
         report.problem(f"{table.name} is missing.")
         return False
@@ -113,7 +113,7 @@ def _structure(table: Path, report: Report) -> bool:
     return not problems
 
 
-def _table(path: Path, report: Report) -> None:
+def _check_table(path: Path, report: Report) -> None:
     try:
         table = LmdbMap(path / TABLE, 1 << 30)
     except CrdtsyncError as error:
@@ -122,15 +122,15 @@ def _table(path: Path, report: Report) -> None:
     try:
         snapshot = table.snapshot()
         try:
-            _content(path, snapshot, report)
+            _check_content(path, snapshot, report)
         finally:
             snapshot.close()
     finally:
         table.close()
 
 
-def _content(path: Path, snapshot: Snapshot, report: Report) -> None:
-    """The meta entries decide what the rest is compared with."""
+def _check_content(path: Path, snapshot: Snapshot, report: Report) -> None:
+    """Check the meta entries, then everything else against them."""
     meta: dict[bytes, Any] = {}
     for key in (IDENTITY, POSITION, MEMBERS):
         value = snapshot.get(META, key)
@@ -143,17 +143,17 @@ def _content(path: Path, snapshot: Snapshot, report: Report) -> None:
     if len(meta) < 3:
         return
     members_of(meta[MEMBERS])
-    actors = _actors(snapshot, report)
-    buckets = _buckets(snapshot, report)
+    actors = _check_actors(snapshot, report)
+    buckets = _read_buckets(snapshot, report)
     for bucket in buckets.values():
         check_bucket(snapshot, bucket, actors, report)
-    _requests(snapshot, actors, report)
-    _deletions(snapshot, report)
-    _journal(path, meta[IDENTITY][1], Position(*meta[POSITION]), set(buckets), report)
+    _check_requests(snapshot, actors, report)
+    _check_deletions(snapshot, report)
+    _check_wal(path, meta[IDENTITY][1], Position(*meta[POSITION]), set(buckets), report)
 
 
-def _actors(snapshot: Snapshot, report: Report) -> int:
-    """Number of actor indexes."""
+def _check_actors(snapshot: Snapshot, report: Report) -> int:
+    """Check the actor table and return the number of actor indexes."""
     seen: dict[int, int] = {}
     expected = 0
     for key, value in snapshot.range(ACTORS, b""):
@@ -164,7 +164,7 @@ def _actors(snapshot: Snapshot, report: Report) -> int:
             report.problem(error.message)
             actor = None
         if index != expected:
-            report.problem(f"Actor index {index} follows where {expected} belongs.")
+            report.problem(f"Actor index {index} follows where {expected} was expected.")
         if actor is not None and (actor in seen or (actor == 0 and index)):
             report.problem(f"Actor {index} has the id {actor:#x} of actor {seen.get(actor, 0)}.")
         if actor is not None:
@@ -174,7 +174,7 @@ def _actors(snapshot: Snapshot, report: Report) -> int:
     return expected
 
 
-def _buckets(snapshot: Snapshot, report: Report) -> dict[int, BucketRecord]:
+def _read_buckets(snapshot: Snapshot, report: Report) -> dict[int, BucketRecord]:
     found: dict[int, BucketRecord] = {}
     names: set[str] = set()
     for key, value in snapshot.range(BUCKETS, b""):
@@ -191,14 +191,14 @@ def _buckets(snapshot: Snapshot, report: Report) -> dict[int, BucketRecord]:
         if bucket.state != DROPPED:
             report.count("buckets")
             found[number] = bucket
-    taking_in = {bucket.name for bucket in found.values() if bucket.staged is not None}
+    receiving = {bucket.name for bucket in found.values() if bucket.staged is not None}
     for bucket in found.values():
-        bucket.open_end = bucket.name in taking_in  # slices of a long transfer lie beyond the clock until its claim
+        bucket.open_end = bucket.name in receiving  # a snapshot transfer's rows are ahead of the vector until it ends
     return found
 
 
-def _requests(snapshot: Snapshot, actors: int, report: Report) -> None:
-    """Ids of answered requests: each once in its bucket, under its own number, with an event of an actor we know."""
+def _check_requests(snapshot: Snapshot, actors: int, report: Report) -> None:
+    """Check the idempotency keys: each is unique in its bucket, stored under its number, and names a known actor."""
     seen: set[tuple[str, str]] = set()
     for key, value in chain(snapshot.range(OLD_REQUESTS, b""), snapshot.range(REQUESTS, b"")):
         at = number_of(key)
@@ -213,8 +213,8 @@ def _requests(snapshot: Snapshot, actors: int, report: Report) -> None:
         report.count("requests")
 
 
-def _deletions(snapshot: Snapshot, report: Report) -> None:
-    """The checksums of the deletion log."""
+def _check_deletions(snapshot: Snapshot, report: Report) -> None:
+    """Verify the checksums of the deletion log."""
     try:
         DeletionLog(0, 0).load(snapshot)
         for key, value in snapshot.range(DELETIONS, b""):
@@ -224,35 +224,38 @@ def _deletions(snapshot: Snapshot, report: Report) -> None:
         report.problem(error.message)
 
 
-def _journal(path: Path, store: int, start: Position, buckets: set[int], report: Report) -> None:
-    """Every record from the checkpoint on; a torn tail is what a crash leaves, and no problem."""
+def _check_wal(path: Path, store: int, start: Position, buckets: set[int], report: Report) -> None:
+    """Check every WAL record after the checkpoint. A torn tail is normal after a crash and is only noted."""
 
-    def look(data: bytes) -> None:
+    def check_record(data: bytes) -> None:
         fields = unpack(data)
         if fields[0] == record_types.BUCKET:
             buckets.add(fields[1])
         elif fields[0] == record_types.ANSWER and fields[3] and fields[2] not in buckets:
-            report.notes.append(f"A journal record tells of bucket {fields[2]}, which has been dropped.")
-        elif fields[0] in (record_types.WRITE, record_types.JOIN, record_types.COLLECT, record_types.ROWS) and fields[1] not in buckets:
-            report.notes.append(f"A journal record tells of bucket {fields[1]}, which has been dropped.")
+            report.notes.append(f"A journal record refers to bucket {fields[2]}, which has been dropped.")
+        elif (
+            fields[0] in (record_types.WRITE, record_types.JOIN, record_types.COLLECT, record_types.ROWS)
+            and fields[1] not in buckets
+        ):
+            report.notes.append(f"A journal record refers to bucket {fields[1]}, which has been dropped.")
         report.count("journal_records")
 
     try:
-        ending = replay(PlainDisk(path / JOURNAL), store, start, look)
+        ending = replay(PlainDisk(path / JOURNAL), store, start, check_record)
     except (OSError, CrdtsyncError) as error:
         report.problem(f"The journal cannot be read: {error}.")
         return
     if ending.damaged:
         report.problem(describe(ending))
     elif ending.problem:
-        report.notes.append(f"The journal ends in a torn record, as a crash leaves it: {ending.problem}.")
+        report.notes.append(f"The journal ends in a torn record, which is normal after a crash: {ending.problem}.")
 
 
-def _rescue_files(path: Path, report: Report) -> None:
+def _check_rescue_files(path: Path, report: Report) -> None:
     journal = path / JOURNAL
     for name in sorted(os.listdir(journal)) if journal.is_dir() else []:
         if name.endswith(".damaged"):
-            report.notes.append(f"{JOURNAL}/{name} was set aside as damaged.")
+            report.notes.append(f"{JOURNAL}/{name} was quarantined as corrupt.")
         elif name.startswith("rescue-"):
             try:
                 rescue = decode_rescue((journal / name).read_bytes())

@@ -1,4 +1,4 @@
-"""Checking one bucket of a closed store: rows, log, dead marks, clock, counts and digest against each other."""
+"""Cross-checks one bucket of a closed store: rows, event log, tombstone index, version vector, counts and digest."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ SLICE = 500  # rows checked at once
 
 
 class Findings(Protocol):
-    """Where findings go."""
+    """The receiver of a check's findings."""
 
     def problem(self, text: str) -> None: ...
 
@@ -31,7 +31,7 @@ class Findings(Protocol):
 
 
 class BucketRecord:
-    """What the row table says of a bucket."""
+    """A bucket's record in the row table, decoded."""
 
     def __init__(self, number: int, record: list[Any]) -> None:
         digest, self.rows, self.dead, self.name, self.state, clock, floor, self.stamp_floor, damaged, self.staged = (
@@ -44,24 +44,24 @@ class BucketRecord:
 
 
 def check_bucket(snapshot: Snapshot, bucket: BucketRecord, actors: int, report: Findings) -> None:
-    """Compare everything that is told twice."""
+    """Check that all redundant information about a bucket agrees."""
     where = f"Bucket {bucket.name!r}"
-    for what, clock in (("clock", bucket.clock), ("floor", bucket.floor)):
+    for what, clock in (("version vector", bucket.clock), ("GC horizon", bucket.floor)):
         if any(actor >= actors or seq < 1 for actor, seq in clock.items()):
             report.problem(f"{where}: the {what} names an actor that is not in the table.")
     if not bucket.open_end and not covers(bucket.clock, bucket.floor):
-        report.problem(f"{where}: the floor lies beyond the clock.")
+        report.problem(f"{where}: the GC horizon is beyond the version vector.")
     for key in bucket.damaged:
-        report.problem(f"{where}: row {bucket.damaged[key] or key!r} was set aside, and waits for a peer to repair it.")
-    looking = _Looking(snapshot, bucket, actors, report)
-    looking.rows()
-    looking.log()
-    looking.marks()
-    looking.totals()
+        report.problem(f"{where}: row {bucket.damaged[key] or key!r} is quarantined until a peer repairs it.")
+    checker = _BucketChecker(snapshot, bucket, actors, report)
+    checker.rows()
+    checker.log()
+    checker.tombstone_index()
+    checker.totals()
 
 
-class _Looking:
-    """One walk over a bucket."""
+class _BucketChecker:
+    """The state of one pass over a bucket."""
 
     def __init__(self, snapshot: Snapshot, bucket: BucketRecord, actors: int, report: Findings) -> None:
         self.snapshot, self.bucket, self.actors, self.report = snapshot, bucket, actors, report
@@ -70,7 +70,7 @@ class _Looking:
         self.found = self.dead = self.bad = self.digest = 0
 
     def rows(self) -> None:
-        """Checksums, keys, images, clock."""
+        """Check each row's checksum, key, encoding and events."""
         batch: list[Row] = []
         for key, value in self.snapshot.range(ROWS, self.start, self.stop):
             row = decode_row(key, value)
@@ -81,7 +81,7 @@ class _Looking:
                     self.report.problem(f"{self.where}: row {key[4:]!r} fails its checksum.")
                 continue
             if physical(self.bucket.number, row[0]) != key:
-                self.report.problem(f"{self.where}: row {row[0]!r} stands under the key of another row.")
+                self.report.problem(f"{self.where}: row {row[0]!r} is stored under the key of another row.")
             batch.append(row)
             if len(batch) == SLICE:
                 self._batch(batch)
@@ -103,7 +103,7 @@ class _Looking:
         self.digest += rows_digest(list(rows))
 
     def _well_formed(self, rows: list[Row]) -> bool:
-        """The columns of a part are checked byte by byte when they are read: so write them, and read them."""
+        """Return whether the rows survive packing and unpacking as a chunk, which validates every byte."""
         try:
             rows_unpack(len(rows), *rows_pack(rows, {index: index for index in range(self.actors)}), self.actors)
         except (ValueError, OverflowError):
@@ -114,7 +114,7 @@ class _Looking:
         rowkey, image = row
         key = physical(self.bucket.number, rowkey)
         if not self.bucket.open_end and rows_beyond([row], self.bucket.clock) >= 0:
-            self.report.problem(f"{self.where}: row {rowkey!r} has events beyond the clock.")
+            self.report.problem(f"{self.where}: row {rowkey!r} has events beyond the version vector.")
         for actor, seq in row_log_dots(image):
             at = LOG_KEY.pack(self.bucket.number, actor, seq)
             if self.snapshot.get(LOG, at) != encode_log(at, key):
@@ -123,14 +123,15 @@ class _Looking:
         dead = row_dead(image)
         self.dead += dead
         if dead != marked:
-            self.report.problem(f"{self.where}: row {rowkey!r} is {'dead' if dead else 'alive'} and marked otherwise.")
+            mismatch = "a tombstone but is not indexed as one" if dead else "live but is indexed as a tombstone"
+            self.report.problem(f"{self.where}: row {rowkey!r} is {mismatch}.")
 
     def log(self) -> None:
-        """Every entry leads to a row that lists its event."""
+        """Check that every event log entry refers to a row that contains its event."""
         for at, value in self.snapshot.range(LOG, self.start, self.stop):
             self.report.count("log_entries")
             key = decode_log(at, value)
-            if key is None:  # its own key may be what is wrong
+            if key is None:  # the entry's own key may be the corrupt part
                 self.report.problem(f"{self.where}: log entry {at[PREFIX:].hex()} fails its checksum.")
                 continue
             _, actor, seq = LOG_KEY.unpack(at)
@@ -142,17 +143,17 @@ class _Looking:
             if row is not None and self._well_formed([row]) and (actor, seq) not in row_log_dots(row[1]):
                 self.report.problem(f"{self.where}: log entry ({actor}, {seq}) leads to a row without that event.")
 
-    def marks(self) -> None:
-        """Every dead mark stands for a row."""
+    def tombstone_index(self) -> None:
+        """Check that every entry of the tombstone index refers to a row."""
         for key, _ in self.snapshot.range(DEAD, self.start, self.stop):
             if self.snapshot.get(ROWS, key) is None:
-                self.report.problem(f"{self.where}: a dead mark stands for no row.")
+                self.report.problem(f"{self.where}: the tombstone index refers to a missing row.")
 
     def totals(self) -> None:
-        """Counts and digest of the record."""
+        """Check the counts and the digest in the bucket's record."""
         if self.found != self.bucket.rows:
-            self.report.problem(f"{self.where}: {self.found} rows, where its record tells of {self.bucket.rows}.")
+            self.report.problem(f"{self.where}: {self.found} rows, but its record says {self.bucket.rows}.")
         if not self.bad and self.dead != self.bucket.dead:
-            self.report.problem(f"{self.where}: {self.dead} dead rows, where its record tells of {self.bucket.dead}.")
+            self.report.problem(f"{self.where}: {self.dead} tombstones, but its record says {self.bucket.dead}.")
         if not self.bad and self.bucket.digest not in (None, self.digest % 2**128):
             self.report.problem(f"{self.where}: the digest of its rows is not the one in its record.")

@@ -1,7 +1,8 @@
-"""Reading an LMDB file that something has damaged: every page is looked at with suspicion, and skipped when it is bad.
+"""A tolerant parser for corrupt LMDB files. It validates every page and skips the bad ones.
 
-Data format of engine 0.9, as in liblmdb's mdb.c: 16 bytes of page header, offsets of the nodes, nodes from the end.
-Nothing is believed that does not lie within its page; whether keys and values mean anything, the caller has to see.
+It reads the data format of LMDB 0.9, as in liblmdb's mdb.c: a 16-byte page header, then node offsets, with the nodes
+packed from the end of the page. Anything that points outside its page is rejected. The caller must validate the keys
+and values.
 """
 
 from __future__ import annotations
@@ -18,32 +19,32 @@ DATABASE = struct.Struct("<IHHQQQQQ")  # pad, flags, depth, branch, leaf and ove
 META = struct.Struct("<IIQQ48s48sQQ")  # magic, version, address, map size, two databases, last page, transaction
 MAGIC, VERSION = 0xBEEFC0DE, 1
 BRANCH, LEAF, OVERFLOW, META_PAGE = 1, 2, 4, 8
-BIG, SUBTREE = 1, 2  # flags of a node: its data is on overflow pages; it is the record of a database
+BIG, SUBTREE = 1, 2  # node flags: the data is on overflow pages; the data is a database record
 NO_PAGE = 2**64 - 1
 DEPTH_MAX = 32
 PAGE_SIZES = tuple(1 << n for n in range(9, 17))
 
 
 class Tree(NamedTuple):
-    """One database: where it begins, and how many entries it should have."""
+    """One database: its root page and its expected number of entries."""
 
     root: int
     entries: int
 
 
 class Pages:
-    """A damaged file.  `losses` counts the pages and nodes that were skipped."""
+    """A corrupt LMDB file. `losses` counts the pages and nodes that were skipped."""
 
     def __init__(self, path: Path) -> None:
-        """Raises ValueError when no meta page can be read."""
+        """Map the file. Raises ValueError if neither meta page is readable."""
         with open(path, "rb") as file:
             self._data = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
         self.losses = 0
-        self.both = False  # both meta pages can be read; else the lost one may have been the newer
+        self.both = False  # both meta pages are readable; if not, the lost one may have been the newer
         self._size, self._main = self._newest()
 
     def _newest(self) -> tuple[int, Tree]:
-        """(page size, main database) by the meta page of the later transaction."""
+        """Return the page size and the main database, from the meta page with the later transaction."""
         metas = [(0, size) for size in PAGE_SIZES] + [(size, size) for size in PAGE_SIZES]
         found = [(meta[7], size, meta[5]) for at, size in metas if (meta := self._meta(at, size)) is not None]
         if not found:
@@ -58,11 +59,11 @@ class Pages:
         if len(body) < META.size or not HEADER.unpack(head)[2] & META_PAGE:
             return None
         meta = META.unpack(body)
-        page_size = DATABASE.unpack(meta[4])[0]  # kept where the free list's record has its pad
+        page_size = DATABASE.unpack(meta[4])[0]  # stored in the pad field of the free list's record
         return meta if meta[:2] == (MAGIC, VERSION) and page_size == size else None
 
     def databases(self) -> dict[str, Tree]:
-        """The named databases that can be found."""
+        """Return the named databases that can be found."""
         named: dict[str, Tree] = {}
         for key, value, flags in self._nodes(self._main.root, set(), 0):
             if flags & SUBTREE and len(value) == DATABASE.size:
@@ -70,26 +71,26 @@ class Pages:
         return named
 
     def entries(self, tree: Tree) -> Iterator[tuple[bytes, bytes | None]]:
-        """Pairs that can be read, in the order of pages; None for a value whose own pages are bad."""
+        """Yield the readable pairs in page order. The value is None if its overflow pages are corrupt."""
         for key, value, flags in self._nodes(tree.root, set(), 0):
             yield key, self._overflow(value) if flags & BIG else value
 
     def _nodes(self, page: int, seen: set[int], depth: int) -> Iterator[tuple[bytes, bytes, int]]:
-        """(key, data, flags) of the leaf nodes below a page."""
+        """Yield (key, data, flags) for each leaf node under a page."""
         if page == NO_PAGE:
             return
         start = page * self._size
-        whole = self._data[start : start + self._size]
-        if page in seen or depth > DEPTH_MAX or len(whole) < self._size:
+        content = self._data[start : start + self._size]
+        if page in seen or depth > DEPTH_MAX or len(content) < self._size:
             self.losses += 1
             return
         seen.add(page)
-        number, _, flags, lower, upper = HEADER.unpack_from(whole)
+        number, _, flags, lower, upper = HEADER.unpack_from(content)
         if number != page or flags not in (BRANCH, LEAF) or not HEADER.size <= lower <= upper <= self._size:
             self.losses += 1
             return
         for at in range(HEADER.size, lower - 1, 2):
-            node = self._node(whole, int.from_bytes(whole[at : at + 2], "little"), upper, flags)
+            node = self._node(content, int.from_bytes(content[at : at + 2], "little"), upper, flags)
             if node is None:
                 self.losses += 1
             elif flags == LEAF:
@@ -98,7 +99,7 @@ class Pages:
                 yield from self._nodes(node[0], seen, depth + 1)
 
     def _node(self, page: bytes, at: int, upper: int, kind: int) -> tuple[int, bytes, bytes, int] | None:
-        """(child, key, data, flags) of a node; None when it leaves its page."""
+        """Return a node's (child, key, data, flags), or None if it extends outside its page."""
         if at < upper or at + NODE.size > len(page):
             return None
         low, high, flags, size = NODE.unpack_from(page, at)
@@ -114,7 +115,7 @@ class Pages:
         return 0, page[at + NODE.size : begin], data, flags
 
     def _overflow(self, data: bytes) -> bytes | None:
-        """A value on pages of its own, from (first page, its size)."""
+        """Read a value from overflow pages. `data` holds the first page number and the value's size."""
         page, size = int.from_bytes(data[:8], "little"), int.from_bytes(data[8:], "little")
         start = page * self._size
         head = self._data[start : start + HEADER.size]

@@ -1,10 +1,10 @@
-"""A sound table made of what can be read of a damaged one (accept_damage): no guess, and nothing lost in silence.
+"""Rebuilds a corrupt row table from its readable parts (`accept_damage`), without guessing or silent loss.
 
-Identity, actors and the records of buckets are small; without all of them nothing can be told, and the store is refused
-as before.  Rows carry checksums of their own.  A row that the log or the tree still names is set aside like any other
-that fails its checksum: peers mend it.  When more rows are missing than are named, the bucket has a row set aside
-without a name, and the node starts over with a member's state: what it holds that the member does not is rescued.  A
-store that was never published has nobody to mend it: there what is missing is forgotten, and counted.
+The identity, actors and bucket records are small and essential: unless all of them are readable, the store is refused.
+Rows have their own checksums. A lost row whose key is still in the event log or the tree is quarantined like any row
+that fails its checksum, and peers repair it. If more rows are missing than can be named, the bucket gets a quarantined
+entry without a key. The node then does a full resync, and rows that only it holds go to a rescue file. A store that was
+never published has no peer to repair it, so its missing rows are dropped and counted.
 """
 
 from __future__ import annotations
@@ -46,36 +46,36 @@ from crdtsync.storage.table.lmdb_kv import open_environment
 from crdtsync.storage.wal.mmap_disk import hand_over, sync_directory
 
 log = logging.getLogger("crdtsync.storage")
-HEADS = (b"identity", b"position", b"members")
-WHOLE = (META, ACTORS, BUCKETS)  # databases without which nothing can be told
+REQUIRED_META = (b"identity", b"position", b"members")
+ESSENTIAL = (META, ACTORS, BUCKETS)  # databases that must be fully readable
 ROWS_AT, DEAD_AT, STATE_AT, CLOCK_AT, DAMAGED_AT, SCAN_AT = 1, 2, 4, 5, 8, 9  # fields of a bucket's record
 
 
-# What such a file does to whoever reads it.
-STUMBLES = (ValueError, LookupError, TypeError, struct.error, lmdb.Error, StoreDamaged)
+# The exceptions that parsing a corrupt file can raise.
+PARSE_ERRORS = (ValueError, LookupError, TypeError, struct.error, lmdb.Error, StoreDamaged)
 
 
 class Salvaged(msgspec.Struct):
-    """What became of a damaged table."""
+    """The result of salvaging a table."""
 
-    rows: int = 0  # that were found
-    set_aside: int = 0  # rows missing whose keys are known; peers mend them
-    unknown: int = 0  # rows missing without a key
+    rows: int = 0  # rows recovered
+    quarantined: int = 0  # missing rows whose keys are known; peers repair them
+    unknown: int = 0  # missing rows whose keys are unknown
     forgotten: int = 0  # rows missing from a store that was never published
 
 
 def salvage(table: Path) -> Salvaged:
-    """Put a sound table in the place of a damaged one, which stays beside it as `table.mdb.damaged`.
+    """Replace a corrupt table with a rebuilt one. The original is kept as `table.mdb.damaged`.
 
-    Raises StoreDamaged when too much is gone.
+    Raises StoreDamaged if too much is lost.
     """
     new = table.with_name(table.name + ".new")
     _clear(new)
     try:
-        done = _Salvage(table, new).run()
-    except STUMBLES as error:
+        result = _Salvager(table, new).run()
+    except PARSE_ERRORS as error:
         _clear(new)
-        raise _hopeless(table, str(error)) from error
+        raise _unsalvageable(table, str(error)) from error
     except BaseException:
         _clear(new)
         raise
@@ -87,8 +87,8 @@ def salvage(table: Path) -> Salvaged:
     os.replace(new, table)
     sync_directory(table.parent)
     _clear(new)
-    log.error("%s was damaged and has been salvaged, as accept_damage says: %s", table, done)
-    return done
+    log.error("%s was corrupt and has been salvaged because accept_damage is set: %s", table, result)
+    return result
 
 
 def _clear(new: Path) -> None:
@@ -97,40 +97,40 @@ def _clear(new: Path) -> None:
             path.unlink()
 
 
-def _hopeless(table: Path, why: str) -> StoreDamaged:
-    hint = "Start from a peer or a backup: without its meta entries nothing that is left can be relied on."
+def _unsalvageable(table: Path, why: str) -> StoreDamaged:
+    hint = "Recover from a peer or a backup: without its meta entries, the rest of the table cannot be trusted."
     return StoreDamaged(f"{table} is damaged beyond what can be salvaged: {why}.", hint=hint)
 
 
-class _Salvage:
-    """One run, from the damaged file into a new one."""
+class _Salvager:
+    """One salvage run, which copies from the corrupt file into a new one."""
 
     def __init__(self, table: Path, new: Path) -> None:
         self.table, self.new, self.pages = table, new, Pages(table)
         self.trees = self.pages.databases()
-        self.done = Salvaged()
+        self.result = Salvaged()
         self.found: Counter[int] = Counter()  # rows by bucket
         self.dead: Counter[int] = Counter()
-        self.lost: dict[int, dict[bytes, bytes]] = {}  # bucket -> physical key -> row key of rows that are named
+        self.lost: dict[int, dict[bytes, bytes]] = {}  # lost rows with known keys: bucket -> physical key -> row key
 
     def run(self) -> Salvaged:
-        whole = {name: list(self._pairs(name)) for name in WHOLE}
+        essential = {name: list(self._pairs(name)) for name in ESSENTIAL}
         if self.pages.losses:
             raise ValueError("pages of its meta entries, actors or buckets are lost")
-        heads = {key: decode_meta(key, value, key.decode()) for key, value in whole[META] if key in HEADS}
-        records = {number_of(key): decode_meta(key, value, "record of a bucket") for key, value in whole[BUCKETS]}
-        if set(heads) != set(HEADS):
-            raise ValueError("its meta entries are not all there")
-        self._check_actors([number_of(key) for key, _ in whole[ACTORS]], records)
-        for key, value in whole[ACTORS]:
+        heads = {key: decode_meta(key, value, key.decode()) for key, value in essential[META] if key in REQUIRED_META}
+        records = {number_of(key): decode_meta(key, value, "record of a bucket") for key, value in essential[BUCKETS]}
+        if set(heads) != set(REQUIRED_META):
+            raise ValueError("some of its meta entries are missing")
+        self._check_actors([number_of(key) for key, _ in essential[ACTORS]], records)
+        for key, value in essential[ACTORS]:
             decode_meta(key, value, "actor")
         size = max(4 * self.table.stat().st_size, 1 << 26)
         with contextlib.closing(open_environment(str(self.new), size)) as env:
-            self._fill(env, whole, records, published=bool(heads[b"identity"][2]))
-        return self.done
+            self._fill(env, essential, records, published=bool(heads[b"identity"][2]))
+        return self.result
 
     def _pairs(self, name: str) -> Iterator[tuple[bytes, bytes]]:
-        """Entries of a database that can be read whole."""
+        """Yield the fully readable entries of a database."""
         if name in self.trees:
             yield from ((key, value) for key, value in self.pages.entries(self.trees[name]) if value is not None)
 
@@ -142,21 +142,21 @@ class _Salvage:
             if not known.issuperset(record[CLOCK_AT][::2]):
                 raise ValueError("a clock names an actor that is missing")
 
-    def _fill(self, env: Any, whole: dict[str, Pairs], records: dict[int, Any], published: bool) -> None:
-        names = {*self.trees, *WHOLE, ROWS, LOG, DEAD}
+    def _fill(self, env: Any, essential: dict[str, Pairs], records: dict[int, Any], published: bool) -> None:
+        names = {*self.trees, *ESSENTIAL, ROWS, LOG, DEAD}
         handles = {name: env.open_db(name.encode()) for name in sorted(names)}
         with env.begin(write=True) as txn:
-            for name in names - {ROWS, LOG, DEAD, BUCKETS}:  # requests, and what a later version may have added
-                _put(txn, handles[name], whole[name] if name in WHOLE else list(self._pairs(name)))
-            self._rows(txn, handles, set(records))
-            self._log(txn, handles, published)
+            for name in names - {ROWS, LOG, DEAD, BUCKETS}:  # idempotency keys, and any that a later version adds
+                _put(txn, handles[name], essential[name] if name in ESSENTIAL else list(self._pairs(name)))
+            self._copy_rows(txn, handles, set(records))
+            self._copy_log(txn, handles, published)
             for number, record in records.items():
-                self._settle(record, number, published)
+                self._update_record(record, number, published)
                 key = NUMBER.pack(number)
                 _put(txn, handles[BUCKETS], [(key, encode_meta(key, record))])
 
-    def _rows(self, txn: Any, handles: dict[str, Any], buckets: set[int]) -> None:
-        """All rows that can be read, and what follows from them: log entries, marks of dead ones."""
+    def _copy_rows(self, txn: Any, handles: dict[str, Any], buckets: set[int]) -> None:
+        """Copy all readable rows, and rebuild their event log and tombstone index entries."""
         if ROWS not in self.trees:
             return
         for key, value in self.pages.entries(self.trees[ROWS]):
@@ -164,16 +164,16 @@ class _Salvage:
             if number not in buckets:
                 self.pages.losses += 1
             elif value is None:
-                self._name_lost(number, key, b"")
+                self._record_lost(number, key, b"")
             else:
-                self._row(txn, handles, number, key, value)
+                self._copy_row(txn, handles, number, key, value)
 
-    def _row(self, txn: Any, handles: dict[str, Any], number: int, key: bytes, value: bytes) -> None:
+    def _copy_row(self, txn: Any, handles: dict[str, Any], number: int, key: bytes, value: bytes) -> None:
         self.found[number] += 1
-        self.done.rows += 1
+        self.result.rows += 1
         _put(txn, handles[ROWS], [(key, value)])
         row = decode_row(key, value)
-        if row is not None:  # else whoever reads it sets it aside
+        if row is not None:  # a corrupt row is quarantined when it is first read
             for dot in row_log_dots(row[1]):
                 at = LOG_KEY.pack(number, *dot)
                 _put(txn, handles[LOG], [(at, encode_log(at, key))])
@@ -181,43 +181,43 @@ class _Salvage:
                 self.dead[number] += 1
                 _put(txn, handles[DEAD], [(key, b"")])
 
-    def _log(self, txn: Any, handles: dict[str, Any], published: bool) -> None:
-        """Entries that lead to rows which fail their checksum, or are gone: these are named by them."""
+    def _copy_log(self, txn: Any, handles: dict[str, Any], published: bool) -> None:
+        """Copy the event log entries of corrupt and missing rows, since they identify those rows."""
         for at, value in self._pairs(LOG):
             key = decode_log(at, value)
             if key is None:
                 continue
             if txn.get(key, db=handles[ROWS]) is None:
-                self._name_lost(NUMBER.unpack_from(key)[0], key, b"")
+                self._record_lost(NUMBER.unpack_from(key)[0], key, b"")
                 if not published:
                     continue
             if txn.get(at, db=handles[LOG]) is None:
                 _put(txn, handles[LOG], [(at, value)])
 
-    def _name_lost(self, number: int, key: bytes, value: bytes) -> None:
+    def _record_lost(self, number: int, key: bytes, value: bytes) -> None:
         self.lost.setdefault(number, {})[key] = rowkey_of(key, value) or b""
 
-    def _settle(self, record: list[Any], number: int, published: bool) -> None:
-        """What the record of a bucket has to say now."""
+    def _update_record(self, record: list[Any], number: int, published: bool) -> None:
+        """Update a bucket's record to match what was recovered."""
         lost, expected = self.lost.get(number, {}), record[ROWS_AT]
         missing = expected - self.found[number]
         if not missing and not lost and self.pages.both:
             record[DEAD_AT] = self.dead[number]
             return
-        if record[STATE_AT] == HIDDEN:  # the scan comes again
+        if record[STATE_AT] == HIDDEN:  # the snapshot transfer will be repeated
             record[STATE_AT], record[SCAN_AT] = DROPPED, None
         elif record[STATE_AT] != DROPPED and published:
-            self._set_aside(record, number, lost, missing)
+            self._quarantine(record, number, lost, missing)
         elif record[STATE_AT] != DROPPED:
-            self.done.forgotten += missing
+            self.result.forgotten += missing
         record[0], record[DEAD_AT] = None, self.dead[number]
         record[ROWS_AT] = self.found[number] + (len(lost) if published else 0)
 
-    def _set_aside(self, record: list[Any], number: int, lost: dict[bytes, bytes], missing: int) -> None:
+    def _quarantine(self, record: list[Any], number: int, lost: dict[bytes, bytes], missing: int) -> None:
         damaged = dict(zip(record[DAMAGED_AT][::2], record[DAMAGED_AT][1::2], strict=True)) | lost
-        self.done.set_aside += len(lost)
+        self.result.quarantined += len(lost)
         if missing != len(lost) or not self.pages.both:
-            self.done.unknown += max(missing - len(lost), 1)
+            self.result.unknown += max(missing - len(lost), 1)
             damaged[NUMBER.pack(number)] = b""
         record[DAMAGED_AT] = [item for pair in damaged.items() for item in pair]
 

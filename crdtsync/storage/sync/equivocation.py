@@ -1,7 +1,7 @@
-"""Two images of one row that cannot both have come from correct nodes, told by what one actor says twice.
+"""Detects equivocation: two versions of a row that cannot both have come from correct nodes.
 
-An actor writes one thing under one dot, its stamps on one register ascend, and the sums of its cell only grow.  A peer
-that says otherwise has damaged memory, or lies; joining its row would leave replicas with different bytes for ever.
+A correct actor writes one value per dot, its timestamps on a register increase, and the sums in its counter cell only
+grow. A peer that violates this has corrupt memory or is lying. Merging its row would make replicas diverge permanently.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from crdtsync.kernels import (
 
 
 def contradiction(mine: bytes, theirs: bytes) -> str:
-    """What is wrong between two images of one row, local indexes in both; "" when they go together."""
+    """Describe how two encodings of a row contradict each other, or return "". Both use local actor indexes."""
     return _CHECKS[row_kind(mine)](mine, theirs)
 
 

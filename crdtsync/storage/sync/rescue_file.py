@@ -1,4 +1,4 @@
-"""Rescue files: what a replica held that the cluster did not, kept when the replica started over."""
+"""Rescue files: the rows that a replica had and the cluster lacked, saved before a full resync discards them."""
 
 from __future__ import annotations
 
@@ -16,42 +16,42 @@ from crdtsync.storage.sync.validate import Staged, check_part
 from crdtsync.storage.table.encoding import flat, pack, unflat
 
 MAGIC = b"CRDTRSC1"
-MARK = b"\x01rescue\x01"  # what the keys of marks begin with: nothing ever lives under them
+MARK = b"\x01rescue\x01"  # key prefix of replay marks; no live row ever has it
 
 
 class Rescue(NamedTuple):
-    """Content of a rescue file."""
+    """The content of a rescue file."""
 
     bucket: str
     node: str
-    covered: Clock  # {actor id: seq}: what the member held whose state was taken
+    covered: Clock  # {actor id: seq} of the member whose state replaced the bucket
     parts: list[PackedRows]
 
 
 def rescue_name(start: int, bucket: int) -> str:
-    """File name: ordered by start."""
+    """Return the name of a rescue file. Names sort by incarnation."""
     return f"rescue-{start:016x}-{bucket:08x}"
 
 
 def mark_of(file: str, part: PackedRows) -> str:
-    """Key of the mark that a replay leaves with a part of a file: a register, deleted as soon as it is written."""
+    """Return the key that marks a chunk as replayed. The replay writes a register there and deletes it at once."""
     return f"{MARK.decode()}{file}:{zlib.crc32(part.keys + part.images):08x}"
 
 
 def is_mark(rowkey: bytes, files: list[str]) -> bool:
-    """Whether a row is the mark of a part of one of these files."""
+    """Return whether a row is the replay mark of a chunk of one of `files`."""
     return any(rowkey.startswith(MARK + f"{file}:".encode()) for file in files)
 
 
 def encode_rescue(bucket: str, node: str, covered: Clock, parts: list[PackedRows]) -> bytes:
-    """The bytes of a rescue file."""
+    """Encode a rescue file."""
     columns = [[list(part.actors), part.count, part.keys, part.images] for part in parts]
     body = pack([bucket, node, flat(covered), columns])
     return MAGIC + zlib.crc32(body).to_bytes(4, "little") + body
 
 
 def decode_rescue(data: bytes) -> Rescue:
-    """The content back; its rows are to be checked like those of a stranger.  Raises StoreDamaged."""
+    """Decode a rescue file. The caller must validate its rows as untrusted input. Raises StoreDamaged."""
     body = data[12:]
     if data[:8] != MAGIC or data[8:12] != zlib.crc32(body).to_bytes(4, "little"):
         raise StoreDamaged("A rescue file fails its checksum.")
@@ -67,10 +67,10 @@ _content = msgspec.msgpack.Decoder(tuple[str, str, list[int], list[_Columns]]).d
 
 
 def one_value_each(content: Rescue, config: Config) -> Rescue:
-    """The same with one rescued value in each row of an MV register; further ones follow in parts of their own.
+    """Split the chunks so that each MV register row has one rescued value. Further values go to extra chunks.
 
-    A part is replayed as one batch, a batch has one actor, and an actor has one value in a register.  Parts without
-    such rows stay byte for byte.  Raises BadTransfer.
+    A chunk is replayed as one batch, a batch has one actor, and an actor can have only one value in a register. Chunks
+    that need no splitting stay byte for byte the same. Raises BadTransfer.
     """
     done: list[PackedRows] = []
     parts = content.parts
@@ -82,7 +82,7 @@ def one_value_each(content: Rescue, config: Config) -> Rescue:
 
 
 def _split(staged: Staged, covered: Clock) -> tuple[PackedRows, PackedRows]:
-    """A part with the first rescued value of each register, and one with the others."""
+    """Split a chunk into one with the first rescued value of each register and one with the remaining values."""
     known = {at: covered.get(actor, 0) for at, actor in enumerate(staged.actors)}
     firsts: list[Row] = []
     others: list[Row] = []
@@ -98,17 +98,17 @@ def _split(staged: Staged, covered: Clock) -> tuple[PackedRows, PackedRows]:
 
 
 def _rescued(image: bytes, known: Clock) -> list[tuple[int, int]]:
-    """Dots of an MV register's values that the cluster did not have."""
+    """Return the dots of an MV register's values that the cluster did not have."""
     return [dot for dot in row_live_dots(image) if dot[1] > known[dot[0]]] if row_kind(image) == VALUES else []
 
 
 def _beyond(image: bytes, clock: Clock) -> bytes:
-    """A register's row with those of its values that `clock` does not cover; there is one."""
+    """Return a register row with only the values that `clock` does not cover. There must be at least one."""
     left = row_join(None, image, clock, [])
     assert left is not None
     return left
 
 
 def _packed(actors: tuple[int, ...], rows: list[Row]) -> PackedRows:
-    """Rows whose actors are positions in `actors`."""
+    """Pack rows whose actor indexes are positions in `actors`."""
     return PackedRows(actors, len(rows), *rows_pack(rows, {at: at for at in range(len(actors))}))

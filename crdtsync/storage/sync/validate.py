@@ -1,4 +1,4 @@
-"""A part taken in: decoded and checked byte by byte before anything is joined."""
+"""Decodes and validates an incoming chunk of rows, byte by byte, before any of it is merged."""
 
 from __future__ import annotations
 
@@ -30,54 +30,54 @@ from crdtsync.rows.keys import Parsed, is_extension, parse
 from crdtsync.rows.packed import NO_ROWS, PackedRows, Row
 
 NO_BOUND = 2**64 - 1
-WRAPPER_BYTES_MAX = 2048  # that an extension type may store beside a value, in a list around it: a rank, say
-Columns = tuple[list[bytes], list[bytes]]  # row keys, and their images
+WRAPPER_BYTES_MAX = 2048  # extra bytes that an extension type may store in a list around a value, such as a rank
+Columns = tuple[list[bytes], list[bytes]]  # row keys and encoded rows
 
 
 class Staged(NamedTuple):
-    """A part whose every byte has been checked."""
+    """A fully validated chunk."""
 
     part: PackedRows
-    last: list[int]  # of each actor in its table, the last event that a row names; 0: none
-    first: bytes  # key of the first row, without the actor of a cell
-    final: bytes  # of the last one, likewise
-    ascending: bool  # whether the keys ascend, which is seen to bring no row twice
+    last: list[int]  # for each actor in the chunk's table, the highest seq in any row; 0 if none
+    first: bytes  # key of the first row, without the actor suffix of a counter cell
+    final: bytes  # key of the last row, likewise
+    ascending: bool  # whether the keys strictly ascend, which proves that there are no duplicates
 
     @property
     def actors(self) -> tuple[int, ...]:
-        """The part's actor table."""
+        """The chunk's actor table."""
         return self.part.actors
 
     @property
     def rows(self) -> list[Row]:
-        """The rows, with actors as positions in the table; decoded anew by every call."""
+        """The rows, with actors as positions in the chunk's table. Decoded on every access."""
         return rows_unpack(self.part.count, self.part.keys, self.part.images, len(self.part.actors))
 
     def beyond(self, clock: Clock, bound: int = 0) -> int:
-        """Position of the first row with an event beyond `clock` ({actor id: seq}), or -1.
+        """Return the index of the first row with an event beyond `clock` ({actor id: seq}), or -1.
 
-        `bound` is what actors count with that the clock does not name.
+        `bound` is the seq assumed for actors that are not in `clock`.
         """
         if all(seq <= clock.get(actor, bound) for actor, seq in zip(self.actors, self.last, strict=True)):
             return -1
         return rows_beyond(self.rows, {at: clock.get(actor, bound) for at, actor in enumerate(self.actors)})
 
     def most(self, clock: Clock) -> Clock:
-        """Events of the rows beyond `clock` ({actor id: seq}): the last of each actor."""
+        """Return each actor's highest event in the rows, if it is beyond `clock` ({actor id: seq})."""
         return {actor: seq for actor, seq in zip(self.actors, self.last, strict=True) if seq > clock.get(actor, 0)}
 
     def columns(self, index: Mapping[int, int]) -> Columns:
-        """Keys and images, with local actor indexes."""
+        """Return the keys and the encoded rows, with local actor indexes."""
         part = self.part
         return part_rows(part.count, part.keys, part.images, [index.get(actor, 0) for actor in part.actors])
 
     def local(self, index: Mapping[int, int]) -> list[Row]:
-        """The rows with local actor indexes."""
+        """Return the rows with local actor indexes."""
         return list(zip(*self.columns(index), strict=True))
 
 
 def columns_of(rows: Sequence[Row]) -> Columns:
-    """Rows as columns."""
+    """Split rows into a key column and a column of encoded rows."""
     return [key for key, _ in rows], [image for _, image in rows]
 
 
@@ -85,34 +85,34 @@ NOTHING = Staged(NO_ROWS, [], b"", b"", ascending=True)
 
 
 def check_part(part: PackedRows, config: Config) -> Staged:
-    """Check every byte of a part.  Raises BadTransfer."""
+    """Validate every byte of a chunk. Raises BadTransfer."""
     check_table(part.actors, config.actors_per_part_max)
     bounds = config.cluster
     try:
-        last, unclear, first, final, ascending = part_check(
+        last, needs_check, first, final, ascending = part_check(
             part.count, part.keys, part.images, len(part.actors),
             STAMP_LAST, bounds.depth_max, bounds.value_bytes_max,
         )  # fmt: skip
         staged = Staged(part, last, first, final, ascending)
-        if unclear:
+        if needs_check:
             rows = staged.rows
-            for number in unclear:
+            for number in needs_check:
                 check_row(*rows[number], config)
         if not ascending and len(set(keys_unpack(part.count, part.keys, len(part.actors)))) != part.count:
-            raise ValueError("a row comes twice")
+            raise ValueError("a row appears twice")
     except (ValueError, OverflowError) as error:
-        raise BadTransfer(f"A part does not check out: {error}.") from error
+        raise BadTransfer(f"A chunk is invalid: {error}.") from error
     return staged
 
 
 def check_events(part: PackedRows) -> None:
-    """Refuse a checked part in which one event has changed two rows: the log names only one.  Raises BadTransfer."""
+    """Raise BadTransfer if two rows of a validated chunk share an event. The event log can refer to only one."""
     if not part_distinct(part.count, part.images):
-        raise BadTransfer("Two rows of a part are under one event.")
+        raise BadTransfer("Two rows of a chunk share one event.")
 
 
 def check_apart(staged: Sequence[Staged]) -> None:
-    """Refuse a transfer in which a row comes twice.  Raises BadTransfer."""
+    """Raise BadTransfer if a row appears twice in the chunks of a delta."""
     parts = [part for part in staged if part.part.count]
     if len(parts) < 2 or (
         all(part.ascending for part in parts) and all(one.final < other.first for one, other in pairwise(parts))
@@ -123,34 +123,34 @@ def check_apart(staged: Sequence[Staged]) -> None:
     for part in parts:
         seen.update(part.columns(index)[0])
     if len(seen) != sum(part.part.count for part in parts):
-        raise BadTransfer("A row comes twice in one transfer.")
+        raise BadTransfer("A row appears twice in one delta.")
 
 
 def check_table(actors: Sequence[int], most: int) -> None:
-    """Refuse an actor table that is not ascending, or names no actor.  Raises BadTransfer."""
+    """Raise BadTransfer if an actor table is too long, is not ascending, or has an invalid id."""
     if len(actors) > most:
-        raise BadTransfer(f"A part names {len(actors)} actors; {most} is the bound.")
+        raise BadTransfer(f"A chunk names {len(actors)} actors; the limit is {most}.")
     before = 0
     for actor in actors:
         if not before < actor < 2**64:
-            raise BadTransfer("A part's actor table is not ascending, or names an impossible actor.")
+            raise BadTransfer("A chunk's actor table is not ascending, or names an impossible actor.")
         before = actor
 
 
 def check_clock(clock: Clock, what: str) -> None:
-    """Refuse a clock with impossible entries.  Raises BadTransfer."""
+    """Raise BadTransfer if a version vector has an entry out of range."""
     for actor, seq in clock.items():
         if not 0 < actor < 2**64 or not 0 < seq < 2**64:
-            raise BadTransfer(f"The {what} names event {seq} of actor {actor}, which cannot be.")
+            raise BadTransfer(f"The {what} names event {seq} of actor {actor}, which is out of range.")
 
 
 def check_row(key: bytes, image: bytes, config: Config) -> None:
-    """What `part_check` leaves open: values are canonical, sums go up, all is within its bounds.  ValueError."""
+    """Check what `part_check` cannot: canonical values, G-counters that only grow, and limits. Raises ValueError."""
     kind, bounds, place = image[0], config.cluster, parse(key)
     payloads: list[bytes] = []
     if kind == LATEST:
         stamp, _, _, payload, _ = row_latest(image)
-        if stamp > STAMP_LAST:  # nobody could write after it
+        if stamp > STAMP_LAST:  # no later write could ever win
             raise ValueError(f"stamp {stamp} is beyond {STAMP_LAST}")
         payloads = [] if payload is None else [payload]
     elif kind == VALUES:
@@ -172,7 +172,7 @@ def check_row(key: bytes, image: bytes, config: Config) -> None:
 
 
 def _check_extension(place: Parsed, payloads: list[Any]) -> None:
-    """A row of an extension type has a known type, and the shape that this type expects."""
+    """Check that a row of an extension type has a known type and the shape that the type expects."""
     info = TYPES.get(place.code)
     if info is None or info.system != (not place.name):
         raise ValueError(f"row key has unknown type {place.code[0]}")

@@ -15,7 +15,7 @@ TableError = lmdb.Error  # what a cursor may raise
 
 
 def open_cursor(snapshot: Snapshot) -> Any:
-    """A cursor with the methods of `RangeCursor`: LMDB's own where there is one, which needs no Python frame."""
+    """Return a cursor with the methods of `RangeCursor`. Prefers LMDB's own, which needs no Python frame."""
     cursor = getattr(snapshot.finder(ROWS), "__self__", None)
     return cursor if isinstance(cursor, lmdb.Cursor) else RangeCursor(snapshot)
 
@@ -29,16 +29,16 @@ class RangeCursor:
         self._rest: Iterator[tuple[bytes, bytes]] = iter(())
 
     def set_range(self, start: bytes) -> bool:
-        """Move to the first key that is not less than `start`; whether there is one."""
+        """Move to the first key that is not less than `start`, and return whether there is one."""
         self._rest = self._snapshot.range(ROWS, start)
         pair = next(self._rest, None)
         self._first = [] if pair is None else [pair]
         return pair is not None
 
     def key(self) -> bytes:
-        """The key that `set_range` has found."""
+        """Return the key that `set_range` found."""
         return self._first[0][0]
 
     def iternext(self) -> Iterator[tuple[bytes, bytes]]:
-        """The pairs from there on."""
+        """Return an iterator over the pairs from that key on."""
         return chain(self._first, self._rest)

@@ -1,4 +1,4 @@
-"""The row table's bytes: keys and checked values of every database, and reading them back.  docs/reference/store-format.md, "Row table"."""
+"""The encoding of the row table's keys and checksummed values. See "Row table" in docs/reference/store-format.md."""
 
 from __future__ import annotations
 
@@ -20,34 +20,35 @@ from crdtsync.storage.table.kv import BYTES_AT_ONCE, Snapshot
 
 META, ACTORS, BUCKETS, ROWS, LOG, DEAD = "meta", "actors", "buckets", "rows", "log", "dead"
 DELETIONS = "deletions"
-# Versions before format 1.5 read OLD_REQUESTS before the journal that makes them refuse, and would fail on a result.
+# Versions before format 1.5 read OLD_REQUESTS before they reach the WAL version check, and would fail on an entry that
+# has a result. Hence the new database name.
 REQUESTS, OLD_REQUESTS = "answers", "requests"
-KEY_MAX = 511  # of LMDB
-AT_ONCE = 500  # rows or log entries decoded by one call
-LOOKED_UP = 32  # rows looked up at once by their keys: how large they are, nobody knows before
+KEY_MAX = 511  # LMDB's limit
+DECODE_BATCH = 500  # rows or log entries decoded by one call
+LOOKED_UP = 32  # rows per batched lookup; small, because their size is not known in advance
 PREFIX = 4  # bytes of the bucket number that every key starts with
 DIGEST = 16
 STEM = KEY_MAX - PREFIX - DIGEST  # bytes that a long row key keeps before its digest: 491
-assert PLAIN_MAX == KEY_MAX - PREFIX - 1  # a full-length key always holds a digest, so no plain key can pose as one
+assert PLAIN_MAX == KEY_MAX - PREFIX - 1  # a full-length key always ends in a digest, so no short key can collide
 
 pack = msgspec.msgpack.Encoder().encode
 unpack = msgspec.msgpack.Decoder().decode
 
 
 def prefix(bucket: int) -> bytes:
-    """What all keys of a bucket start with."""
+    """Return the prefix of all table keys of a bucket."""
     return NUMBER.pack(bucket)
 
 
 def physical(bucket: int, rowkey: bytes) -> bytes:
-    """The key of a row in the table; a row key that would pass 511 bytes is cut, with a digest of the whole behind."""
+    """Return a row's key in the table. A key that would be too long is truncated and followed by its digest."""
     if len(rowkey) <= PLAIN_MAX:
         return NUMBER.pack(bucket) + rowkey
     return NUMBER.pack(bucket) + rowkey[:STEM] + blake2b(rowkey, digest_size=DIGEST).digest()
 
 
 def decode_row(key: bytes, value: bytes) -> Row | None:
-    """(row key, image), or None when the checksum fails."""
+    """Return (row key, encoded row), or None if the checksum fails."""
     if len(value) < 6 or LENGTH.unpack_from(value)[0] != zlib.crc32(memoryview(value)[4:], zlib.crc32(key)):
         return None
     if value[4] == 0:
@@ -57,7 +58,7 @@ def decode_row(key: bytes, value: bytes) -> Row | None:
 
 
 def rowkey_of(key: bytes, value: bytes) -> bytes | None:
-    """The row key of a row that fails its checksum, as far as it can be told; None when it is lost, too."""
+    """Return the probable row key of a row that fails its checksum, or None if the key is lost too."""
     if len(key) < KEY_MAX:
         return key[PREFIX:]
     rowkey = value[9 : 9 + LENGTH.unpack_from(value, 5)[0]] if len(value) > 9 else b""
@@ -65,20 +66,20 @@ def rowkey_of(key: bytes, value: bytes) -> bytes | None:
 
 
 def decode_log(key: bytes, value: bytes) -> bytes | None:
-    """The physical key of the row that a log entry leads to, or None when the checksum fails."""
+    """Return the physical key that an event log entry refers to, or None if the checksum fails."""
     row = key[:PREFIX] + value[4:]
     return row if value[:4] == LENGTH.pack(zlib.crc32(row, zlib.crc32(key))) else None
 
 
 def displaced(snapshot: Snapshot, bucket: int, value: bytes) -> bytes | None:
-    """The row key of a sound value that stands under a damaged key, and not under its own; else None.
+    """If an intact value is stored under a corrupt key and is missing under its own, return its row key.
 
-    Its events lead to it through the log, and its checksum, which covers the key, proves it.
+    The value's events lead to its original key through the event log. The checksum, which covers the key, confirms it.
     """
     try:
         dots = row_log_dots(value[5:] if value[4:5] == b"\0" else value[9 + LENGTH.unpack_from(value, 5)[0] :])
         entries = [LOG_KEY.pack(bucket, actor, seq) for actor, seq in dots]
-    except (ValueError, struct.error):  # the damage is in the value
+    except (ValueError, struct.error):  # the value itself is corrupt
         return None
     for at in entries:
         key = decode_log(at, snapshot.get(LOG, at) or b"")
@@ -88,18 +89,18 @@ def displaced(snapshot: Snapshot, bucket: int, value: bytes) -> bytes | None:
 
 
 def number_of(key: bytes) -> int:
-    """The number under which an actor, a bucket or a request is kept; whether it is right, the checksum tells."""
+    """Decode the key of an actor, bucket or request. Only the value's checksum shows whether the key is intact."""
     return int.from_bytes(key, "big")
 
 
 def encode_meta(key: bytes, value: Any) -> bytes:
-    """A checked MessagePack value."""
+    """Encode a value as checksummed MessagePack."""
     body = pack(value)
     return LENGTH.pack(zlib.crc32(body, zlib.crc32(key))) + body
 
 
 def decode_meta(key: bytes, value: bytes, what: str) -> Any:
-    """The value back.  Raises StoreDamaged that names `what`."""
+    """Decode the output of `encode_meta`. Raises StoreDamaged, naming `what`."""
     if len(value) < 5 or LENGTH.unpack_from(value)[0] != zlib.crc32(memoryview(value)[4:], zlib.crc32(key)):
         raise StoreDamaged(f"The row table's {what} fails its checksum.")
     try:
@@ -109,20 +110,20 @@ def decode_meta(key: bytes, value: bytes, what: str) -> Any:
 
 
 def flat(clock: dict[int, int]) -> list[int]:
-    """A clock as one list: actor, seq, actor, seq, ..."""
+    """Flatten a version vector to a list: actor, seq, actor, seq, ..."""
     return [number for entry in clock.items() for number in entry]
 
 
 def unflat(numbers: list[int]) -> dict[int, int]:
-    """The clock back."""
+    """Decode the output of `flat`."""
     return dict(zip(numbers[::2], numbers[1::2], strict=True))
 
 
-Damage = Callable[[bytes, bytes], None]  # physical key, value: told of a row that fails its checksum
+Damage = Callable[[bytes, bytes], None]  # called with the physical key and value of a row that fails its checksum
 
 
 def read_row(snapshot: Snapshot, bucket: int, rowkey: bytes, damage: Damage) -> bytes | None:
-    """Image of a row, or None; a damaged one is reported, and told as None."""
+    """Return the encoded row, or None. A corrupt row is reported to `damage` and returned as None."""
     key = physical(bucket, rowkey)
     value = snapshot.get(ROWS, key)
     if value is None:
@@ -130,7 +131,7 @@ def read_row(snapshot: Snapshot, bucket: int, rowkey: bytes, damage: Damage) -> 
     image = row_read(bucket, rowkey, value)
     if image is not None:
         return image
-    row = decode_row(key, value)  # a long key, or damage
+    row = decode_row(key, value)  # a long key, or corruption
     if row is None or row[0] != rowkey:
         damage(key, value)
         return None
@@ -138,7 +139,7 @@ def read_row(snapshot: Snapshot, bucket: int, rowkey: bytes, damage: Damage) -> 
 
 
 def read_many(snapshot: Snapshot, bucket: int, rowkeys: list[bytes], damage: Damage) -> list[Row]:
-    """Those rows that there are, in no order; damaged ones are reported and left out."""
+    """Return the rows that exist, in no particular order. Corrupt rows are reported to `damage` and omitted."""
     head = NUMBER.pack(bucket)
     plain = sorted([head + key for key in rowkeys if len(key) < STEM])
     pairs = snapshot.get_many(ROWS, plain)
@@ -154,10 +155,10 @@ def read_many(snapshot: Snapshot, bucket: int, rowkeys: list[bytes], damage: Dam
 
 
 def seeker(snapshot: Snapshot, database: str) -> Callable[[bytes], Iterator[tuple[bytes, bytes]]]:
-    """A function that returns a database's pairs from a key on.  Each call ends the iterator of the last one.
+    """Return a function that iterates over a database's pairs from a key on. Each call ends the previous iterator.
 
-    On LMDB it reuses the cursor behind `finder`, because a new range for each record would take as long as reading its
-    rows.  Corrupt pages then raise lmdb.Error.
+    On LMDB it reuses the cursor behind `finder`, because opening a range for each record would take as long as reading
+    its rows. Corrupt pages then raise lmdb.Error.
     """
     cursor = getattr(snapshot.finder(database), "__self__", None)
     if not isinstance(cursor, lmdb.Cursor):
@@ -166,18 +167,18 @@ def seeker(snapshot: Snapshot, database: str) -> Callable[[bytes], Iterator[tupl
 
 
 def read_rows(
-    snapshot: Snapshot, bucket: int, start: bytes, stop: bytes | None, damage: Damage, wanted: int = AT_ONCE
+    snapshot: Snapshot, bucket: int, start: bytes, stop: bytes | None, damage: Damage, wanted: int = DECODE_BATCH
 ) -> Iterator[Row]:
-    """Rows with start <= row key < stop in the order of row keys; damaged ones are reported and left out.
+    """Yield the rows with start <= row key < stop in key order. Corrupt rows are reported to `damage` and omitted.
 
-    Keys up to 490 bytes come in order by themselves.  Longer ones are read in groups that share their first 491 bytes,
-    and are brought into order here.  Who has not `wanted` as many does not pay for a whole slice.
+    Keys of up to 490 bytes are already in order in the table. Longer ones are read in groups that share their first 491
+    bytes, and sorted here. `wanted` limits the read-ahead for callers that need only a few rows.
     """
     head = NUMBER.pack(bucket)
     first = head + start[:STEM]
     last = NUMBER.pack(bucket + 1) if stop is None else head + stop if len(stop) < STEM else after(head + stop[:STEM])
     pairs = snapshot.range(ROWS, first, last)
-    while some := pairs_take(pairs, min(wanted, AT_ONCE), BYTES_AT_ONCE)[0]:
+    while some := pairs_take(pairs, min(wanted, DECODE_BATCH), BYTES_AT_ONCE)[0]:
         rows: list[Row] = []
         done = table_read(some, PREFIX + STEM, rows)
         yield from rows
@@ -189,7 +190,7 @@ def read_rows(
 
 
 def _read_long(pairs: Iterator[tuple[bytes, bytes]], start: bytes, stop: bytes | None, damage: Damage) -> Iterator[Row]:
-    """As `read_rows`, from the first long key on."""
+    """Continue `read_rows` from the first long key."""
     for long, group in groupby(pairs, key=_stem):
         decoded = _decoded(group, damage)
         for row in decoded if long is None else sorted(decoded):
@@ -211,6 +212,6 @@ def _decoded(pairs: Iterable[tuple[bytes, bytes]], damage: Damage) -> Iterator[R
 
 
 def after(key: bytes) -> bytes | None:
-    """The least key above all that start with `key`; None when there is none."""
+    """Return the least key greater than all keys that start with `key`, or None if there is none."""
     stem = key.rstrip(b"\xff")
     return stem[:-1] + bytes((stem[-1] + 1,)) if stem else None

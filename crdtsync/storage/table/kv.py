@@ -1,7 +1,7 @@
-"""The ordered-map seam: what the row table asks of LMDB, and a map that is only memory.
+"""The ordered key-value interface that the row table needs from LMDB, and an in-memory implementation.
 
-A map holds several named databases of ordered byte keys.  It is read through snapshots and changed by whole commits,
-nothing in between; a simulated map only has to keep these two promises.
+A map holds several named databases of ordered byte keys. It is read only through snapshots and changed only by atomic
+commits, so a simulated map has to provide just those two guarantees.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from typing import Protocol
 from crdtsync.kernels import Entries
 
 Pairs = list[tuple[bytes, bytes]]
-BLOCK = 32  # keys that MemoryMap keeps in a block, up to twice as many
-BYTES_AT_ONCE = 4 << 20  # of rows that are read at once, but for the last one, however few they are
+BLOCK = 32  # keys per block of a MemoryMap; a block splits at twice this size
+BYTES_AT_ONCE = 4 << 20  # a batched read stops after the row that reaches this many bytes
 
 
 class Changes:
-    """One commit: per database keys to delete, which go first, and pairs to put, in any order; no key is put twice."""
+    """One commit: per database, keys to delete (applied first) and pairs to put, unordered. No key is put twice."""
 
     __slots__ = ("deletes", "puts")
 
@@ -29,31 +29,31 @@ class Changes:
         self.puts: defaultdict[str, Entries] = defaultdict(Entries)
 
     def put(self, database: str, pairs: Pairs) -> None:
-        """Add pairs."""
+        """Add pairs to put."""
         self.puts[database].add(pairs)
 
     def delete(self, database: str, keys: list[bytes]) -> None:
-        """Add keys to delete; absent ones are fine."""
+        """Add keys to delete. They need not exist."""
         self.deletes[database].add_keys(keys)
 
     def entries(self) -> int:
-        """How many there are."""
+        """Return the total number of puts and deletes."""
         return sum(map(len, self.puts.values())) + sum(map(len, self.deletes.values()))
 
 
 class Snapshot(Protocol):
-    """One state, unmoved by later commits.  Used by one thread at a time."""
+    """A consistent view that later commits do not affect. Used by one thread at a time."""
 
     def get(self, database: str, key: bytes) -> bytes | None: ...
 
     def finder(self, database: str) -> Callable[[bytes], bytes | None]:
-        """`get` in one database, for who asks again and again; errors are those of the map below."""
+        """Return a faster `get` for repeated lookups in one database. It raises the backend's own errors."""
 
     def get_many(self, database: str, keys: list[bytes]) -> Pairs:
-        """The pairs that there are of some keys, in the order of these."""
+        """Return the pairs for those of `keys` that exist, in the same order."""
 
     def range(self, database: str, start: bytes, stop: bytes | None = None) -> Iterator[tuple[bytes, bytes]]:
-        """Pairs with start <= key < stop in key order; None: to the end."""
+        """Iterate over the pairs with start <= key < stop in key order. A `stop` of None means no upper bound."""
 
     def close(self) -> None: ...
 
@@ -64,47 +64,47 @@ class OrderedMap(Protocol):
     def snapshot(self) -> Snapshot: ...
 
     def commit(self, changes: Changes) -> None:
-        """All of it or nothing, durable on return.  Raises DiskFull, TableFailed."""
+        """Apply the changes atomically and durably. Raises DiskFull, TableFailed."""
 
     def reserve(self, size: int) -> None:
-        """Make ready for a commit of about `size` bytes.  Called while no snapshot is open."""
+        """Prepare for a commit of about `size` bytes. Called while no snapshot is open."""
 
     def must_grow(self, size: int) -> bool:
-        """Whether `reserve` has to wait until no snapshot is open."""
+        """Return whether `reserve` has to wait until no snapshot is open."""
 
     def maintain(self) -> None:
-        """Housekeeping, to be called about once a minute."""
+        """Do housekeeping. Call it about once a minute."""
 
     def swollen(self) -> bool:
-        """Whether a large commit has left memory that `slim` gives back."""
+        """Return whether a large commit has left memory that `slim` can release."""
 
     def slim(self) -> None:
-        """Give it back, unless a snapshot is open or a commit under way.
+        """Release that memory, unless a snapshot is open or a commit is in progress.
 
-        Raises StoreDamaged when the map cannot be opened again; then whatever is called next tries it.
+        Raises StoreDamaged if the map cannot be reopened. The next call of any method then tries again.
         """
 
     def used(self) -> int:
-        """Bytes in use."""
+        """Return the bytes in use."""
 
     def close(self) -> None: ...
 
 
 class Blocks(MutableMapping[bytes, bytes]):
-    """Pairs in key order, in blocks that are never changed: copies share them, and a small change is little work."""
+    """A sorted mapping made of immutable blocks. Copies share the blocks, so a small change is cheap."""
 
     def __init__(self) -> None:
-        self._firsts = [b""]  # of each block the least key that it may hold
-        self._blocks: list[dict[bytes, bytes]] = [{}]  # in key order each
+        self._firsts = [b""]  # the lower bound of each block's keys
+        self._blocks: list[dict[bytes, bytes]] = [{}]  # each in key order
 
     def copy(self) -> Blocks:
-        """The same pairs, to be changed apart from these."""
+        """Return a copy that can be changed independently."""
         copy = Blocks()
         copy._firsts, copy._blocks = list(self._firsts), list(self._blocks)
         return copy
 
     def change(self, changes: dict[bytes, bytes | None]) -> None:
-        """Give keys their values; None takes a key out."""
+        """Set the given keys. A value of None deletes the key."""
         keys, begin = sorted(changes), 0
         while begin < len(keys):
             at = bisect_right(self._firsts, keys[begin]) - 1
@@ -114,7 +114,7 @@ class Blocks(MutableMapping[bytes, bytes]):
             begin = end
 
     def _replace(self, at: int, block: dict[bytes, bytes]) -> None:
-        """Put a block, which may be too large, or empty, into the place of another."""
+        """Replace block `at`, splitting the new block if it is too large and dropping it if it is empty."""
         if at and not block:
             del self._firsts[at], self._blocks[at]
         elif len(block) <= 2 * BLOCK:
@@ -126,11 +126,11 @@ class Blocks(MutableMapping[bytes, bytes]):
             self._blocks[at : at + 1] = [{key: block[key] for key in part} for part in parts]
 
     def find(self, key: bytes) -> bytes | None:
-        """The value of a key, if there is one."""
+        """Return the value of a key, or None."""
         return self._blocks[bisect_right(self._firsts, key) - 1].get(key)
 
     def range(self, start: bytes, stop: bytes | None) -> Iterator[tuple[bytes, bytes]]:
-        """Pairs with start <= key < stop in key order; None: to the end."""
+        """Yield the pairs with start <= key < stop in key order. A `stop` of None means no upper bound."""
         for at in range(bisect_right(self._firsts, start) - 1, len(self._blocks)):
             if stop is not None and self._firsts[at] >= stop:
                 return
@@ -141,7 +141,7 @@ class Blocks(MutableMapping[bytes, bytes]):
                 yield key, block[key]
 
     def size(self) -> int:
-        """Bytes of all keys and values."""
+        """Return the total bytes of keys and values."""
         return sum(len(key) + len(value) for block in self._blocks for key, value in block.items())
 
     def __getitem__(self, key: bytes) -> bytes:
@@ -164,17 +164,17 @@ class Blocks(MutableMapping[bytes, bytes]):
 
 
 class MemoryMap:
-    """An ordered map in memory.
+    """An in-memory OrderedMap.
 
-    Nobody waits for anybody: what a snapshot has is never changed, and a commit counts with its last assignment.  The
-    handler of a signal, or a `__del__`, may read in the middle of a commit, and ^C may end one.
+    It needs no locks: data that a snapshot can see is never changed, and a commit takes effect with one final
+    assignment. So a signal handler or a `__del__` may read during a commit, and KeyboardInterrupt may abort one.
     """
 
     def __init__(self) -> None:
         self._databases: dict[str, Blocks] = {}
 
     def database(self, name: str) -> Blocks:
-        """The live content of one database; who simulates damage changes it in place."""
+        """Return the live content of a database. Tests change it in place to simulate corruption."""
         return self._databases.setdefault(name, Blocks())
 
     def snapshot(self) -> Snapshot:
@@ -187,34 +187,35 @@ class MemoryMap:
             changed: dict[bytes, bytes | None] = dict.fromkeys(gone)
             if entries is not None:
                 changed.update(entries.pairs(0, len(entries)))
-            databases[name] = self._databases.get(name, Blocks()).copy()  # no new one: `used` may go through them
+            # Do not add to `_databases` here: `used` may be iterating over it.
+            databases[name] = self._databases.get(name, Blocks()).copy()
             databases[name].change(changed)
         self._databases = databases
 
     def reserve(self, size: int) -> None:
-        """Memory needs no notice."""
+        """Do nothing: memory needs no reservation."""
 
     def must_grow(self, size: int) -> bool:
         return False
 
     def maintain(self) -> None:
-        """Memory needs none."""
+        """Do nothing."""
 
     def swollen(self) -> bool:
         return False
 
     def slim(self) -> None:
-        """Commits leave nothing."""
+        """Do nothing: commits leave no excess memory."""
 
     def used(self) -> int:
         return sum(held.size() for held in self._databases.values())
 
     def close(self) -> None:
-        """The content stays: a store that is opened on it again finds it."""
+        """Keep the content, so that a store can be reopened on this map."""
 
 
 class MemorySnapshot:
-    """The databases as one commit has left them."""
+    """The databases of a MemoryMap as of one commit."""
 
     def __init__(self, databases: dict[str, Blocks]) -> None:
         self._databases = databases
@@ -235,4 +236,4 @@ class MemorySnapshot:
         return iter(()) if held is None else held.range(start, stop)
 
     def close(self) -> None:
-        """Nothing was held back for it."""
+        """Do nothing: the snapshot holds no resources."""

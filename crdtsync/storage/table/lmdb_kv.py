@@ -1,4 +1,4 @@
-"""The ordered map on LMDB: one file, engine 0.9, every commit fully synced."""
+"""The OrderedMap on LMDB: one file in LMDB 0.9 format, with every commit fully synced."""
 
 from __future__ import annotations
 
@@ -24,13 +24,14 @@ from crdtsync.storage.wal.mmap_disk import hand_over, sync_directory
 
 DATABASES = 16
 READERS = 512
-SWOLLEN = 10_000  # entries of a commit, each on a page of its own at worst, beyond which it is worth giving pages back
-AHEAD = 256  # pairs that a range reads at once, at most
-GROW_AT = 0.8  # share of the map in use at which it is doubled: even deletes need free pages
-GROW_SOON, GROW_NOW = 0.05, 1.0  # s that growing waits for snapshots to be closed, and writers with it; when it is full
-PAGES_PER_BYTE = 4  # bytes of pages, about, that a commit touches for each byte that it puts
+SWOLLEN = 10_000  # after a commit with more entries (at worst a page each), releasing memory is worthwhile
+READ_AHEAD = 256  # most pairs that a range reads ahead
+GROW_AT = 0.8  # the map is doubled when this fraction is in use, because even deletes need free pages
+# Seconds that a resize, and so every writer, waits for snapshots to close: normally, and when the map is full.
+GROW_SOON, GROW_NOW = 0.05, 1.0
+PAGES_PER_BYTE = 4  # approximate bytes of pages that a commit touches per byte that it puts
 HEADROOM = 4 << 20
-ROOM_FOR_ERRORS = 4 << 20  # free bytes below which an I/O error of LMDB is taken for a full disk
+ROOM_FOR_ERRORS = 4 << 20  # with fewer free bytes than this, an LMDB I/O error is reported as a full disk
 META = struct.Struct("<IIQQ")  # magic, version, address, map size: what follows the page header of a meta page
 MAGIC = 0xBEEFC0DE
 # LMDB major version -> (bytes of a page header, data version).  New files use 0.  Files of version 1 were created by
@@ -55,7 +56,7 @@ def open_environment(path: str, map_bytes: int) -> lmdb.Environment:
 
 
 def _engine_of(meta_page: bytes) -> int | None:
-    """The LMDB major version that wrote a meta page; None if it is not one."""
+    """Return the LMDB major version that wrote a meta page, or None if it is not a meta page."""
     for engine, (header, version) in FORMATS.items():
         if len(meta_page) == META_PAGE_BYTES and META.unpack_from(meta_page, header)[:2] == (MAGIC, version):
             return engine
@@ -63,33 +64,34 @@ def _engine_of(meta_page: bytes) -> int | None:
 
 
 class LmdbMap:
-    """An OrderedMap in one LMDB file.  Snapshots and commits may run on any thread; commits one after another."""
+    """An OrderedMap in one LMDB file. Snapshots and commits may run on any thread; commits are serialized."""
 
     def __init__(self, path: str | os.PathLike[str], map_bytes: int) -> None:
-        """Open or create.  Raises StoreDamaged for a file that LMDB would not survive, DiskFull, TableFailed."""
+        """Open or create the file. Raises StoreDamaged if it would crash LMDB, DiskFull, TableFailed."""
         self.path = os.fspath(path)
         check_file(self.path)
         check_access(self.path)
         self._generation = Forks.generation
         self._writing = threading.Lock()
-        self._counting = threading.RLock()  # taken itself: ^C in Condition.__enter__ would leave it held
-        self._counted = threading.Condition(self._counting)
-        self._open_snapshots, self._short, self._swollen = 0, False, False
-        self._failed = False  # a commit has; LMDB may refuse everything until the file is opened anew
+        # Acquired directly, because KeyboardInterrupt inside Condition.__enter__ would leave it held.
+        self._env_lock = threading.RLock()
+        self._snapshot_closed = threading.Condition(self._env_lock)
+        self._open_snapshots, self._map_full, self._excess_memory = 0, False, False
+        self._failed = False  # a commit has failed, so LMDB may refuse everything until the file is reopened
         if not os.path.exists(self.path):
             self._create(map_bytes)
         self._map_bytes = map_bytes
         self._opened: lmdb.Environment | None = None
         self._databases: dict[str, Any] = {}
-        self._renew()
+        self._open_env()
 
     @property
     def _env(self) -> lmdb.Environment:
-        """The open environment.  Raises StoreDamaged when `slim` could not open it again, and it still cannot be."""
-        with self._counting:
-            return self._renew() if self._opened is None else self._opened
+        """The open environment. Raises StoreDamaged if `slim` failed to reopen it and a retry fails too."""
+        with self._env_lock:
+            return self._open_env() if self._opened is None else self._opened
 
-    def _renew(self) -> lmdb.Environment:
+    def _open_env(self) -> lmdb.Environment:
         lock = f"{self.path}-lock"
         locked = os.path.exists(lock)
         env = self._open(self.path, self._map_bytes)
@@ -105,9 +107,9 @@ class LmdbMap:
         return env
 
     def _create(self, map_bytes: int) -> None:
-        """Make the file whole before it gets its name, and the name durable before anything is promised.
+        """Create the file under a temporary name, sync it, then rename it and sync the directory.
 
-        LMDB syncs neither its first pages nor the directory, so a power cut could leave half a file, or none.
+        LMDB syncs neither its first pages nor the directory, so a power cut could leave a partial file or none.
         """
         fresh = f"{self.path}.new"
         for leftover in (fresh, f"{fresh}-lock"):
@@ -131,7 +133,7 @@ class LmdbMap:
             try:
                 return open_environment(path, map_bytes)
             except lmdb.MemoryError:
-                if map_bytes <= 1 << 30:  # an address space limit: a smaller reserve, grown later
+                if map_bytes <= 1 << 30:  # the address space is limited: map less now and grow later
                     raise
                 map_bytes //= 2
             except lmdb.Error as error:
@@ -142,21 +144,21 @@ class LmdbMap:
     def snapshot(self) -> Snapshot:
         check_fork(self._generation)
         self._recover()
-        with self._counting:
+        with self._env_lock:
             self._open_snapshots += 1
         try:
             return LmdbSnapshot(self, self._env.begin(buffers=False), dict(self._databases))
         except BaseException as error:
-            self.forget()
+            self.snapshot_closed()
             if isinstance(error, lmdb.Error):
                 raise self._fault(error) from error
             raise
 
-    def forget(self) -> None:
-        """A snapshot was closed."""
-        with self._counting:
+    def snapshot_closed(self) -> None:
+        """Record that a snapshot was closed."""
+        with self._env_lock:
             self._open_snapshots -= 1
-            self._counted.notify_all()
+            self._snapshot_closed.notify_all()
 
     def commit(self, changes: Changes) -> None:
         check_fork(self._generation)
@@ -165,16 +167,16 @@ class LmdbMap:
             try:
                 self._commit(changes)
             except lmdb.MapFullError as error:
-                self._short = True  # the next `reserve` doubles the map, whatever it is asked for
+                self._map_full = True  # the next `reserve` doubles the map, whatever size it is given
                 raise self._fault(error) from error
             except lmdb.Error as error:
                 self._failed = True
                 raise self._fault(error) from error
             finally:
-                self._swollen |= changes.entries() > SWOLLEN
+                self._excess_memory |= changes.entries() > SWOLLEN
 
     def _recover(self) -> None:
-        """When the page that makes a commit count could not be written, LMDB takes and gives nothing any more."""
+        """Reopen the file after a failed commit. Once a meta page write has failed, LMDB refuses all access."""
         if self._failed:
             self.slim()
 
@@ -195,31 +197,31 @@ class LmdbMap:
                         _put(cursor, entries)
 
     def reserve(self, size: int) -> None:
-        """Grow the map when a commit of `size` bytes might pass four fifths of it.
+        """Grow the map if a commit of `size` bytes might fill more than four fifths of it.
 
-        The map moves when it grows, so this waits until no transaction is open, and leaves it for later in vain.
+        Growing moves the mapping, so this waits until no transaction is open. On a timeout it leaves the map as it is.
         """
         self._recover()
         if not self.must_grow(size):
             return
         needed = self._needed(size)
-        with self._counting:  # which keeps it open
+        with self._env_lock:  # keeps the environment open
             room = int(self._env.info()["map_size"])
-        patience = GROW_NOW if self._short else GROW_SOON
-        while needed >= GROW_AT * room or self._short:
-            room, self._short = 2 * room, False
-        with self._writing, self._counting:
-            if self._counted.wait_for(lambda: self._open_snapshots == 0, timeout=patience):
+        timeout = GROW_NOW if self._map_full else GROW_SOON
+        while needed >= GROW_AT * room or self._map_full:
+            room, self._map_full = 2 * room, False
+        with self._writing, self._env_lock:
+            if self._snapshot_closed.wait_for(lambda: self._open_snapshots == 0, timeout=timeout):
                 self._env.set_mapsize(room)
                 self._map_bytes = room
 
     def must_grow(self, size: int) -> bool:
-        """Whether a commit of `size` bytes might pass four fifths of the map, or the last one has filled it.
+        """Return whether a commit of `size` bytes might pass four fifths of the map, or the last commit filled it.
 
-        Or has failed: the file is then opened anew, which takes as much as growing does.
+        Also true after a failed commit, because reopening the file needs all snapshots closed, just as growing does.
         """
-        with self._counting:
-            return self._failed or self._short or self._needed(size) >= GROW_AT * int(self._env.info()["map_size"])
+        with self._env_lock:
+            return self._failed or self._map_full or self._needed(size) >= GROW_AT * int(self._env.info()["map_size"])
 
     def _needed(self, size: int) -> int:
         return self.used() + PAGES_PER_BYTE * size + HEADROOM
@@ -235,28 +237,28 @@ class LmdbMap:
         self._env.reader_check()
 
     def swollen(self) -> bool:
-        return self._swollen
+        return self._excess_memory
 
     def slim(self) -> None:
-        """Open the file anew: until it is closed, LMDB keeps the pages of its largest commit, up to half a gigabyte."""
+        """Reopen the file. Until it is closed, LMDB keeps the pages of its largest commit, up to half a gigabyte."""
         check_fork(self._generation)
-        if not self._writing.acquire(blocking=False):  # a commit, which may take its time, and leaves as much again
+        if not self._writing.acquire(blocking=False):  # a running commit may be slow, and leaves excess memory again
             return
         try:
-            with self._counting:
+            with self._env_lock:
                 if self._open_snapshots == 0 and self._opened is not None:
                     self._opened.close()
-                    self._opened, self._swollen, self._failed = None, False, False
-                    self._renew()
+                    self._opened, self._excess_memory, self._failed = None, False, False
+                    self._open_env()
         finally:
             self._writing.release()
 
     def used(self) -> int:
-        with self._counting:  # which keeps it open
+        with self._env_lock:  # keeps the environment open
             return int(self._env.info()["last_pgno"] + 1) * int(self._env.stat()["psize"])
 
     def forked(self) -> bool:
-        """Whether this process is a child of the one that opened the map."""
+        """Return whether this process is a forked child of the one that opened the map."""
         return self._generation != Forks.generation
 
     def close(self) -> None:
@@ -265,30 +267,30 @@ class LmdbMap:
 
 
 def existing(env: lmdb.Environment) -> dict[str, Any]:
-    """Handles of the databases in the file."""
+    """Return handles for the databases in the file."""
     with env.begin() as txn, txn.cursor() as cursor:
         names = [bytes(key).removesuffix(b"\0") for key in cursor.iternext(values=False)]  # LMDB 1 adds the NUL
     return {name.decode(): env.open_db(name, create=False) for name in names}
 
 
 def _put(cursor: lmdb.Cursor, entries: Entries) -> None:
-    """Put sorted entries.  Those beyond the last key are appended, which leaves no page of theirs half empty.
+    """Put sorted entries. Those beyond the last key are appended, which fills their pages completely.
 
-    Of those with one key the last one counts: a member may have sent two rows under one event, which has one log entry.
+    For duplicate keys the last entry wins: a member may have sent two rows under one event, which has one log entry.
     """
     beyond = entries.after(bytes(cursor.key())) if cursor.last() else 0
     cursor.putmulti(entries.pairs(0, beyond))
     taken, added = cursor.putmulti(entries.pairs(beyond, len(entries)), append=True)
-    if taken != added:  # it passes over a key that does not ascend
+    if taken != added:  # append mode skips a key that does not ascend
         cursor.putmulti(entries.pairs(beyond, len(entries)))
 
 
-def _nothing(key: bytes) -> None:
-    """What a database has that is not there."""
+def _find_nothing(key: bytes) -> None:
+    """Return None: the lookup function for a database that does not exist."""
 
 
 class LmdbSnapshot:
-    """A read transaction, with the databases that there were when it began."""
+    """A read transaction, with the databases that existed when it began."""
 
     def __init__(self, owner: LmdbMap, txn: lmdb.Transaction, databases: dict[str, Any]) -> None:
         self._owner, self._txn, self._databases, self._open = owner, txn, databases, True
@@ -302,7 +304,9 @@ class LmdbSnapshot:
 
     def finder(self, database: str) -> Callable[[bytes], bytes | None]:
         handle = self._databases.get(database)
-        return _nothing if handle is None else cast("Callable[[bytes], bytes | None]", self._txn.cursor(handle).get)
+        return (
+            _find_nothing if handle is None else cast("Callable[[bytes], bytes | None]", self._txn.cursor(handle).get)
+        )
 
     def get_many(self, database: str, keys: list[bytes]) -> list[tuple[bytes, bytes]]:
         handle = self._databases.get(database)
@@ -324,38 +328,38 @@ class LmdbSnapshot:
                     return
                 pairs = cast("Iterator[tuple[bytes, bytes]]", cursor.iternext())
                 size = 1
-                while some := pairs_take(pairs, size, BYTES_AT_ONCE)[0]:  # few are asked for, or many
+                while some := pairs_take(pairs, size, BYTES_AT_ONCE)[0]:  # read ahead more as the caller consumes more
                     if stop is None or some[-1][0] < stop:
                         yield from some
                     else:
                         yield from some[: bisect_left(some, (stop, b""))]
                         return
-                    size = min(2 * size, AHEAD)
+                    size = min(2 * size, READ_AHEAD)
         except lmdb.Error as error:
             raise unreadable(self._owner.path, error) from error
 
     def close(self) -> None:
         if self._open:
             self._open = False
-            if not self._owner.forked():  # a child would clear the parent's place in the table of readers
+            if not self._owner.forked():  # a child would clear the parent's slot in LMDB's reader table
                 self._txn.abort()
-                self._owner.forget()
+                self._owner.snapshot_closed()
 
 
 def unreadable(path: str, error: lmdb.Error) -> StoreDamaged:
-    """Pages that do not hang together."""
-    hint = "Look with `crdtsync check DIR`, and start from a peer or a backup: nothing in the table can be relied on."
+    """Return the error to raise when LMDB finds inconsistent pages."""
+    hint = "Run `crdtsync check DIR`, and recover from a peer or a backup: the table cannot be trusted."
     return StoreDamaged(f"LMDB cannot read {path}: {error}.", hint=hint)
 
 
 def check_file(path: str) -> None:
-    """Refuse a file that is no LMDB file or is shorter than its pages: LMDB would map it and die of SIGBUS."""
+    """Reject a file that is not an LMDB file or is truncated. LMDB would map it and crash with SIGBUS."""
     if not os.path.exists(path) or os.path.getsize(path) == 0:
         return
     with open(path, "rb") as file:
         first = file.read(META_PAGE_BYTES)
         if len(first) < META_PAGE_BYTES:
-            raise StoreDamaged(f"{path} is cut off after {len(first)} bytes.")
+            raise StoreDamaged(f"{path} is truncated after {len(first)} bytes.")
         engine = _engine_of(first)
         header, _ = FORMATS[engine or 0]
         page = int.from_bytes(first[header + PAGE_SIZE : header + PAGE_SIZE + 4], "little")
@@ -372,14 +376,14 @@ def check_file(path: str) -> None:
 
 
 def check_access(path: str) -> None:
-    """Raise PermissionError for a table or lock file that may not be written: LMDB's own error looks like damage."""
+    """Raise PermissionError if the table or lock file is not writable. LMDB's own error looks like corruption."""
     for file in (path, f"{path}-lock"):
         if os.path.exists(file):
             os.close(os.open(file, os.O_RDWR | os.O_CLOEXEC))
 
 
 def _extend(path: str, size: int, needed: int) -> None:
-    """LMDB may leave the last pages of a commit unwritten when they are unused; anything else is damage."""
+    """Extend a short file if only unused trailing pages are missing, which LMDB allows. Else raise StoreDamaged."""
     problem = first_problem(Path(path))
     if problem:
         raise StoreDamaged(f"{path} has {size} bytes where its pages need {needed}: {problem}.")

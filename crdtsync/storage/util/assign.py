@@ -1,4 +1,4 @@
-"""Attributes of several objects that change together, also when an exception comes in between."""
+"""Assigns attributes of several objects atomically with respect to exceptions and signals."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ from collections import deque
 from itertools import starmap
 from typing import Any
 
-Attribute = tuple[object, str, Any]  # whose it is, its name, its new value
+Attribute = tuple[object, str, Any]  # object, attribute name, new value
 
 
 def set_all(attributes: list[Attribute]) -> None:
-    """Set all of them, or none when ^C or a lack of memory comes first.
+    """Set all the attributes, or none if KeyboardInterrupt or MemoryError comes first.
 
-    The new values are there already, and to put them in place is one call of compiled code, within which Python looks
-    for no signal.  A loop could be left in its middle.
+    The values are already computed, and one call into C assigns them. Python runs no signal handler during that call,
+    whereas a loop could be interrupted halfway.
     """
     deque(starmap(setattr, attributes), maxlen=0)

@@ -1,4 +1,4 @@
-"""Files that get their name when they are whole: until then what is written stands beside it, as NAME.partial."""
+"""Atomic file creation: data is written to a `.partial` file beside the target, which is renamed when complete."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ Write = Callable[[BinaryIO], object]
 def write_whole(
     target: Path, force: bool, write: Write, check: Callable[[Path], None] = lambda partial: None, rights: int = 0o600
 ) -> None:
-    """Have `write` fill a file that is then named `target`: whole, durable and under that name, or not at all.
+    """Create `target` atomically and durably, with the content that `write` produces.
 
-    `check` may refuse the complete file, under its temporary name, by raising.  Raises FileThere without `force`,
-    DiskFull, OSError.
+    `check` is called with the complete file under its temporary name, and may reject it by raising. Raises FileThere
+    (unless `force` is set), DiskFull, OSError.
     """
     partial = target.with_name(f"{target.name}.{secrets.token_hex(4)}.partial")
     try:
@@ -38,7 +38,7 @@ def write_whole(
 
 @contextlib.contextmanager
 def opened(partial: Path, target: Path, rights: int, flags: int = 0) -> Iterator[BinaryIO]:
-    """The file to write to until it is named `target`; on the disk at the end."""
+    """Open the temporary file for `target`, and fsync it when the block ends without an error."""
     check_folder(target)
     with full_disk(str(target)):
         fd = os.open(partial, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | flags, rights)
@@ -49,21 +49,22 @@ def opened(partial: Path, target: Path, rights: int, flags: int = 0) -> Iterator
 
 
 def check_folder(target: Path) -> None:
-    """Raise FileNotFoundError when there is no folder that `target` could be in."""
+    """Raise FileNotFoundError if the parent directory of `target` does not exist."""
     if not target.parent.is_dir():
         raise FileNotFoundError(errno.ENOENT, "There is no such folder", str(target.parent))
 
 
 def check_free(target: Path, force: bool) -> None:
-    """Raise FileThere when something is at `target`, which `force` does not overwrite or may not."""
-    if target.exists() and not target.is_file():  # a device or pipe is no file to be replaced by another
-        raise FileThere(f"{target} is {'a directory' if target.is_dir() else 'no file'}.", hint="Choose another place.")
+    """Raise FileThere if `target` exists, unless it is a regular file and `force` is set."""
+    if target.exists() and not target.is_file():  # never replace a directory, device or pipe
+        kind = "a directory" if target.is_dir() else "not a regular file"
+        raise FileThere(f"{target} is {kind}.", hint="Choose another path.")
     if os.path.lexists(target) and not force:
         raise FileThere(f"{target} is there already.")
 
 
 def give_name(partial: Path, target: Path, force: bool) -> None:
-    """Give the complete file its name; a file that has come there meanwhile is not overwritten either."""
+    """Give the complete file its final name. Without `force`, a file created there meanwhile is not overwritten."""
     if force:
         os.replace(partial, target)
         return
@@ -71,6 +72,6 @@ def give_name(partial: Path, target: Path, force: bool) -> None:
         os.link(partial, target)
     except FileExistsError:
         raise FileThere(f"{target} is there already.") from None
-    except OSError:  # a file system without links
+    except OSError:  # the file system has no hard links
         check_free(target, force)
         os.replace(partial, target)

@@ -1,4 +1,4 @@
-"""Notice that this process is a forked child of the one that opened a store."""
+"""Detects that this process is a forked child of the one that opened a store."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from crdtsync.errors import Forked
 
 
 class Forks:
-    """Counts the forks that lead to this process; comparing a number is cheaper than asking for the pid."""
+    """Counts the forks that led to this process. Comparing a number is cheaper than calling getpid."""
 
     generation = 0
 
     @classmethod
     def count(cls) -> None:
-        """Called in every forked child."""
+        """Count a fork. Runs in every forked child."""
         cls.generation += 1
 
 

@@ -1,13 +1,13 @@
-"""Freed memory, of which glibc's malloc keeps whatever lies below a block in use, for every thread by itself."""
+"""Returns freed memory to the OS. glibc's malloc keeps all free memory below a live block, in every thread's arena."""
 
 from __future__ import annotations
 
 import ctypes
 
-_trim = getattr(ctypes.CDLL(None), "malloc_trim", None)  # glibc alone has it
+_trim = getattr(ctypes.CDLL(None), "malloc_trim", None)  # only glibc has it
 
 
 def give_back() -> None:
-    """Let the system have what is free; some milliseconds, in which other threads go on."""
+    """Call malloc_trim, if available. It takes a few milliseconds, during which other threads can run."""
     if _trim is not None:
         _trim(0)

@@ -1,6 +1,6 @@
-"""Side files: small tables beside the journal, each replaced atomically.
+"""Side files: small tables beside the WAL segments, each replaced atomically.
 
-A side file holds what peers can tell again, so neither a damaged file nor a full disk stops the store.
+A side file holds only what peers can send again, so neither a corrupt file nor a full disk stops the store.
 
     magic "CRDTSID1", u32 CRC-32 of the body (little-endian), body in MessagePack
 """
@@ -34,7 +34,7 @@ class SideFile(Generic[K, V]):
         self._disk, self._name, self._shape, self._counters = disk, name, shape, counters
 
     def read(self) -> dict[K, V]:
-        """The table; empty if the file is missing or corrupt.  Raises OSError."""
+        """Return the table, or an empty one if the file is missing or corrupt. Raises OSError."""
         try:
             data = self._disk.read(self._name)
         except FileNotFoundError:

@@ -1,4 +1,4 @@
-"""Long work in short turns: what one call into C does with the GIL, no other thread can interrupt."""
+"""Splits long work into short time slices, because other threads cannot run while one C call holds the GIL."""
 
 from __future__ import annotations
 
@@ -8,17 +8,17 @@ from typing import Any, TypeVar
 from crdtsync.kernels import Sorter
 
 T = TypeVar("T")
-Turns = Generator[None, None, T]  # work that stops after each turn of a millisecond or two, and its result
-SORTED_AT_ONCE = 4096  # items handled by one call: a millisecond
+Turns = Generator[None, None, T]  # work that yields after each slice of a millisecond or two, and returns a T
+SORTED_AT_ONCE = 4096  # items per call: about a millisecond
 
 
 def in_order(items: list[Any]) -> list[Any]:
-    """Bytes, or tuples that begin with their key, in the order of keys, none of which comes twice."""
+    """Sort bytes, or tuples whose first item is a bytes key. The keys must be unique."""
     return finished(ordering(items))
 
 
 def ordering(items: list[Any]) -> Turns[list[Any]]:
-    """As `in_order`, in turns."""
+    """Like `in_order`, but yield between time slices."""
     if len(items) <= SORTED_AT_ONCE:
         return sorted(items)
     sorter = Sorter()
@@ -34,7 +34,7 @@ def ordering(items: list[Any]) -> Turns[list[Any]]:
 
 
 def finished(turns: Turns[T]) -> T:
-    """The result of work in turns, one right after the other."""
+    """Run time-sliced work to completion and return its result."""
     while True:
         try:
             next(turns)

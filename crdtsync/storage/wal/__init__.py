@@ -1,1 +1,1 @@
-"""The write-ahead log: segments on disk, record framing and replay."""
+"""The write-ahead log (WAL, `journal` in identifiers and file names): segments, record framing and replay."""

@@ -1,7 +1,7 @@
-"""The Disk seam: the few things that the journal asks of a file system, and a disk that is only memory.
+"""The file system interface that the WAL needs, and an in-memory implementation.
 
-Everything that a store writes outside its row table goes through a `Disk`, so that a simulated disk (torn writes,
-lost syncs, errors, no room) can stand in for the real one in `files.py`.
+Everything that a store writes outside its row table goes through a `Disk`, so that a simulated disk (torn writes, lost
+syncs, errors, no space) can replace the real ones in `mmap_disk.py`.
 """
 
 from __future__ import annotations
@@ -18,52 +18,51 @@ NO_ROOM = (errno.ENOSPC, errno.EDQUOT)
 
 
 class Segment(Protocol):
-    """One file of fixed size, open for writing.  Writes land at once for this process; `sync` makes them durable.
+    """A fixed-size file open for writing. Writes are visible to this process at once; `sync` makes them durable.
 
-    One that is writable memory shows it as `memory`, and may then be written there; one that is a file shows its
-    descriptor as `file`, for pwrite.  One whose `write` lets no other thread run (the simulated one) says so by a true
-    `alone`.
+    Optional attributes enable fast paths: `memory` is a buffer that may be written directly, `file` is a descriptor for
+    pwrite, and a true `alone` promises that `write` never lets another thread run (as in the simulator).
     """
 
     name: str
     size: int
 
     def write(self, offset: int, data: bytes) -> None:
-        """Put `data` at `offset`, inside the file.  Raises DiskFull where space cannot be taken early, OSError."""
+        """Write `data` at `offset`, within the file. Raises DiskFull if space could not be preallocated, OSError."""
 
     def sync(self) -> None:
-        """Everything written so far is durable when this returns.  Raises OSError: then nothing is known."""
+        """Make all earlier writes durable. Raises OSError, after which the file's content is unknown."""
 
     def close(self) -> None:
-        """Let go of the file; nothing is synced."""
+        """Close the file without syncing it."""
 
 
 class Disk(Protocol):
     """A flat directory of files."""
 
     def list(self) -> list[str]:
-        """Names of all files, sorted."""
+        """Return the names of all files, sorted."""
 
     def create(self, name: str, size: int, head: bytes = b"") -> Segment:
-        """A new file of `size` bytes, `head` and then zeros, its space taken, durable with its name.
+        """Create a preallocated file of `size` bytes that holds `head` followed by zeros.
 
-        All of it or nothing, also after a crash.  Raises DiskFull, OSError.
+        The creation is durable and atomic, even across a crash. Raises DiskFull, OSError.
         """
 
     def read(self, name: str) -> bytes:
-        """The whole file.  Raises FileNotFoundError, OSError."""
+        """Return the content of a file. Raises FileNotFoundError, OSError."""
 
     def write(self, name: str, data: bytes) -> None:
-        """Put a whole file, all of it or nothing, durable on return.  Raises DiskFull, OSError."""
+        """Create or replace a file atomically and durably. Raises DiskFull, OSError."""
 
     def rename(self, old: str, new: str) -> None:
-        """Give a file another name (replacing a file of that name), durable on return."""
+        """Rename a file durably, replacing any file named `new`."""
 
     def remove(self, name: str) -> None:
-        """Delete a file; absent is fine.  Durable with the next durable call."""
+        """Delete a file if it exists. The deletion becomes durable with the next durable call."""
 
     def free(self) -> int:
-        """Bytes of room left, as far as is known."""
+        """Return an estimate of the free space in bytes."""
 
 
 class MemorySegment:
@@ -76,10 +75,10 @@ class MemorySegment:
         self.memory[offset : offset + len(data)] = data
 
     def sync(self) -> None:
-        """Memory is as durable as it gets."""
+        """Do nothing: memory cannot be made durable."""
 
     def close(self) -> None:
-        """Nothing to let go of."""
+        """Do nothing."""
 
 
 class MemoryDisk:
@@ -117,15 +116,15 @@ class MemoryDisk:
 
     def _room(self, size: int) -> None:
         if size > self.free():
-            raise DiskFull(f"The disk has {self.free()} bytes of room; {size} are needed.")
+            raise DiskFull(f"The disk has {self.free()} bytes free; {size} are needed.")
 
 
 def is_stray(error: OSError) -> bool:
-    """Whether an error that came up while a disk was used is none of the disk's, but that of a signal's handler.
+    """Return whether an OSError raised during disk I/O came from a signal handler instead of from the disk.
 
-    What the system refuses has a number, which the TimeoutError of a time limit has not.  A handler's own I/O may be
-    refused, too; but Python hands it the frame that it interrupts, and no code of a disk's holds one.  In doubt it is
-    the disk's.
+    A failed system call has an errno, which the TimeoutError of a time limit lacks. A handler's own I/O can fail too,
+    but Python passes a handler the interrupted frame, and no disk code holds a frame object. If in doubt, the error
+    counts as the disk's.
     """
     if error.errno is None:
         return True

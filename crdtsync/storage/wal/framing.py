@@ -1,4 +1,4 @@
-"""The bytes of a journal segment: header, records, and reading them back.  docs/reference/store-format.md, "Journal", is the text."""
+"""The encoding of a WAL segment's header and records. See "Write-ahead log" in docs/reference/store-format.md."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from typing import NamedTuple
 from crdtsync.kernels import RECORD, RUN, SEALED, SLOTS_SIZE, decode_slots
 
 MAGIC, MAJOR, MINOR = b"CRDTJNL1", 6, 0
-CHAINED_BY_STEP = 4  # from this format on a record is chained on the last step of the run before it, not on its head
-NEVER_EMPTY = 5  # from this format on neither a header nor a slot of a run is ever all zeros, as a lost sector is
+CHAINED_BY_STEP = 4  # since this format, the record after a run is chained on the run's last step, not its head
+NEVER_EMPTY = 5  # since this format, no header or run slot is all zeros, so zeros mean a lost sector
 HEADER = struct.Struct("<8sHHIQQQI")  # magic, major, minor, 0, segment, first record, store, seed; then its crc
-SYNCED = struct.Struct("<QI")  # last record known to be synced, crc; two slots, rewritten in place by turns
+SYNCED = struct.Struct("<QI")  # last record known to be synced, crc; two slots, overwritten alternately
 SLOTS = (HEADER.size + 4, HEADER.size + 4 + SYNCED.size)
 HEADER_SIZE, RECORD_SIZE = 80, RECORD.size
-MORE, CONTINUED, LENGTH = 1 << 31, 1 << 30, (1 << 29) - 1  # flags of a group (RUN lies between), mask of the length
+MORE, CONTINUED, LENGTH = 1 << 31, 1 << 30, (1 << 29) - 1  # flags of a group (RUN is bit 29), and the length mask
 
 
 class Position(NamedTuple):
@@ -23,12 +23,12 @@ class Position(NamedTuple):
 
     segment: int
     offset: int
-    record: int  # number of the record that comes next
-    seed: int  # crc of the record before
+    record: int  # number of the next record
+    seed: int  # crc of the previous record
 
 
 class Header(NamedTuple):
-    """What a segment says of itself."""
+    """A decoded segment header."""
 
     segment: int
     first: int
@@ -39,12 +39,12 @@ class Header(NamedTuple):
 
 
 def segment_name(number: int) -> str:
-    """File name of a segment."""
+    """Return the file name of a segment."""
     return f"segment-{number:016x}"
 
 
 def segment_number(name: str) -> int | None:
-    """Number of a segment by its file name; None for other files."""
+    """Return the number in a segment's file name, or None for other files."""
     stem, dash, digits = name.partition("-")
     if stem != "segment" or not dash or len(digits) != 16 or set(digits) - set("0123456789abcdef"):
         return None
@@ -52,18 +52,18 @@ def segment_number(name: str) -> int | None:
 
 
 def encode_header(segment: int, first: int, store: int, seed: int, synced: int) -> bytes:
-    """The first 80 bytes of a segment; `segment` and `first` are 0 until it is in use."""
+    """Encode the 80-byte segment header. `segment` and `first` are 0 until the segment is in use."""
     head = HEADER.pack(MAGIC, MAJOR, MINOR, 0, segment, first, store, seed)
     return (head + zlib.crc32(head).to_bytes(4, "little") + 2 * encode_synced(synced)).ljust(HEADER_SIZE, b"\0")
 
 
 def encode_synced(synced: int) -> bytes:
-    """The content of a slot, rewritten after each sync."""
+    """Encode a header slot, which is rewritten after each sync."""
     return SYNCED.pack(synced, zlib.crc32(synced.to_bytes(8, "little")))
 
 
 def decode_header(data: bytes) -> Header | None:
-    """The header, or None when it does not check out."""
+    """Decode a segment header, or return None if it is invalid."""
     if len(data) < HEADER_SIZE:
         return None
     magic, major, _, _, segment, first, store, seed = HEADER.unpack_from(data)
@@ -82,21 +82,24 @@ def _synced(slot: bytes) -> int | None:
 
 
 class Record(NamedTuple):
-    """A record read back."""
+    """A decoded record."""
 
     flags: int
     payload: bytes
-    seed: int  # what the next record is chained on
+    seed: int  # the crc that the next record is chained on
     synced: int
-    end: int  # offset of what follows
-    step: tuple[int, int, int] | None = None  # of a run: seq, ups and downs of its last step
-    doubtful: bool = False  # of a run: its other slot does not check out, and may have held a later step
+    end: int  # offset of the next record
+    step: tuple[int, int, int] | None = None  # for a run: seq, increments and decrements at its last step
+    doubtful: bool = False  # for a run: the other slot is corrupt and may have held a later step
 
 
 def decode_record(data: bytes, offset: int, number: int, seed: int, major: int = MAJOR) -> Record | str | None:
-    """The record at `offset` of a segment of format `major`; None at its end, or what is wrong with it."""
+    """Decode the record at `offset` in a segment of format `major`.
+
+    Returns None at the end of the segment, or a string that describes why the record is invalid.
+    """
     if offset + RECORD_SIZE > len(data):
-        return None if not any(data[offset:]) else "is cut off"
+        return None if not any(data[offset:]) else "is truncated"
     length, crc, found, synced = RECORD.unpack_from(data, offset)
     if not (length or crc or found or synced):
         return None
@@ -104,7 +107,7 @@ def decode_record(data: bytes, offset: int, number: int, seed: int, major: int =
     if end > len(data):
         return "is longer than what is left of its segment"
     if found != number:
-        return f"has number {found} where {number} belongs"
+        return f"has number {found} instead of {number}"
     if synced >= number or length & LENGTH <= (SLOTS_SIZE if length & RUN else 0):
         return "has an impossible header"
     slots = SLOTS_SIZE if length & RUN else 0
@@ -125,7 +128,7 @@ def decode_record(data: bytes, offset: int, number: int, seed: int, major: int =
 
 
 def synced_after(data: bytes, offset: int, number: int, major: int = MAJOR) -> int:
-    """The greatest synced number told by intact records after a bad one at `offset`; 0 when there is none."""
+    """Return the highest synced number in the intact records that follow a bad one at `offset`, or 0."""
     best = 0
     while offset + RECORD_SIZE <= len(data):
         length, crc, _, _ = RECORD.unpack_from(data, offset)
@@ -133,7 +136,7 @@ def synced_after(data: bytes, offset: int, number: int, major: int = MAJOR) -> i
         if not length or end > len(data):
             break
         number += 1
-        # After a run that is bad: whichever slot held its last step.
+        # After a bad run, try both slots: either may have held its last step.
         steps = [int.from_bytes(data[at - 4 : at], "little") for at in (end - SLOTS_SIZE // 2, end)]
         for seed in steps if length & RUN and major >= CHAINED_BY_STEP else [crc]:
             following = decode_record(data, end, number, seed, major)

@@ -1,6 +1,6 @@
-"""The journal: an append-only chain of records in segments, so that a write is safe before the row table knows it.
+"""The WAL writer: an append-only chain of records in segments, which protects writes until they are checkpointed.
 
-Not thread-safe: the store's lock guards everything, except `Cut.sync`, which runs without it.
+Not thread-safe. The store's lock guards everything except `Cut.sync`, `make_spare` and `discard`.
 """
 
 from __future__ import annotations
@@ -28,23 +28,23 @@ from crdtsync.storage.wal.framing import (
 
 log = logging.getLogger("crdtsync.storage")
 SPARE = "spare"  # file name of a segment that has no number yet
-AHEAD = "A write is in the journal, and memory was too short to take it in: the store has to be opened again."
+OUT_OF_MEMORY = "A write is in the journal, but there was not enough memory to apply it. Reopen the store."
 
 
 class Cut:
-    """Everything appended up to a moment, to be synced without the lock."""
+    """The end of the WAL at one moment, with the segments that must be synced to make it durable."""
 
     def __init__(self, record: int, segments: list[Segment], offset: int) -> None:
         self.record, self.segments, self.offset = record, segments, offset
 
     def sync(self) -> None:
-        """Raises OSError: then nothing is known about any of it."""
+        """Sync the segments. Runs without the lock. Raises OSError, after which their content is unknown."""
         for segment in self.segments:
             segment.sync()
 
 
 class Journal:
-    """The segment being written, the one prepared to follow it, and those not yet synced."""
+    """The current segment, the spare that will follow it, and the full segments that are still needed."""
 
     _segment: Segment
 
@@ -59,26 +59,26 @@ class Journal:
         synced: int,
         appended: Signal,
     ) -> None:
-        """Start a new segment, durable on return.
+        """Start a new segment and sync it.
 
-        `record` is the number of the first record to come, `synced` the last one known to be durable, as long as no
-        checkpoint has taken in what lies between; `appended` is set by every record.
+        `record` is the number of the next record. `synced` is the last record known to be durable; the ones in between
+        become durable with a checkpoint. `appended` is set by every append.
 
         Raises DiskFull, JournalFailed.
         """
         self._disk, self._store, self._size, self._appended = disk, store, segment_bytes, appended
-        self._room = min(segment_bytes - HEADER_SIZE - RECORD_SIZE, LENGTH)  # for the payload of one record
-        self._slot = 0  # of the current segment's header: the one to write next
-        self._noted = synced  # what its header says is known to be synced
-        self._filled = 0  # bytes of records in the segments of this start that came before the current one
-        self._torn = False  # what a write has left that did not come to its end may lie behind the last record
-        self.failed = ""  # why nothing can be written any more
-        self.ahead = False  # memory may lack something that is here: then no checkpoint may be made of it
+        self._room = min(segment_bytes - HEADER_SIZE - RECORD_SIZE, LENGTH)  # largest payload of one record
+        self._slot = 0  # the slot of the current segment's header to write next
+        self._header_synced = synced  # the synced record number in that header
+        self._filled = 0  # bytes of records in this incarnation's earlier segments
+        self._torn = False  # an interrupted write may have left bytes after the last record
+        self.failed = ""  # why the WAL accepts no more writes; empty while it does
+        self.ahead = False  # the memtables may lack a record of the WAL, so they must not be checkpointed
         self.tail = Tail(record, seed, synced)
         self._number = number - 1
         self._spare: Segment | None = None
         self._unsynced: list[Segment] = []  # full segments with records that are not known to be durable
-        self._full: list[Segment] = []  # full segments, synced or retired, kept for the header that says so
+        self._full: list[Segment] = []  # full segments that are synced or retired, until they are released
         self._activate()
         self._sync_now()
 
@@ -100,9 +100,9 @@ class Journal:
         return self.tail.synced
 
     def position(self) -> Position:
-        """Where the next record goes; an open run is sealed, since what is before a position stays as it is.
+        """Return the position of the next record. Seals an open run, because data before a position is immutable.
 
-        After a failure nobody knows whether the disk has the current segment: then it is the one that would follow.
+        After a failure the current segment may not be on disk, so the position is the start of the next one.
         """
         tail = self.tail
         tail.seal()
@@ -111,13 +111,14 @@ class Journal:
         return Position(self._number, tail.offset if tail.synced_offset else 0, tail.next, tail.seed)
 
     def is_anchored(self) -> bool:
-        """Whether a checkpoint may name `position`: the disk has its segment, or nothing is lost with that one."""
+        """Return whether a checkpoint may refer to `position`: its segment is on disk, or losing it loses nothing."""
         return bool(self.failed or self.tail.synced_offset or self.tail.offset == HEADER_SIZE)
 
     def append(self, payload: bytes) -> int:
-        """Append a payload, in several records when one has no room for it; the number of the last one.
+        """Append a payload, split into several records if it is too large for one. Return the last record's number.
 
-        Raises DiskFull, JournalFailed; then the payload is not in the journal, not even after a crash.
+        Raises DiskFull or JournalFailed. The payload is then not in the WAL, and a replay after a crash will not find
+        it.
         """
         if self.failed:
             raise JournalFailed(self.failed)
@@ -131,24 +132,24 @@ class Journal:
         return self.last
 
     def _append_all(self, pieces: Sequence[bytes]) -> None:
-        """Records of which a replay takes all or none; only the last of them may be followed by others."""
-        tail, many = self.tail, len(pieces)
+        """Append a group of records that replay applies atomically. Interrupts are deferred until it is complete."""
+        tail, count = self.tail, len(pieces)
         first = tail.next
         interrupt: BaseException | None = None
-        again = 0  # record that an error has kept from being written once
-        while tail.next - first < many:
+        retried = 0  # the record that has already been retried once
+        while tail.next - first < count:
             try:
-                while (number := tail.next - first) < many:
-                    self._append(pieces[number], (CONTINUED if number else 0) | (MORE if number + 1 < many else 0))
+                while (number := tail.next - first) < count:
+                    self._append(pieces[number], (CONTINUED if number else 0) | (MORE if number + 1 < count else 0))
             except Exception as error:
-                if not isinstance(error, EnvironmentFault) and again != tail.next:  # the handler of a signal raised it
-                    interrupt, again = error, tail.next
+                if not isinstance(error, EnvironmentFault) and retried != tail.next:  # raised by a signal handler
+                    interrupt, retried = error, tail.next
                     continue
-                if tail.next != first and not self.failed:  # others have filled the disk, which had room
-                    text = f"a write ended after {tail.next - first} of {many} records: {error}"
+                if tail.next != first and not self.failed:  # the disk had space, but something else has filled it
+                    text = f"a write ended after {tail.next - first} of {count} records: {error}"
                     self.fail(OSError(errno.EIO, text))
                 raise
-            except BaseException as raised:  # ^C: it waits
+            except BaseException as raised:  # KeyboardInterrupt: raised again once the group is complete
                 interrupt = raised
         if interrupt is not None:
             raise interrupt
@@ -159,7 +160,7 @@ class Journal:
             self._activate()
         try:
             number = tail.append(payload, flags)
-        except BaseException as error:  # also ^C
+        except BaseException as error:  # including KeyboardInterrupt
             self._torn = True
             if isinstance(error, OSError):
                 raise self.fail(error) from error
@@ -175,7 +176,7 @@ class Journal:
         assert spare is not None
         number = self._number + 1
         try:
-            if self._torn:  # a replay goes on in the next segment where zeros follow the last record
+            if self._torn:  # replay continues into the next segment only if zeros follow the last record
                 self._segment.write(self.tail.offset, bytes(min(RECORD_SIZE, self._size - self.tail.offset)))
                 self._torn = False
             spare.write(0, encode_header(number, self.tail.next, self._store, self.tail.seed, self.synced))
@@ -183,22 +184,22 @@ class Journal:
             raise self.fail(error) from error
         full = [self._segment] if hasattr(self, "_segment") else []
         filled = self.tail.offset - HEADER_SIZE if full else 0
-        # At once: the handler of a signal may raise between two calls.
-        self._number, self._spare, self._noted, self._filled, self._unsynced, self._segment = (
+        # One assignment, because a signal handler may raise between two calls.
+        self._number, self._spare, self._header_synced, self._filled, self._unsynced, self._segment = (
             number, None, self.synced, self._filled + filled, self._unsynced + full, spare,
         )  # fmt: skip
         self.tail.begin(spare, HEADER_SIZE)
 
     def prepare(self) -> None:
-        """Make the segment that follows, so that a full disk is met before the write that would need it.
+        """Create the next segment, so that a full disk is detected before the write that needs the segment.
 
-        Raises DiskFull, JournalFailed: then the next call tries again, unless `failed` says why not.
+        Raises DiskFull, JournalFailed. The next call tries again, unless `failed` is set.
         """
         if self._spare is None:
             self._spare = self._create(segment_name(self._number + 1))
 
     def make_spare(self) -> Segment:
-        """An empty segment without a number.  Takes its time, and may run without the lock.  Raises as `prepare`."""
+        """Create an empty, unnumbered segment. Slow, and may run without the lock. Raises like `prepare`."""
         return self._create(SPARE)
 
     def _create(self, name: str) -> Segment:
@@ -206,10 +207,10 @@ class Journal:
             self._disk.remove(name)
             return self._disk.create(name, self._size, encode_header(0, 0, self._store, 0, 0))
         except OSError as error:
-            raise _not_made(error) from error
+            raise _segment_error(error) from error
 
     def adopt(self, segment: Segment) -> None:
-        """Let an empty segment be the one that follows, unless there is one by now.  Raises JournalFailed."""
+        """Use the result of `make_spare` as the next segment, unless there already is one. Raises JournalFailed."""
         try:
             if self._spare is not None or self.failed:
                 segment.close()
@@ -219,97 +220,103 @@ class Journal:
             self._disk.rename(SPARE, segment.name)
         except OSError as error:
             segment.close()
-            raise _not_made(error) from error
+            raise _segment_error(error) from error
         self._spare = segment
 
     def wants_spare(self) -> bool:
-        """Whether the current segment is half full and nothing is prepared to follow it."""
+        """Return whether the current segment is half full and has no successor yet."""
         return self._spare is None and not self.failed and 2 * self.tail.offset > self._size
 
     def unsynced_bytes(self) -> int:
-        """Bytes, about, that the next sync has to write."""
+        """Return the approximate number of bytes that the next sync has to write."""
         return sum(segment.size for segment in self._unsynced) + self.tail.offset - self.tail.synced_offset
 
     def written(self) -> int:
-        """Bytes of all records since this start."""
+        """Return the bytes of all records appended in this incarnation."""
         return self._filled + self.tail.offset - HEADER_SIZE
 
     def segments(self) -> int:
-        """Number of its files, the one that is to follow included."""
+        """Return the number of segment files, including the spare."""
         return len(self._full) + len(self._unsynced) + 1 + (self._spare is not None)
 
     def cut(self) -> Cut:
-        """Everything so far, to be synced; an open run is sealed, since what is synced stays.  Raises JournalFailed."""
-        if self.failed and self.failed is not AHEAD:  # the disk is none the worse for that
+        """Return a sync point for all records so far. Seals an open run, because synced data is immutable.
+
+        Raises JournalFailed.
+        """
+        if self.failed and self.failed is not OUT_OF_MEMORY:  # running out of memory does not affect the disk
             raise JournalFailed(self.failed)
         self.tail.seal()
         return Cut(self.last, [*self._unsynced, self._segment], self.tail.offset)
 
     def settle(self, cut: Cut) -> None:
-        """A cut has been synced.  The next record says so; `note_synced` does where none may follow."""
+        """Record that `cut` has been synced. The next record persists this; `note_synced` does if none follows."""
         self.tail.synced = max(self.synced, cut.record)
         if cut.segments[-1] is self._segment:
             self.tail.synced_offset = cut.offset
         if self._unsynced:
-            # Not the last of the cut: it may have filled up meanwhile, with records that came after the sync had begun.
+            # Skip the last segment of `cut`: it may have filled up with records appended after the sync began.
             done = [segment for segment in self._unsynced if segment in cut.segments[:-1]]
             self._unsynced = [segment for segment in self._unsynced if segment not in done]
             self._full += done
 
     def note_synced(self) -> None:
-        """Let the header say what is known to be synced, so that it is missed even when no later record tells of it.
+        """Write the synced record number to the header, so that a loss is detected even if no later record survives.
 
-        Its page is one more for the next sync to write.
+        This adds one page to the next sync.
         """
-        if self._noted >= self.synced:
+        if self._header_synced >= self.synced:
             return
         try:
             self._segment.write(SLOTS[self._slot], encode_synced(self.synced))
-            self._slot, self._noted = 1 - self._slot, self.synced
+            self._slot, self._header_synced = 1 - self._slot, self.synced
         except (OSError, DiskFull) as error:
-            _let_pass(error)
+            _reraise_if_from_signal(error)
             log.warning("the journal's synced number could not be written: %s", error)
 
     def settle_until(self, record: int) -> None:
-        """A checkpoint holds everything up to `record`, which is as good as a sync of it."""
+        """Record that a checkpoint covers everything up to `record`, which is as durable as a sync."""
         self.tail.synced = max(self.synced, record)
 
     def fail(self, error: OSError) -> JournalFailed:
-        """No write is taken any more: after a failed sync nobody knows what the disk holds.  Raises as `_let_pass`."""
-        _let_pass(error)
+        """Stop accepting writes, because the disk's content is unknown after a failed sync. Return the error to raise.
+
+        An error that came from a signal handler is raised again instead.
+        """
+        _reraise_if_from_signal(error)
         before, self.failed = self.failed, f"The journal on the disk cannot be written: {error}."
         self.tail.let_go()
-        if self.failed != before:  # once: whoever ends a sync tries again for as long as this raises, as a log may
+        if self.failed != before:  # log once: logging may raise, and callers retry for as long as this method does
             log.error("%s", self.failed)
         return JournalFailed(self.failed)
 
     def get_ahead(self) -> None:
-        """What was journaled could not be taken into memory: the next write would use its dots again."""
+        """Stop accepting writes because a logged record could not be applied in memory: its dots would be reused."""
         self.ahead = True
-        self.failed = self.failed or AHEAD  # first, and a text that is there already: it is memory that is short
+        self.failed = self.failed or OUT_OF_MEMORY  # first, and with a preallocated string, because memory is short
         self.tail.let_go()
         log.error("%s", self.failed)
 
     def retire(self, position: Position) -> None:
-        """A checkpoint holds everything before `position`: no later cut has the segments before it."""
+        """Exclude the segments before `position` from future syncs, because a checkpoint covers them."""
         done = _before(self._unsynced, position)
         self._full += done
         self._unsynced = [segment for segment in self._unsynced if segment not in done]
 
     def release(self, position: Position) -> list[Segment]:
-        """The segments before `position`, which have been retired, to `discard`; no sync may be at them any more."""
+        """Hand over the retired segments before `position` for `discard`. No sync may still be using them."""
         gone = _before(self._full, position)
         self._full = [segment for segment in self._full if segment not in gone]
         return gone
 
     def discard(self, released: list[Segment], position: Position) -> None:
-        """Delete what has been released.  Takes its time, and may run without the lock."""
+        """Close and delete released segments. Slow, and may run without the lock."""
         for segment in released:
             segment.close()
         remove_before(self._disk, position.segment)
 
     def close(self) -> None:
-        """Let go of all files; nothing is synced."""
+        """Close all files without syncing them."""
         self.tail.let_go()
         for segment in (*self._full, *self._unsynced, self._segment, *filter(None, [self._spare])):
             segment.close()
@@ -321,22 +328,22 @@ def _before(segments: list[Segment], position: Position) -> list[Segment]:
     return [segment for segment in segments if (segment_number(segment.name) or 0) < position.segment]
 
 
-def _let_pass(error: Exception) -> None:
-    """Raise what is no error of the disk."""
+def _reraise_if_from_signal(error: Exception) -> None:
+    """Raise `error` again if it came from a signal handler instead of from the disk."""
     if isinstance(error, OSError) and is_stray(error):
         raise error
 
 
-def _not_made(error: OSError) -> JournalFailed:
-    """The segment that is to follow cannot be made.  The others are none the worse for it, so the journal goes on.
+def _segment_error(error: OSError) -> JournalFailed:
+    """Return the error for a failure to create the next segment. The WAL stays usable.
 
-    It may be for want of a file descriptor, and over in a moment.  Raises as `_let_pass`.
+    The cause may be transient, such as a lack of file descriptors. An error from a signal handler is raised again.
     """
-    _let_pass(error)
+    _reraise_if_from_signal(error)
     return JournalFailed(
         f"The next segment of the journal cannot be made: {error}.",
         changed=EnvironmentFault.changed,
-        hint="Check the disk, and how many files the process may open; it is tried again.",
+        hint="Check the disk and the process's open file limit. The store will retry.",
     )
 
 
@@ -349,9 +356,10 @@ def remove_before(disk: Disk, number: int) -> None:
 
 
 def remove_empty(disk: Disk, after: int) -> None:
-    """Delete the last segments as far as they hold no record, but for `after`, which a checkpoint names.
+    """Delete trailing segments that hold no record. Keeps segment `after`, which a checkpoint refers to.
 
-    Each start makes one before its first checkpoint: those that fail for want of room would fill the disk.
+    Every open creates a segment before its first checkpoint, so repeated opens that fail for lack of space would
+    otherwise fill the disk.
     """
     for name in reversed(disk.list()):
         found = segment_number(name)

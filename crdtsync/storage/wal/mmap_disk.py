@@ -1,4 +1,4 @@
-"""The real disks: memory-mapped segments, and plain pwrite where mapped files cannot be trusted."""
+"""The real disks: memory-mapped segments, and plain pwrite for file systems where mapping is unsafe."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from crdtsync.errors import DiskFull
 from crdtsync.storage.wal.disk import NO_ROOM, Segment, is_stray
 
 ZEROS = bytes(1 << 20)
-MAKING = ".new"  # ends the names of files that are not whole yet
-# File systems where a mapped page can fail to find its space after fallocate (copy on write, quotas), or where the
-# server may go away under the mapping: both would be a SIGBUS instead of an error.
-UNTRUSTED = frozenset(("tmpfs", "ramfs", "btrfs", "zfs", "nfs", "nfs4", "cifs", "smb3", "9p", "virtiofs", "ceph"))
+TEMP_SUFFIX = ".new"  # suffix of files that are still being written
+# File systems on which a mapped page can run out of space despite fallocate (copy-on-write, quotas), or whose server
+# can disappear under the mapping. Either would cause SIGBUS instead of an error.
+UNSAFE_FOR_MMAP = frozenset(("tmpfs", "ramfs", "btrfs", "zfs", "nfs", "nfs4", "cifs", "smb3", "9p", "virtiofs", "ceph"))
 
 
 class FileSegment:
-    """A segment written by pwrite: one system call a write."""
+    """A segment written with pwrite: one system call per write."""
 
     def __init__(self, name: str, size: int, fd: int) -> None:
         self.name, self.size, self.file = name, size, fd
@@ -70,13 +70,13 @@ class PlainDisk:
         return sorted(entry.name for entry in os.scandir(self.path) if entry.is_file(follow_symlinks=False))
 
     def create(self, name: str, size: int, head: bytes = b"") -> Segment:
-        temporary = self.path / f"{name}{MAKING}"
-        with full_disk(name):  # XFS and btrfs need room for the name alone, every file system an inode
+        temporary = self.path / f"{name}{TEMP_SUFFIX}"
+        with full_disk(name):  # creating the file needs an inode, and on XFS and btrfs space for the name
             fd = os.open(temporary, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
         try:
             hand_over(temporary)
             with full_disk(name):
-                _take_space(fd, size, head)
+                _preallocate(fd, size, head)
                 self.rename(temporary.name, name)
             return self.segment(name, size, fd)
         except BaseException:
@@ -89,7 +89,7 @@ class PlainDisk:
         return (self.path / name).read_bytes()
 
     def write(self, name: str, data: bytes) -> None:
-        temporary = self.path / f"{name}{MAKING}"
+        temporary = self.path / f"{name}{TEMP_SUFFIX}"
         with full_disk(name):
             fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
         try:
@@ -122,24 +122,23 @@ class MappedDisk(PlainDisk):
 
 
 def open_disk(path: str | os.PathLike[str], mapped: bool | None, each: bool = False) -> PlainDisk:
-    """The disk for a directory: mapped or plain as told, or by what is written to it when `mapped` is None.
+    """Open a directory as a disk, deleting leftover temporary files. No other process may have it open.
 
-    What a process was making when it ended is deleted: nobody else may have the directory open.
-
-    Mapped where the file system is good at it, unless each write is synced: a page that was synced is write-protected,
-    and the fault at the next write costs more than a system call (2,800 against 6,100 synced writes a second).
+    `mapped` selects mmap or pwrite. If it is None, mmap is used unless the file system is unsafe for it or every write
+    is synced (`each`). A synced page is write-protected, and the fault on the next write costs more than a system call
+    (2,800 against 6,100 synced writes per second).
     """
     if mapped is None:
-        mapped = not each and file_system(path) not in UNTRUSTED
+        mapped = not each and file_system(path) not in UNSAFE_FOR_MMAP
     disk = MappedDisk(path) if mapped else PlainDisk(path)
     for name in disk.list():
-        if name.endswith(MAKING):
+        if name.endswith(TEMP_SUFFIX):
             disk.remove(name)
     return disk
 
 
 def sync_directory(path: str | os.PathLike[str]) -> None:
-    """Make names that were given, changed or removed in a directory durable.  Raises OSError."""
+    """Make the creations, renames and deletions in a directory durable. Raises OSError."""
     fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(fd)
@@ -148,20 +147,20 @@ def sync_directory(path: str | os.PathLike[str]) -> None:
 
 
 def hand_over(made: str | os.PathLike[str]) -> None:
-    """Give what this process has just made to the owner of the directory around it, if the process is root's.
+    """If running as root, give a newly created file to the owner of its parent directory.
 
-    Else a backup or a check by root would leave files in a stopped store that the user of its service may not open.
+    Otherwise a backup or check run by root would leave files in a stopped store that the service's user cannot open.
     """
     if os.geteuid() != 0:
         return
-    with contextlib.suppress(OSError):  # a root that may not, as in some containers: the next open names the file
+    with contextlib.suppress(OSError):  # root may lack permission in a container; the next open reports the file
         owner = os.stat(os.path.dirname(made) or ".")
         if owner.st_uid != 0:
             os.chown(made, owner.st_uid, owner.st_gid, follow_symlinks=False)
 
 
 def file_system(path: str | os.PathLike[str]) -> str:
-    """Type of the file system that holds `path` ("ext4"), or "" where that cannot be told."""
+    """Return the type of the file system that holds `path`, such as "ext4", or "" if it is unknown."""
     real, best, kind = os.path.realpath(path), "", ""
     with contextlib.suppress(OSError), open("/proc/self/mounts", encoding="utf-8", errors="replace") as mounts:
         for line in mounts:
@@ -184,8 +183,8 @@ def full_disk(name: str) -> Iterator[None]:
         raise
 
 
-def _take_space(fd: int, size: int, head: bytes) -> None:
-    """Allocate, then write real zeros: a sync of data alone is then enough, with no extents left to convert."""
+def _preallocate(fd: int, size: int, head: bytes) -> None:
+    """Allocate the file and write real zeros, so that no unwritten extents remain and fdatasync is enough."""
     os.posix_fallocate(fd, 0, size)
     offset = 0
     while offset < size:

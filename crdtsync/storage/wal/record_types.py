@@ -1,4 +1,4 @@
-"""What the journal tells: one kind of payload a change, as MessagePack arrays.  docs/reference/store-format.md, "Payloads"."""
+"""The WAL record types, encoded as MessagePack arrays. See "Record payloads" in docs/reference/store-format.md."""
 
 from __future__ import annotations
 
@@ -13,47 +13,47 @@ from crdtsync.membership.records import Ballot, MemberRecord
 from crdtsync.storage.table.encoding import pack, unpack
 
 WRITE = 1  # bucket, actor, last seq, rows: local events
-JOIN = 2  # bucket, clock, floor, stamp floor, rows: a transfer with its claim
-COLLECT = 3  # bucket, floor, stamp floor, row keys, ms (absent before journal 6)
+JOIN = 2  # bucket, clock, floor, stamp floor, rows: a delta with its sender's version vector
+COLLECT = 3  # bucket, floor, stamp floor, row keys, ms (absent before WAL format 6)
 ACTORS = 4  # first index, ids
 BUCKET = 5  # number, name, state
 PUBLISH = 6  # cluster, id of the private actor (0: it never wrote), whether members are forgotten
 MEMBERS = 7  # records
-ADOPT = 8  # number of a hidden bucket, number of the bucket that it takes the place of
-ROWS = 9  # bucket, rows: a slice of a long transfer, or rows repaired; no claim
-START = 10  # the start counts as this one
-STAGED = 11  # number of a hidden bucket, state of its scan (None: the scan is dropped), rows
-ANSWER = 12  # request, bucket (0: it changed nothing), actor, last seq, rows: a write that came with a request id
-RUN = 13  # bucket, actor, row key, image after the first step; the last step follows in the record's slots
+ADOPT = 8  # number of a hidden bucket, number of the bucket that it replaces
+ROWS = 9  # bucket, rows: part of a snapshot transfer, or repaired rows; no version vector
+START = 10  # the new incarnation number
+STAGED = 11  # number of a hidden bucket, state of its snapshot transfer (None: aborted), rows
+ANSWER = 12  # request, bucket (0: nothing changed), actor, last seq, rows: a write with an idempotency key
+RUN = 13  # bucket, actor, row key, row after the first step; the last step follows in the record's slots
 
 _encoder = msgspec.msgpack.Encoder()
 
 
 def rows_flat(rows: dict[bytes, bytes | None]) -> list[bytes | None]:
-    """Key, image, key, image, ...; None is a row that is gone."""
+    """Flatten rows to key, row, key, row, ... None marks a garbage-collected row."""
     return list(chain.from_iterable(rows.items()))
 
 
 def rows_of(items: list[bytes]) -> dict[bytes, bytes | None]:
-    """The rows back."""
+    """Decode the output of `rows_flat`."""
     return dict(zip(items[::2], items[1::2], strict=True))
 
 
 def members_flat(records: list[MemberRecord]) -> list[list[Any]]:
-    """Member records as plain lists."""
+    """Encode member records as plain lists."""
     return [_member_flat(record) for record in records]
 
 
 def _member_flat(record: MemberRecord) -> list[Any]:
     flat = [record.node, record.epoch, record.state, record.address, record.start]
-    if record.revision:  # most have never voted
+    if record.revision:  # most members have never voted
         ballot = record.ballot
         flat += [record.revision, None if ballot is None else list(msgspec.structs.astuple(ballot))]
     return flat
 
 
 def members_of(items: list[list[Any]]) -> list[MemberRecord]:
-    """The records back."""
+    """Decode the output of `members_flat`."""
     return [_member_of(*item) for item in items]
 
 
@@ -64,7 +64,7 @@ def _member_of(
 
 
 def run_as_write(data: bytes, step: tuple[int, int, int]) -> bytes:
-    """The payload of a run, with its last step (seq, ups, downs), as that of the one write that it amounts to."""
+    """Convert a RUN payload and its last step (seq, increments, decrements) to the equivalent WRITE payload."""
     _, bucket, actor, rowkey, image = unpack(data)
     seq, ups, downs = step
     if seq > dict(row_context(image))[actor]:
@@ -73,26 +73,26 @@ def run_as_write(data: bytes, step: tuple[int, int, int]) -> bytes:
 
 
 def payload(*items: Any) -> bytes:
-    """A payload: its kind, then its fields."""
+    """Encode a payload: its record type, then its fields."""
     return pack(items)
 
 
 def collect_payload(bucket: int, floor: list[int], stamp_floor: int, rowkeys: list[bytes], ms: int) -> bytes:
-    """A COLLECT payload.  Not by `pack`: msgspec 0.23 crashes when it has no memory to enlarge its own buffer."""
+    """Encode a COLLECT payload. Avoids `pack`: msgspec 0.23 crashes if it runs out of memory growing its buffer."""
     buffer = bytearray()
     _encoder.encode_into((COLLECT, bucket, floor, stamp_floor, rowkeys, ms), buffer)
     return bytes(buffer)
 
 
 def payload_of(parts: Sequence[tuple[list[bytes], Sequence[bytes | None]]], *items: Any) -> bytes:
-    """`payload` of items and, as the last one, rows as `rows_flat` has them, which come as columns."""
+    """Encode a payload of `items` followed by rows in the layout of `rows_flat`. `parts` has the rows as columns."""
     count = 2 * sum(len(keys) for keys, _ in parts)
     if count < 16:
         head = bytes((0x90 | count,))
     else:
         head = b"\xdc" + count.to_bytes(2, "big") if count < 1 << 16 else b"\xdd" + count.to_bytes(4, "big")
-    told = pack((*items, msgspec.Raw(head)))  # the rows follow upon the head of their array
+    prefix = pack((*items, msgspec.Raw(head)))  # ends with the array header; the rows are appended to it
     columns = [(keys, images if type(images) is list else list(images)) for keys, images in parts]
-    if len(columns) == 1:  # of most: one copy less
-        return pairs_pack(*columns[0], told)
-    return b"".join((told, *(pairs_pack(keys, images) for keys, images in columns)))
+    if len(columns) == 1:  # the common case, which saves a copy
+        return pairs_pack(*columns[0], prefix)
+    return b"".join((prefix, *(pairs_pack(keys, images) for keys, images in columns)))

@@ -1,4 +1,4 @@
-"""Reading the journal after a start: what counts, where it ends, and whether the end is a torn tail or damage."""
+"""Replays the WAL when a store is opened, and decides whether it ends in a torn tail or in corruption."""
 
 from __future__ import annotations
 
@@ -29,31 +29,31 @@ from crdtsync.storage.wal.record_types import run_as_write
 class Ending(NamedTuple):
     """Where and why a replay ended."""
 
-    position: Position  # after the last record that counts
-    bad: Position  # of what is wrong: `position`, or that of the last run when a bad slot may have held its last step
+    position: Position  # after the last valid record
+    bad: Position  # of the problem: `position`, or the last run if a corrupt slot may have held its last step
     last_segment: int  # greatest number of any segment file
     synced: int  # greatest record number known to have been synced
     records: int  # records replayed
-    problem: str  # what follows the position: "" for nothing, else what is wrong there
-    damaged: tuple[str, ...]  # files from the bad record on, when a synced record is among what is lost
+    problem: str  # what is wrong after `position`; "" if the WAL ends cleanly
+    damaged: tuple[str, ...]  # if a synced record was lost: the files from the bad record on
 
 
 def replay(disk: Disk, store: int, start: Position, apply: Callable[[bytes], None]) -> Ending:
-    """Give every complete payload from `start` on to `apply`, in order.  Raises UnsupportedFormat, OSError.
+    """Pass every complete payload from `start` on to `apply`, in order. Raises UnsupportedFormat, OSError.
 
-    A bad record ends the replay.  Only when a record at or beyond it is known to have been synced it is damage: then
-    `damaged` names the files, and the caller decides.  So it is with a run one of whose slots is bad, unless what
-    follows is chained on the good one: a sync covers both slots, and they do not change afterwards.
+    A bad record ends the replay. It counts as corruption only if that record or a later one is known to have been
+    synced; then `damaged` lists the files and the caller decides what to do. The same applies to a run with one bad
+    slot, unless the next record is chained on the good one: a sync covers both slots, and they never change afterwards.
     """
-    reading = _Reading(disk, store, start, apply)
-    for number in reading.numbers:
-        if not reading.segment(number):
+    replayer = _Replayer(disk, store, start, apply)
+    for number in replayer.numbers:
+        if not replayer.segment(number):
             break
-    return reading.ending()
+    return replayer.ending()
 
 
-class _Reading:
-    """State of one replay."""
+class _Replayer:
+    """The state of one replay."""
 
     def __init__(self, disk: Disk, store: int, start: Position, apply: Callable[[bytes], None]) -> None:
         self.disk, self.store, self.at, self.apply = disk, store, start, apply
@@ -61,13 +61,13 @@ class _Reading:
         self.last = max([start.segment - 1, *found])
         self.numbers = [number for number in found if number >= start.segment]
         self.synced, self.records, self.problem = start.record - 1, 0, ""
-        self.major = 0  # format of the last segment; 0: none has been read
-        self.certain = False  # the problem is damage whatever the synced number says
-        self.doubt: Position | None = None  # of a run that may lack its last step: nothing behind it tells otherwise
+        self.major = 0  # format of the last segment read; 0 before the first
+        self.certain = False  # the problem is corruption regardless of the synced record number
+        self.doubt: Position | None = None  # a run that may lack its last step, unless a later record confirms it
         self.group: list[bytes] = []
 
     def segment(self, number: int) -> bool:
-        """Replay one segment; False when the replay ends here."""
+        """Replay one segment. Return False if the replay ends here."""
         data = self.disk.read(segment_name(number))
         header = decode_header(data)
         if header is None:
@@ -79,13 +79,14 @@ class _Reading:
         return self._follows(number, header) and self._records(data)
 
     def _without_header(self, number: int, data: bytes) -> bool:
-        """The replay ends.  Without a record behind it, a process may have ended while it wrote it: nothing is lost."""
+        """End the replay at an invalid header. If no record follows, a crash may have torn it and nothing is lost."""
         named, zeros = number == self.at.segment and self.at.offset > 0, not any(data[:HEADER_SIZE])
-        # Formerly a segment had no header until it was used.  Where none tells the format, this is the one that a
-        # checkpoint names without an offset.  It may even be missing: that nothing at all is in it is no damage either.
+        # Before NEVER_EMPTY, a segment had no header until it was used. If no earlier segment has revealed the format,
+        # this is the segment that a checkpoint refers to without an offset. It is allowed to be missing, so all zeros
+        # is not corruption either.
         if zeros and not named and (self.major < NEVER_EMPTY if self.major else not any(data)):
             return False
-        return self._stop("its header does not check out", certain=named or zeros or any(data[HEADER_SIZE:]))
+        return self._stop("its header is invalid", certain=named or zeros or any(data[HEADER_SIZE:]))
 
     def _follows(self, number: int, header: Header) -> bool:
         if header.store != self.store:
@@ -100,7 +101,7 @@ class _Reading:
             self._clear_doubt()
             self.at = Position(number, HEADER_SIZE, self.at.record, self.at.seed)
             return True
-        return self._stop(f"it starts at record {header.first} where {self.at.record} belongs")
+        return self._stop(f"it starts at record {header.first} instead of {self.at.record}")
 
     def _records(self, data: bytes) -> bool:
         while True:
@@ -112,14 +113,14 @@ class _Reading:
                 self.synced = max(self.synced, synced_after(data, self.at.offset, self.at.record, self.major))
                 return self._stop(f"the record {record}")
             self.synced = max(self.synced, record.synced)
-            self._take(record)
+            self._apply_record(record)
             self._clear_doubt()
             if record.doubtful:
                 self.doubt = self.at
             self.at = Position(self.at.segment, record.end, self.at.record + 1, record.seed)
 
-    def _take(self, record: Record) -> None:
-        """Groups are all or nothing: a group that its writer gave up is followed by a record that begins anew."""
+    def _apply_record(self, record: Record) -> None:
+        """Apply a record. Groups are atomic: an abandoned group is dropped when a record without CONTINUED follows."""
         self.records += 1
         if not record.flags & CONTINUED:
             self.group.clear()
@@ -130,7 +131,7 @@ class _Reading:
             self.apply(payload)
 
     def _clear_doubt(self) -> None:
-        """What follows a run is chained on the step that was taken for its last one; formerly on the run's head."""
+        """Trust the previous run: this record is chained on its last step. Older formats chain on its head."""
         if self.major >= CHAINED_BY_STEP:
             self.doubt = None
 
@@ -139,7 +140,7 @@ class _Reading:
         return False
 
     def ending(self) -> Ending:
-        """Look at what follows the end for signs that it had been synced."""
+        """Return the result, after checking later headers for evidence that lost records had been synced."""
         for header in self._headers_beyond():
             self.synced = max(self.synced, header.synced)
         missing = self.at.offset > 0 and self.at.segment not in self.numbers
@@ -147,7 +148,7 @@ class _Reading:
             self._stop("the segment is missing", certain=True)
         lost, bad = self.certain or self.synced >= self.at.record, self.at
         if lost and not self.problem:
-            self.problem = "the record is gone"
+            self.problem = "the record is missing"
         if self.doubt is not None and not lost:
             lost, bad = self.synced >= self.doubt.record, self.doubt
             self.problem = "a slot of the run fails its checksum, and may have held its last step"
@@ -168,7 +169,7 @@ class _Reading:
 
 
 def describe(ending: Ending) -> str:
-    """Damage in a sentence: file, offset, record."""
+    """Describe corruption in one sentence, with its file, offset and record."""
     at = ending.bad
     return (
         f"Journal {ending.damaged[0]}, offset {at.offset}, record {at.record}: {ending.problem}, "
