@@ -1,10 +1,10 @@
-"""Generate crdtsync/transport/pb from the .proto files in a throw-away environment, or check that it is up to date.
+"""Generate crdtsync/transport/pb from the .proto files, or check that it is up to date.
 
     python proto/generate.py            write crdtsync/transport/pb
-    python proto/generate.py --check    exit 1 when the committed files differ from what would be generated
+    python proto/generate.py --check    exit 1 if the committed files differ from the generated ones
 
-The generator wants an older protobuf than the one that crdtsync runs on, so it lives in its own virtual environment:
-.proto-venv beside the repository's files, made when missing.
+The generator needs an older protobuf than crdtsync does, so it runs in its own virtual environment. That is .proto-venv
+in the repository root, which is created on first use.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import tempfile
 import venv
 from pathlib import Path
 
-GENERATOR = "grpcio-tools==1.72.2"  # protobuf 6.30 code, which protobuf 6.30 up to 7.x load
+GENERATOR = "grpcio-tools==1.72.2"  # generates code for protobuf 6.30, which 6.30 to 7.x can load
 ROOT = Path(__file__).resolve().parent.parent
 PROTO = ROOT / "proto"
 PACKAGE = Path("crdtsync/transport/pb")
@@ -25,7 +25,7 @@ INIT = '"""Protobuf code generated from proto/ by proto/generate.py: never edite
 
 
 def generator_python() -> Path:
-    """The interpreter of the generator's environment, which is made or renewed when it is not the pinned one."""
+    """Return the generator's interpreter. Recreate its environment if that is missing or has another version."""
     python = ENVIRONMENT / "bin" / "python"
     stamp = ENVIRONMENT / "generator.txt"
     if not (python.exists() and stamp.exists() and stamp.read_text() == GENERATOR):
@@ -36,9 +36,9 @@ def generator_python() -> Path:
 
 
 def generate(target: Path) -> dict[str, str]:
-    """Run protoc into `target`; return {path below crdtsync/transport/pb: text}."""
+    """Run protoc with output to `target`. Return {path relative to crdtsync/transport/pb: text}."""
     sources = [f"{PACKAGE}/{path.name}" for path in sorted(PROTO.glob("*.proto"))]
-    # The mapping gives every file its place in the package, so that generated imports are absolute and right.
+    # Mapping the sources into the package makes protoc generate correct absolute imports.
     mapping = f"-I{PACKAGE}={PROTO}"
     outputs = [f"--python_out={target}", f"--pyi_out={target}"]
     subprocess.run([generator_python(), "-m", "grpc_tools.protoc", mapping, *outputs, *sources], check=True)
@@ -47,13 +47,13 @@ def generate(target: Path) -> dict[str, str]:
 
 
 def stale(texts: dict[str, str]) -> list[str]:
-    """Names of committed files that are missing, left over, or differ from `texts`."""
+    """Return the names of committed files that are missing, obsolete or different from `texts`."""
     committed = {path.name: path.read_text() for path in (ROOT / PACKAGE).glob("*.py*") if path.is_file()}
     return sorted(name for name in texts.keys() | committed.keys() if texts.get(name) != committed.get(name))
 
 
 def write(texts: dict[str, str], names: list[str]) -> None:
-    """Bring the committed files named in `names` to what `texts` says."""
+    """Update or delete the committed files in `names` to match `texts`."""
     for name in names:
         path = ROOT / PACKAGE / name
         if name in texts:

@@ -1,37 +1,39 @@
-"""TLS: who is who, from which files, and why a connection did not come about.
+"""Mutual TLS: identities, certificate files, and the diagnosis of failed connections.
 
-    files        TlsFiles: three files, loaded, checked, looked at again, replaced when they have changed and are good
-    identity     Identity(role, name) and the names in a certificate that stand for it
-    credentials  what gRPC needs of them, for servers and for channels, and `caller(context)`; loads gRPC
-    validity     when a certificate ends, for sessions that are resumed
-    handshakes   how many connections have failed between nodes, which gRPC does not tell
-    diagnosis    diagnose(address, ...): which mistake it is, where gRPC only says UNAVAILABLE
-    material     one set of files, read and proven to fit each other; `handshake` is how
-    making       certificates made, for `crdtsync tls` and tests (`crdtsync.security.issue` needs `cryptography`)
-    inspecting   what PEM files hold, for `crdtsync tls`
+    files              TlsFiles: loads and validates the CA, certificate and key, and reloads them when they change
+    identity           Identity(role, name) and the certificate names that encode it
+    credentials        gRPC server and channel credentials, and `caller(context)`; imports gRPC
+    validity           parses a certificate's expiry, to check resumed sessions
+    failed_handshakes  counts failed handshakes between nodes, which gRPC does not report
+    diagnosis          `diagnose`: finds the cause when gRPC only reports UNAVAILABLE
+    keypair            loads one set of files and validates it, with in-memory handshakes from `selftest`
+    issue              issues certificates for `crdtsync tls` and tests; needs `cryptography`
+    inspection         describes PEM files for `crdtsync tls inspect`; needs `cryptography`
 
 A server with mutual TLS:
 
     files = TlsFiles.of(config)              # None without tls_cert; raises CertificateError, a ConfigError
-    files.require(NODE, name)                # the certificate is for this node
-    files.start()                            # looks at the files every tls_reload_interval s; `stop()` ends it
-    server.add_secure_port(address, ServerCredentials(files).grpc)     # new connections take what is loaded then
-    caller(context)                          # in a handler: Identity("client", "NAME"); BadIdentity when there is none
-                                             # Admin is for the roles in identity.ADMINISTRATORS
-    files.on_change(listener)                # called after each change: end or rebuild what was made before
-    files.status(), files.counters           # for status(): the end of the certificate, the last error, ...
+    files.require(NODE, name)                # checks that the certificate belongs to this node
+    files.start()                            # polls the files every tls_reload_interval seconds, until `stop()`
+    server.add_secure_port(address, ServerCredentials(files).grpc)     # new connections use the latest files
+    caller(context)                          # in a handler: Identity("client", "NAME"), or raises BadIdentity
+                                             # only the roles in identity.ADMINISTRATORS may call Admin
+    files.on_change(listener)                # called after each reload, to renew existing connections
+    files.status(), files.counters           # for status(): certificate expiry, last error, ...
 
-A channel, which keeps what was loaded when it was made (make another after a change, and every connection_age_max s):
+A channel keeps the credentials that it was created with. Replace it after a reload and every `connection_age_max`:
 
     grpc.aio.secure_channel(target, channel_credentials(files), options=[*name_options(ANY_NODE), ...])
 
-`name_options(ANY_NODE)` takes any node of our authority for the server, `name_options(server_name("n1"))` only node n1;
-without it gRPC checks the dialled host.  When the channel does not get ready, ask in a worker thread, and not for every
-attempt: `diagnose("host:port", files.material, ANY_NODE)`, or `diagnose("host:port", None)` for plaintext, has `code`,
-`text` and `hint`.
+`name_options(ANY_NODE)` accepts any node signed by our CA, and `name_options(server_name("n1"))` only node n1. Without
+either, gRPC verifies the dialled host name.
+
+If a channel fails to connect, call `diagnose("host:port", files.material, ANY_NODE)`, or `diagnose("host:port", None)`
+for plaintext. The result has `code`, `text` and `hint`. It blocks, so use a worker thread and do not call it for every
+attempt.
 """
 
 import os
 
-# gRPC would tell of every fork and every connection that goes away on standard error; read when it starts.
+# By default gRPC logs every fork and closed connection to standard error. It reads this variable at startup.
 os.environ.setdefault("GRPC_VERBOSITY", "ERROR")

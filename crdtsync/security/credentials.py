@@ -1,4 +1,4 @@
-"""gRPC's credentials, made from TLS files; the only file here that loads gRPC."""
+"""gRPC credentials built from TLS files. This is the only module in the package that imports gRPC."""
 
 from __future__ import annotations
 
@@ -16,27 +16,27 @@ from crdtsync.security.validity import not_after
 
 
 class ServerCredentials:
-    """Credentials of a server: every handshake takes what is loaded then, and asks for a client certificate.
+    """Server credentials that use the latest files for each handshake and require a client certificate.
 
-    `begun` counts connections that a handshake was begun with.  gRPC tells nothing of those that failed: they are the
-    ones that no call has come from.
+    `begun` counts the handshakes started. gRPC does not report failed handshakes, so they are inferred from the
+    connections that never make a call.
     """
 
     def __init__(self, files: TlsFiles) -> None:
         self._files, self._lock = files, threading.Lock()
-        self._shown = files.material
+        self._served = files.material
         self.begun = 0
-        self.grpc: Any = grpc.dynamic_ssl_server_credentials(_configuration(self._shown), self._fetch, True)
+        self.grpc: Any = grpc.dynamic_ssl_server_credentials(_configuration(self._served), self._fetch, True)
 
     def _fetch(self) -> Any:
-        """Called by gRPC for every new connection, on a thread of its own; None: as before."""
+        """Return a new configuration, or None if unchanged. gRPC calls this on its own thread for each connection."""
         with self._lock:
             self.begun += 1
-            now = self._files.material
-            if now is self._shown:
+            current = self._files.material
+            if current is self._served:
                 return None
-            self._shown = now
-            return _configuration(now)
+            self._served = current
+            return _configuration(current)
 
 
 def _configuration(material: Material) -> Any:
@@ -44,28 +44,28 @@ def _configuration(material: Material) -> Any:
 
 
 def channel_credentials(files: TlsFiles) -> Any:
-    """Credentials for one channel, of what is loaded now.  A channel keeps them: after a change make another."""
+    """Return channel credentials from the current files. A channel keeps them, so replace it after a reload."""
     material = files.material
     return grpc.ssl_channel_credentials(material.ca, material.key, material.cert)
 
 
 def name_options(name: str) -> list[tuple[str, str]]:
-    """Channel options that have the server's certificate checked for `name` and not for the host that is dialled."""
+    """Return channel options that verify the server's certificate against `name` instead of the dialled host."""
     return [("grpc.ssl_target_name_override", name)]
 
 
 def caller(context: Any) -> Identity:
-    """Whom the caller of an RPC on a TLS port is.  Raises BadIdentity when its certificate does not say, or has ended.
+    """Return the identity of an RPC's caller. Raises BadIdentity if its certificate has none or has expired.
 
-    `context` is a grpc or grpc.aio servicer context.
+    `context` is a grpc or grpc.aio servicer context on a TLS port.
 
-    A handshake refuses a certificate that has ended, but one that resumes a session does not look at it again.  An
-    authority that is not trusted any more needs no such look: keys of sessions go with the configuration they are of.
-    gRPC cannot be told to resume none.  A new configuration for every connection would do that, and crash the process
-    when two connect at the same time (grpc/grpc#36693).
+    A full handshake rejects an expired certificate, but a resumed session skips that check, so it is done here. A
+    removed CA needs no such check, because session keys are discarded with the configuration that created them. gRPC
+    has no option to disable resumption. A new configuration per connection would have that effect, but it crashes the
+    process when two clients connect at once (grpc/grpc#36693).
     """
-    shown = context.auth_context()
-    identity = identity_of(uri.decode("utf-8", "replace") for uri in shown.get("peer_uri", ()))
-    if b"true" in shown.get("ssl_session_reused", ()) and time.time() >= not_after(shown["x509_pem_cert"][0]):
-        raise BadIdentity(f"The certificate of {identity} has expired.", hint="Replace it, and connect anew.")
+    auth = context.auth_context()
+    identity = identity_of(uri.decode("utf-8", "replace") for uri in auth.get("peer_uri", ()))
+    if b"true" in auth.get("ssl_session_reused", ()) and time.time() >= not_after(auth["x509_pem_cert"][0]):
+        raise BadIdentity(f"The certificate of {identity} has expired.", hint="Replace it and reconnect.")
     return identity

@@ -1,7 +1,7 @@
-"""Why a connection does not come about: gRPC says UNAVAILABLE for everything, a short look of our own says which.
+"""Finds out why a connection fails. gRPC reports UNAVAILABLE for every cause, so this module probes the address.
 
-The look is one or two connections, a few kilobytes, bounded in time.  It trusts nobody: it sends no data, and what it
-finds is for people only.
+A probe uses a few short connections and a few kilobytes, and has a deadline. It sends no application data. Its result
+is only used in messages, never to decide whom to trust.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ import msgspec
 from crdtsync.config import split_address
 from crdtsync.errors import BadIdentity
 from crdtsync.security.identity import identity_of
-from crdtsync.security.keypair import Material, distinguished, hosts_of, verdict
+from crdtsync.security.keypair import Material, describe_distrust, format_name, hosts_of
 from crdtsync.security.selftest import (
     EXPIRED,
     NO_CHECK_TIME,
@@ -29,29 +29,35 @@ from crdtsync.security.selftest import (
 )
 
 T = TypeVar("T")
-TIMEOUT = 2.0  # s that a diagnosis may take
-PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\0\0\0\x04\0\0\0\0\0"  # HTTP/2's, with empty SETTINGS
-SETTINGS_FRAME = 4  # the type that a server's first HTTP/2 frame has
+TIMEOUT = 2.0  # seconds allowed for a diagnosis
+PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\0\0\0\x04\0\0\0\0\0"  # the HTTP/2 preface and empty SETTINGS
+SETTINGS_FRAME = 4  # the type of a server's first HTTP/2 frame
 READ_BYTES = 4096
-CONNECT_HEAD_MAX = 4096  # bytes of a proxy's answer
-_VERDICTS = dict.fromkeys(UNKNOWN_AUTHORITY, "wrong_ca") | dict.fromkeys((EXPIRED, NOT_YET_VALID), "expired")
-_VERDICTS[WRONG_PURPOSE] = "wrong_role"
+CONNECT_HEAD_MAX = 4096  # bytes read of a proxy's response headers
+_VERIFY_CODES = dict.fromkeys(UNKNOWN_AUTHORITY, "wrong_ca") | dict.fromkeys((EXPIRED, NOT_YET_VALID), "expired")
+_VERIFY_CODES[WRONG_PURPOSE] = "wrong_role"
+_REFUSED_HINT = "Check that the peer's tls_ca includes our CA and that our certificate has not expired."
+_HINTS = {
+    "wrong_ca": "Use the same CA certificate as tls_ca on both sides.",
+    "expired": "Renew the peer's certificate, and check the clocks of both machines.",
+    "wrong_role": "Give the peer a certificate from `crdtsync tls node`.",
+}
 
 
 class Diagnosis(msgspec.Struct, frozen=True):
-    """What is wrong with an address.  `code` is stable, `text` is a sentence, `hint` says what to do.
+    """The result of probing an address. `code` is stable, `text` describes the problem and `hint` the fix.
 
-    unreachable      nobody answers there, or not within the time
-    needs_tls        it speaks TLS, and this side was to speak plaintext
-    plaintext        it speaks plaintext, and this side was to speak TLS
-    wrong_ca         its certificate is not signed by an authority of ours
-    expired          its certificate, or that of its authority, is out of date
-    wrong_role       its certificate is not made for a server: a client's, probably
-    wrong_name       its certificate is not for the name that was wanted
-    no_certificate   it asks for a certificate, and was shown none
-    refused_ours     it does not accept our certificate
-    odd              it does something else
-    fine             a TLS connection can be made: the fault, if any, lies above
+    unreachable      the connection is refused or times out
+    needs_tls        the peer uses TLS and this side uses plaintext
+    plaintext        the peer uses plaintext and this side uses TLS
+    wrong_ca         the peer's certificate is not signed by a CA that we trust
+    expired          the peer's certificate or its CA has expired or is not yet valid
+    wrong_role       the peer's certificate is not valid for a server; it is probably a client's
+    wrong_name       the peer's certificate lacks the expected name
+    no_certificate   the peer requires a client certificate and received none
+    refused_ours     the peer rejects our certificate
+    odd              any other failure
+    fine             the connection succeeds, so any fault is in a higher layer
     """
 
     code: str
@@ -65,201 +71,203 @@ class Diagnosis(msgspec.Struct, frozen=True):
 def diagnose(
     address: str, material: Material | None, name: str = "", proxy: str = "", timeout: float = TIMEOUT
 ) -> Diagnosis:
-    """Look at `address` and tell what stands in the way of TLS with `material`, or of plaintext when that is None.
+    """Probe `address` and return what prevents a TLS connection with `material`, or a plaintext one if it is None.
 
-    `name` is the DNS name that its certificate has to carry, "" for the dialled host.  `proxy` is the "host:port" of an
-    HTTP CONNECT proxy on the way.  Blocks for `timeout` seconds at most; never raises for what it meets.
+    `name` is the DNS name that the peer's certificate must have, or "" for the dialled host. `proxy` is the "host:port"
+    of an HTTP CONNECT proxy. Blocks for at most `timeout` seconds. Network and TLS errors are returned, not raised.
     """
     probe = Probe(address, name or split_address("The address", address)[0], proxy, time.monotonic() + timeout)
     try:
-        return probe.of_plaintext() if material is None else probe.of_tls(material)
+        return probe.check_plaintext() if material is None else probe.check_tls(material)
     except OSError as error:
-        way = f" through {proxy}" if proxy else ""
-        return Diagnosis("unreachable", f"{address} cannot be reached{way}: {error.strerror or error}.")
+        via = f" through {proxy}" if proxy else ""
+        return Diagnosis("unreachable", f"{address} cannot be reached{via}: {error.strerror or error}.")
 
 
-class TlsLine:
-    """TLS over a connection, dialled.  Raises OSError, of which ssl.SSLError is one, when it does not come about.
+class TlsConnection:
+    """A TLS client on a connected socket. Raises OSError, which includes ssl.SSLError, if the handshake fails.
 
-    `ssl.SSLSocket` would do, but leaves a socket behind when the other side hangs up at the wrong moment.
+    `ssl.SSLSocket` is not used because it leaks a socket if the peer disconnects at the wrong moment.
     """
 
-    def __init__(self, context: ssl.SSLContext, line: socket.socket, name: str) -> None:
+    def __init__(self, context: ssl.SSLContext, connection: socket.socket, name: str) -> None:
         context.set_alpn_protocols(["h2"])
-        self._line, self._in, self._out = line, ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._socket, self._in, self._out = connection, ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._in, self._out, server_hostname=name)
-        self._carry(self._tls.do_handshake)
+        self._pump(self._tls.do_handshake)
         self.certificate = self._tls.getpeercert(binary_form=True) or b""  # DER
-        self.said: dict[str, Any] = self._tls.getpeercert() or {}  # what it says, if it has been verified
+        self.details: dict[str, Any] = self._tls.getpeercert() or {}  # decoded; empty unless verified
 
-    def answer(self, words: bytes) -> bytes:
-        """Say something; the first words of the answer, or b"" when the other side ends the connection."""
-        self._carry(lambda: self._tls.write(words))
-        return self._carry(lambda: self._tls.read(READ_BYTES))
+    def answer(self, request: bytes) -> bytes:
+        """Send a request. Return the first bytes of the response, or b"" if the peer closes the connection."""
+        self._pump(lambda: self._tls.write(request))
+        return self._pump(lambda: self._tls.read(READ_BYTES))
 
-    def _carry(self, step: Callable[[], T]) -> T:
-        """Take a step, and bring the bytes that it waits for."""
+    def _pump(self, step: Callable[[], T]) -> T:
+        """Run a TLS operation, moving bytes between the socket and the memory buffers until it completes."""
         while True:
             try:
                 done = step()
             except ssl.SSLWantReadError:
-                self._line.sendall(self._out.read())
+                self._socket.sendall(self._out.read())
                 self._receive()
             except ssl.SSLError:
-                with contextlib.suppress(OSError):  # an alert is polite, and the error says more
-                    self._line.sendall(self._out.read())
+                with contextlib.suppress(OSError):  # sending the alert is best effort; keep the TLS error
+                    self._socket.sendall(self._out.read())
                 raise
             else:
-                self._line.sendall(self._out.read())
+                self._socket.sendall(self._out.read())
                 return done
 
     def _receive(self) -> None:
-        some = self._line.recv(READ_BYTES)
-        if some:
-            self._in.write(some)
+        data = self._socket.recv(READ_BYTES)
+        if data:
+            self._in.write(data)
         else:
             self._in.write_eof()
 
 
 class Probe:
-    """One look at one address."""
+    """One probe of one address."""
 
     def __init__(self, address: str, name: str, proxy: str, deadline: float) -> None:
         self.address, self.name, self._proxy, self._deadline = address, name, proxy, deadline
 
-    # -- this side speaks plaintext
-    def of_plaintext(self) -> Diagnosis:
-        """What a plaintext caller meets."""
+    # -- this side uses plaintext
+    def check_plaintext(self) -> Diagnosis:
+        """Diagnose a plaintext connection."""
         answer = self._plain_answer()
         if _is_http2(answer):
-            return Diagnosis("fine", f"{self.address} speaks plaintext, as this side does.")
-        if self._speaks_tls():
-            hint = "Give this side tls_ca, tls_cert and tls_key."
-            return Diagnosis("needs_tls", f"{self.address} speaks TLS, and this side plaintext.", hint)
-        return self._odd(answer)
+            return Diagnosis("fine", f"{self.address} accepts plaintext connections.")
+        if self._uses_tls():
+            hint = "Set tls_ca, tls_cert and tls_key on this side."
+            return Diagnosis("needs_tls", f"{self.address} uses TLS, but this side uses plaintext.", hint)
+        return self._not_grpc(answer)
 
     def _plain_answer(self) -> bytes:
-        """The first bytes in answer to HTTP/2 in plaintext; b"" when the other side only hangs up."""
-        with self._connect() as line:
+        """Send the HTTP/2 preface in plaintext. Return the start of the response, or b"" if the peer disconnects."""
+        with self._connect() as connection:
             try:
-                line.sendall(PREFACE)
-                return line.recv(READ_BYTES)
+                connection.sendall(PREFACE)
+                return connection.recv(READ_BYTES)
             except ConnectionError:
                 return b""
 
-    def _speaks_tls(self) -> bool:
+    def _uses_tls(self) -> bool:
         try:
-            with self._connect() as line:
-                TlsLine(client_context(None, False), line, self.name)
+            with self._connect() as connection:
+                TlsConnection(client_context(None, False), connection, self.name)
             return True
         except ssl.SSLError as error:
             hung_up = isinstance(error, ssl.SSLEOFError)
-            return not hung_up and not _is_plaintext(error)  # an alert, too, is TLS
+            return not hung_up and not _is_plaintext(error)  # an alert also proves that the peer uses TLS
         except OSError:
             return False
 
-    # -- this side speaks TLS
-    def of_tls(self, material: Material) -> Diagnosis:
-        """What a caller with these certificates meets."""
+    # -- this side uses TLS
+    def check_tls(self, material: Material) -> Diagnosis:
+        """Diagnose a TLS connection with these certificates."""
         try:
-            shown, answer = self._shake(material.dialling)
+            peer_der, answer = self._handshake(material.dialling)
         except ssl.SSLError as error:
-            return self._failed(error)
-        bad = self._judge(material, shown)
-        if bad is not None:
-            return bad
+            return self._from_ssl_error(error)
+        problem = self._verify_peer(material, peer_der)
+        if problem is not None:
+            return problem
         if isinstance(answer, ssl.SSLError):
-            return self._failed(answer)
-        if answer is None:  # gRPC hangs up on a certificate that it does not trust, without saying why
-            text = f"{self.address} hangs up when it is shown our certificate, of {material.identity}."
-            return Diagnosis("refused_ours", text, "Is our authority in its tls_ca, and has our certificate not ended?")
+            return self._from_ssl_error(answer)
+        if answer is None:  # gRPC disconnects without an alert when it distrusts a certificate
+            text = f"{self.address} closed the connection after receiving our certificate ({material.identity})."
+            return Diagnosis("refused_ours", text, _REFUSED_HINT)
         return Diagnosis("fine", f"{self.address} accepts TLS with our certificate.")
 
-    def _shake(self, context: ssl.SSLContext) -> tuple[bytes, bytes | ssl.SSLError | None]:
-        """The certificate that the other side shows (DER), and its first words: bytes, an alert, None: it hangs up."""
+    def _handshake(self, context: ssl.SSLContext) -> tuple[bytes, bytes | ssl.SSLError | None]:
+        """Connect. Return the peer's certificate (DER) and its first response: bytes, an alert, or None on EOF."""
         with self._connect() as plain:
-            line = TlsLine(context, plain, self.name)
+            connection = TlsConnection(context, plain, self.name)
             try:
-                return line.certificate, line.answer(PREFACE) or None
+                return connection.certificate, connection.answer(PREFACE) or None
             except (ssl.SSLEOFError, ConnectionError):
-                return line.certificate, None
+                return connection.certificate, None
             except ssl.SSLError as error:
-                return line.certificate, error
+                return connection.certificate, error
 
-    def _judge(self, material: Material, shown: bytes) -> Diagnosis | None:
-        """What is wrong with the other side's certificate."""
+    def _verify_peer(self, material: Material, peer_der: bytes) -> Diagnosis | None:
+        """Verify the peer's certificate. Return the problem, or None if there is none."""
         try:
-            with self._connect() as line:
-                said = TlsLine(material.verifying, line, self.name).said
+            with self._connect() as connection:
+                details = TlsConnection(material.verifying, connection, self.name).details
         except ssl.SSLCertVerificationError as error:
-            code = _VERDICTS.get(error.verify_code, "odd")
-            return Diagnosis(code, f"{self.address} shows {self._whose(shown)}, which {verdict(error, 'our tls_ca')}.")
+            code = _VERIFY_CODES.get(error.verify_code, "odd")
+            certificate, problem = self._describe_untrusted(peer_der), describe_distrust(error, "our tls_ca")
+            return Diagnosis(code, f"{self.address} presented {certificate}, which {problem}.", _HINTS.get(code, ""))
         except ssl.SSLError:
-            return None  # it does not like ours: told from the first handshake
-        names = hosts_of(said)
+            return None  # the peer rejects our certificate, which the first handshake reports
+        names = hosts_of(details)
         if self.name.lower() in (name.lower() for name in names):
             return None
-        text = f"{self.address} shows the certificate of {_owner(said)}, which does not carry the name {self.name!r}."
-        return Diagnosis("wrong_name", text, f"It carries {', '.join(names[:8]) or 'no name'}.")
+        text = f"{self.address} presented the certificate of {_owner(details)}, which lacks the name {self.name!r}."
+        hint = f"Check the address and the peer's tls_cert, which is valid for {', '.join(names[:8]) or 'no name'}."
+        return Diagnosis("wrong_name", text, hint)
 
-    def _whose(self, shown: bytes) -> str:
-        """Whom a certificate is for that nobody vouches for: read by taking itself for its authority."""
+    def _describe_untrusted(self, peer_der: bytes) -> str:
+        """Describe the owner of an untrusted certificate. `ssl` decodes it only if it is used as its own CA."""
         try:
-            itself = ssl.DER_cert_to_PEM_cert(shown)
+            itself = ssl.DER_cert_to_PEM_cert(peer_der)
             context = client_context(itself, True, NO_CHECK_TIME | ssl.VERIFY_X509_PARTIAL_CHAIN)
-            with self._connect() as line:
-                return f"the certificate of {_owner(TlsLine(context, line, self.name).said)}"
+            with self._connect() as connection:
+                return f"the certificate of {_owner(TlsConnection(context, connection, self.name).details)}"
         except (OSError, ValueError):
             return "a certificate"
 
-    # -- words
-    def _failed(self, error: ssl.SSLError) -> Diagnosis:
-        """What an error of OpenSSL means, be it our own or an alert of the other side."""
+    # -- messages
+    def _from_ssl_error(self, error: ssl.SSLError) -> Diagnosis:
+        """Translate an OpenSSL error, local or an alert from the peer, into a Diagnosis."""
         reason = error.reason or str(error)
         if _is_plaintext(error):
-            hint = "Give the other side tls_ca, tls_cert and tls_key, or use its TLS port."
-            return Diagnosis("plaintext", f"{self.address} speaks plaintext, and this side TLS.", hint)
+            hint = "Set tls_ca, tls_cert and tls_key on the peer, or connect to its TLS port."
+            return Diagnosis("plaintext", f"{self.address} uses plaintext, but this side uses TLS.", hint)
         if "CERTIFICATE_REQUIRED" in reason:
-            hint = "Give this side tls_cert and tls_key."
-            return Diagnosis("no_certificate", f"{self.address} asks for a certificate, and was shown none.", hint)
+            hint = "Set tls_cert and tls_key on this side."
+            return Diagnosis("no_certificate", f"{self.address} requires a client certificate but got none.", hint)
+        detail = reason.lower().replace("_", " ")
         if "ALERT" in reason and ("CERT" in reason or "UNKNOWN_CA" in reason):
-            said = reason.lower().replace("_", " ")
-            return Diagnosis("refused_ours", f"{self.address} does not accept our certificate: {said}.")
-        return Diagnosis("odd", f"{self.address} breaks off the TLS handshake: {reason.lower().replace('_', ' ')}.")
+            return Diagnosis("refused_ours", f"{self.address} rejected our certificate: {detail}.", _REFUSED_HINT)
+        return Diagnosis("odd", f"The TLS handshake with {self.address} failed: {detail}.")
 
-    def _odd(self, answer: bytes) -> Diagnosis:
+    def _not_grpc(self, answer: bytes) -> Diagnosis:
         if not answer:
-            text = f"{self.address} hangs up at once: it has as many connections as it takes, or speaks no gRPC."
-            return Diagnosis("odd", text, "See connections_max there.")
-        return Diagnosis("odd", f"{self.address} answers with {answer[:32]!r}: nothing that speaks gRPC.")
+            text = f"{self.address} closed the connection at once: it is at its connection limit or does not use gRPC."
+            return Diagnosis("odd", text, "Check the port, and connections_max on the peer.")
+        return Diagnosis("odd", f"{self.address} is not a gRPC server: it sent {answer[:32]!r}.", "Check the port.")
 
-    # -- the way there
+    # -- connecting
     def _connect(self) -> socket.socket:
-        """A connection, through the proxy if there is one, that keeps to the deadline.  Raises OSError."""
+        """Connect within the deadline, through the proxy if there is one. Raises OSError."""
         host, port = split_address("The address", self._proxy or self.address)
-        line = socket.create_connection((host, port), self._left())
+        connection = socket.create_connection((host, port), self._time_left())
         try:
-            line.settimeout(self._left())
+            connection.settimeout(self._time_left())
             if self._proxy:
-                self._ask_proxy(line)
+                self._open_tunnel(connection)
         except BaseException:
-            line.close()
+            connection.close()
             raise
-        return line
+        return connection
 
-    def _ask_proxy(self, line: socket.socket) -> None:
-        line.sendall(f"CONNECT {self.address} HTTP/1.1\r\nHost: {self.address}\r\n\r\n".encode())
+    def _open_tunnel(self, connection: socket.socket) -> None:
+        connection.sendall(f"CONNECT {self.address} HTTP/1.1\r\nHost: {self.address}\r\n\r\n".encode())
         head = b""
         while b"\r\n\r\n" not in head and len(head) < CONNECT_HEAD_MAX:
-            more = line.recv(1)  # not a byte beyond the head
+            more = connection.recv(1)  # do not read past the headers
             if not more:
                 break
             head += more
-        said = head.partition(b"\r\n")[0].decode("latin-1")
-        if " 200" not in said:
-            raise OSError(f"the proxy {self._proxy} says {said!r}")
+        status = head.partition(b"\r\n")[0].decode("latin-1")
+        if " 200" not in status:
+            raise OSError(f"the proxy {self._proxy} responded {status!r}")
 
-    def _left(self) -> float:
+    def _time_left(self) -> float:
         left = self._deadline - time.monotonic()
         if left <= 0:
             raise TimeoutError("timed out")
@@ -267,7 +275,7 @@ class Probe:
 
 
 def _is_plaintext(error: ssl.SSLError) -> bool:
-    """What OpenSSL says when the answer to its hello is no TLS record."""
+    """Return whether an OpenSSL error means that the response to its ClientHello was not TLS."""
     return error.reason in ("WRONG_VERSION_NUMBER", "HTTP_REQUEST", "PACKET_LENGTH_TOO_LONG", "RECORD_LAYER_FAILURE")
 
 
@@ -275,9 +283,9 @@ def _is_http2(answer: bytes) -> bool:
     return len(answer) >= 9 and answer[3] == SETTINGS_FRAME
 
 
-def _owner(said: dict[str, Any]) -> str:
-    """Whom a decoded certificate is for, for people."""
+def _owner(details: dict[str, Any]) -> str:
+    """Describe the owner of a decoded certificate."""
     try:
-        return str(identity_of(name for kind, name in said.get("subjectAltName", ()) if kind == "URI"))
+        return str(identity_of(name for kind, name in details.get("subjectAltName", ()) if kind == "URI"))
     except BadIdentity:
-        return distinguished(said.get("subject", ())) or "somebody"
+        return format_name(details.get("subject", ())) or "an unknown subject"

@@ -1,4 +1,4 @@
-"""Handshakes that a server never hears the end of: gRPC hangs up on them and tells nothing."""
+"""Counts a server's failed TLS handshakes, which gRPC does not report."""
 
 from __future__ import annotations
 
@@ -8,27 +8,30 @@ from collections.abc import Callable
 log = logging.getLogger("crdtsync.security")
 
 
-class Handshakes:
-    """Counts connections that brought no call, for callers that make one call a connection, as nodes do, and at once.
+class FailedHandshakes:
+    """Infers failed handshakes from connections that make no call. A node makes one call per connection, immediately.
 
-    What had begun before the last look and has brought no call by this one has therefore failed: it spoke plaintext,
-    showed no certificate, or one that does not check out.
+    A connection that began before the previous check and has made no call by this one has failed: it used plaintext, or
+    presented no certificate or an invalid one.
     """
 
     def __init__(self, count: Callable[[str, int], None]) -> None:
         self._count = count
-        self._arrived = self._begun = self._told = 0
+        self._arrived = self._begun = self._reported = 0
 
     def arrived(self) -> None:
-        """A call has come."""
+        """Record that a call has arrived."""
         self._arrived += 1
 
-    def look(self, begun: int) -> None:
-        """`begun`: connections so far.  To be called at intervals longer than a handshake may take."""
-        failed = self._begun - self._arrived - self._told
+    def check(self, begun: int) -> None:
+        """Count and log new failures. `begun` is the total number of connections so far.
+
+        Call this at intervals longer than the handshake timeout.
+        """
+        failed = self._begun - self._arrived - self._reported
         self._begun = begun
         if failed > 0:
-            self._told += failed
+            self._reported += failed
             self._count("tls_handshakes_failed", failed)
-            log.warning("%d connections brought no call: the other side spoke plaintext, showed no certificate or one "
-                        "that does not check out, or only looked; its own log says which.", failed)  # fmt: skip
+            log.warning("%d incoming connections made no call: they used plaintext, had a missing or invalid "
+                        "certificate, or only probed the port. The peer's log gives the reason.", failed)  # fmt: skip

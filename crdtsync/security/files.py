@@ -1,7 +1,7 @@
-"""TLS files in use: loaded, looked at again every few seconds, and replaced when they have changed and are good.
+"""The TLS files in use, polled every few seconds and reloaded when they change.
 
-A broken set never replaces a good one: it is counted and logged, what was loaded before stays in use, and it is looked
-at again.  So files may be written one after the other, in any order.
+An invalid set never replaces a valid one. The error is counted and logged, the previous set stays in use, and the next
+poll tries again. The files can therefore be replaced one at a time, in any order.
 """
 
 from __future__ import annotations
@@ -24,34 +24,34 @@ from crdtsync.security.identity import Identity
 from crdtsync.security.keypair import Material, Paths, load
 
 log = logging.getLogger("crdtsync.security")
-DAY = 86_400.0  # s
-TOLD_AT = 2  # looks in a row that find files bad before the log says so
-WARN_DAYS = (7.0, 30.0)  # days before the end of a certificate at which the log and a counter say so
+DAY = 86_400.0  # seconds
+LOG_AFTER_FAILURES = 2  # consecutive polls that must find invalid files before an error is logged
+WARN_DAYS = (7.0, 30.0)  # days before expiry at which a warning is logged and counted
 
 
 class TlsFiles:
-    """The certificate that this process shows, and the authority that others must be vouched for by.
+    """This process's certificate and key, and the CA that must have signed its peers' certificates.
 
-    Any thread may call.  `counters`: tls_reloads, tls_reloads_failed, tls_expiry_warnings, tls_key_readable_by_others.
+    Thread-safe. `counters` has tls_reloads, tls_reloads_failed, tls_expiry_warnings and tls_key_readable_by_others.
     """
 
     def __init__(self, paths: Paths, interval: float = Config().tls_reload_interval) -> None:
-        """Load; `interval`: seconds between looks at the files once started.  Raises CertificateError."""
+        """Load the files. `interval` is the seconds between polls after `start`. Raises CertificateError."""
         self.paths, self.counters = paths, Counter[str]()
         self._interval = interval
-        self._lock = threading.Lock()  # one look at a time
+        self._lock = threading.Lock()  # serializes polls
         self._listeners: list[Callable[[], None]] = []
-        self._error, self._warned = "", math.inf  # days at which the last warning was due
-        self._bad_looks = 0  # in a row
-        self._seen = self._look_of_files()
+        self._error, self._warned = "", math.inf  # `_warned`: the threshold of the last expiry warning, in days
+        self._failed_polls = 0  # consecutive
+        self._seen = self._fingerprint()
         self._material = load(paths)
         self._stop = threading.Event()
         self._thread: threading.Thread | None = None
-        self._check_mode()
+        self._check_key_mode()
 
     @classmethod
     def of(cls, config: Config | ConnectConfig) -> TlsFiles | None:
-        """As the settings say; None when they ask for no TLS.  Raises CertificateError."""
+        """Load the files named in the settings, or return None if TLS is off. Raises CertificateError."""
         if not config.tls_cert:
             return None
         paths = Paths(*(str(Path(getattr(config, setting)).absolute()) for setting in TLS_FILES))
@@ -59,12 +59,12 @@ class TlsFiles:
 
     @property
     def material(self) -> Material:
-        """What is in use now."""
+        """The certificates and key in use."""
         return self._material
 
     @property
     def identity(self) -> Identity:
-        """Whom the certificate speaks for; it never changes."""
+        """The identity in the certificate. A reload cannot change it."""
         return self._material.identity
 
     def require(self, role: str, name: str | None = None) -> None:
@@ -74,24 +74,24 @@ class TlsFiles:
             wanted = f"a {role}" if name is None else str(Identity(role, name))
             raise CertificateError(f"tls_cert: {self.paths.tls_cert!r} is for {mine}, not for {wanted}.")
 
-    # -- looking again
+    # -- reloading
     def on_change(self, listener: Callable[[], None]) -> None:
-        """Have `listener` called after each change, on the thread that looked; it returns soon and does not raise."""
+        """Register a listener to call after each reload, on the polling thread. It must be quick and not raise."""
         self._listeners.append(listener)
 
     def forget(self, listener: Callable[[], None]) -> None:
-        """Call `listener` no more."""
+        """Unregister a listener."""
         if listener in self._listeners:
             self._listeners.remove(listener)
 
     def start(self) -> None:
-        """Look every `interval` seconds from now on, on a thread of its own."""
+        """Start a thread that polls the files every `interval` seconds."""
         if self._thread is None:
             self._thread = threading.Thread(target=self._run, name="crdtsync-tls", daemon=True)
             self._thread.start()
 
     def stop(self) -> None:
-        """Look no more; what is loaded stays usable."""
+        """Stop polling. The loaded files remain usable."""
         self._stop.set()
         if self._thread is not None and self._thread is not threading.current_thread():
             self._thread.join()
@@ -102,72 +102,73 @@ class TlsFiles:
                 self.look()
             except Exception:
                 self.counters["internal_error"] += 1
-                log.exception("The TLS files could not be looked at; a bug in crdtsync.")
+                log.exception("Could not check the TLS files for changes. This is a bug in crdtsync.")
 
     def look(self) -> bool:
-        """Look at the files now; whether another set is in use since.  Never raises for what they hold."""
+        """Reload the files if they have changed, and return whether a new set is in use. Invalid files do not raise."""
         with self._lock:
-            changed = self._look_again()
-            self._look_at_end()
+            changed = self._reload_if_changed()
+            self._warn_of_expiry()
         if changed:
             for listener in list(self._listeners):
                 listener()
         return changed
 
-    def _look_again(self) -> bool:
-        seen = self._look_of_files()
+    def _reload_if_changed(self) -> bool:
+        seen = self._fingerprint()
         if seen == self._seen and not self._error:
             return False
         self._seen = seen
         try:
             found = load(self.paths)
-            self._check_same(found.identity)
+            self._check_same_identity(found.identity)
         except CertificateError as error:
-            self._failed(error)
+            self._reload_failed(error)
             return False
-        self._error, self._bad_looks = "", 0
+        self._error, self._failed_polls = "", 0
         old, self._material = self._material, found
         if (old.ca, old.cert, old.key) == (found.ca, found.cert, found.key):
             return False
         self._warned = math.inf
         self.counters["tls_reloads"] += 1
-        log.info("%s have been loaded again; the certificate of %s ends %s.", self.paths, self.identity, self._end())
-        self._check_mode()
+        log.info("Reloaded %s. The certificate of %s expires at %s.", self.paths, self.identity, self._expiry())
+        self._check_key_mode()
         return True
 
-    def _check_same(self, identity: Identity) -> None:
+    def _check_same_identity(self, identity: Identity) -> None:
         if identity != self.identity:
             raise CertificateError(f"tls_cert: {self.paths.tls_cert!r} is for {identity}, not for {self.identity}.")
 
-    def _failed(self, error: CertificateError) -> None:
-        """Tell of it at the second look in a row: at the first, they may still be being replaced."""
-        self._bad_looks += 1
-        if self._bad_looks == TOLD_AT or (self._bad_looks > TOLD_AT and error.message != self._error):
+    def _reload_failed(self, error: CertificateError) -> None:
+        """Record a failed reload. The first failure is not logged, because the files may be partly replaced."""
+        self._failed_polls += 1
+        failures = self._failed_polls
+        if failures == LOG_AFTER_FAILURES or (failures > LOG_AFTER_FAILURES and error.message != self._error):
             self.counters["tls_reloads_failed"] += 1
-            log.error("The changed TLS files are not used, those loaded before stay in use: %s", error.message)
+            log.error("Cannot reload the changed TLS files, so the previous ones stay in use: %s", error.message)
         self._error = error.message
 
-    def _look_of_files(self) -> tuple[Any, ...]:
-        """Changes whenever a file does, or another is put in its place."""
-        return tuple(_look_of(getattr(self.paths, setting)) for setting in TLS_FILES)
+    def _fingerprint(self) -> tuple[Any, ...]:
+        """Return a value that changes whenever a file is modified or replaced."""
+        return tuple(_file_fingerprint(getattr(self.paths, setting)) for setting in TLS_FILES)
 
-    def _check_mode(self) -> None:
-        """A key that every user may read is worth a warning, not a refusal: some ways of handing it over do that."""
+    def _check_key_mode(self) -> None:
+        """Warn if the key is world-readable. This is not an error, because some secret stores mount keys that way."""
         try:
             readable = os.stat(self.paths.tls_key).st_mode & stat.S_IROTH
         except OSError:
             return
         if readable:
             self.counters["tls_key_readable_by_others"] += 1
-            log.warning("tls_key: every user of this machine can read %r; chmod 600 it.", self.paths.tls_key)
+            log.warning("tls_key: %r is world-readable. Restrict it with chmod 600.", self.paths.tls_key)
 
-    # -- the end of a certificate
+    # -- expiry
     def days_left(self) -> float:
-        """Days until the certificate ends, or its authority does; negative once it has."""
+        """Return the days until the certificate or its CA expires. Negative after expiry."""
         return (min(self._material.not_after, self._material.ca_not_after) - time.time()) / DAY
 
-    def _look_at_end(self) -> None:
-        """Warn once at each of WARN_DAYS, and at the end."""
+    def _warn_of_expiry(self) -> None:
+        """Warn once at each of WARN_DAYS, and once at expiry."""
         left = self.days_left()
         passed = next((days for days in (0.0, *WARN_DAYS) if left <= days), None)
         if passed is None or passed >= self._warned:
@@ -175,14 +176,15 @@ class TlsFiles:
         self._warned = passed
         self.counters["tls_expiry_warnings"] += 1
         level = logging.ERROR if left <= WARN_DAYS[0] else logging.WARNING
-        when = f"ends {self._end()}: {left:.1f} days" if left > 0 else f"ended {self._end()}: new links fail"
-        log.log(level, "The certificate of %s, or its authority, %s.", self.identity, when)
+        end = self._expiry()
+        when = f"expires in {left:.1f} days, at {end}" if left > 0 else f"expired at {end}, so new connections fail"
+        log.log(level, "The certificate of %s, or its CA, %s. Renew it with `crdtsync tls`.", self.identity, when)
 
-    def _end(self) -> str:
+    def _expiry(self) -> str:
         return _date(min(self._material.not_after, self._material.ca_not_after))
 
     def status(self) -> dict[str, Any]:
-        """Plain values for people and metrics."""
+        """Return the certificate's details as plain values, for the status and metrics."""
         material = self._material
         return {
             "identity": material.identity.uri, "hosts": list(material.hosts), "issuer": material.issuer,
@@ -192,7 +194,7 @@ class TlsFiles:
         }  # fmt: skip
 
 
-def _look_of(path: str) -> tuple[int, ...]:
+def _file_fingerprint(path: str) -> tuple[int, ...]:
     try:
         found = os.stat(path)
     except OSError:

@@ -1,12 +1,12 @@
-"""Who a certificate speaks for: a node, a client or an operator, by name, in its URI SAN.
+"""The identity in a certificate: a role and a name, encoded as a URI subject alternative name (SAN).
 
-    crdtsync://node/NAME      a node: speaks node-to-node, serves the others, is served as an operator is
-    crdtsync://client/NAME    a client: is served data, and nothing more
-    crdtsync://operator/NAME  an operator: a client that is served the Admin service, too
+    crdtsync://node/NAME      a node: may replicate and serve, and has an operator's access to other nodes
+    crdtsync://client/NAME    a client: may use the Data service only
+    crdtsync://operator/NAME  an operator: a client that may also use the Admin service
 
-A name is percent-encoded UTF-8.  gRPC shows the serving side this URI.  The dialling side it shows nothing, but checks
-a DNS name of our choice, so a node's certificate carries two more: `node.crdtsync`, which says that it is some node,
-and a name under it that belongs to this node alone (see `server_name`).
+NAME is percent-encoded UTF-8. gRPC exposes this URI to the server. It exposes nothing to the client, but verifies a DNS
+name that the client chooses. A node's certificate therefore also has two DNS names: `node.crdtsync`, which every node
+has, and a subdomain unique to that node (see `server_name`).
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from crdtsync.errors import BadIdentity
 
 NODE, CLIENT, OPERATOR = "node", "client", "operator"
 ROLES = (NODE, CLIENT, OPERATOR)
-ADMINISTRATORS = (OPERATOR, NODE)  # whom the Admin service is open to
+ADMINISTRATORS = (OPERATOR, NODE)  # the roles that may use the Admin service
 SCHEME = "crdtsync://"
 ANY_NODE = "node.crdtsync"  # in the certificate of every node
-NAME_BYTES = 64  # UTF-8 bytes of a name, as of a node's
-_LABEL = re.compile(r"[a-z0-9]([a-z0-9-]*[a-z0-9])?")  # of 63 characters at most
-_HASHED = "x--"  # begins the label of a name that is no label itself
+NAME_BYTES = 64  # maximum UTF-8 length of a name, the same as for node names
+_LABEL = re.compile(r"[a-z0-9]([a-z0-9-]*[a-z0-9])?")  # a DNS label; its length limit is checked separately
+_HASHED = "x--"  # prefix of the label for a name that is not a valid label
 
 
 class Identity(msgspec.Struct, frozen=True):
@@ -39,7 +39,7 @@ class Identity(msgspec.Struct, frozen=True):
 
     @property
     def uri(self) -> str:
-        """The URI SAN that says so."""
+        """The URI SAN that encodes this identity."""
         return f"{SCHEME}{self.role}/{quote(self.name, safe='')}"
 
     def __str__(self) -> str:
@@ -47,21 +47,21 @@ class Identity(msgspec.Struct, frozen=True):
 
 
 def parse_uri(uri: str) -> Identity | None:
-    """The identity that a URI names, or None when it is none of ours or not written as we write it."""
+    """Return the identity in a URI, or None if it is not a crdtsync URI in canonical form."""
     role, slash, encoded = uri.removeprefix(SCHEME).partition("/")
     if not uri.startswith(SCHEME) or not slash or role not in ROLES:
         return None
     try:
         name = unquote(encoded, errors="strict")
         identity = Identity(role, name)
-        as_written = identity.uri
+        canonical = identity.uri
     except UnicodeError:
         return None
-    return identity if as_written == uri and 1 <= len(name.encode()) <= NAME_BYTES and "\0" not in name else None
+    return identity if canonical == uri and 1 <= len(name.encode()) <= NAME_BYTES and "\0" not in name else None
 
 
 def identity_of(uris: Iterable[str]) -> Identity:
-    """The one identity among a certificate's URIs.  Raises BadIdentity when there is none, or more than one."""
+    """Return the identity among a certificate's URIs. Raises BadIdentity unless there is exactly one."""
     ours = [uri for uri in uris if uri.startswith(SCHEME)]
     found = [identity for identity in map(parse_uri, ours) if identity is not None]
     if len(ours) != 1 or len(found) != 1:
@@ -72,10 +72,10 @@ def identity_of(uris: Iterable[str]) -> Identity:
 
 
 def server_name(node: str) -> str:
-    """The DNS name that only the certificate of this node carries.
+    """Return the DNS name that only this node's certificate has.
 
-    A name that is a lower-case DNS label stands for itself, any other for the SHA-256 of it: DNS names know no
-    upper case, and labels end after 63 characters.
+    A node name that is a lower-case DNS label is used as is. Any other is replaced by its SHA-256, because DNS names
+    are case-insensitive and labels have at most 63 characters.
     """
     if _LABEL.fullmatch(node) and len(node) <= 63 and not node.startswith(_HASHED):
         return f"{node}.{ANY_NODE}"

@@ -1,6 +1,6 @@
-"""Certificates made: an authority, and what it signs for nodes, clients and operators.  Keys are ECDSA P-256.
+"""Issues certificates: a CA, and the node, client and operator certificates that it signs. Keys are ECDSA P-256.
 
-Needs `cryptography`, which only this and `inspecting` do: a running node only reads certificates, through `ssl`.
+Only this module and `inspection` need `cryptography`. A running node reads certificates with `ssl`.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ from crdtsync.security.x509 import (
     x509,
 )
 
-BACKDATED = dt.timedelta(hours=1)  # clocks that are a little behind take a new certificate at once
-COMMON_NAME_MAX = 64  # characters, says X.520
-ODD = (x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType)  # what X.509 does not know
+BACKDATED = dt.timedelta(hours=1)  # lets machines with a slow clock accept a new certificate immediately
+COMMON_NAME_MAX = 64  # characters, per X.520
+MALFORMED_ERRORS = (x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType)
 
 
 class Pair(msgspec.Struct, frozen=True):
@@ -34,14 +34,14 @@ class Pair(msgspec.Struct, frozen=True):
 
     cert: bytes
     key: bytes
-    path: str = ""  # of the certificate, where it has one: errors name it
+    path: str = ""  # the certificate's file, if any, for error messages
 
 
 def make_authority(name: str, days: float) -> Pair:
-    """A new certificate authority: it signs leaves only."""
+    """Create a self-signed CA that is valid for `days` and can sign only leaf certificates."""
     key = ec.generate_private_key(ec.SECP256R1())
-    subject = _named(name, "crdtsync CA")
-    builder = _lasting(days).subject_name(subject).issuer_name(subject).public_key(key.public_key())
+    subject = _subject(name, "crdtsync CA")
+    builder = _builder_valid_for(days).subject_name(subject).issuer_name(subject).public_key(key.public_key())
     builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
     builder = builder.add_extension(_usage(signs=True), critical=True)
     builder = builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
@@ -49,41 +49,42 @@ def make_authority(name: str, days: float) -> Pair:
 
 
 def issue(authority: Pair, identity: Identity, hosts: Iterable[str], days: float) -> Pair:
-    """A certificate for a node, reachable at `hosts` (names and IP addresses), for a client or for an operator.
+    """Issue a certificate for `identity`. `hosts` are the host names and IP addresses of a node.
 
-    It ends when the authority does, if that is sooner.  Raises CertificateError for an authority that is none or has
-    expired, a name that is empty or too long, and a host that is neither a name nor an address.
+    It expires after `days`, or with the CA if that is sooner. Raises CertificateError if the CA is invalid or expired,
+    the name is empty or too long, or a host is invalid.
     """
     if parse_uri(identity.uri) != identity:
-        rule = f"it may have 1 to {NAME_BYTES} bytes of UTF-8, without NUL"
-        raise CertificateError(f"{identity.name!r} is no name: {rule}.", hint="")
+        rule = f"use 1 to {NAME_BYTES} bytes of UTF-8, without NUL"
+        raise CertificateError(f"{identity.name!r} is not a valid name: {rule}.", hint="")
     ca, ca_key = read_pair(authority)
-    _check_lasts(ca, authority.path)
+    _check_not_expired(ca, authority.path)
     key = ec.generate_private_key(ec.SECP256R1())
-    builder = _lasting(days, ca.not_valid_after_utc).subject_name(_named(identity.name, f"crdtsync {identity.role}"))
+    subject = _subject(identity.name, f"crdtsync {identity.role}")
+    builder = _builder_valid_for(days, ca.not_valid_after_utc).subject_name(subject)
     builder = builder.issuer_name(ca.subject).public_key(key.public_key())
     builder = builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
     builder = builder.add_extension(_usage(signs=False), critical=True)
     builder = builder.add_extension(x509.ExtendedKeyUsage(_purposes(identity.role)), critical=False)
-    builder = builder.add_extension(x509.SubjectAlternativeName(_names(identity, hosts)), critical=False)
+    builder = builder.add_extension(x509.SubjectAlternativeName(_alt_names(identity, hosts)), critical=False)
     builder = builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
     issuer = x509.AuthorityKeyIdentifier.from_issuer_public_key(ca_key.public_key())
     return _pair(builder.add_extension(issuer, critical=False).sign(ca_key, hashes.SHA256()), key)
 
 
 def read_certificates(text: bytes) -> list[x509.Certificate]:
-    """The certificates in a PEM text; none when there are none that can be read, all of them and to their ends."""
+    """Return the certificates in PEM text, or an empty list if any of them cannot be fully parsed."""
     try:
         certificates = x509.load_pem_x509_certificates(text)
-        for each in certificates:  # cryptography decodes these only when they are asked for
+        for each in certificates:  # cryptography parses these attributes lazily
             _ = each.extensions, each.issuer, each.subject, each.public_key(), each.not_valid_after_utc
-    except (ValueError, UnsupportedAlgorithm, *ODD):
+    except (ValueError, UnsupportedAlgorithm, *MALFORMED_ERRORS):
         return []
     return certificates
 
 
 def read_key(text: bytes) -> CertificateIssuerPrivateKeyTypes | None:
-    """The private key in a PEM text; None when there is none that can be read without a password."""
+    """Return the private key in PEM text, or None if there is none or it is encrypted."""
     try:
         return serialization.load_pem_private_key(text, None)  # type: ignore[return-value]
     except (ValueError, TypeError, UnsupportedAlgorithm):
@@ -91,37 +92,37 @@ def read_key(text: bytes) -> CertificateIssuerPrivateKeyTypes | None:
 
 
 def read_pair(authority: Pair) -> tuple[x509.Certificate, CertificateIssuerPrivateKeyTypes]:
-    """Certificate and key of an authority.  Raises CertificateError when they are not that, or not of each other."""
+    """Parse a CA's certificate and key. Raises CertificateError if they are invalid, mismatched or not a CA's."""
     certificates, key = read_certificates(authority.cert), read_key(authority.key)
     if not certificates or key is None:
-        raise CertificateError("The authority's files hold no certificate, or no plain private key, in PEM form.")
+        raise CertificateError("The CA files must hold a PEM certificate and an unencrypted PEM private key.")
     ca = certificates[0]
     if key.public_key() != ca.public_key():
-        raise CertificateError("The authority's private key does not belong to its certificate.")
+        raise CertificateError("The CA's private key does not match its certificate.")
     if not is_authority(ca):
-        raise CertificateError("The authority's certificate is not that of a certificate authority.")
+        raise CertificateError("The certificate given as the CA is not a CA certificate.")
     return ca, key
 
 
 def is_authority(certificate: x509.Certificate) -> bool:
-    """Whether it may sign others."""
+    """Return whether the certificate is a CA's."""
     try:
         return certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
     except x509.ExtensionNotFound:
         return False
 
 
-def _check_lasts(ca: x509.Certificate, path: str) -> None:
-    """Refuse an authority that has ended: nobody would take what it signs."""
+def _check_not_expired(ca: x509.Certificate, path: str) -> None:
+    """Reject an expired CA, since no peer would accept the certificates that it signs."""
     end = ca.not_valid_after_utc
     if end <= dt.datetime.now(dt.UTC):
         raise CertificateError(
-            f"The authority's certificate{path and f' {path}'} expired on {end:%Y-%m-%d %H:%M:%S} UTC.",
-            hint="Make a new authority with `crdtsync tls ca`; docs/guide/security.md says how nodes change to it.",
+            f"The CA certificate{path and f' {path}'} expired on {end:%Y-%m-%d %H:%M:%S} UTC.",
+            hint="Create a new CA with `crdtsync tls ca`. docs/guide/security.md explains how to rotate it.",
         )
 
 
-def _names(identity: Identity, hosts: Iterable[str]) -> list[x509.GeneralName]:
+def _alt_names(identity: Identity, hosts: Iterable[str]) -> list[x509.GeneralName]:
     names: list[x509.GeneralName] = [x509.UniformResourceIdentifier(identity.uri)]
     if identity.role == NODE:
         names += [x509.DNSName(name) for name in (ANY_NODE, server_name(identity.name))]
@@ -134,7 +135,7 @@ def _host(host: str) -> x509.GeneralName:
     except ValueError:
         pass
     try:
-        name = host.encode("idna").decode().lower()  # before the look: it also maps odd characters to plain ones
+        name = host.encode("idna").decode().lower()  # encode before validating: IDNA normalizes characters
     except UnicodeError as error:
         raise CertificateError(f"{host!r} is neither a host name nor an IP address: {error}.", hint="") from error
     if not name or any(mark in name for mark in ":/@ ") or name.removesuffix(".").endswith(ANY_NODE):
@@ -143,18 +144,18 @@ def _host(host: str) -> x509.GeneralName:
 
 
 def _purposes(role: str) -> list[x509.ObjectIdentifier]:
-    """A node dials and serves; any other's certificate must be of no use to a server."""
+    """Return a role's extended key usages. Only a node's certificate may be used by a server."""
     return [ExtendedKeyUsageOID.CLIENT_AUTH, *([ExtendedKeyUsageOID.SERVER_AUTH] if role == NODE else [])]
 
 
-def _named(common_name: str, organization: str) -> x509.Name:
+def _subject(common_name: str, organization: str) -> x509.Name:
     return x509.Name([
         x509.NameAttribute(NameOID.ORGANIZATION_NAME, organization),
         x509.NameAttribute(NameOID.COMMON_NAME, common_name[:COMMON_NAME_MAX]),
     ])  # fmt: skip
 
 
-def _lasting(days: float, at_most: dt.datetime | None = None) -> x509.CertificateBuilder:
+def _builder_valid_for(days: float, at_most: dt.datetime | None = None) -> x509.CertificateBuilder:
     now = dt.datetime.now(dt.UTC)
     end = now + dt.timedelta(days=days)
     start = min(now, end) - BACKDATED

@@ -1,4 +1,4 @@
-"""An authority, a certificate and its key, read from files and proven to fit each other before anybody uses them."""
+"""Loads a CA, a certificate and its key from files, and validates them against each other before use."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ from crdtsync.security.selftest import (
     UNKNOWN_AUTHORITY,
     WRONG_PURPOSE,
     client_context,
+    handshake,
     server_context,
-    shake,
 )
 
-FILE_BYTES_MAX = 1 << 20  # of a certificate or key file: chains of a few certificates take some KiB
+FILE_BYTES_MAX = 1 << 20  # per certificate or key file; a typical chain takes a few KiB
 
 
 class Paths(msgspec.Struct, frozen=True):
-    """Where the three files are, by the names of the settings."""
+    """The paths of the three files. The fields are named after the settings."""
 
     tls_ca: str
     tls_cert: str
@@ -39,7 +39,7 @@ class Paths(msgspec.Struct, frozen=True):
 
 
 class Material(msgspec.Struct, frozen=True):
-    """Files that fit each other, and what they say.  Times are seconds since the epoch."""
+    """A validated set of TLS files and the certificate's details. Times are seconds since the epoch."""
 
     ca: bytes  # PEM, one certificate or several
     cert: bytes  # PEM, the leaf first
@@ -49,25 +49,25 @@ class Material(msgspec.Struct, frozen=True):
     issuer: str
     serial: str
     not_after: float
-    ca_not_after: float  # of the authority that vouches for the certificate; of several, the one that ends last
-    dialling: ssl.SSLContext  # shows the certificate, verifies nothing: for probes
-    verifying: ssl.SSLContext  # shows the certificate, verifies against `ca`, but no name: for probes
+    ca_not_after: float  # expiry of the CA that signed the certificate; the latest, if several did
+    dialling: ssl.SSLContext  # for probes: presents the certificate and verifies nothing
+    verifying: ssl.SSLContext  # for probes: also verifies the peer against `ca`, but not its name
 
 
 def load(paths: Paths, now: float | None = None) -> Material:
-    """Read and check.  Raises CertificateError that names the setting, the file and what is wrong with it."""
+    """Read and validate the files. Raises CertificateError with the setting, the file and the problem."""
     texts = _read(paths)
     dialling, verifying, trusting = _contexts(paths, texts)
     if _read(paths) != texts:
-        raise CertificateError(f"{paths} change while they are being read.", hint="Try again.")
-    said = _said(paths, dialling, trusting)
-    identity = _identity(paths, said)
-    _check_times(paths, said, time.time() if now is None else now)
+        raise CertificateError(f"{paths} changed while they were being read.", hint="Try again.")
+    details = _decode_certificate(paths, dialling, trusting)
+    identity = _identity(paths, details)
+    _check_times(paths, details, time.time() if now is None else now)
     _check_trust(paths, texts, identity)
     return Material(
-        ca=texts["tls_ca"], cert=texts["tls_cert"], key=texts["tls_key"], identity=identity, hosts=hosts_of(said),
-        issuer=distinguished(said["issuer"]), serial=said["serialNumber"], not_after=_seconds(said["notAfter"]),
-        ca_not_after=_end_of_trust(paths, texts, dialling, verifying), dialling=dialling, verifying=verifying,
+        ca=texts["tls_ca"], cert=texts["tls_cert"], key=texts["tls_key"], identity=identity, hosts=hosts_of(details),
+        issuer=format_name(details["issuer"]), serial=details["serialNumber"], not_after=_seconds(details["notAfter"]),
+        ca_not_after=_chain_expiry(paths, texts, dialling, verifying), dialling=dialling, verifying=verifying,
     )  # fmt: skip
 
 
@@ -80,7 +80,7 @@ def _read(paths: Paths) -> dict[str, bytes]:
 
 def _read_file(setting: str, path: str) -> bytes:
     try:
-        if Path(path).is_fifo():  # its writer may never come, and the files are read again and again
+        if Path(path).is_fifo():  # opening it could block forever, and the files are read repeatedly
             raise ValueError("it is a named pipe")
         with Path(path).open("rb") as file:
             text = file.read(FILE_BYTES_MAX + 1)
@@ -93,23 +93,27 @@ def _read_file(setting: str, path: str) -> bytes:
 
 
 def _contexts(paths: Paths, texts: dict[str, bytes]) -> tuple[ssl.SSLContext, ssl.SSLContext, ssl.SSLContext]:
-    """Contexts that show the certificate: one verifies nothing, one the other side, one whoever dials, at any time."""
+    """Return three contexts that present the certificate.
+
+    They are a client that verifies nothing, a client that verifies the server, and a server that verifies the client
+    but ignores validity dates.
+    """
     ca = _authorities(paths, texts)
     contexts = (client_context(None, False), client_context(ca, True), server_context(ca, True, NO_CHECK_TIME))
     for context in contexts:
-        _take(context, paths, texts)
+        _load_key_pair(context, paths, texts)
     return contexts
 
 
 def _authorities(paths: Paths, texts: dict[str, bytes]) -> str:
     text = _certificates("tls_ca", paths.tls_ca, texts["tls_ca"])
     if not client_context(text, True).get_ca_certs():
-        raise CertificateError(f"tls_ca: {paths.tls_ca!r} holds no certificate of an authority.")
+        raise CertificateError(f"tls_ca: {paths.tls_ca!r} holds no CA certificate.")
     return text
 
 
 def _certificates(setting: str, path: str, text: bytes) -> str:
-    """The text, when it holds certificates in PEM."""
+    """Return a file's text. Raises CertificateError unless it holds PEM certificates."""
     try:
         plain = text.decode("ascii", "ignore")  # comments around the PEM blocks may be in any language
         client_context(plain, False)
@@ -118,18 +122,18 @@ def _certificates(setting: str, path: str, text: bytes) -> str:
     return plain
 
 
-def _take(context: ssl.SSLContext, paths: Paths, texts: dict[str, bytes]) -> None:
+def _load_key_pair(context: ssl.SSLContext, paths: Paths, texts: dict[str, bytes]) -> None:
     _certificates("tls_cert", paths.tls_cert, texts["tls_cert"])
     try:
         context.load_cert_chain(paths.tls_cert, paths.tls_key, password=_no_password)
     except _Encrypted:
-        hint = "Give the plain key, in a file that only the node can read."
+        hint = "Use an unencrypted key, in a file that only the node's user can read."
         raise CertificateError(f"tls_key: {paths.tls_key!r} is encrypted.", hint=hint) from None
     except ssl.SSLError as error:
         if error.reason == "KEY_VALUES_MISMATCH":
             text = f"tls_key: {paths.tls_key!r} does not belong to the certificate in {paths.tls_cert!r}."
         else:
-            text = f"tls_key: {paths.tls_key!r} holds no private key in PEM form that fits {paths.tls_cert!r}."
+            text = f"tls_key: {paths.tls_key!r} holds no private key in PEM form that matches {paths.tls_cert!r}."
         raise CertificateError(text) from error
     except OSError as error:
         raise CertificateError(f"tls_key: {paths.tls_key!r} cannot be read: {error.strerror}.") from error
@@ -146,55 +150,56 @@ def _no_password() -> str:
 # ---- checking
 
 
-def _said(paths: Paths, dialling: ssl.SSLContext, trusting: ssl.SSLContext) -> dict[str, Any]:
-    """What the certificate says, read by a server that trusts the authority; dates are looked at later."""
+def _decode_certificate(paths: Paths, dialling: ssl.SSLContext, trusting: ssl.SSLContext) -> dict[str, Any]:
+    """Decode the certificate by presenting it to a server that trusts the CA. Dates are checked later."""
     try:
-        return shake(dialling, trusting)["server"]
+        return handshake(dialling, trusting)["server"]
     except ssl.SSLCertVerificationError as error:
-        raise CertificateError(f"tls_cert: {paths.tls_cert!r} {verdict(error, paths.tls_ca)}.") from error
+        raise CertificateError(f"tls_cert: {paths.tls_cert!r} {describe_distrust(error, paths.tls_ca)}.") from error
     except ssl.SSLError as error:
         raise CertificateError(f"tls_cert: {paths.tls_cert!r} cannot be used: {error.reason or error}.") from error
 
 
-def _end_of_trust(paths: Paths, texts: dict[str, bytes], dialling: ssl.SSLContext, verifying: ssl.SSLContext) -> float:
-    """Until when authorities vouch for the certificate.  While one replaces another, the file has some that do not.
+def _chain_expiry(paths: Paths, texts: dict[str, bytes], dialling: ssl.SSLContext, verifying: ssl.SSLContext) -> float:
+    """Return when the certificate's chain of trust expires.
 
-    Those between it and them may stand behind it in tls_cert, and count as well.
+    During a CA rotation, tls_ca also holds CAs that did not sign the certificate, and those do not count. Intermediate
+    CAs that follow the leaf in tls_cert do.
     """
-    shown = client_context(_certificates("tls_cert", paths.tls_cert, texts["tls_cert"]), False).get_ca_certs()
-    between = [_seconds(each["notAfter"]) for each in shown if each["subject"] != each["issuer"]]
+    chain = client_context(_certificates("tls_cert", paths.tls_cert, texts["tls_cert"]), False).get_ca_certs()
+    intermediates = [_seconds(each["notAfter"]) for each in chain if each["subject"] != each["issuer"]]
     ends = [_seconds(each["notAfter"]) for each in verifying.get_ca_certs()]
     authorities = sorted(zip(ends, verifying.get_ca_certs(binary_form=True), strict=True), reverse=True)
 
     def are_enough(count: int) -> bool:
-        """Whether those `count` vouch for it that end last."""
+        """Return whether the `count` CAs that expire last suffice to verify the certificate."""
         context = server_context(b"".join(der for _, der in authorities[:count]), True, NO_CHECK_TIME)
-        _take(context, paths, texts)
+        _load_key_pair(context, paths, texts)
         try:
-            shake(dialling, context)
+            handshake(dialling, context)
         except ssl.SSLError:
             return False
         return True
 
-    return min([authorities[bisect_left(range(1, len(authorities)), True, key=are_enough)][0], *between])
+    return min([authorities[bisect_left(range(1, len(authorities)), True, key=are_enough)][0], *intermediates])
 
 
-def verdict(error: ssl.SSLCertVerificationError, ca: str) -> str:
-    """Why a certificate is not trusted, as the end of a sentence about it."""
+def describe_distrust(error: ssl.SSLCertVerificationError, ca: str) -> str:
+    """Return why a certificate is not trusted, as a predicate to follow "the certificate"."""
     code = error.verify_code
     if code in UNKNOWN_AUTHORITY:
         return f"is not signed by an authority in {ca}"
     if code == EXPIRED:
-        return "has expired, or its authority has"
+        return "has expired, or its CA has"
     if code == NOT_YET_VALID:
-        return "is not valid yet, or its authority is not; or this machine's clock is behind"
+        return "is not valid yet according to this machine's clock, or its CA is not"
     if code == WRONG_PURPOSE:
-        return "is not made for this role, by its extended key usage: a client's cannot serve"
+        return "has the wrong extended key usage for this role (a server cannot use a client certificate)"
     return f"is not trusted: {error.verify_message}"
 
 
-def _identity(paths: Paths, said: dict[str, Any]) -> Identity:
-    names = said.get("subjectAltName", ())
+def _identity(paths: Paths, details: dict[str, Any]) -> Identity:
+    names = details.get("subjectAltName", ())
     try:
         identity = identity_of(name for kind, name in names if kind == "URI")
     except BadIdentity as error:
@@ -206,37 +211,37 @@ def _identity(paths: Paths, said: dict[str, Any]) -> Identity:
     return identity
 
 
-def _check_times(paths: Paths, said: dict[str, Any], now: float) -> None:
-    if now >= _seconds(said["notAfter"]):
-        raise CertificateError(f"tls_cert: {paths.tls_cert!r} expired on {said['notAfter']}.")
-    if now < _seconds(said["notBefore"]):
-        raise CertificateError(f"tls_cert: {paths.tls_cert!r} is not valid before {said['notBefore']}.")
+def _check_times(paths: Paths, details: dict[str, Any], now: float) -> None:
+    if now >= _seconds(details["notAfter"]):
+        raise CertificateError(f"tls_cert: {paths.tls_cert!r} expired on {details['notAfter']}.")
+    if now < _seconds(details["notBefore"]):
+        raise CertificateError(f"tls_cert: {paths.tls_cert!r} is not valid before {details['notBefore']}.")
 
 
 def _check_trust(paths: Paths, texts: dict[str, bytes], identity: Identity) -> None:
-    """As a peer will look at it: dates of the whole chain, and a node in both roles."""
+    """Verify the certificate as a peer would: the dates of the full chain and, for a node, both TLS roles."""
     ca = texts["tls_ca"].decode("ascii", "ignore")
     try:
         context = server_context(ca, True)
         context.load_cert_chain(paths.tls_cert, paths.tls_key, password=_no_password)
         dialling = client_context(ca, identity.role == NODE)
         dialling.load_cert_chain(paths.tls_cert, paths.tls_key, password=_no_password)
-        shake(dialling, context)
+        handshake(dialling, context)
     except ssl.SSLCertVerificationError as error:
-        raise CertificateError(f"tls_cert: {paths.tls_cert!r} {verdict(error, paths.tls_ca)}.") from error
+        raise CertificateError(f"tls_cert: {paths.tls_cert!r} {describe_distrust(error, paths.tls_ca)}.") from error
     except (ssl.SSLError, OSError, _Encrypted) as error:
         raise CertificateError(f"{paths} cannot be used: {error}.") from error
 
 
-def hosts_of(said: dict[str, Any]) -> tuple[str, ...]:
-    """DNS names and IP addresses of a decoded certificate."""
-    return tuple(name for kind, name in said.get("subjectAltName", ()) if kind in ("DNS", "IP Address"))
+def hosts_of(details: dict[str, Any]) -> tuple[str, ...]:
+    """Return the DNS names and IP addresses of a decoded certificate."""
+    return tuple(name for kind, name in details.get("subjectAltName", ()) if kind in ("DNS", "IP Address"))
 
 
 def _seconds(text: Any) -> float:
     return float(ssl.cert_time_to_seconds(text))
 
 
-def distinguished(name: Any) -> str:
-    """A subject or issuer, of the nested tuples of `ssl`: `organizationName=crdtsync CA, commonName=shop`."""
+def format_name(name: Any) -> str:
+    """Format a subject or issuer from `ssl`'s nested tuples: `organizationName=crdtsync CA, commonName=shop`."""
     return ", ".join(f"{key}={value}" for part in name for key, value in part)

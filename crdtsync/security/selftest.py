@@ -1,7 +1,7 @@
-"""TLS handshakes without a network: `ssl` on both ends of a piece of memory shows what a certificate is worth.
+"""In-memory TLS handshakes, used to validate certificates with only the standard library.
 
-One such handshake says, with nothing but the standard library, whether a key belongs to its certificate, whether an
-authority vouches for it in the role of a client or a server, and what names and dates it carries.
+One handshake shows whether a key matches its certificate, whether a CA trusts it as a client or as a server, and which
+names and dates it has.
 """
 
 from __future__ import annotations
@@ -10,14 +10,14 @@ import contextlib
 import ssl
 from typing import Any
 
-NO_CHECK_TIME = 0x200000  # OpenSSL's X509_V_FLAG_NO_CHECK_TIME: read an expired certificate all the same
-ROUNDS = 10  # flights of a handshake; three are usual
+NO_CHECK_TIME = 0x200000  # OpenSSL's X509_V_FLAG_NO_CHECK_TIME, which allows reading an expired certificate
+ROUNDS = 10  # maximum flights of a handshake; three are usual
 EXPIRED, NOT_YET_VALID, WRONG_PURPOSE = 10, 9, 26  # OpenSSL's X509_V_ERR_*
 UNKNOWN_AUTHORITY = frozenset({2, 18, 19, 20, 21})
 
 
 def client_context(authorities: str | None, verify: bool, flags: int = 0) -> ssl.SSLContext:
-    """The dialling side: it checks the other's certificate against `authorities` (PEM) if `verify`, but no name."""
+    """Return a client context. If `verify`, it checks the server against `authorities` (PEM), but not its name."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.check_hostname = False
@@ -29,7 +29,7 @@ def client_context(authorities: str | None, verify: bool, flags: int = 0) -> ssl
 
 
 def server_context(authorities: str | bytes | None, verify: bool, flags: int = 0) -> ssl.SSLContext:
-    """The accepting side: it asks for a certificate if `verify`, and checks it against `authorities` (PEM, or DER)."""
+    """Return a server context. If `verify`, it requires a client certificate signed by `authorities` (PEM or DER)."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.verify_mode = ssl.CERT_REQUIRED if verify else ssl.CERT_NONE
@@ -39,10 +39,10 @@ def server_context(authorities: str | bytes | None, verify: bool, flags: int = 0
     return context
 
 
-def shake(client: ssl.SSLContext, server: ssl.SSLContext, name: str | None = None) -> dict[str, dict[str, Any]]:
-    """Carry out a handshake; {"client": ..., "server": ...} with what each side has verified of the other.
+def handshake(client: ssl.SSLContext, server: ssl.SSLContext, name: str | None = None) -> dict[str, dict[str, Any]]:
+    """Run a handshake. Return {"client": ..., "server": ...} with the peer certificate that each side verified.
 
-    Raises ssl.SSLCertVerificationError by the side that does not trust the other, or another ssl.SSLError.
+    Raises ssl.SSLCertVerificationError if either side distrusts the other, or another ssl.SSLError.
     """
     to_client, to_server = ssl.MemoryBIO(), ssl.MemoryBIO()
     ends = [
@@ -57,4 +57,4 @@ def shake(client: ssl.SSLContext, server: ssl.SSLContext, name: str | None = Non
                 waiting.remove(end)
         if not waiting:
             return {"client": ends[0].getpeercert() or {}, "server": ends[1].getpeercert() or {}}
-    raise ssl.SSLError("the handshake does not come to an end")
+    raise ssl.SSLError("the handshake did not complete")

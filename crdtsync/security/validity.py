@@ -1,4 +1,4 @@
-"""When a certificate ends, read from its DER form: `ssl` tells that only of authorities and of who shakes hands."""
+"""Parses a certificate's expiry from DER. `ssl` exposes it only for CAs and for the peer of its own handshake."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ import datetime as dt
 import ssl
 from functools import lru_cache
 
-VERSION, UTC_TIME = 0xA0, 0x17  # tags of a version, which may be left out, and of a time with two digits for its year
-LONG = 0x80  # from here on a length says how many bytes the length itself has
+VERSION, UTC_TIME = 0xA0, 0x17  # DER tags of the optional version field and of a time with a two-digit year
+LONG = 0x80  # DER long form: the low bits give the size of the length field
 
 
 @lru_cache(maxsize=256)
 def not_after(pem: bytes) -> float:
-    """Seconds since the epoch at which a certificate ends that a handshake has found well-formed (RFC 5280, 4.1)."""
+    """Return the expiry in seconds since the epoch (RFC 5280, 4.1). A handshake must have validated `pem`."""
     der = ssl.PEM_cert_to_DER_cert(pem.decode("ascii"))
     _, certificate, _ = _element(der, 0)
     _, at, _ = _element(der, certificate)
@@ -29,7 +29,7 @@ def not_after(pem: bytes) -> float:
 
 
 def _element(der: bytes, at: int) -> tuple[int, int, int]:
-    """The tag of the element that begins at `at`, and where its content begins and ends."""
+    """Return the tag of the DER element at offset `at`, and the start and end of its content."""
     tag, length, begin = der[at], der[at + 1], at + 2
     if length >= LONG:
         size = length - LONG

@@ -1,4 +1,4 @@
-"""What is used of the package cryptography, or a clear error when it is not installed."""
+"""Imports from the optional `cryptography` package, with a clear error if it is not installed."""
 
 from crdtsync.errors import ExtraMissing
 
@@ -10,7 +10,7 @@ try:
     from cryptography.hazmat.primitives.asymmetric.types import CertificateIssuerPrivateKeyTypes
     from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 except ImportError as missing:
-    text = "Making and inspecting certificates needs the package cryptography."
+    text = "Creating or inspecting certificates requires the cryptography package."
     raise ExtraMissing(text, hint="pip install 'crdtsync[tls]'") from missing
 
 __all__ = [

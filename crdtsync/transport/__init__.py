@@ -1,17 +1,24 @@
-"""Links between nodes: messages of `crdtsync.replication.messages` travel as protobuf frames.
+"""Links between nodes. The messages of `crdtsync.replication.messages` travel over them as protobuf frames.
 
-    base     what a transport does, and what it tells its owner
-    grpc     the network: one bidirectional gRPC stream per link, on one background thread for the whole process
-    memory   `crdtsync.transport.memory`, the twin without sockets and threads, under the control of a scheduler
-    wire     message <-> frame; every frame that does not decode is a BadFrame
-    pb       generated from proto/
+    base        the Transport interface and the events that a transport reports
+    grpc        the network transport: one bidirectional gRPC stream per link
+    memory      an in-memory transport without sockets or threads, driven by a scheduler
+    link        the read and write loops of one gRPC link; `outbox` is its send queue
+    encryption  mutual TLS and peer identity
+    loop        the event loop thread that the whole process shares
+    wire        encodes and decodes frames, using `codecs`, `field_codecs` and `compression`
+    pb          generated from proto/
 
-A transport knows nothing of clusters or of what messages mean.  It promises, per link: messages arrive whole, in the
-order of `send`, at most once; one `link_up`, then messages, then one `link_down`.  It keeps every queue bounded and
-ends a link whose other side reads too slowly, sends what does not decode, or sends nothing at all.
+A transport knows nothing about clusters or the meaning of messages. On each link it guarantees that:
+
+- messages arrive complete, in the order of `send`, and at most once;
+- the events are one `link_up`, then the messages, then one `link_down`;
+- every queue is bounded. The link is dropped if the peer reads too slowly, sends an invalid frame, or never sends.
+
+docs/reference/replication-protocol.md describes the wire format.
 """
 
 import os
 
-# gRPC would tell of every fork and every link that goes away on standard error; read when it starts.
+# By default gRPC logs every fork and closed connection to standard error. It reads this variable at startup.
 os.environ.setdefault("GRPC_VERBOSITY", "ERROR")

@@ -1,4 +1,4 @@
-"""Addresses to listen at and to dial, and gRPC's options for both: all bounded, nothing from the environment."""
+"""Listen and dial addresses, and their gRPC options. The options bound every resource and ignore the environment."""
 
 from __future__ import annotations
 
@@ -9,67 +9,72 @@ from crdtsync.config import HOST_CHARACTERS, Config, check_address, milliseconds
 from crdtsync.errors import ConfigError, ListenFailed
 from crdtsync.transport.descriptors import connections
 
-CONNECTION_AGE = 1.2  # times connection_age_max after which a connection is cut whose caller does not make it anew
+CONNECTION_AGE_FACTOR = 1.2  # the server closes a connection that is this many times older than connection_age_max
 
-# A frame up to so many times message_bytes_max is read, to be refused by name; of a larger one gRPC tells its sender
-# alone why the link ends, and a server not even that there was one.
-REFUSED_BY_NAME = 2
+# gRPC accepts frames up to this multiple of message_bytes_max, so that our decoder can reject them with a clear error.
+# When gRPC itself rejects a larger frame, only the sender learns why, and a receiving server sees no error at all.
+RECEIVE_LIMIT_FACTOR = 2
 
 
 def bindable(what: str, address: str, insecure: bool) -> str:
-    """The one "ip:port" to listen at.  A name is resolved here: gRPC would be content with a part of its addresses.
+    """Resolve a listen address to one "ip:port" and check that it can be bound.
 
-    `what` names the setting.  Raises ListenFailed, ConfigError, InsecureAddress.
+    Given a host name, gRPC would report success after binding only some of its addresses. `what` is the name of the
+    setting, for error messages. Raises ListenFailed, ConfigError or InsecureAddress.
     """
     check_address(what, address, insecure)
     host, port = split_address(what, address)
     try:
         found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
-        family, kind, _, _, place = min(found, key=lambda entry: entry[0] != socket.AF_INET)
-        with socket.socket(family, kind) as probe:  # gRPC's own refusal does not say why
+        family, kind, _, _, sockaddr = min(found, key=lambda entry: entry[0] != socket.AF_INET)
+        with socket.socket(family, kind) as probe:  # gRPC's own bind error gives no reason
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             if family == socket.AF_INET6:
                 probe.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-            probe.bind(place)
+            probe.bind(sockaddr)
             probe.listen(1)
     except OSError as error:
-        raise ListenFailed(f"Nothing can listen at {address}: {error.strerror or error}.") from error
-    return f"[{place[0]}]:{port}" if family == socket.AF_INET6 else f"{place[0]}:{port}"
+        raise ListenFailed(f"Cannot listen on {address}: {error.strerror or error}.") from error
+    return f"[{sockaddr[0]}]:{port}" if family == socket.AF_INET6 else f"{sockaddr[0]}:{port}"
 
 
-def dialable(address: str, config: Config) -> tuple[str, list[tuple[str, Any]]]:
-    """The gRPC target and options of an address, which peers pass on: nothing that gRPC takes for a scheme gets by."""
+def dial_target(address: str, config: Config) -> tuple[str, list[tuple[str, Any]]]:
+    """Return the gRPC target and channel options for an address.
+
+    Addresses come from peers, so anything that gRPC could parse as a URI scheme is rejected.
+    """
     host, port = split_address("The address", address)
     if not port or not HOST_CHARACTERS.issuperset(host):
-        raise ConfigError(f"The address {address!r} cannot be dialled.")
+        raise ConfigError(f"Cannot connect to {address!r}: expected a valid host and a port other than 0.")
     check_address("The address", address, config.anywhere)
     options = client_options(config)
     target = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
     if not config.connect_proxy:
         return f"dns:///{target}", options
-    # Said this way, and not as grpc.http_proxy, the proxy holds whatever no_proxy says in the environment.
+    # Unlike grpc.http_proxy, this form uses the proxy even if the environment's no_proxy matches the target.
     return f"dns:///{config.connect_proxy}", [*options, ("grpc.http_connect_server", target)]
 
 
 def _common_options(config: Config) -> list[tuple[str, Any]]:
     return [
-        ("grpc.max_receive_message_length", REFUSED_BY_NAME * config.message_bytes_max),
+        ("grpc.max_receive_message_length", RECEIVE_LIMIT_FACTOR * config.message_bytes_max),
         ("grpc.max_send_message_length", config.message_bytes_max),
         ("grpc.max_metadata_size", 8192),
         ("grpc.absolute_max_metadata_size", 16384),
         ("grpc.keepalive_time_ms", milliseconds(config.keepalive_interval)),
         ("grpc.keepalive_timeout_ms", milliseconds(config.keepalive_timeout)),
-        ("grpc.http2.ping_timeout_ms", milliseconds(config.keepalive_timeout)),  # what counts: a minute otherwise
+        # the effective timeout; the default is a minute
+        ("grpc.http2.ping_timeout_ms", milliseconds(config.keepalive_timeout)),
         ("grpc.http2.max_pings_without_data", 0),
         ("grpc.enable_channelz", 0),
     ]
 
 
 def server_options(config: Config, encrypted: bool) -> list[tuple[str, Any]]:
-    """No shared ports, few streams a connection, and no patience with connections that do nothing.
+    """Return the server's gRPC options: no port sharing, few streams per connection, and a short idle timeout.
 
-    An `encrypted` connection ends some time after its link should have been made anew: whoever opened one stream after
-    the other on it would stay for ever on a certificate that has ended, or whose authority is not trusted any more.
+    An `encrypted` connection is closed soon after its link was due for renewal. Otherwise a peer could keep opening
+    streams on it after its certificate has expired or its CA is no longer trusted.
     """
     return [
         *_common_options(config),
@@ -79,21 +84,21 @@ def server_options(config: Config, encrypted: bool) -> list[tuple[str, Any]]:
         ("grpc.server_handshake_timeout_ms", milliseconds(config.connect_timeout)),
         ("grpc.max_connection_idle_ms", milliseconds(config.connect_timeout)),
         *(_age_options(config) if encrypted else ()),
-        # Pings of our own dialers come at keepalive_interval; who pings much faster is sent away.
+        # Our nodes ping every keepalive_interval. A peer that pings much faster is disconnected.
         ("grpc.http2.min_ping_interval_without_data_ms", milliseconds(config.keepalive_interval / 2)),
     ]
 
 
 def _age_options(config: Config) -> list[tuple[str, Any]]:
-    """gRPC varies the age by a tenth: by then both sides would have ended the link themselves."""
+    """Return the connection age limit. Even with gRPC's 10% jitter, both sides renew the link before it applies."""
     return [
-        ("grpc.max_connection_age_ms", milliseconds(CONNECTION_AGE * config.connection_age_max)),
+        ("grpc.max_connection_age_ms", milliseconds(CONNECTION_AGE_FACTOR * config.connection_age_max)),
         ("grpc.max_connection_age_grace_ms", milliseconds(config.link_drain_timeout)),
     ]
 
 
 def client_options(config: Config) -> list[tuple[str, Any]]:
-    """A connection of its own for every dial, with no retry, no service config and no proxy of the environment."""
+    """Return a dial's gRPC options: its own connection, and no retries, service config or environment proxy."""
     return [
         *_common_options(config),
         ("grpc.use_local_subchannel_pool", 1),

@@ -1,4 +1,4 @@
-"""What a transport does, and what it tells its owner: the two sides of one seam."""
+"""The Transport interface, the events that a transport reports, and the base class of its implementations."""
 
 from __future__ import annotations
 
@@ -15,65 +15,70 @@ from crdtsync.transport.wire import encode
 
 log = logging.getLogger("crdtsync.transport")
 
+# The `link_down` reasons for a peer that is dropped.
+NOT_READING = "dropped: the peer is not reading"
+SILENT = "dropped: the peer sent nothing"
+
 
 class TransportEvents(Protocol):
-    """Told by a transport, on a thread of its own choosing: implementations enqueue and return, and never raise."""
+    """Callbacks from a transport. They may run on any thread, so they must enqueue, return quickly and not raise."""
 
     def link_up(self, link: int, address: str, outgoing: bool, node: str = "") -> None:
-        """A link stands.  `address` is what was dialled, or for an incoming link the caller's end of the connection.
+        """Report a new link.
 
-        `node` is who the other side is by its certificate, verified; "" without TLS.
+        `address` is the dialled address, or the remote end of an incoming connection. `node` is the peer's name from
+        its verified certificate, or "" without TLS.
         """
 
     def message(self, link: int, message: Message) -> None:
-        """A message arrived; the messages of one link come in the order in which they were sent."""
+        """Deliver a message. The messages of one link arrive in the order in which they were sent."""
 
     def link_down(self, link: int, reason: str) -> None:
-        """The link has ended, whoever ended it.  Said once for every link_up; the last word about this link."""
+        """Report that either side ended the link. Called once per `link_up`, as the link's last event."""
 
     def connect_failed(self, address: str, reason: str) -> None:
-        """A `connect` came to nothing."""
+        """Report that a `connect` failed."""
 
 
 class Transport(Protocol):
-    """Links to other nodes.  All methods may be called from any thread, also from within an event."""
+    """Links to other nodes. Every method may be called from any thread, including from an event callback."""
 
-    counters: Counter[str]  # refusals and faults by name; `bytes_sent` and the like count all links since the start
+    counters: Counter[str]  # error counts by name, and traffic totals such as `bytes_sent` over all links
 
     @property
     def address(self) -> str:
-        """host:port that others reach this transport at; known once started."""
+        """The host:port that this transport listens on. Available after `start`."""
 
     def start(self, events: TransportEvents) -> None:
-        """Listen.  Raises ListenFailed when the address is taken or not ours, ConfigError when it is none."""
+        """Start listening. Raises ListenFailed if the address is in use or not local, ConfigError if it is invalid."""
 
     def connect(self, address: str) -> None:
-        """Dial; the answer is `link_up` with outgoing=True, or `connect_failed`."""
+        """Dial an address. The result is reported as `link_up` with outgoing=True, or as `connect_failed`."""
 
     def send(self, link: int, message: Message) -> bool:
-        """Queue a message; False when the link is gone or going, or the message is too large for a frame.
+        """Queue a message without blocking. Return False if the link is closing or closed, or the message too large.
 
-        A link whose queue passes `send_queue_bytes_max` is cut: its other side does not read.  Returns at once.
+        A link whose queue exceeds `send_queue_bytes_max` is dropped, because the peer is not reading.
         """
 
     def pause(self, link: int) -> None:
-        """Take nothing more from this link until `resume`; a few messages may still arrive.  The sender waits."""
+        """Stop reading from a link until `resume`, which applies backpressure. A few messages may still arrive."""
 
     def resume(self, link: int) -> None:
-        """Read from a paused link again."""
+        """Resume reading from a paused link."""
 
     def disconnect(self, link: int, reason: str = "") -> None:
-        """End a link: what was sent before still leaves, for `link_drain_timeout` at most; nothing more is received."""
+        """Close a link. Stop receiving, and send the queued messages for at most `link_drain_timeout`."""
 
     def stats(self) -> dict[str, Any]:
-        """`address`, `counters`, and `links`: {link: {address, outgoing, queued_bytes, bytes_sent, ...}}."""
+        """Return `address`, `counters` and `links`: {link: {address, outgoing, queued_bytes, bytes_sent, ...}}."""
 
     def stop(self) -> None:
-        """End all links as `disconnect` does and close the port.  Returns when no event can follow; may be repeated."""
+        """Disconnect all links and close the port. No event is reported after this returns. Idempotent."""
 
 
 class Traffic(msgspec.Struct):
-    """What one link has carried.  Bytes are those of gRPC messages with their prefix, without HTTP/2 and TCP."""
+    """Traffic totals of one link. Byte counts include gRPC's message prefix but not HTTP/2 or TCP overhead."""
 
     bytes_sent: int = 0
     bytes_received: int = 0
@@ -83,32 +88,32 @@ class Traffic(msgspec.Struct):
     messages_received: int = 0
 
 
-PREFIX_BYTES = 5  # gRPC's flag and length before every message
+PREFIX_BYTES = 5  # gRPC's compression flag and length, which precede every message
 
 
-class Ledger:
-    """What every transport keeps: counters that any thread may add to, and the size of frames."""
+class BaseTransport:
+    """Base class of transports: thread-safe counters and the frame size check."""
 
     def __init__(self, config: Config) -> None:
         self.counters: Counter[str] = Counter()
         self._config = config
-        self._count_lock = threading.RLock()  # the handler of a signal may ask for the status in the middle of another
+        self._count_lock = threading.RLock()  # reentrant: a signal handler may read the status while the lock is held
 
     def count(self, name: str, amount: int = 1) -> None:
-        """Count a fault, a refusal or traffic."""
+        """Add `amount` to a counter."""
         with self._count_lock:
             self.counters[name] += amount
 
     def frame_of(self, message: Message) -> bytes | None:
-        """The message as a frame, or None when it is too large to be sent: logged and counted."""
+        """Encode a message as a frame. If it is too large to send, log and count that, and return None."""
         frame = encode(message)
         if len(frame) <= self._config.message_bytes_max:
             return frame
         self.count("frame_too_large")
-        log.error("A %s of %d bytes is more than message_bytes_max.", type(message).__name__, len(frame))
+        log.error("Cannot send a %s of %d bytes: it exceeds message_bytes_max.", type(message).__name__, len(frame))
         return None
 
     def counted(self) -> dict[str, int]:
-        """A copy of the counters."""
+        """Return a copy of the counters."""
         with self._count_lock:
             return dict(self.counters)

@@ -1,7 +1,7 @@
-"""Each message both ways, between its plain value and its protobuf body.
+"""Conversion between replication messages and their protobuf bodies.
 
-One pair of functions a message, in the order of messages.ALL_MESSAGES.  Readers check shapes and ranges; what a value
-means, and which fields belong together, is for the engine to judge.
+Each message type has an encoder (`put_*`) and a decoder (`read_*`), in the order of `messages.ALL_MESSAGES`. Decoders
+check sizes and ranges. The engine validates the meaning of values and the combination of fields.
 """
 
 from __future__ import annotations
@@ -17,7 +17,6 @@ from crdtsync.transport.field_codecs import (
     NAME_BYTES,
     Fields,
     Limits,
-    cut_text,
     put_clock,
     put_members,
     put_rows,
@@ -34,6 +33,7 @@ from crdtsync.transport.field_codecs import (
     read_text,
     read_writers,
     rows_field,
+    truncate_text,
 )
 from crdtsync.transport.pb import replication_pb2 as pb
 
@@ -42,7 +42,7 @@ NODE_STATES: dict[str, pb.NodeState] = {
     "joining": pb.NODE_STATE_JOINING,
     "starting_over": pb.NODE_STATE_STARTING_OVER,
 }
-STATES_OF_NODES = {number: name for name, number in NODE_STATES.items()}
+NODE_STATE_NAMES = {number: name for name, number in NODE_STATES.items()}
 
 
 # ---- handshake
@@ -58,9 +58,9 @@ def put_hello(x: m.Hello) -> pb.Hello:
 
 
 def read_hello(b: pb.Hello, limits: Limits) -> m.Hello:
-    state = STATES_OF_NODES.get(b.state)
+    state = NODE_STATE_NAMES.get(b.state)
     if state is None:
-        raise BadFrame(f"hello.state is {b.state}, which is none.")
+        raise BadFrame(f"hello.state is {b.state}, which is not a known state.")
     if len(b.kinds) > KINDS_MAX:
         raise BadFrame(f"hello.kinds has {len(b.kinds)} entries, more than {KINDS_MAX}.")
     if b.protocol_min > b.protocol_max:
@@ -86,7 +86,7 @@ def read_hello(b: pb.Hello, limits: Limits) -> m.Hello:
 
 
 def put_refuse(x: m.Refuse) -> pb.Refuse:
-    return pb.Refuse(code=x.code, text=cut_text(x.text), hint=cut_text(x.hint), start=x.start)
+    return pb.Refuse(code=x.code, text=truncate_text(x.text), hint=truncate_text(x.hint), start=x.start)
 
 
 def read_refuse(b: pb.Refuse, limits: Limits) -> m.Refuse:
@@ -98,7 +98,7 @@ def read_refuse(b: pb.Refuse, limits: Limits) -> m.Refuse:
     )
 
 
-# ---- membership and announcements
+# ---- membership and heartbeats
 
 
 def _put_bucket_clocks(x: m.BucketClocks) -> Fields:
@@ -174,7 +174,7 @@ def read_join_done(b: pb.JoinDone, limits: Limits) -> m.JoinDone:
     return m.JoinDone(node=read_name(b.node, "join_done.node"), epoch=read_number(b.epoch, "join_done.epoch"))
 
 
-# ---- transfers
+# ---- deltas and snapshot transfers
 
 
 def put_pull(x: m.Pull) -> pb.Pull:
@@ -195,7 +195,7 @@ def read_pull(b: pb.Pull, limits: Limits) -> m.Pull:
 
 
 def put_part(x: m.Part) -> pb.Part:
-    """All but the rows, which follow as `part_rows`."""
+    """Encode everything but the rows, which `part_rows` encodes."""
     return pb.Part(
         transfer=x.transfer, bucket=x.bucket, push=x.push, node=x.node, start=x.start, number=x.number,
         base=put_clock(x.base), last=x.last, target=put_clock(x.target), floor=put_clock(x.floor),
@@ -206,7 +206,7 @@ def put_part(x: m.Part) -> pb.Part:
 
 
 def part_rows(x: m.Part, compressed: int) -> list[bytes]:
-    """The rows of a part, in encoded pieces: protobuf takes fields in any order."""
+    """Encode a chunk's rows as byte strings to append to its body. Protobuf accepts fields in any order."""
     return rows_field(pb.Part.ROWS_FIELD_NUMBER, x.rows, compressed)
 
 
@@ -248,7 +248,7 @@ def read_credit(b: pb.Credit, limits: Limits) -> m.Credit:
 
 
 def put_abort(x: m.Abort) -> pb.Abort:
-    return pb.Abort(transfer=x.transfer, push=x.push, code=x.code, text=cut_text(x.text))
+    return pb.Abort(transfer=x.transfer, push=x.push, code=x.code, text=truncate_text(x.text))
 
 
 def read_abort(b: pb.Abort, limits: Limits) -> m.Abort:
@@ -260,7 +260,7 @@ def read_abort(b: pb.Abort, limits: Limits) -> m.Abort:
     )
 
 
-# ---- repair, news, goodbye
+# ---- repair, membership updates, disconnect
 
 
 def put_repair_request(x: m.RepairRequest) -> pb.RepairRequest:
@@ -297,7 +297,7 @@ def read_members_update(b: pb.MembersUpdate, limits: Limits) -> m.MembersUpdate:
 
 
 def put_bye(x: m.Bye) -> pb.Bye:
-    return pb.Bye(reason=cut_text(x.reason), epoch=x.epoch, start=x.start)
+    return pb.Bye(reason=truncate_text(x.reason), epoch=x.epoch, start=x.start)
 
 
 def read_bye(b: pb.Bye, limits: Limits) -> m.Bye:
@@ -308,8 +308,8 @@ def read_bye(b: pb.Bye, limits: Limits) -> m.Bye:
     )
 
 
-# The field of pb.Message that carries a message, and its two functions.  Any: the table mixes fourteen types, and each
-# pair is only ever called with its own.
+# For each message type: its field in pb.Message, its encoder and its decoder. The signatures use Any because the table
+# mixes fourteen types; each pair is only called with its own.
 Put = Callable[[Any], Any]
 Read = Callable[[Any, Limits], m.Message]
 

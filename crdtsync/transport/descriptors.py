@@ -1,7 +1,7 @@
-"""File descriptors: connections must not take those that the store needs.
+"""Connection limits that keep file descriptors free for the store.
 
-A store that cannot open its next journal segment takes no more writes, so whoever may open connections could stop it.
-Connections beyond a bound are closed as they come, by gRPC itself; the bound leaves room for everything else.
+A store that cannot open its next WAL segment rejects all writes, so without a limit anyone who can connect could stop
+it. gRPC closes connections over the limit as they arrive.
 """
 
 from __future__ import annotations
@@ -10,27 +10,29 @@ import logging
 import resource
 
 log = logging.getLogger("crdtsync.transport")
-RESERVED = 256  # descriptors for the store, for what the process opens itself, and for connections of our own
-LISTENERS = 3  # of one node, which share what is left: peers, programs, operators
-LEAST = 16  # connections that a listener takes however few descriptors there are
+RESERVED = 256  # descriptors kept for the store, the application and outgoing connections
+LISTENERS = 3  # a node's listeners (peers, clients, admin), which share the remaining descriptors
+CONNECTIONS_MIN = 16  # per listener, however low the descriptor limit is
 
 
-def connections(what: str, most: int) -> int:
-    """How many connections a listener may hold: `most`, or fewer where the process may not open so many files."""
+def connections(what: str, configured: int) -> int:
+    """Return a listener's connection limit: `configured`, or less if the open file limit requires it."""
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft == resource.RLIM_INFINITY:
-        return most
-    room = max((soft - RESERVED) // LISTENERS, LEAST)
-    if room < most:
-        log.info("%s takes %d connections, not %d: the process may open %d files (ulimit -n)", what, room, most, soft)
-    return min(room, most)
+        return configured
+    limit = max((soft - RESERVED) // LISTENERS, CONNECTIONS_MIN)
+    if limit < configured:
+        log.info(
+            "%s accepts only %d of %d connections: the open file limit is %d (ulimit -n)", what, limit, configured, soft
+        )
+    return min(limit, configured)
 
 
 def raise_limit() -> None:
-    """Let this process open as many files as it may.  For processes that are a node, not for those that embed one."""
+    """Raise the soft open file limit to the hard limit. For standalone nodes, not applications that embed one."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft != hard:
         try:
             resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
         except (OSError, ValueError) as error:
-            log.warning("the limit of open files stays at %d: %s", soft, error)
+            log.warning("Cannot raise the open file limit above %d: %s", soft, error)

@@ -1,8 +1,9 @@
-"""What a transport does differently with TLS: ports, channels, who is calling, whom a dial has reached.
+"""Mutual TLS for the gRPC transport: secure ports and channels, and the identity of peers.
 
-The accepting side reads the caller's identity from its certificate.  The dialling side cannot: gRPC shows it nothing,
-but verifies a DNS name that it is given, and the certificate of every node carries one that is its own.  So a dial asks
-any node at the address for its name (`Introduce`), and then connects for good to nobody but the node of that name.
+The accepting side reads the peer's identity from its certificate. gRPC does not expose the certificate to the dialling
+side, but it does verify a given DNS name, and every node's certificate has a DNS name unique to that node. A dial
+therefore has two steps: call `Introduce` on whichever node is at the address to learn its name, then connect again and
+require the certificate for that name.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from crdtsync.config import Config, is_loopback, split_address
 from crdtsync.errors import BadIdentity
 from crdtsync.security.credentials import ServerCredentials, caller, channel_credentials, name_options
 from crdtsync.security.diagnosis import TIMEOUT, Diagnosis, diagnose
-from crdtsync.security.failed_handshakes import Handshakes
+from crdtsync.security.failed_handshakes import FailedHandshakes
 from crdtsync.security.files import TlsFiles
 from crdtsync.security.identity import ANY_NODE, NODE, server_name
 from crdtsync.threads import run_in_thread
@@ -29,130 +30,136 @@ from crdtsync.threads import run_in_thread
 aio: Any = grpc.aio
 log = logging.getLogger("crdtsync.transport")
 
-DIAGNOSIS_INTERVAL = 10.0  # s between two looks at one address that cannot be linked
-ADDRESSES_MAX = 1024  # addresses of which names and failures are remembered
+DIAGNOSIS_INTERVAL = 10.0  # minimum seconds between two probes of an unreachable address
+ADDRESSES_MAX = 1024  # addresses for which node names and failures are cached
 
 
 class Encryption:
-    """TLS, or its absence, for one transport: by `files`, or what the settings say.  Raises CertificateError."""
+    """The TLS state of one transport, or its plaintext equivalent.
+
+    Uses `files` if given, otherwise the files named in the settings. Raises CertificateError.
+    """
 
     def __init__(self, config: Config, files: TlsFiles | None, count: Callable[[str, int], None]) -> None:
         self._config, self._count = config, count
         self.files = files if files is not None else TlsFiles.of(config)
-        self._own = files is None
+        self._owns_files = files is None
         self._names: OrderedDict[str, str] = OrderedDict()  # address -> the node that was verified there
         self._credentials = ServerCredentials(self.files) if self.files is not None else None
-        self._handshakes = Handshakes(count)
+        self._handshakes = FailedHandshakes(count)
         self._diagnoses: OrderedDict[str, tuple[float, Diagnosis]] = OrderedDict()
         self._warned = False
 
     @property
     def kind(self) -> str:
-        """tls or plaintext."""
+        """ "tls" or "plaintext"."""
         return "plaintext" if self.files is None else "tls"
 
     @property
     def name(self) -> str:
-        """The node that our certificate is for; "" in plaintext."""
+        """The node name in our certificate, or "" without TLS."""
         return "" if self.files is None else self.files.identity.name
 
     def start(self, changed: Callable[[], None]) -> None:
-        """Look after the files from now on, and tell `changed` when others are in use."""
+        """Start watching the TLS files, and call `changed` after each reload."""
         if self.files is not None:
             self.files.on_change(changed)
             self.files.start()
 
     def stop(self, changed: Callable[[], None]) -> None:
-        """Tell no more; files of somebody else go on being looked after."""
+        """Unregister `changed`. Stop watching the files, unless they were passed in."""
         if self.files is not None:
             self.files.forget(changed)
-            if self._own:
+            if self._owns_files:
                 self.files.stop()
 
     # -- serving
     def add_port(self, server: Any, target: str) -> int:
-        """Have the server listen; the port.  Raises RuntimeError as gRPC does."""
+        """Bind the server to `target` and return the port. gRPC raises RuntimeError on failure."""
         if self._credentials is None:
             self.note_plaintext("listens", target)
             return int(server.add_insecure_port(target))
         return int(server.add_secure_port(target, self._credentials.grpc))
 
     def note_plaintext(self, what: str, address: str) -> None:
-        """Count plaintext that leaves this machine, and warn of it once."""
+        """Count a use of plaintext on a non-loopback address, and log a warning the first time."""
         if self.files is not None or is_loopback(split_address("The address", address)[0]):
             return
         self._count("insecure_" + what, 1)
         if not self._warned:
             self._warned = True
-            log.warning("This node %s beyond loopback without TLS (insecure=True): anybody on the way can read and "
-                        "write: %s", what, address)  # fmt: skip
+            log.warning("This node %s %s without TLS (insecure=True). Anyone on the network can read and change the "
+                        "data. Set tls_ca, tls_cert and tls_key.", what, address)  # fmt: skip
 
     def caller(self, context: Any) -> str:
-        """The node that calls, "" in plaintext.  Raises BadIdentity when the certificate is not that of a node."""
+        """Return the calling node's name, or "" without TLS. Raises BadIdentity if the caller is not a node."""
         if self.files is None:
             return ""
         self._handshakes.arrived()
         identity = caller(context)
         if identity.role != NODE:
-            raise BadIdentity(f"The certificate is that of {identity}, and only nodes may speak node-to-node.", hint="")
+            raise BadIdentity(f"The certificate belongs to {identity}, but only nodes may replicate.", hint="")
         return identity.name
 
-    def look_at_handshakes(self) -> None:
-        """Count and tell, every now and then, of connections that brought no call."""
+    def check_handshakes(self) -> None:
+        """Count and log the connections that never made a call. Called periodically."""
         if self._credentials is not None:
-            self._handshakes.look(self._credentials.begun)
+            self._handshakes.check(self._credentials.begun)
 
     # -- dialling
     def channel(self, target: str, options: list[tuple[str, Any]], node: str) -> Any:
-        """A channel to a node, or to any with node "": the far end's certificate is checked for that."""
+        """Open a channel that accepts only the certificate of `node`, or of any node if `node` is ""."""
         if self.files is None:
             return aio.insecure_channel(target, options)
         name = name_options(self.expected(node))
         return aio.secure_channel(target, channel_credentials(self.files), [*options, *name])
 
     def expected(self, node: str) -> str:
-        """The DNS name that the far end's certificate has to carry; "" in plaintext."""
+        """Return the DNS name that the peer's certificate must have, or "" without TLS."""
         return "" if self.files is None else server_name(node) if node else ANY_NODE
 
     def known(self, address: str) -> str:
-        """The node that was last verified at an address, or "": only a guess at who is there now."""
+        """Return the node last verified at an address, or "". A different node may be there now."""
         return self._names.get(address, "")
 
     def reached(self, address: str, node: str) -> None:
-        """A link to the verified `node` stands ("" in plaintext): what was wrong before is not wrong any more."""
+        """Record a successful link to `node` ("" without TLS) and discard the address's cached diagnosis."""
         _put(self._names, address, node)
         self._diagnoses.pop(address, None)
 
     def forget(self, address: str) -> None:
-        """Somebody else may be at an address by now."""
+        """Forget which node was at an address, since it may have been replaced."""
         self._names.pop(address, None)
 
     async def explain(self, address: str, node: str, reason: str) -> tuple[str, bool]:
-        """(why a dial failed, whether TLS is misconfigured), from a probe of the address or else gRPC's `reason`."""
+        """Return why a dial failed and whether TLS is misconfigured.
+
+        Probes the address, and falls back on gRPC's `reason` if the probe finds nothing wrong.
+        """
         try:
-            async with asyncio.timeout(2 * TIMEOUT):  # resolving a name cannot be bounded otherwise
-                found = await self._diagnosis(address, node)
+            async with asyncio.timeout(2 * TIMEOUT):  # DNS resolution has no timeout of its own
+                diagnosis = await self._diagnosis(address, node)
         except (TimeoutError, RuntimeError):  # RuntimeError: no thread can be started while the process exits
             return reason, False
-        if found.code == "fine":
+        if diagnosis.code == "fine":
             return reason, False
-        if found.code == "unreachable":
-            return f"{reason.partition(':')[0]}: {found.text}", False
-        self._count("tls_mistakes_" + found.code, 1)
-        return f"{found.text} {found.hint}".rstrip(), True
+        if diagnosis.code == "unreachable":
+            return f"{reason.partition(':')[0]}: {diagnosis.text}", False
+        self._count("tls_mistakes_" + diagnosis.code, 1)
+        return f"{diagnosis.text} {diagnosis.hint}".rstrip(), True
 
     async def _diagnosis(self, address: str, node: str) -> Diagnosis:
-        at, found = self._diagnoses.get(address, (float("-inf"), Diagnosis("fine", "")))
+        at, diagnosis = self._diagnoses.get(address, (float("-inf"), Diagnosis("fine", "")))
         if time.monotonic() - at < DIAGNOSIS_INTERVAL:
-            return found
+            return diagnosis
         material = None if self.files is None else self.files.material
-        found = await run_in_thread(diagnose, address, material, self.expected(node), self._config.connect_proxy)
-        _put(self._diagnoses, address, (time.monotonic(), found))
-        return found
+        diagnosis = await run_in_thread(diagnose, address, material, self.expected(node), self._config.connect_proxy)
+        _put(self._diagnoses, address, (time.monotonic(), diagnosis))
+        return diagnosis
 
 
 def _put(table: OrderedDict[str, Any], key: str, value: Any) -> None:
-    """Remember; the oldest goes when there are too many."""
+    """Insert an entry, and evict the oldest if the table is full."""
     table[key] = value
     table.move_to_end(key)
     if len(table) > ADDRESSES_MAX:

@@ -1,7 +1,7 @@
-"""The shapes that several messages share, both ways: strings, clocks, member records, packed rows, settings.
+"""Codecs of the fields that several messages share: strings, version vectors, member records, rows and settings.
 
-Encoding trusts its caller; decoding trusts nobody.  Each reader takes the decoded protobuf value, the limits and the
-name of what it reads, and raises BadFrame with that name.  Lengths are looked at before anything is copied.
+Encoders trust their input and decoders do not. Each decoder takes the protobuf value, the limits and the field's name
+(`what`), and raises BadFrame with that name. Lengths are checked before anything is copied.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ from crdtsync.transport.pb import replication_pb2 as pb
 SEQ_MAX = 2**63 - 1  # seqs, counts and epochs; ids and stamps use all 64 bits
 NAME_BYTES = 255  # node names and addresses, UTF-8
 BUCKET_BYTES = 64
-CODE_BYTES = 64  # tokens that programs read
-TEXT_BYTES = 4096  # text that people read
+CODE_BYTES = 64  # machine-readable codes
+TEXT_BYTES = 4096  # human-readable text
 SETTINGS_MAX = 64
 KINDS_MAX = 64
 FEATURES_BYTES = 4096  # all features of one node
@@ -38,22 +38,22 @@ MEMBER_STATES: dict[str, pb.MemberState] = {
     EXPIRED: pb.MEMBER_STATE_EXPIRED,
 }
 _KEYS, _IMAGES = pb.PackedRows.KEYS_FIELD_NUMBER, pb.PackedRows.IMAGES_FIELD_NUMBER
-Fields = dict[str, Any]  # a message within another: as an object of its own it would be encoded and decoded on the way
-STATES_OF_MEMBERS = {number: name for name, number in MEMBER_STATES.items()}
+Fields = dict[str, Any]  # a nested message; building it as a protobuf object would cost an extra encode and decode
+MEMBER_STATE_NAMES = {number: name for name, number in MEMBER_STATES.items()}
 
 
 class Limits(msgspec.Struct, frozen=True):
-    """What a receiver takes; see Config for the reasons."""
+    """The size limits that a receiver enforces. Config explains each one."""
 
     frame_bytes: int
     actors: int
     members: int
     buckets: int
-    zstd: bool = True  # whether parts may come compressed
+    zstd: bool = True  # whether compressed chunks are accepted
 
     @classmethod
     def of(cls, config: Config) -> Limits:
-        """The limits that a node's settings stand for."""
+        """Return the limits for a node's settings."""
         return cls(
             config.message_bytes_max, config.actors_per_part_max, config.records_max, config.buckets_max,
             config.compression != "off",
@@ -67,14 +67,14 @@ DEFAULT_LIMITS = Limits.of(Config())
 
 
 def read_text(text: str, what: str, limit: int = TEXT_BYTES) -> str:
-    """Any text of at most `limit` UTF-8 bytes."""
+    """Validate a string of at most `limit` UTF-8 bytes."""
     if len(text) > limit or (not text.isascii() and len(text.encode()) > limit):
         raise BadFrame(f"{what} is longer than {limit} bytes.")
     return text
 
 
 def read_name(name: str, what: str, limit: int = NAME_BYTES) -> str:
-    """A name: not empty, no NUL, at most `limit` UTF-8 bytes."""
+    """Validate a name: non-empty, without NUL, and at most `limit` UTF-8 bytes."""
     if not name:
         raise BadFrame(f"{what} is empty.")
     if "\0" in name:
@@ -83,32 +83,32 @@ def read_name(name: str, what: str, limit: int = NAME_BYTES) -> str:
 
 
 def read_bucket(name: str, what: str) -> str:
-    """A bucket's name."""
+    """Validate a bucket name."""
     return read_name(name, what, BUCKET_BYTES)
 
 
-def cut_text(text: str) -> str:
-    """Text for people, cut to what fits and freed of what UTF-8 cannot carry."""
+def truncate_text(text: str) -> str:
+    """Truncate human-readable text to TEXT_BYTES, and replace characters that UTF-8 cannot encode."""
     return text.encode("utf-8", "replace")[:TEXT_BYTES].decode("utf-8", "ignore")
 
 
 def read_number(number: int, what: str) -> int:
-    """A number that is counted up: below 2^63."""
+    """Validate a counter or sequence number, which must be below 2^63."""
     if number > SEQ_MAX:
         raise BadFrame(f"{what} is {number}; it must be below 2^63.")
     return number
 
 
-# ---- clocks
+# ---- version vectors
 
 
 def put_clock(clock: Clock) -> Fields | None:
-    """A clock; an empty one takes no bytes."""
+    """Encode a version vector. An empty one is omitted."""
     return {"actors": clock.keys(), "seqs": clock.values()} if clock else None
 
 
 def read_clock(clock: pb.Clock, limits: Limits, what: str) -> Clock:
-    """{actor: seq}: every actor once and not 0, every seq from 1 to 2^63 - 1."""
+    """Decode a version vector, {actor: seq}. Actors are unique and not 0; seqs range from 1 to 2^63 - 1."""
     actors, seqs = clock.actors, clock.seqs
     if len(actors) != len(seqs):
         raise BadFrame(f"{what} has {len(actors)} actors and {len(seqs)} seqs.")
@@ -130,7 +130,7 @@ def read_clock(clock: pb.Clock, limits: Limits, what: str) -> Clock:
 
 
 def put_writers(writers: dict[int, str]) -> Fields | None:
-    """{actor: node name}; an empty one takes no bytes."""
+    """Encode {actor: node name}. An empty map is omitted."""
     if not writers:
         return None
     nodes = {node: position for position, node in enumerate(dict.fromkeys(writers.values()))}
@@ -138,7 +138,7 @@ def put_writers(writers: dict[int, str]) -> Fields | None:
 
 
 def read_writers(writers: pb.Writers, limits: Limits, what: str) -> dict[int, str]:
-    """{actor: node name}: every actor once and not 0."""
+    """Decode {actor: node name}. Actors are unique and not 0."""
     actors, positions = writers.actors, writers.positions
     if not len(writers.nodes) <= len(positions) == len(actors) <= limits.actors:
         raise BadFrame(f"{what} has {len(actors)} actors, {len(positions)} positions and {len(writers.nodes)} nodes.")
@@ -155,7 +155,7 @@ def read_writers(writers: pb.Writers, limits: Limits, what: str) -> dict[int, st
 
 
 def read_features(text: str, what: str) -> tuple[str, ...]:
-    """Names of printable ASCII, separated by spaces; sorted, each once."""
+    """Decode space-separated printable ASCII names into a sorted tuple without duplicates."""
     features = _split_features(read_text(text, what, FEATURES_BYTES))
     if features is None:
         raise BadFrame(f"{what} is not a list of names of 1 to 64 printable ASCII characters.")
@@ -168,42 +168,42 @@ def _split_features(text: str) -> tuple[str, ...] | None:
 
 
 def put_members(members: Iterable[MemberRecord]) -> list[Fields]:
-    """Member records; features are spelled out only where they differ from those spelled out last."""
+    """Encode member records. A feature list equal to the last one written out is replaced by `same_features`."""
     encoded: list[Fields] = []
-    spelled: tuple[str, ...] = ()
+    last_features: tuple[str, ...] = ()
     for record in members:
         fields = {
             "node": record.node, "epoch": record.epoch, "state": MEMBER_STATES[record.state],
             "address": record.address, "start": record.start, "revision": record.revision,
             "ballot": None if record.ballot is None else msgspec.structs.asdict(record.ballot),
         }  # fmt: skip
-        if record.features and record.features == spelled:
+        if record.features and record.features == last_features:
             fields["same_features"] = True
         elif record.features:
-            fields["features"], spelled = " ".join(record.features), record.features
+            fields["features"], last_features = " ".join(record.features), record.features
         encoded.append(fields)
     return encoded
 
 
 def read_members(members: Sequence[pb.MemberRecord], limits: Limits, what: str) -> tuple[MemberRecord, ...]:
-    """Member records, every node once."""
+    """Decode member records. A node may appear only once."""
     if len(members) > limits.members:
         raise BadFrame(f"{what} has {len(members)} records, more than {limits.members}.")
     found: list[MemberRecord] = []
-    spelled: tuple[str, ...] = ()
+    last_features: tuple[str, ...] = ()
     for record in members:
         if record.features:
-            spelled = read_features(record.features, f"{what}.features")
-        found.append(_read_member(record, spelled if record.features or record.same_features else (), what))
+            last_features = read_features(record.features, f"{what}.features")
+        found.append(_read_member(record, last_features if record.features or record.same_features else (), what))
     if len({record.node for record in found}) != len(found):
         raise BadFrame(f"{what} names a node twice.")
     return tuple(found)
 
 
 def _read_member(record: pb.MemberRecord, features: tuple[str, ...], what: str) -> MemberRecord:
-    state = STATES_OF_MEMBERS.get(record.state)
+    state = MEMBER_STATE_NAMES.get(record.state)
     if state is None:
-        raise BadFrame(f"{what} has a record with state {record.state}, which is none.")
+        raise BadFrame(f"{what} has a record with state {record.state}, which is not a known state.")
     return MemberRecord(
         node=read_name(record.node, f"{what}.node"),
         epoch=read_number(record.epoch, f"{what}.epoch"),
@@ -233,16 +233,16 @@ def _read_ballot(ballot: pb.Ballot, what: str) -> Ballot:
 
 
 def put_rows(rows: PackedRows) -> pb.PackedRows | None:
-    """Columns of rows; none takes no bytes."""
+    """Encode row columns. NO_ROWS is omitted."""
     if rows == NO_ROWS:
         return None
     return pb.PackedRows(actors=rows.actors, count=rows.count, keys=rows.keys, images=rows.images)
 
 
 def rows_field(number: int, rows: PackedRows, compressed: int) -> list[bytes]:
-    """The same as the pieces of field `number`, encoded: the columns, which are megabytes, are not copied.
+    """Serialize rows as field `number`. Return a list of byte strings, to avoid copying megabytes of columns.
 
-    `compressed`: as in pb.PackedRows, which of the columns are compressed already.
+    `compressed` is the bit mask of the columns that are already compressed, as in pb.PackedRows.
     """
     if rows == NO_ROWS:
         return []
@@ -251,12 +251,12 @@ def rows_field(number: int, rows: PackedRows, compressed: int) -> list[bytes]:
 
 
 def bytes_field(number: int, *pieces: bytes) -> list[bytes]:
-    """A length-delimited field with a number up to 15, encoded, in pieces."""
+    """Serialize a length-delimited field as a list of byte strings. `number` must be at most 15."""
     return [bytes((number << 3 | 2,)), varint(sum(map(len, pieces))), *pieces]
 
 
 def varint(number: int) -> bytes:
-    """An unsigned LEB128 number."""
+    """Encode an unsigned LEB128 number."""
     if number < 0x80:
         return bytes((number,))
     out = bytearray()
@@ -268,13 +268,13 @@ def varint(number: int) -> bytes:
 
 
 def read_rows(rows: pb.PackedRows, limits: Limits, what: str, pieces: bool = False) -> PackedRows:
-    """Columns with an ascending actor table and a count that they can hold; the kernels check what is in them.
+    """Decode row columns, checking the actor order and the row count. The kernels validate the contents.
 
-    `pieces`: whether images may come ahead of their rows (replication/sync/fragments.py).
+    `pieces` allows a fragment: encoded rows sent ahead of their keys (replication/sync/fragments.py).
     """
     keys, images, count = rows.keys, rows.images, rows.count
-    if rows.compressed:  # those of a part have been expanded before
-        raise BadFrame(f"{what} says that columns are compressed; only those of a part may be.")
+    if rows.compressed:  # a chunk's columns have already been decompressed
+        raise BadFrame(f"{what} has compressed columns, which only part.rows may have.")
     if len(rows.actors) > limits.actors:
         raise BadFrame(f"{what} names {len(rows.actors)} actors, more than {limits.actors}.")
     actors = tuple(rows.actors)
@@ -282,7 +282,7 @@ def read_rows(rows: pb.PackedRows, limits: Limits, what: str, pieces: bool = Fal
         raise BadFrame(f"{what} names actor 0.")
     if any(map(int.__ge__, actors, actors[1:])):
         raise BadFrame(f"{what} has actors that are not ascending.")
-    if 2 * count > len(keys):  # a key column has two lengths a row
+    if 2 * count > len(keys):  # the key column holds two lengths per row
         raise BadFrame(f"{what} claims {count} rows in {len(keys)} bytes of keys.")
     if count == 0 and (keys or (images and not pieces)):
         raise BadFrame(f"{what} has columns but no rows.")
@@ -297,7 +297,7 @@ def put_settings(settings: dict[str, int]) -> list[Fields]:
 
 
 def read_settings(settings: Sequence[pb.Setting], what: str) -> dict[str, int]:
-    """{name: value}, every name once."""
+    """Decode {name: value}. Names are unique."""
     if len(settings) > SETTINGS_MAX:
         raise BadFrame(f"{what} has {len(settings)} entries, more than {SETTINGS_MAX}.")
     found = {read_name(entry.name, what, CODE_BYTES): read_number(entry.value, what) for entry in settings}

@@ -1,7 +1,7 @@
-"""The network: one bidirectional gRPC stream per link, served and dialled on the process's transport loop.
+"""The network transport: one bidirectional gRPC stream per link, run on the process's shared event loop.
 
-gRPC carries frames as plain bytes (no serializers): they are encoded by the thread that sends and decoded in link.py.
-Every dial has a channel of its own, so that gRPC neither shares nor delays reconnects: backing off is the engine's.
+gRPC carries frames as raw bytes, without serializers. The sending thread encodes them and link.py decodes them. Every
+dial uses its own channel, so gRPC neither shares connections nor delays reconnects. The engine handles backoff.
 """
 
 from __future__ import annotations
@@ -27,34 +27,34 @@ from crdtsync.replication.messages import Hello, Message, Part
 from crdtsync.security.files import TlsFiles
 from crdtsync.security.identity import NAME_BYTES
 from crdtsync.transport import compression
-from crdtsync.transport.addresses import bindable, dialable, server_options
-from crdtsync.transport.base import Ledger, TransportEvents
+from crdtsync.transport.addresses import bindable, dial_target, server_options
+from crdtsync.transport.base import BaseTransport, TransportEvents
 from crdtsync.transport.encryption import Encryption
 from crdtsync.transport.link import Link, Stream
 from crdtsync.transport.loop import LOOP_THREAD, check_process, shared_loop
 from crdtsync.transport.outages import Outages
 from crdtsync.transport.pb import replication_pb2 as pb
-from crdtsync.transport.streams import Incoming, Outgoing, ascii_text, lost_text, plain_address
+from crdtsync.transport.streams import Incoming, Outgoing, ascii_text, describe_error, plain_address
 from crdtsync.transport.wire import encode
 
-aio: Any = grpc.aio  # its published stubs describe another API
+aio: Any = grpc.aio  # the published type stubs do not match the API
 log = logging.getLogger("crdtsync.transport")
 SERVICE, METHOD = "crdtsync.v1.Replication", "Exchange"
 EXCHANGE, INTRODUCE = f"/{SERVICE}/{METHOD}", f"/{SERVICE}/Introduce"
-LOOP_TIMEOUT = 30.0  # s: opening a port takes milliseconds, stopping at most two link_drain_timeout
+LOOP_TIMEOUT = 30.0  # seconds; opening a port takes milliseconds, and stopping at most twice link_drain_timeout
 
 _running: weakref.WeakSet[GrpcTransport] = weakref.WeakSet()
 
 
-class GrpcTransport(Ledger):
-    """The Transport between processes; see base.Transport for the methods."""
+class GrpcTransport(BaseTransport):
+    """The Transport between processes. See `base.Transport` for the methods."""
 
     def __init__(self, config: Config, tls: TlsFiles | None = None) -> None:
-        """`tls`: as the settings ask for, if not given.  Raises CertificateError."""
+        """Use the `tls` files if given, otherwise those named in the settings. Raises CertificateError."""
         check_process()
         super().__init__(config)
         self._tls = Encryption(config, tls, self.count)
-        self._zstd = compression.possible(config)
+        self._zstd = compression.is_enabled(config)
         self._address = ""
         self._outages = Outages(config)
         self._numbers = itertools.count(1)
@@ -73,37 +73,37 @@ class GrpcTransport(Ledger):
         target = bindable("listen", self._config.listen, self._config.anywhere)
         with self._state_lock:
             if self._state != "new":
-                raise Closed("The transport has been started before.")
+                raise Closed("The transport has already been started.")
             self._events = events
             self._loop = shared_loop()
-            self._await(self._serve(target))
+            self._run_on_loop(self._serve(target))
             self._state = "running"
             self._tls.start(self._renew_soon)
         _running.add(self)
 
     @property
     def encrypted(self) -> bool:
-        """Whether links are TLS."""
+        """Whether links use TLS."""
         return self._tls.files is not None
 
     def connect(self, address: str) -> None:
-        self._soon(self._dial, address)
+        self._call_soon(self._dial, address)
 
     def send(self, link: int, message: Message) -> bool:
-        found = self._links.get(link)
-        if found is None:
+        active = self._links.get(link)
+        if active is None:
             return False
         if isinstance(message, Hello):
             message = msgspec.structs.replace(message, zstd=self._zstd)
         frame = self.frame_of(message)
         if frame is None:
             return False
-        if self._zstd and found.takes_zstd and isinstance(message, Part) and compression.worth_it(message):
-            return found.post(self._compressed(message, frame), len(frame))
-        return found.post(frame)
+        if self._zstd and active.accepts_zstd and isinstance(message, Part) and compression.should_compress(message):
+            return active.post(self._compressed(message, frame), len(frame))
+        return active.post(frame)
 
     def _compressed(self, part: Part, plain: bytes) -> bytes:
-        """The frame of a part with what of its columns became smaller compressed."""
+        """Return a chunk's frame with compressed columns, or `plain` if no column gets smaller."""
         rows, compressed = compression.compress(part.rows)
         frame = encode(msgspec.structs.replace(part, rows=rows), compressed) if compressed else plain
         self.count("bytes_before_compression", len(plain))
@@ -111,15 +111,15 @@ class GrpcTransport(Ledger):
         return frame
 
     def pause(self, link: int) -> None:
-        self._soon(lambda: self._on_link(link, Link.pause))
+        self._call_soon(lambda: self._on_link(link, Link.pause))
 
     def resume(self, link: int) -> None:
-        self._soon(lambda: self._on_link(link, Link.resume))
+        self._call_soon(lambda: self._on_link(link, Link.resume))
 
     def disconnect(self, link: int, reason: str = "") -> None:
-        found = self._links.get(link)
-        if found is not None:
-            found.ask_close(reason)
+        active = self._links.get(link)
+        if active is not None:
+            active.request_close(reason)
 
     def stats(self) -> dict[str, Any]:
         links = {
@@ -139,21 +139,21 @@ class GrpcTransport(Ledger):
             if state == "running":
                 _running.discard(self)
                 self._tls.stop(self._renew_soon)
-                self._await(self._shut_down())
+                self._run_on_loop(self._shut_down())
 
-    # -- towards the loop
+    # -- handing work to the loop
     def _check_thread(self) -> None:
         if threading.current_thread().name == LOOP_THREAD:
-            raise InvariantViolated("A transport cannot be started or stopped from within its own events.")
+            raise InvariantViolated("A transport cannot be started or stopped from its own event callbacks.")
 
-    def _await(self, work: Coroutine[Any, Any, None]) -> None:
-        """Run on the loop and wait for the end."""
+    def _run_on_loop(self, work: Coroutine[Any, Any, None]) -> None:
+        """Run a coroutine on the loop and wait for it to finish."""
         try:
             asyncio.run_coroutine_threadsafe(work, self._loop).result(LOOP_TIMEOUT)
         except TimeoutError as error:
-            raise InvariantViolated(f"The transport's loop has not answered within {LOOP_TIMEOUT} s.") from error
+            raise InvariantViolated(f"The transport's event loop did not respond within {LOOP_TIMEOUT} s.") from error
 
-    def _soon(self, call: Any, *arguments: Any) -> None:
+    def _call_soon(self, call: Any, *arguments: Any) -> None:
         if self._state == "running":
             self._loop.call_soon_threadsafe(call, *arguments)
 
@@ -169,49 +169,49 @@ class GrpcTransport(Ledger):
         try:
             port = self._tls.add_port(self._server, target)
         except RuntimeError as error:
-            raise ListenFailed(f"Nothing can listen at {target}: {error}.") from error
+            raise ListenFailed(f"Cannot listen on {target}: {error}.") from error
         self._address = f"{target.rpartition(':')[0]}:{port}"
         await self._server.start()
-        self._watching = self._loop.create_task(self._watch())
+        self._handshake_watcher = self._loop.create_task(self._watch_handshakes())
 
-    async def _watch(self) -> None:
-        """Look after what gRPC does not tell."""
+    async def _watch_handshakes(self) -> None:
+        """Periodically count failed handshakes, which gRPC does not report."""
         while True:
             await asyncio.sleep(2 * self._config.connect_timeout)  # longer than a handshake may take
-            self._tls.look_at_handshakes()
+            self._tls.check_handshakes()
 
     async def introduce(self, request: bytes, context: Any) -> bytes:
-        """Tell a node that asks for it this node's name, which it then verifies."""
+        """Handle `Introduce`: return this node's name, which the caller then verifies with TLS."""
         await self._caller(context)
         return pb.IntroduceResponse(node=self._tls.name).SerializeToString()
 
     async def _caller(self, context: Any) -> str:
-        """The node that calls, or "" in plaintext; whoever may not call is told so."""
+        """Return the calling node's name, or "" without TLS. Abort the call if the caller is not a node."""
         try:
             return self._tls.caller(context)
         except BadIdentity as error:
             self.count(error.counter)
-            log.warning("%s may not speak node-to-node. %s", plain_address(context.peer()), error.message)
+            log.warning("Rejected a replication link from %s. %s", plain_address(context.peer()), error.message)
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, ascii_text(error.message))
             raise
 
-    async def answer(self, context: Any) -> None:
-        """Carry one incoming link."""
+    async def accept_link(self, context: Any) -> None:
+        """Handle `Exchange`: run one incoming link until it ends."""
         node = await self._caller(context)
         incoming = sum(1 for link in self._links.values() if not link.outgoing)
         if self._state == "stopped" or incoming >= self._config.links_max:
             self.count("links_refused")
             if self._state == "stopped":
                 await context.abort(grpc.StatusCode.UNAVAILABLE, "the node is stopping")
-            await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, "no more links")
+            await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, "the node has reached links_max")
         await context.send_initial_metadata(())
-        await self._carry(plain_address(context.peer()), False, Incoming(context), node)
+        await self._run_link(plain_address(context.peer()), False, Incoming(context), node)
 
-    async def _carry(self, address: str, outgoing: bool, stream: Stream, node: str) -> None:
+    async def _run_link(self, address: str, outgoing: bool, stream: Stream, node: str) -> None:
         link = Link(next(self._numbers), address, outgoing, stream, self._config, self._events, self.count, node)
         self._links[link.number] = link
         self.count("links_opened")
-        # The dialling side, which makes it anew, comes first.
+        # The dialling side renews first, because it is the one that reconnects.
         age = self._config.connection_age_max * (random.uniform(0.8, 0.9) if outgoing else random.uniform(0.9, 1.0))
         timer = self._loop.call_later(age, self._renew, link, "connection_age_max") if node else None
         try:
@@ -221,10 +221,10 @@ class GrpcTransport(Ledger):
             if timer is not None:
                 timer.cancel()
 
-    # -- links made anew
+    # -- renewing links
     def _renew_soon(self) -> None:
-        """Certificates have changed: end all links in good order, not all at once; the dialling side dials again."""
-        self._soon(self._renew_all)
+        """Close all links gracefully, at staggered times, after a certificate reload. The dialling side reconnects."""
+        self._call_soon(self._renew_all)
 
     def _renew_all(self) -> None:
         for link in list(self._links.values()):
@@ -239,59 +239,61 @@ class GrpcTransport(Ledger):
 
     # -- dialling
     def _dial(self, address: str) -> None:
-        task = self._loop.create_task(self._reach(address))
+        task = self._loop.create_task(self._connect(address))
         self._dials.add(task)
         task.add_done_callback(self._dials.discard)
 
-    async def _reach(self, address: str) -> None:
-        """Dial, then carry the link until it ends."""
+    async def _connect(self, address: str) -> None:
+        """Dial an address, then run the link until it ends."""
         try:
-            target, options = dialable(address, self._config)
+            target, options = dial_target(address, self._config)
         except CrdtsyncError as error:
-            self._failed(address, error.message, error.counter, misconfigured=True)
+            self._report_failure(address, error.message, error.counter, misconfigured=True)
             return
         self._tls.note_plaintext("dials", address)
         node = self._tls.known(address)
         if self._tls.files is not None and not node:
-            node, reason = await self._introduced(self._tls.channel(target, options, ""))
+            node, reason = await self._fetch_node_name(self._tls.channel(target, options, ""))
             if reason:
-                await self._unlinked(address, "", reason)
+                await self._dial_failed(address, "", reason)
                 return
-        await self._link(address, self._tls.channel(target, options, node), node)
+        await self._open_link(address, self._tls.channel(target, options, node), node)
 
-    async def _introduced(self, channel: Any) -> tuple[str, str]:
-        """The name of the node there, to be verified; or "" and why there is none."""
+    async def _fetch_node_name(self, channel: Any) -> tuple[str, str]:
+        """Call `Introduce`. Return (unverified node name, "") on success and ("", reason) on failure."""
         try:
             call = channel.unary_unary(INTRODUCE)(b"", timeout=self._config.connect_timeout)
             name = pb.IntroduceResponse.FromString(await call).node
-            return (name, "") if 1 <= len(name.encode()) <= NAME_BYTES else ("", f"it calls itself {name[:80]!r}")
+            if not 1 <= len(name.encode()) <= NAME_BYTES:
+                return "", f"the peer sent the invalid node name {name[:80]!r}"
+            return name, ""
         except aio.AioRpcError as error:
-            return "", lost_text(error)
+            return "", describe_error(error)
         except DecodeError:
-            return "", "its introduction makes no sense"
+            return "", "the peer's response to Introduce cannot be decoded"
         finally:
             await channel.close()
 
-    async def _link(self, address: str, channel: Any, node: str) -> None:
+    async def _open_link(self, address: str, channel: Any, node: str) -> None:
         try:
             call = channel.stream_stream(EXCHANGE)()
-            reason = await self._greeted(call)
+            reason = await self._wait_accepted(call)
             if reason:
-                await self._unlinked(address, node, reason)
+                await self._dial_failed(address, node, reason)
                 return
             self._tls.reached(address, node)
             self._outages.reached(address)
-            await self._carry(address, True, Outgoing(call), node)
+            await self._run_link(address, True, Outgoing(call), node)
         finally:
             await channel.close()
 
-    async def _unlinked(self, address: str, node: str, reason: str) -> None:
+    async def _dial_failed(self, address: str, node: str, reason: str) -> None:
         self._tls.forget(address)
         reason, misconfigured = await self._tls.explain(address, node, reason)
-        self._failed(address, reason, "connects_failed", misconfigured)
+        self._report_failure(address, reason, "connects_failed", misconfigured)
 
-    async def _greeted(self, call: Any) -> str:
-        """Wait until the other side has taken the stream; why it has not, or ""."""
+    async def _wait_accepted(self, call: Any) -> str:
+        """Wait for the peer to accept the stream. Return "" on success, otherwise the reason."""
         try:
             async with asyncio.timeout(self._config.connect_timeout):
                 await call.initial_metadata()
@@ -301,16 +303,16 @@ class GrpcTransport(Ledger):
         except TimeoutError:
             return f"no answer within {self._config.connect_timeout} s"
         except aio.AioRpcError as error:
-            return lost_text(error)
+            return describe_error(error)
 
-    def _failed(self, address: str, reason: str, counter: str, misconfigured: bool) -> None:
+    def _report_failure(self, address: str, reason: str, counter: str, misconfigured: bool) -> None:
         self.count(counter)
         self._outages.failed(address, reason, misconfigured)
         self._events.connect_failed(address, reason)
 
     # -- stopping
     async def _shut_down(self) -> None:
-        self._watching.cancel()
+        self._handshake_watcher.cancel()
         for link in list(self._links.values()):
             link.close("stopped")
         deadline = self._loop.time() + self._config.link_drain_timeout
@@ -319,13 +321,13 @@ class GrpcTransport(Ledger):
         for dial in list(self._dials):
             dial.cancel()
         await asyncio.gather(*self._dials, return_exceptions=True)
-        await self._server.stop(self._config.link_drain_timeout)  # sooner when nobody is left
+        await self._server.stop(self._config.link_drain_timeout)  # returns early if no call is active
         while self._links:
             await asyncio.sleep(0.002)
 
 
 class Handlers:
-    """Resolves the methods there are; anything else is counted and answered with UNIMPLEMENTED."""
+    """Routes gRPC calls to the transport. Unknown methods are counted and get UNIMPLEMENTED."""
 
     def __init__(self, transport: GrpcTransport) -> None:
         self._transport = weakref.ref(transport)
@@ -341,7 +343,7 @@ class Handlers:
             return None
 
         async def exchange(_: Any, context: Any) -> None:
-            await transport.answer(context)
+            await transport.accept_link(context)
 
         return grpc.stream_stream_rpc_method_handler(exchange)
 

@@ -1,9 +1,10 @@
-"""One link's life on the loop: writing what waits, reading and decoding what comes, and ending once, with a reason.
+"""One gRPC link: its write loop, its read loop and its shutdown.
 
-A link ends by whichever comes first: the other side finishes or is gone, `close` (drains what waits), `end` (at once:
-a bad frame, a full queue, silence).  Frames are decoded here, on the loop: a part's columns are copied as a block, so
-the largest frames take a few milliseconds, while handing them over undecoded would move the same work under the same
-interpreter lock and let bad frames reach the engine.
+A link ends exactly once, with the first of these reasons: the peer finishes or disconnects; `close` drains the send
+queue; or `end` drops the link immediately (bad frame, full queue, silent peer).
+
+Frames are decoded on the event loop. Row columns are copied as a block, so the largest frames take a few milliseconds.
+Passing them on undecoded would do the same work under the same GIL and let bad frames reach the engine.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from typing import Protocol
 from crdtsync.config import Config
 from crdtsync.errors import BadFrame
 from crdtsync.replication.messages import Hello
-from crdtsync.transport.base import PREFIX_BYTES, Traffic, TransportEvents
+from crdtsync.transport.base import NOT_READING, PREFIX_BYTES, SILENT, Traffic, TransportEvents
 from crdtsync.transport.field_codecs import Limits
 from crdtsync.transport.outbox import Outbox
 from crdtsync.transport.wire import decode_all
@@ -26,49 +27,52 @@ log = logging.getLogger("crdtsync.transport")
 Count = Callable[[str, int], None]
 
 
-# How a stream ends by a frame that is too large, in gRPC's words and ours.
-OURS_REFUSED = ("SERVER: Received message larger than max", "message_bytes_max")
-THEIRS_REFUSED = "CLIENT: Received message larger than max"
+# Substrings of the stream errors, gRPC's and ours, that indicate an oversized frame.
+SENT_TOO_LARGE = ("SERVER: Received message larger than max", "message_bytes_max")
+RECEIVED_TOO_LARGE = "CLIENT: Received message larger than max"
 
 
 class StreamLost(Exception):
-    """A stream broke; the text says how."""
+    """A stream broke. The message gives the reason."""
 
 
 class Stream(Protocol):
-    """A gRPC stream, seen from either end.  read and write raise StreamLost when it breaks."""
+    """Either end of a gRPC stream. `read` and `write` raise StreamLost if it breaks."""
 
-    async def read(self) -> bytes | None: ...  # None: the other side has finished
+    async def read(self) -> bytes | None: ...  # None: the peer has finished sending
     async def write(self, frame: bytes) -> None: ...
-    async def finish(self) -> None: ...  # all has been written; returns at once where returning says it
-    def abandon(self, reason: str, orderly: bool) -> None: ...  # let go of the stream
+    async def finish(self) -> None: ...  # signal the end of writing; a no-op on the server, whose handler returns
+    def abandon(self, reason: str, orderly: bool) -> None: ...  # release the stream
 
 
 class Link:
-    """A link, used on the loop thread except for `post`, `ask_close` and the numbers."""
+    """One link. Only `post`, `request_close` and the statistics may be used outside the loop thread."""
 
     def __init__(
         self, number: int, address: str, outgoing: bool, stream: Stream, config: Config, events: TransportEvents,
         count: Count, node: str = "",
     ) -> None:  # fmt: skip
-        """`node`: who the far end is by its certificate; "" in plaintext."""
+        """`node` is the peer's name from its certificate, or "" without TLS."""
         self.number, self.address, self.outgoing, self.node = number, address, outgoing, node
         self.traffic = Traffic()
-        self.takes_zstd = False  # whether the other side has told that it takes compressed parts
+        self.accepts_zstd = False  # whether the peer's Hello advertised compression
         self.outbox = Outbox(config.send_queue_bytes_max, config.frame_batch_bytes)
         self._stream, self._config, self._events, self._count = stream, config, events, count
         self._limits = Limits.of(config)
         self._loop = asyncio.get_running_loop()
-        self._over: asyncio.Future[str] = self._loop.create_future()
+        self._ended: asyncio.Future[str] = self._loop.create_future()
         self._wake = asyncio.Event()
         self._reading = asyncio.Event()
         self._reading.set()
-        self._closing = ""  # why, once a close in good order has begun
-        self._orderly = False  # ended by both sides' will, with nothing left to write
+        self._closing = ""  # the reason, once a graceful close has begun
+        self._orderly = False  # whether the stream finished normally
 
     # -- from any thread
     def post(self, frame: bytes, expanded: int = 0) -> bool:
-        """Queue a frame; False when the link is going.  A full queue ends the link.  `expanded`: see Outbox.put."""
+        """Queue a frame. Return False if the link is closing. A full queue ends the link.
+
+        `expanded` is the uncompressed size; see `Outbox.put`.
+        """
         wake = self.outbox.put(frame, expanded)
         if wake:
             self._loop.call_soon_threadsafe(self._wake.set)
@@ -76,23 +80,23 @@ class Link:
             self._loop.call_soon_threadsafe(self._overflow)
         return wake is not None
 
-    def ask_close(self, reason: str) -> None:
-        """Close in good order, soon."""
+    def request_close(self, reason: str) -> None:
+        """Schedule a graceful close."""
         self.outbox.close()
         self._loop.call_soon_threadsafe(self.close, reason)
 
     # -- on the loop
     async def run(self) -> None:
-        """Carry messages until the link ends.  Tells link_up first and link_down last."""
-        silence = self._loop.call_later(self._config.connect_timeout, self._silent)
+        """Run the link until it ends. Report `link_up` first and `link_down` last."""
+        silence = self._loop.call_later(self._config.connect_timeout, self._drop_if_silent)
         tasks: list[asyncio.Task[None]] = []
-        reason = "cut by the other side"
+        reason = "dropped by the other side"
         try:
             self._events.link_up(self.number, self.address, self.outgoing, self.node)
             tasks = [self._loop.create_task(self._guard(work)) for work in (self._read, self._write)]
-            reason = await self._over
+            reason = await self._ended
         finally:
-            if self._over.cancelled():  # gRPC cancels a stream that breaks, or brings a frame beyond its bound
+            if self._ended.cancelled():  # gRPC cancels the handler if the stream breaks or a frame exceeds its limit
                 self._count("streams_lost", 1)
             silence.cancel()
             self.outbox.close()
@@ -102,12 +106,12 @@ class Link:
             self._events.link_down(self.number, reason)
 
     def end(self, reason: str) -> None:
-        """End the link now; later reasons do not count."""
-        if not self._over.done():
-            self._over.set_result(reason)
+        """End the link immediately. The first reason given is the one reported."""
+        if not self._ended.done():
+            self._ended.set_result(reason)
 
     def close(self, reason: str) -> None:
-        """Write what waits, then end; end anyway after link_drain_timeout."""
+        """Send the queued frames, then end the link. Give up after `link_drain_timeout`."""
         self.outbox.close()
         if not self._closing:
             self._closing = reason or "closed"
@@ -123,27 +127,28 @@ class Link:
         self._reading.set()
 
     async def _guard(self, work: Callable[[], Awaitable[None]]) -> None:
-        """Run one direction; whatever goes wrong ends the link and nothing else."""
+        """Run the read or write loop. An error ends this link only."""
         try:
             await work()
         except StreamLost as error:
-            if not self._closing and not self._over.done():
+            if not self._closing and not self._ended.done():
                 self._count("streams_lost", 1)
-                self._explain(str(error))
+                self._report_oversized(str(error))
             self.end(self._closing or str(error))
         except Exception as error:
             self._count("link_failures", 1)
             log.exception("Link %d to %s failed.", self.number, self.address)
             self.end(f"failed: {error!r}")
 
-    def _explain(self, text: str) -> None:
-        """Say so when a frame of ours was too large for the other side, or one of theirs for gRPC here."""
-        if THEIRS_REFUSED in text:
-            self._count("oversized_frame", 1)  # as OversizedFrame counts the smaller ones
-            log.warning("Link %d: %s sent too large a frame: %s", self.number, self.address, text)
-        elif any(words in text for words in OURS_REFUSED):
+    def _report_oversized(self, text: str) -> None:
+        """Log and count a stream error that was caused by an oversized frame in either direction."""
+        if RECEIVED_TOO_LARGE in text:
+            self._count("oversized_frame", 1)  # the counter that OversizedFrame uses for smaller ones
+            log.warning("Link %d: %s sent an oversized frame: %s", self.number, self.address, text)
+        elif any(marker in text for marker in SENT_TOO_LARGE):
             self._count("frames_refused", 1)
-            log.warning("Link %d: a frame was too large for %s: %s", self.number, self.address, text)
+            log.warning("Link %d: %s rejected an oversized frame. Use the same message_bytes_max on both nodes: %s",
+                        self.number, self.address, text)  # fmt: skip
 
     async def _write(self) -> None:
         while True:
@@ -154,7 +159,7 @@ class Link:
             elif self._closing:
                 await self._stream.finish()
                 self._orderly = True
-                if not self.outgoing:  # the caller's end is told by the end of the RPC; the other waits for the answer
+                if not self.outgoing:  # the server closes by ending the RPC; the client waits for that
                     self.end(self._closing)
                 return
             else:
@@ -189,7 +194,7 @@ class Link:
         traffic.messages_received += len(messages)
         for message in messages:
             if isinstance(message, Hello):
-                self.takes_zstd = message.zstd
+                self.accepts_zstd = message.zstd
             self._events.message(self.number, message)
 
     def _sent(self, frame: bytes, messages: int) -> None:
@@ -202,14 +207,14 @@ class Link:
         self._count("frames_sent", 1)
 
     def _overflow(self) -> None:
-        if not self._over.done() and not self._closing:
+        if not self._ended.done() and not self._closing:
             self._count("send_queue_overflow", 1)
-            log.warning("Link %d: %s does not read; cut with %d bytes waiting.",
+            log.warning("Link %d: dropped because %s is not reading; %d bytes were queued (send_queue_bytes_max).",
                         self.number, self.address, self.outbox.queued_bytes)  # fmt: skip
-            self.end("cut: the other side does not read")
+            self.end(NOT_READING)
 
-    def _silent(self) -> None:
-        if self.traffic.frames_received == 0 and not self._over.done():
+    def _drop_if_silent(self) -> None:
+        if self.traffic.frames_received == 0 and not self._ended.done():
             self._count("silent_links", 1)
-            log.warning("Link %d: %s says nothing.", self.number, self.address)
-            self.end("cut: the other side says nothing")
+            log.warning("Link %d: dropped because %s sent nothing within connect_timeout.", self.number, self.address)
+            self.end(SILENT)

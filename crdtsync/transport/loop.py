@@ -1,7 +1,7 @@
-"""The event loop that all gRPC transports of a process share, on one background thread.
+"""The event loop that all gRPC transports in a process share, on one background thread.
 
-grpc.aio hands its completions to every loop that ever used it, so a loop for each transport would wake them all for
-every message.  The thread lives as long as the process; it is a daemon and costs nothing while idle.
+grpc.aio delivers completions to every loop that has ever used it, so with one loop per transport every message would
+wake them all. The thread is a daemon that lives as long as the process and costs nothing while idle.
 """
 
 from __future__ import annotations
@@ -23,19 +23,19 @@ _shared: tuple[int, asyncio.AbstractEventLoop] | None = None  # (pid, loop)
 
 
 def check_process() -> None:
-    """Raise Forked in a child of a process that had gRPC running: it waits for threads there, or aborts."""
+    """Raise Forked in the child of a process that has started gRPC, which would hang or abort there."""
     if _shared is not None and _shared[0] != os.getpid():
-        raise Forked("This process was forked from one that opened a node with listen=: gRPC does not survive that.")
+        raise Forked("This process was forked from one that opened a node with listen=: gRPC does not survive a fork.")
 
 
 def shared_loop() -> asyncio.AbstractEventLoop:
-    """The loop, running."""
+    """Return the shared loop, starting it on first use."""
     global _shared
     check_process()
     with _lock:
         if _shared is None:
             loop = asyncio.new_event_loop()
-            loop.set_exception_handler(_failed)
+            loop.set_exception_handler(_log_error)
             threading.Thread(target=_run, args=(loop,), name=LOOP_THREAD, daemon=True).start()
             _shared = (os.getpid(), loop)
         return _shared[1]
@@ -46,9 +46,9 @@ def _run(loop: asyncio.AbstractEventLoop) -> None:
     loop.run_forever()
 
 
-def _failed(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-    """Log what nobody awaited, except for a completion that another loop of the application has already taken."""
+def _log_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    """Log an unhandled loop error. Ignore the harmless one raised when another loop took a gRPC completion first."""
     error = context.get("exception")
     if isinstance(error, BlockingIOError) and "PollerCompletionQueue" in str(context.get("handle", "")):
         return
-    log.error("In the transport's loop: %s", context.get("message"), exc_info=error)
+    log.error("Unhandled error in the transport's event loop: %s", context.get("message"), exc_info=error)

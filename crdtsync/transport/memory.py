@@ -1,9 +1,9 @@
-"""The transport without sockets: links between transports of one process, driven by a scheduler.
+"""An in-memory transport that links nodes in one process, without sockets or threads.
 
-There are no threads here.  A `Schedule` runs each action after a delay, in virtual time if it likes.  Without one,
-`Turns` runs what is due in the thread that caused it, and what is delayed when told to `advance`.
+A `Schedule` runs each action after a delay, in real or virtual time. The default, `InlineScheduler`, runs actions that
+are due in the calling thread, and delayed actions when `advance` is called.
 
-Every message crosses as the frame that the real wire would carry, through the same encoder, decoder and limits.
+Messages are sent as real frames, through the same encoder, decoder and limits as on the network.
 """
 
 from __future__ import annotations
@@ -21,19 +21,19 @@ import msgspec
 from crdtsync.config import Config, check_address, split_address
 from crdtsync.errors import BadFrame, Closed, CrdtsyncError, ListenFailed
 from crdtsync.replication.messages import Message
-from crdtsync.transport.base import PREFIX_BYTES, Ledger, Traffic, TransportEvents
+from crdtsync.transport.base import NOT_READING, PREFIX_BYTES, SILENT, BaseTransport, Traffic, TransportEvents
 from crdtsync.transport.field_codecs import Limits
 from crdtsync.transport.wire import decode_all
 
 log = logging.getLogger("crdtsync.transport")
 
 Action = Callable[[], None]
-Schedule = Callable[[float, Action], None]  # run the action after so many seconds
-Delay = Callable[[str, str, int], float | None]  # (from, to, bytes) -> seconds on the way; None: lost
+Schedule = Callable[[float, Action], None]  # runs the action after a delay in seconds
+Delay = Callable[[str, str, int], float | None]  # (from, to, bytes) -> latency in seconds, or None to lose the frame
 
 
-class Turns:
-    """The scheduler of those who have none: actions run one at a time, in order of time, in whoever's thread."""
+class InlineScheduler:
+    """The default scheduler. Runs actions one at a time, in time order, in the calling thread."""
 
     def __init__(self) -> None:
         self.now = 0.0
@@ -48,7 +48,7 @@ class Turns:
         self._run()
 
     def advance(self, seconds: float) -> None:
-        """Let virtual time pass, with all that falls due in it."""
+        """Advance virtual time and run the actions that become due."""
         end = self.now + seconds
         while self._due and self._due[0][0] <= end:
             self.now = self._due[0][0]
@@ -57,7 +57,7 @@ class Turns:
 
     def _run(self) -> None:
         with self._lock:
-            if self._busy:  # whoever is running sees to it
+            if self._busy:  # the call that is already running will pick up the new action
                 return
             self._busy = True
         while True:
@@ -74,35 +74,35 @@ class Turns:
 
 
 class MemoryNetwork:
-    """Who listens where, and what is wrong between whom."""
+    """An in-memory network: its listeners and its injected faults."""
 
     def __init__(self, schedule: Schedule | None = None, delay: Delay = lambda sender, receiver, size: 0.0) -> None:
-        self.schedule: Schedule = schedule or Turns()
+        self.schedule: Schedule = schedule or InlineScheduler()
         self.delay = delay
         self.listening: dict[str, MemoryTransport] = {}
-        self.lock = threading.RLock()  # held by every action: events of one network never run side by side
+        self.lock = threading.RLock()  # held by every action, so a network's events never run concurrently
         self.ports = itertools.count(40_000)
         self._cut: set[frozenset[str]] = set()
         self._held: set[tuple[str, str]] = set()
 
     def after(self, delay: float, action: Action) -> None:
-        """Run an action later, alone."""
+        """Schedule an action to run under the network's lock."""
 
-        def alone() -> None:
+        def locked() -> None:
             with self.lock:
                 action()
 
-        self.schedule(delay, alone)
+        self.schedule(delay, locked)
 
     def cut(self, one: str, other: str) -> None:
-        """Break the links between two addresses, and let none be made."""
+        """Break the links between two addresses and refuse new ones."""
         with self.lock:
             self._cut.add(frozenset((one, other)))
             for end in self._between(one, other):
-                end.snap("connection reset")
+                end.sever("connection reset")
 
     def partition(self, groups: list[list[str]]) -> None:
-        """Cut the links between groups of addresses, in place of all earlier cuts."""
+        """Partition the network into groups of addresses, replacing all earlier cuts."""
         with self.lock:
             self._cut.clear()
             for group, others in itertools.combinations(groups, 2):
@@ -110,11 +110,11 @@ class MemoryNetwork:
                     self.cut(one, other)
 
     def hold(self, sender: str, receiver: str) -> None:
-        """A black hole one way: what is sent waits, and nobody is told."""
+        """Stall one direction silently. Frames are queued until `heal`."""
         self._held.add((sender, receiver))
 
     def heal(self) -> None:
-        """Everything passes again; what was held arrives."""
+        """Remove all cuts and holds, and deliver the held frames."""
         self._cut.clear()
         self._held.clear()
         for transport in list(self.listening.values()):
@@ -127,29 +127,29 @@ class MemoryNetwork:
     def is_held(self, sender: str, receiver: str) -> bool:
         return (sender, receiver) in self._held
 
-    def _between(self, one: str, other: str) -> list[End]:
+    def _between(self, one: str, other: str) -> list[LinkEnd]:
         here = self.listening.get(one)
         return [end for end in here.ends() if end.far.owner.address == other] if here is not None else []
 
 
-class End:
-    """One end of a link: what it has sent and the other end has not taken."""
+class LinkEnd:
+    """One end of an in-memory link, with the frames that it has sent but the other end has not received."""
 
-    far: End
+    far: LinkEnd
 
     def __init__(self, owner: MemoryTransport, number: int, address: str, outgoing: bool) -> None:
         self.owner, self.number, self.address, self.outgoing = owner, number, address, outgoing
         self.traffic = Traffic()
-        self.open = True  # takes messages
-        self.over = False  # link_down has been told
+        self.open = True  # accepts messages
+        self.ended = False  # link_down has been reported
         self.paused = False
-        self.closing = ""  # why, while what was sent still leaves
+        self.closing = ""  # the reason, while a graceful close drains the queue
         self.queued_bytes = 0
         self._lock = threading.Lock()
-        self._flight: deque[list[Any]] = deque()  # [frame, has arrived], in the order of sending
+        self._in_flight: deque[list[Any]] = deque()  # [frame, has arrived], in send order
 
     def post(self, frame: bytes, bytes_max: int) -> bool:
-        """Put a frame on its way; False when the link is going, or is cut because its other side takes nothing."""
+        """Send a frame. Return False if the link is closing or its queue overflows, which drops it."""
         network = self.owner.network
         delay = network.delay(self.owner.address, self.far.owner.address, len(frame))
         entry = [frame, False]
@@ -159,7 +159,7 @@ class End:
             self.open = not self.queued_bytes or self.queued_bytes + len(frame) <= bytes_max
             if self.open and delay is not None:
                 self.queued_bytes += len(frame)
-                self._flight.append(entry)
+                self._in_flight.append(entry)
         if not self.open:
             network.after(0.0, self._overflow)
             return False
@@ -180,18 +180,18 @@ class End:
         self.flush()
 
     def flush(self) -> None:
-        """Hand over what has arrived, in order, as far as the other end takes it."""
+        """Deliver the frames that have arrived, in order, unless the other end is paused or the link is held."""
         blocked = self.owner.network.is_held(self.owner.address, self.far.owner.address)
-        while self._flight and self._flight[0][1] and not blocked and not self.far.paused and not self.far.over:
-            frame = self._flight.popleft()[0]
+        while self._in_flight and self._in_flight[0][1] and not blocked and not self.far.paused and not self.far.ended:
+            frame = self._in_flight.popleft()[0]
             with self._lock:
                 self.queued_bytes -= len(frame)
-            self.far.take(frame)
-        if self.closing and not self._flight and not self.over:
+            self.far.receive(frame)
+        if self.closing and not self._in_flight and not self.ended:
             self.finish()
 
-    def take(self, frame: bytes) -> None:
-        """A frame from the other end."""
+    def receive(self, frame: bytes) -> None:
+        """Receive a frame from the other end."""
         if not self.open:
             return
         self.traffic.frames_received += 1
@@ -203,59 +203,59 @@ class End:
         except BadFrame as error:
             self.owner.count(error.counter)
             log.warning("Link %d: %s sent a bad frame: %s", self.number, self.address, error.message)
-            self.break_off(f"bad frame: {error.message}")
+            self.abort(f"bad frame: {error.message}")
             return
         self.traffic.messages_received += len(messages)
         for message in messages:
             self.owner.events.message(self.number, message)
 
     def close(self, reason: str) -> None:
-        """End in good order, once what was sent has been taken."""
-        if self.over or self.closing:
+        """Close gracefully, after the queued frames have been delivered."""
+        if self.ended or self.closing:
             return
         self.open, self.closing = False, reason or "closed"
-        self.owner.network.after(self.owner.drain, lambda: None if self.over else self.finish())
+        self.owner.network.after(self.owner.drain, lambda: None if self.ended else self.finish())
         self.flush()
 
     def finish(self) -> None:
-        """The end of a close: this end had its reason, the other learns of it."""
+        """Complete a graceful close and report it at both ends."""
         self.down(self.closing)
         self.far.down(self.far.closing or "closed by the other side")
 
-    def break_off(self, reason: str) -> None:
-        """End at once, by this end's will."""
+    def abort(self, reason: str) -> None:
+        """Drop the link immediately from this end."""
         self.down(reason)
         self.far.down(f"ABORTED: {reason}")
 
-    def snap(self, reason: str) -> None:
-        """The link itself breaks."""
+    def sever(self, reason: str) -> None:
+        """Break the link as a network failure would. Both ends get the same reason."""
         self.down(reason)
         self.far.down(reason)
 
     def down(self, reason: str) -> None:
-        if not self.over:
-            self.open, self.over = False, True
-            self._flight.clear()
+        if not self.ended:
+            self.open, self.ended = False, True
+            self._in_flight.clear()
             self.owner.forget(self)
             self.owner.events.link_down(self.number, reason)
 
-    def silent(self) -> None:
-        """Called once after connect_timeout."""
-        if not self.over and self.traffic.frames_received == 0:
+    def drop_if_silent(self) -> None:
+        """Drop the link if nothing has been received. Called once, after `connect_timeout`."""
+        if not self.ended and self.traffic.frames_received == 0:
             self.owner.count("silent_links")
-            log.warning("Link %d: %s says nothing.", self.number, self.address)
-            self.break_off("cut: the other side says nothing")
+            log.warning("Link %d: dropped because %s sent nothing within connect_timeout.", self.number, self.address)
+            self.abort(SILENT)
 
     def _overflow(self) -> None:
-        if not self.over and not self.closing:
+        if not self.ended and not self.closing:
             self.owner.count("send_queue_overflow")
-            log.warning("Link %d: %s does not read; cut with %d bytes waiting.",
+            log.warning("Link %d: dropped because %s is not reading; %d bytes were queued (send_queue_bytes_max).",
                         self.number, self.address, self.queued_bytes)  # fmt: skip
-            self.break_off("cut: the other side does not read")
+            self.abort(NOT_READING)
 
 
-class MemoryTransport(Ledger):
-    """The Transport within a process; see base.Transport for the methods."""
+class MemoryTransport(BaseTransport):
+    """The Transport within one process. See `base.Transport` for the methods."""
 
     events: TransportEvents
 
@@ -263,7 +263,7 @@ class MemoryTransport(Ledger):
         super().__init__(config)
         self.network, self.limits, self.drain = network, Limits.of(config), config.link_drain_timeout
         self._address = ""
-        self._ends: dict[int, End] = {}
+        self._ends: dict[int, LinkEnd] = {}
         self._numbers = itertools.count(1)
         self._state = "new"  # new -> running -> stopped
 
@@ -271,7 +271,7 @@ class MemoryTransport(Ledger):
     def address(self) -> str:
         return self._address
 
-    def ends(self) -> list[End]:
+    def ends(self) -> list[LinkEnd]:
         return list(self._ends.values())
 
     def start(self, events: TransportEvents) -> None:
@@ -279,10 +279,10 @@ class MemoryTransport(Ledger):
         host, port = split_address("listen", self._config.listen)
         with self.network.lock:
             if self._state != "new":
-                raise Closed("The transport has been started before.")
+                raise Closed("The transport has already been started.")
             address = f"{host}:{port or next(self.network.ports)}"
             if address in self.network.listening:
-                raise ListenFailed(f"Nothing can listen at {address}: it is in use.")
+                raise ListenFailed(f"Cannot listen on {address}: it is in use.")
             self.events, self._address, self._state = events, address, "running"
             self.network.listening[address] = self
 
@@ -331,8 +331,8 @@ class MemoryTransport(Ledger):
                 self.network.listening.pop(self._address, None)
             self._state = "stopped"
 
-    def forget(self, end: End) -> None:
-        """An end is over."""
+    def forget(self, end: LinkEnd) -> None:
+        """Remove a link that has ended."""
         self._ends.pop(end.number, None)
 
     def _dial(self, address: str) -> None:
@@ -347,7 +347,7 @@ class MemoryTransport(Ledger):
         if callee is None or self.network.is_cut(self._address, address):
             self._failed(address, "UNAVAILABLE: connection refused", "connects_failed")
         elif self.network.is_held(self._address, address) or self.network.is_held(address, self._address):
-            self.network.after(self._config.connect_timeout, lambda: self._give_up(address))
+            self.network.after(self._config.connect_timeout, lambda: self._dial_timed_out(address))
         else:
             self._link(callee, address)
 
@@ -356,15 +356,15 @@ class MemoryTransport(Ledger):
         near.far, far.far = far, near
         for end in (far, near):
             end.owner.events.link_up(end.number, end.address, end.outgoing)
-            self.network.after(end.owner._config.connect_timeout, end.silent)
+            self.network.after(end.owner._config.connect_timeout, end.drop_if_silent)
 
-    def _end(self, address: str, outgoing: bool) -> End:
+    def _end(self, address: str, outgoing: bool) -> LinkEnd:
         self.count("links_opened")
-        end = End(self, next(self._numbers), address, outgoing)
+        end = LinkEnd(self, next(self._numbers), address, outgoing)
         self._ends[end.number] = end
         return end
 
-    def _give_up(self, address: str) -> None:
+    def _dial_timed_out(self, address: str) -> None:
         if self._state == "running":
             self._failed(address, f"no answer within {self._config.connect_timeout} s", "connects_failed")
 

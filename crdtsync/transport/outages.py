@@ -1,7 +1,7 @@
-"""Addresses that cannot be reached: their entries in the status, and when they deserve a warning.
+"""Tracks unreachable addresses for the status, and decides when to log a warning.
 
-A peer that restarts is unreachable for a moment, which is logged at INFO only.  An outage gets one WARNING once it has
-lasted OUTAGE_SECONDS.  A misconfiguration does not pass by itself, so it gets its warning after LASTING attempts.
+A restarting peer is briefly unreachable, which is logged at INFO only. An outage gets one WARNING once it has lasted
+OUTAGE_SECONDS. A misconfiguration does not resolve itself, so it gets its warning after `WARN_AFTER_ATTEMPTS` attempts.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from crdtsync.transport.encryption import ADDRESSES_MAX
 
 log = logging.getLogger("crdtsync.transport")
 
-LASTING = 5  # failed attempts in a row before any warning
+WARN_AFTER_ATTEMPTS = 5  # failed attempts in a row before any warning
 OUTAGE_SECONDS = 15.0  # longer than an ordinary restart
 
 
@@ -56,19 +56,19 @@ class Outages:
         self._outages[address] = outage
         if len(self._outages) > ADDRESSES_MAX:
             self._outages.popitem(last=False)
-        lasting = outage.attempts > LASTING and (misconfigured or now - outage.began >= OUTAGE_SECONDS)
+        lasting = outage.attempts > WARN_AFTER_ATTEMPTS and (misconfigured or now - outage.began >= OUTAGE_SECONDS)
         if lasting and not outage.warned:
             outage.warned = True
-            log.warning("No link to %s: %s", address, reason)
+            log.warning("Cannot connect to %s: %s", address, reason)
         elif changed:
-            log.info("No link to %s: %s", address, reason)
+            log.info("Cannot connect to %s: %s", address, reason)
 
     def reached(self, address: str) -> None:
         """End the outage of an address, if it has one."""
         self._outages.pop(address, None)
 
     def status(self) -> dict[str, dict[str, Any]]:
-        """The value of `status()["unreachable"]`."""
+        """Return the value of `status()["unreachable"]`."""
         return {
             address: {"reason": outage.reason, "times": outage.attempts, "at": outage.at}
             for address, outage in dict(self._outages).items()

@@ -1,30 +1,30 @@
-"""Frames that wait for one link: bounded in bytes, taken in batches, filled from any thread."""
+"""The send queue of one link: thread-safe, bounded in bytes, and drained in batches."""
 
 from __future__ import annotations
 
 from collections import deque
 from threading import Lock
 
-BATCH_MESSAGES = 256  # small messages joined into one frame at most: bounds what a receiver decodes in one go
+BATCH_MESSAGES = 256  # most messages batched into one frame; bounds the receiver's decoding time
 
 
 class Outbox:
-    """A queue between `send`, on any thread, and the one that writes to the link.
+    """A queue between `send`, called on any thread, and the link's writer.
 
-    What has been taken still counts until it is `written`: it lies in this process until the link has taken it over.
+    A frame counts against the limit until `written` is called, because it occupies memory until then.
     """
 
     def __init__(self, bytes_max: int, batch_bytes: int) -> None:
         self._bytes_max, self._batch_bytes = bytes_max, batch_bytes
         self._lock = Lock()
-        self._frames: deque[tuple[bytes, int]] = deque()  # with the bytes that each is once expanded
+        self._frames: deque[tuple[bytes, int]] = deque()  # (frame, uncompressed size)
         self._bytes = 0
-        self._awake = False  # the writer has been told, and will look again before it sleeps
+        self._awake = False  # the writer has been woken and will check the queue before it sleeps
         self._closed = False
 
     @property
     def queued_bytes(self) -> int:
-        """Bytes that wait, or are being written."""
+        """Bytes that are queued or being written."""
         return self._bytes
 
     @property
@@ -32,10 +32,10 @@ class Outbox:
         return self._closed
 
     def put(self, frame: bytes, expanded: int = 0) -> bool | None:
-        """Queue a frame.  True: the writer must be woken; False: it is awake; None: closed, or full and now closed.
+        """Queue a frame. Return whether the writer must be woken, or None if the queue is closed.
 
-        A frame always fits into an empty queue.  `expanded`: its bytes when plain, if it is compressed: a receiver
-        bounds what all that travels together grows to.
+        Overflow closes the queue, but a frame always fits in an empty one. `expanded` is the uncompressed size of a
+        compressed frame. Batching uses it because the receiver limits the uncompressed size of a batch.
         """
         with self._lock:
             if self._closed:
@@ -49,7 +49,7 @@ class Outbox:
             return wake
 
     def take(self) -> tuple[bytes, int]:
-        """The next frame to write and how many messages it holds; (b"", 0): none waits, the writer may sleep."""
+        """Return the next batch as one frame, and its message count. (b"", 0) means that the writer may sleep."""
         with self._lock:
             if not self._frames:
                 self._awake = False
@@ -63,11 +63,11 @@ class Outbox:
         return (batch[0] if len(batch) == 1 else b"".join(batch)), len(batch)
 
     def written(self, size: int) -> None:
-        """`size` bytes that were taken have left."""
+        """Record that `size` bytes returned by `take` have been written."""
         with self._lock:
             self._bytes -= size
 
     def close(self) -> None:
-        """Take nothing more; what waits can still be taken."""
+        """Reject further frames. Queued frames can still be taken."""
         with self._lock:
             self._closed = True

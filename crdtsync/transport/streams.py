@@ -1,4 +1,4 @@
-"""The two ends of a gRPC stream, as links use them, and what is said when one breaks."""
+"""The server and client ends of a gRPC stream, adapted to `link.Stream`, and the text of stream errors."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ aio: Any = grpc.aio
 
 
 class Incoming:
-    """The serving end of a stream: it ends when its handler returns."""
+    """The server end of a stream. The stream ends when its handler returns."""
 
     def __init__(self, context: Any) -> None:
         self._context = context
@@ -24,14 +24,14 @@ class Incoming:
         try:
             frame = await self._context.read()
         except Exception as error:  # grpc raises its internal errors here, a different set in every release
-            raise StreamLost(lost_text(error)) from error
+            raise StreamLost(describe_error(error)) from error
         return None if frame is aio.EOF else frame
 
     async def write(self, frame: bytes) -> None:
         try:
             await self._context.write(frame)
         except Exception as error:
-            raise StreamLost(lost_text(error)) from error
+            raise StreamLost(describe_error(error)) from error
 
     async def finish(self) -> None:
         return
@@ -43,7 +43,7 @@ class Incoming:
 
 
 class Outgoing:
-    """The dialling end of a stream."""
+    """The client end of a stream."""
 
     def __init__(self, call: Any) -> None:
         self._call = call
@@ -52,38 +52,38 @@ class Outgoing:
         try:
             frame = await self._call.read()
         except Exception as error:
-            raise StreamLost(lost_text(error)) from error
+            raise StreamLost(describe_error(error)) from error
         return None if frame is aio.EOF else frame
 
     async def write(self, frame: bytes) -> None:
         try:
             await self._call.write(frame)
         except Exception as error:
-            raise StreamLost(lost_text(error)) from error
+            raise StreamLost(describe_error(error)) from error
 
     async def finish(self) -> None:
-        with contextlib.suppress(asyncio.InvalidStateError):  # the other side was first
+        with contextlib.suppress(asyncio.InvalidStateError):  # the peer finished first
             await self._call.done_writing()
 
     def abandon(self, reason: str, orderly: bool) -> None:
         self._call.cancel()
 
 
-# ---- texts
+# ---- formatting
 
 
 def plain_address(peer: str) -> str:
-    """host:port of gRPC's "ipv4:127.0.0.1:1234" and "ipv6:%5B::1%5D:1234"."""
+    """Convert gRPC's "ipv4:127.0.0.1:1234" or "ipv6:%5B::1%5D:1234" to host:port."""
     return peer.partition(":")[2].replace("%5B", "[").replace("%5D", "]")
 
 
-def lost_text(error: Exception) -> str:
-    """How a stream was lost, in a line."""
+def describe_error(error: Exception) -> str:
+    """Describe a stream error in one line."""
     if isinstance(error, aio.AioRpcError):
         return f"{error.code().name}: {error.details()}"
     return f"lost: {error or type(error).__name__}"
 
 
 def ascii_text(text: str) -> str:
-    """What an HTTP/2 trailer takes."""
+    """Truncate text and convert it to ASCII, for an HTTP/2 trailer."""
     return text[:200].encode("ascii", "replace").decode()

@@ -1,10 +1,11 @@
-"""Messages <-> frames.  Decoding is total: a frame is messages within the limits, or it is a BadFrame that says why.
+"""Encodes messages as frames and decodes them. Any input yields either valid messages or a BadFrame with the reason.
 
-A frame is one gRPC message, a pb.Frame: the messages that were waiting for a link, in order.  Frames joined byte by
-byte are a frame again (protobuf merges repeated fields so), which makes batching a matter of b"".join.
+A frame is one gRPC message, a pb.Frame, that holds a batch of messages in order. Protobuf merges repeated fields, so
+concatenated frames form a valid frame and batching is just b"".join.
 
-Protobuf turns two bytes into an object of a hundred, so a large frame is walked over first and its fields are counted;
-columns and clocks grow by less than nine times, and their lengths are checked before they become Python objects.
+Protobuf can turn two bytes of input into a 100-byte object, so the fields of a large frame are counted before it is
+parsed. Columns and version vectors expand by less than nine times, and their lengths are checked before they become
+Python objects.
 """
 
 from __future__ import annotations
@@ -19,16 +20,16 @@ from crdtsync.transport.field_codecs import DEFAULT_LIMITS, Limits, bytes_field
 from crdtsync.transport.pb import replication_pb2 as pb
 
 WALK_BYTES = 64 * 1024  # smaller frames cannot hold enough fields to matter
-SMALL_FIELDS = WALK_BYTES // 2  # what a frame of small messages may hold
+SMALL_FIELDS = WALK_BYTES // 2  # the field budget for a batch of small messages
 _MESSAGES = pb.Frame.MESSAGES_FIELD_NUMBER
 _VARINT, _FIXED64, _BYTES, _FIXED32 = 0, 1, 2, 5
 _DEPTH = 3  # frame, message, body: repeated messages occur no deeper
 
 
 def encode(message: Message, compressed: int = 0) -> bytes:
-    """The frame of one message.  InvariantViolated when a field does not fit its type: our own bug.
+    """Encode one message as a frame. Raises InvariantViolated if a field does not fit its type, which is a bug.
 
-    `compressed`: which columns of a part are compressed already, as `compression.compress` tells it.
+    `compressed` is the bit mask of a chunk's compressed columns, as returned by `compression.compress`.
     """
     kind = type(message)
     try:
@@ -41,7 +42,7 @@ def encode(message: Message, compressed: int = 0) -> bytes:
 
 
 def decode(frame: bytes, limits: Limits = DEFAULT_LIMITS) -> Message:
-    """The message of a frame of one.  BadFrame otherwise."""
+    """Decode a frame that holds exactly one message. Raises BadFrame otherwise."""
     messages = decode_all(frame, limits)
     if len(messages) != 1:
         raise BadFrame(f"The frame holds {len(messages)} messages, not one.")
@@ -49,11 +50,11 @@ def decode(frame: bytes, limits: Limits = DEFAULT_LIMITS) -> Message:
 
 
 def decode_all(frame: bytes, limits: Limits = DEFAULT_LIMITS) -> list[Message]:
-    """The messages of a frame, in order, at least one.  All or nothing: BadFrame when any of them is bad."""
+    """Decode the messages of a frame, in order. Raises BadFrame if there are none or any of them is invalid."""
     if len(frame) > limits.frame_bytes:
         raise OversizedFrame(f"The frame has {len(frame)} bytes; message_bytes_max is {limits.frame_bytes}.")
     if len(frame) > WALK_BYTES:
-        _Walk(frame, SMALL_FIELDS + limits.members + limits.buckets).over(0, len(frame), _DEPTH)
+        _FieldCounter(frame, SMALL_FIELDS + limits.members + limits.buckets).scan(0, len(frame), _DEPTH)
     try:
         parsed = pb.Frame.FromString(frame)
     except (DecodeError, UnicodeDecodeError) as error:
@@ -67,19 +68,19 @@ def decode_all(frame: bytes, limits: Limits = DEFAULT_LIMITS) -> list[Message]:
 def _read(message: pb.Message, limits: Limits) -> Message:
     field = message.WhichOneof("body")
     if field is None:
-        raise BadFrame("A message is of no kind that is known here.")
+        raise BadFrame("The frame holds a message of an unknown type.")
     return READERS[field](getattr(message, field), limits)
 
 
-class _Walk:
-    """Counts the fields of the outer levels of a frame, without building anything."""
+class _FieldCounter:
+    """Counts the fields in the outer levels of a frame without parsing it into objects."""
 
     def __init__(self, frame: bytes, fields_max: int) -> None:
         self.frame, self.fields_max = frame, fields_max
         self.fields = 0
 
-    def over(self, start: int, end: int, depth: int) -> None:
-        """Walk frame[start:end]; BadFrame when it is not protobuf or holds too many fields."""
+    def scan(self, start: int, end: int, depth: int) -> None:
+        """Scan frame[start:end]. Raises BadFrame if it is not protobuf or has too many fields."""
         while start < end:
             self.fields += 1
             if self.fields > self.fields_max:
@@ -91,7 +92,7 @@ class _Walk:
                 if length > end - start:
                     raise BadFrame(f"A field at byte {start} claims {length} bytes, {end - start} are left.")
                 if depth > 1 and (depth < _DEPTH or tag >> 3 == _MESSAGES):
-                    self.over(start, start + length, depth - 1)
+                    self.scan(start, start + length, depth - 1)
                 start += length
             elif kind == _VARINT:
                 _, start = self._varint(start, end)
@@ -113,4 +114,4 @@ class _Walk:
             if byte < 0x80:
                 return value, start
             shift += 7
-        raise BadFrame(f"A number at byte {start} does not end.")
+        raise BadFrame(f"Unterminated varint at byte {start}.")

@@ -80,13 +80,13 @@ def test_handshakes_are_counted(server: Server, tmp_path: Path) -> None:
 def test_plaintext_to_a_tls_port(server: Server) -> None:
     found = diagnose(server.tls, None)
     assert found.code == "needs_tls"
-    assert found.text == f"{server.tls} speaks TLS, and this side plaintext."
+    assert found.text == f"{server.tls} uses TLS, but this side uses plaintext."
     assert "tls_ca" in found.hint
 
 
 def test_tls_to_a_plaintext_port(server: Server, tmp_path: Path) -> None:
     found = diagnose(server.plain, material(tmp_path, client_pair("bob")))
-    assert (found.code, str(found)) == ("plaintext", f"{server.plain} speaks plaintext, and this side TLS.")
+    assert (found.code, str(found)) == ("plaintext", f"{server.plain} uses plaintext, but this side uses TLS.")
 
 
 def test_plaintext_to_a_plaintext_port(server: Server) -> None:
@@ -96,7 +96,7 @@ def test_plaintext_to_a_plaintext_port(server: Server) -> None:
 def test_a_server_of_another_authority(server: Server, tmp_path: Path) -> None:
     found = diagnose(server.tls, material(tmp_path, client_pair("bob", "other"), "other"))
     assert found.code == "wrong_ca"
-    assert "shows the certificate of node 'n1', which is not signed by an authority in our tls_ca" in found.text
+    assert "presented the certificate of node 'n1', which is not signed by an authority in our tls_ca" in found.text
 
 
 def test_a_server_that_does_not_know_our_authority(server: Server, tmp_path: Path) -> None:

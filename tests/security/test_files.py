@@ -103,7 +103,7 @@ MISTAKES = {
     "no key": (_without("tls_key"), r"tls_key: '.*cert.key' cannot be read: No such file"),
     "ca is no PEM": (_as("tls_ca", b"\xff\0garbage"), "tls_ca: .* holds no certificate in PEM form"),
     "ca is empty": (_as("tls_ca", b""), "tls_ca: .* holds no certificate"),
-    "ca is a leaf": (_as("tls_ca", node_pair("n1").cert), "tls_ca: .* holds no certificate of an authority"),
+    "ca is a leaf": (_as("tls_ca", node_pair("n1").cert), "tls_ca: .* holds no CA certificate"),
     "cert is a key": (_as("tls_cert", node_pair("n1").key), "tls_cert: .* holds no certificate in PEM form"),
     "key is a cert": (_as("tls_key", node_pair("n1").cert), "tls_key: .* holds no private key"),
     "key of another": (_as("tls_key", node_pair("n1").key), "tls_key: .* does not belong to the certificate in"),

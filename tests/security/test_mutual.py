@@ -20,14 +20,14 @@ from crdtsync.errors import InsecureAddress, JoinError
 from crdtsync.node import node as shell
 from crdtsync.security import credentials
 from crdtsync.security.credentials import channel_credentials, name_options
-from crdtsync.security.failed_handshakes import Handshakes
+from crdtsync.security.failed_handshakes import FailedHandshakes
 from crdtsync.security.files import TlsFiles
 from crdtsync.security.identity import ANY_NODE
 from crdtsync.security.issue import Pair
 from crdtsync.security.keypair import Paths
 from crdtsync.transport.encryption import Encryption
 from crdtsync.transport.grpc import EXCHANGE, INTRODUCE, GrpcTransport
-from crdtsync.transport.outages import LASTING
+from crdtsync.transport.outages import WARN_AFTER_ATTEMPTS
 from tests.security.support import DEADLINE, client_pair, closing, node_pair, open_node, operator_pair, until, write
 from tests.transport.support import Owner
 
@@ -56,7 +56,7 @@ def lying(monkeypatch: pytest.MonkeyPatch) -> Any:
 
 def test_no_certificate(tmp_path: Path) -> None:
     with closing([open_node(write(tmp_path, node_pair("n1")), connect_timeout=0.2)]) as (node,):
-        assert f"{node.address} speaks TLS, and this side plaintext" in join_fails(None, node.address)
+        assert f"{node.address} uses TLS, but this side uses plaintext" in join_fails(None, node.address)
         until(lambda: node.status()["counters"].get("tls_handshakes_failed"), "the server has noticed")
 
 
@@ -65,14 +65,14 @@ def test_other_authority(tmp_path: Path) -> None:
         stranger = write(tmp_path / "2", node_pair("n2", "other"), "other")
         assert "certificate of node 'n1', which is not signed by an authority" in join_fails(stranger, node.address)
         stranger = write(tmp_path / "2", node_pair("n2", "other"), "other", "test")
-        assert "hangs up when it is shown our certificate, of node 'n2'" in join_fails(stranger, node.address)
+        assert "connection after receiving our certificate (node 'n2')" in join_fails(stranger, node.address)
         assert node.members() == {}
 
 
 def test_plaintext_node_dialled_with_tls(tmp_path: Path) -> None:
     with closing([open_node(None)]) as (node,):
         said = join_fails(write(tmp_path, node_pair("n2")), node.address)
-        assert f"{node.address} speaks plaintext, and this side TLS" in said
+        assert f"{node.address} uses plaintext, but this side uses TLS" in said
 
 
 def test_the_reason_is_in_status_and_log(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
@@ -82,15 +82,15 @@ def test_the_reason_is_in_status_and_log(tmp_path: Path, caplog: pytest.LogCaptu
             transport, owner = GrpcTransport(Config(listen="127.0.0.1:0", **tls(tmp_path)).validate()), Owner()
             transport.start(owner)
             try:
-                for times in range(1, LASTING + 3):
+                for times in range(1, WARN_AFTER_ATTEMPTS + 3):
                     transport.connect(address)
                     until(lambda times=times: len(owner.failures) == times, "the dial has failed")  # type: ignore[misc]
                 said = transport.stats()["unreachable"][address]
             finally:
                 transport.stop()
-    assert "speaks plaintext" in said["reason"] and said["times"] == LASTING + 2
-    assert transport.counters["tls_mistakes_plaintext"] == LASTING + 2
-    told = [record.levelno for record in caplog.records if "speaks plaintext" in record.getMessage()]
+    assert "uses plaintext" in said["reason"] and said["times"] == WARN_AFTER_ATTEMPTS + 2
+    assert transport.counters["tls_mistakes_plaintext"] == WARN_AFTER_ATTEMPTS + 2
+    told = [record.levelno for record in caplog.records if "uses plaintext" in record.getMessage()]
     assert told == [logging.INFO, logging.WARNING]  # at once, and when it lasts
 
 
@@ -130,7 +130,7 @@ def test_dialler_refuses_a_server_that_introduces_itself_as_another(
     monkeypatch.setattr(Encryption, "name", "n1")
     with closing([open_node(write(tmp_path / "2", node_pair("n2")))]) as (liar,):
         said = join_fails(write(tmp_path / "3", node_pair("n3")), liar.address)
-        assert "certificate of node 'n2', which does not carry the name 'n1.node.crdtsync'" in said
+        assert "certificate of node 'n2', which lacks the name 'n1.node.crdtsync'" in said
         assert liar.members() == {}
 
 
@@ -142,7 +142,7 @@ def test_no_other_certificate_speaks_node_to_node(tmp_path: Path, lying: Any, pa
     with closing([open_node(write(tmp_path / "1", node_pair("n1")))]) as (node,):
         lying("bob")
         said = join_fails(write(tmp_path / "2", pair("bob")), node.address)
-        assert "'bob', and only nodes may speak node-to-node" in said
+        assert "'bob', but only nodes may replicate" in said
         assert node.status()["counters"]["bad_identity"] >= 1
 
 
@@ -164,7 +164,7 @@ def test_a_server_with_a_client_certificate_is_nobodys_node(tmp_path: Path, lyin
     with closing([open_node(write(tmp_path / "2", client_pair("bob")))]) as (false,):
         lying("n1")
         said = join_fails(write(tmp_path / "1", node_pair("n1")), false.address)
-        assert "is not made for this role" in said
+        assert "has the wrong extended key usage for this role" in said
 
 
 def test_no_ended_certificate_gets_in_with_a_saved_session(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -218,16 +218,16 @@ def test_tls_may_listen_anywhere(tmp_path: Path) -> None:
 
 def test_connections_without_a_call_are_counted_once() -> None:
     counted: list[int] = []
-    handshakes = Handshakes(lambda name, amount: counted.append(amount))
-    handshakes.look(3)  # they may still be shaking hands
+    handshakes = FailedHandshakes(lambda name, amount: counted.append(amount))
+    handshakes.check(3)  # they may still be shaking hands
     assert counted == []
     handshakes.arrived()
-    handshakes.look(4)
+    handshakes.check(4)
     assert counted == [2]
     handshakes.arrived()  # the fourth was in time
     for _ in range(3):
-        handshakes.look(4)
+        handshakes.check(4)
     assert counted == [2]
-    handshakes.look(5)
-    handshakes.look(5)
+    handshakes.check(5)
+    handshakes.check(5)
     assert counted == [2, 1]

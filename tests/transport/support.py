@@ -10,7 +10,7 @@ from typing import Any
 from crdtsync.config import Config
 from crdtsync.replication import messages as m
 from crdtsync.transport.grpc import GrpcTransport
-from crdtsync.transport.memory import MemoryNetwork, MemoryTransport, Turns
+from crdtsync.transport.memory import InlineScheduler, MemoryNetwork, MemoryTransport
 
 DEADLINE = 20.0  # s of real time before a condition counts as never met
 STEP = 0.02  # s: how finely virtual time passes
@@ -59,7 +59,7 @@ class Net:
 
     def __init__(self, kind: str) -> None:
         self.kind = kind
-        self.turns = Turns()
+        self.turns = InlineScheduler()
         self.memory = MemoryNetwork(self.turns)
         self.transports: list[AnyTransport] = []
 

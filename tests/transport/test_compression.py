@@ -66,9 +66,9 @@ def test_a_column_that_does_not_shrink_stays_plain() -> None:
 
 
 def test_what_is_worth_it() -> None:
-    assert compression.worth_it(part())
-    assert not compression.worth_it(part(push=True))
-    assert not compression.worth_it(part(keys=b"\x00\x03abc", images=b"x" * 100))
+    assert compression.should_compress(part())
+    assert not compression.should_compress(part(push=True))
+    assert not compression.should_compress(part(keys=b"\x00\x03abc", images=b"x" * 100))
 
 
 @pytest.mark.parametrize(
@@ -80,9 +80,9 @@ def test_what_is_worth_it() -> None:
         (packed(PLAIN)[:7], "zstd frame"),
         (packed(PLAIN) + b"more", "zstd frame"),
         (packed(PLAIN)[:-1] + b"\0", "zstd frame"),  # its checksum
-        (packed(PLAIN, write_content_size=False), "tell its size"),
-        (b"\x50\x2a\x4d\x18\x04\x00\x00\x00abcd", "tell its size"),  # a frame to be skipped
-        (packed(b""), "tell its size"),
+        (packed(PLAIN, write_content_size=False), "declare its size"),
+        (b"\x50\x2a\x4d\x18\x04\x00\x00\x00abcd", "declare its size"),  # a frame to be skipped
+        (packed(b""), "declare its size"),
     ],
     ids=["empty", "garbage", "cut", "head alone", "two", "damaged", "no size", "skipped", "of nothing"],
 )  # fmt: skip
@@ -106,7 +106,7 @@ def test_a_bomb_is_refused_before_it_is_allocated() -> None:
     frame = lying(bomb)
     tracemalloc.start()
     try:
-        with pytest.raises(BadFrame, match=r"would grow to 16777217 bytes; 16777216 are left of message_bytes_max"):
+        with pytest.raises(BadFrame, match=r"would expand to 16777217 bytes; only 16777216 of message_bytes_max"):
             decode(frame)
         assert tracemalloc.get_traced_memory()[1] < 1024 * 1024
     finally:
@@ -128,12 +128,12 @@ def test_unknown_bits_and_other_messages() -> None:
 
 
 def test_who_has_not_asked_takes_none(monkeypatch: pytest.MonkeyPatch) -> None:
-    with pytest.raises(BadFrame, match="not asked"):
+    with pytest.raises(BadFrame, match="did not advertise zstd"):
         decode(sealed(part()), Limits.of(Config(compression="off")))
     frame = sealed(part())
     monkeypatch.setattr(compression, "zstandard", None)
-    assert not compression.possible(Config())
-    with pytest.raises(BadFrame, match="not asked"):
+    assert not compression.is_enabled(Config())
+    with pytest.raises(BadFrame, match="did not advertise zstd"):
         decode(frame)
 
 

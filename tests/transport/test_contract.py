@@ -307,7 +307,7 @@ def test_silence_ends_the_link(net: Net) -> None:
     a, ours, here, b, theirs, there = net.pair(connect_timeout=0.2)
     a.send(here, small(1))  # the caller has spoken, the called one has not
     net.until(lambda: ours.downs and theirs.downs)
-    assert ours.downs == [(here, "cut: the other side says nothing")]
+    assert ours.downs == [(here, "dropped: the peer sent nothing")]
     assert a.counters["silent_links"] == 1
     assert b.counters["silent_links"] == 0
     assert theirs.got == {there: [small(1)]}
@@ -338,7 +338,7 @@ def test_a_slow_reader_is_cut_when_the_queue_is_full(net: Net) -> None:
     taken = fill(a, here, 100 * KIB)
     assert taken >= 5
     net.until(lambda: ours.downs)
-    assert ours.downs == [(here, "cut: the other side does not read")]
+    assert ours.downs == [(here, "dropped: the peer is not reading")]
     assert a.counters["send_queue_overflow"] == 1
     net.until(lambda: theirs.downs)
     assert len(theirs.got.get(there, [])) <= taken

@@ -15,7 +15,7 @@ import pytest
 import crdtsync
 from crdtsync.config import Config
 from crdtsync.transport import outages
-from crdtsync.transport.outages import LASTING, Outages
+from crdtsync.transport.outages import WARN_AFTER_ATTEMPTS, Outages
 from tests.system.integration.waiting import until
 
 ADDRESS = "127.0.0.1:1"
@@ -63,7 +63,7 @@ def test_separate_outages_do_not_add_up(peer: Peer) -> None:
 
 
 def test_a_misconfiguration_is_not_waited_out(peer: Peer) -> None:
-    assert peer.fail(range(10), misconfigured=True) == [LASTING]
+    assert peer.fail(range(10), misconfigured=True) == [WARN_AFTER_ATTEMPTS]
 
 
 def test_a_node_warns_of_a_peer_that_stays_away(
@@ -73,7 +73,7 @@ def test_a_node_warns_of_a_peer_that_stays_away(
     with crdtsync.open(None, listen="127.0.0.1:0", reconnect_max=0.05) as node:
         with crdtsync.open(None, listen="127.0.0.1:0", join=[node.address]) as other:
             address = other.address
-        until(lambda: f"No link to {address}" in caplog.text, 20)
+        until(lambda: f"Cannot connect to {address}" in caplog.text, 20)
 
 
 def test_the_readme_example_is_silent_when_run_again(tmp_path: Path) -> None:

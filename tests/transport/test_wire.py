@@ -161,8 +161,8 @@ def update(*members: pb.MemberRecord) -> bytes:
 
 BAD: dict[str, tuple[bytes, str]] = {
     "nothing at all": (b"", "no message"),
-    "unset oneof": (framed(), "no kind"),
-    "a kind from the future": (b"\x0a\x03\xfa\x07\x00", "no kind"),
+    "unset oneof": (framed(), "unknown type"),
+    "a kind from the future": (b"\x0a\x03\xfa\x07\x00", "unknown type"),
     "random bytes": (b"\xff" * 40, "not protobuf"),
     "wrong wire type": (b"\x08\x01", "no message"),
     "length beyond the end": (b"\x0a\x7fxx", "not protobuf"),

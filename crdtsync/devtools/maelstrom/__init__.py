@@ -1,6 +1,9 @@
-"""`crdtsync maelstrom`: a node that speaks the Maelstrom protocol, so that its bench can judge a cluster.
+"""`crdtsync maelstrom`: a node that speaks the protocol of Jepsen's Maelstrom, so that Maelstrom can check a cluster.
 
-The node is the production one, in memory.  `program` reads lines and answers clients, `workloads` says what their
-requests mean in data types, `lines` is a transport whose links cross messages that may be late, swapped or lost, `wire`
-writes lines.
+It runs the production node with an in-memory store.
+
+    program    the main loop: reads JSON lines and answers clients
+    workloads  maps each workload's requests to CRDT operations
+    lines      a reliable transport over Maelstrom messages, which may be delayed, reordered or lost
+    wire       writes JSON lines
 """

@@ -1,9 +1,9 @@
-"""Links over messages that may be late, swap places, or be lost: sequence numbers, acknowledgements, and patience.
+"""Reliable links over Maelstrom messages, which may be delayed, reordered or lost.
 
-A link is opened by its caller under an id of its own choice and numbers its frames 1, 2, 3 ... each way.  The receiver
-hands frames over in order and tells the last one that it has, with its own frames or, after ACK_DELAY, alone; what is
-not acknowledged is sent again after RESEND, and a link that hears nothing of what it has sent for `keepalive_timeout`
-seconds, or has too many bytes waiting, ends.  Whoever hears of a link that it does not know says so.
+The dialling node opens a link under an id of its choice. Each side numbers its frames from 1. The receiver delivers
+them in order and acknowledges the last one, either with its own next frame or separately after ACK_DELAY.
+Unacknowledged frames are resent after `RESEND_AFTER`. A link ends if nothing is acknowledged for `keepalive_timeout`
+seconds or if its queue overflows. A message for an unknown link is answered with "end".
 """
 
 from __future__ import annotations
@@ -21,22 +21,22 @@ import msgspec
 from crdtsync.config import Config, check_address, split_address
 from crdtsync.errors import BadFrame, CrdtsyncError
 from crdtsync.replication.messages import Message
-from crdtsync.transport.base import Ledger, Traffic, TransportEvents
+from crdtsync.transport.base import NOT_READING, BaseTransport, Traffic, TransportEvents
 from crdtsync.transport.field_codecs import Limits
 from crdtsync.transport.wire import decode_all
 
-TYPE = "crdtsync"  # of the messages between nodes
-TICK = 0.02  # s between looks at what is due
-RESEND = 0.3  # s
-ACK_DELAY = 0.05  # s that an acknowledgement waits for a frame to travel with
-AHEAD_MAX = 1024  # frames that are kept while one before them is missing
+TYPE = "crdtsync"  # the Maelstrom message type used between nodes
+TICK = 0.02  # seconds between timer checks
+RESEND_AFTER = 0.3  # seconds
+ACK_DELAY = 0.05  # seconds that an acknowledgement waits for a frame to piggyback on
+AHEAD_MAX = 1024  # out-of-order frames buffered per link
 BASE_PORT = 10_000  # node number n of the cluster has the address 127.0.0.1:(BASE_PORT + n)
 
 Send = Callable[[str, dict[str, Any]], None]
 
 
 class Addresses:
-    """Node ids as the addresses that crdtsync knows nodes by."""
+    """Maps Maelstrom node ids to and from the addresses that crdtsync uses."""
 
     def __init__(self, nodes: list[str]) -> None:
         self._nodes = nodes
@@ -52,8 +52,8 @@ class Addresses:
         return self._nodes[number] if 0 <= number < len(self._nodes) else None
 
 
-class Told(msgspec.Struct):
-    """What a message of another node says."""
+class Packet(msgspec.Struct):
+    """The body of a message from another node."""
 
     line: str
     kind: str
@@ -68,18 +68,18 @@ class Line:
     def __init__(self, name: str, node: str, number: int, address: str, outgoing: bool, now: float) -> None:
         self.name, self.node, self.number, self.address, self.outgoing = name, node, number, address, outgoing
         self.up, self.paused = False, False
-        self.opened = self.heard = self.progress = now  # `progress`: when something of ours was last acknowledged
+        self.opened = self.heard = self.progress = now  # `progress`: when the peer last acknowledged a frame
         self.sent = 0  # frames numbered so far
         self.unacked: dict[int, tuple[str, float]] = {}  # number -> (frame, when last sent)
         self.queued_bytes = 0
-        self.taken = 0  # frames handed over
-        self.ahead: dict[int, str] = {}  # frames that came before their turn, or while paused
+        self.delivered = 0  # frames delivered
+        self.ahead: dict[int, str] = {}  # frames that arrived out of order or while paused
         self.ack_due: float | None = None
         self.traffic = Traffic()
 
 
-class LineTransport(Ledger):
-    """A Transport over messages; see transport.base.Transport for the methods."""
+class LineTransport(BaseTransport):
+    """A Transport over Maelstrom messages. See `transport.base.Transport` for the methods."""
 
     events: TransportEvents
 
@@ -117,7 +117,7 @@ class LineTransport(Ledger):
             return
         with self._lock:
             line = self._new(f"{self._node}:{secrets.token_hex(8)}", node, address, True)
-            self._say(line, "open")
+            self._send_packet(line, "open")
 
     def send(self, link: int, message: Message) -> bool:
         frame = self.frame_of(message)
@@ -136,10 +136,10 @@ class LineTransport(Ledger):
             line.traffic.bytes_sent += len(frame)
             self.count("frames_sent")
             self.count("bytes_sent", len(frame))
-            self._say(line, "frame", seq=line.sent, frame=text)
+            self._send_packet(line, "frame", seq=line.sent, frame=text)
             if line.queued_bytes > self._config.send_queue_bytes_max:
                 self.count("send_queue_overflow")
-                self._end(line, "cut: the other side does not read")
+                self._end(line, NOT_READING)
                 return False
             return True
 
@@ -152,7 +152,7 @@ class LineTransport(Ledger):
         with self._lock:
             if line := self._by_number.get(link):
                 line.paused = False
-                self._hand_over(line)
+                self._deliver(line)
 
     def disconnect(self, link: int, reason: str = "") -> None:
         with self._lock:
@@ -176,58 +176,61 @@ class LineTransport(Ledger):
             for line in list(self._lines.values()):
                 self._end(line, "stopped")
 
-    # -- what comes in
+    # -- receiving
 
     def receive(self, source: str, body: dict[str, Any]) -> None:
-        """A message of another node; before `start` they are lost, and come again.  Raises msgspec.ValidationError."""
-        told = msgspec.convert(body, Told)
+        """Handle a message from another node. Raises msgspec.ValidationError if it is malformed.
+
+        Messages that arrive before `start` are dropped, and the sender resends them.
+        """
+        packet = msgspec.convert(body, Packet)
         if source not in self._addresses:
             raise msgspec.ValidationError(f"There is no node {source[:64]!r}")
         if not self._started:
             return
-        kind, name = told.kind, told.line
+        kind, name = packet.kind, packet.line
         with self._lock:
             line = self._lines.get(name)
             if line is None and kind == "open" and not self._stopping.is_set():
                 line = self._new(name, source, self._addresses.of(source), False)
-                self._rise(line)
+                self._link_up(line)
             if line is None:
                 if kind != "end":
                     self._send(source, {"type": TYPE, "line": name, "kind": "end", "ack": 0})
                 return
-            self._heard(line, kind, told)
+            self._handle(line, kind, packet)
 
-    def _heard(self, line: Line, kind: str, told: Told) -> None:
+    def _handle(self, line: Line, kind: str, packet: Packet) -> None:
         line.heard = time.monotonic()
         if kind == "end":
             self._down(line, "closed by the other side")
             return
         if kind == "open":
-            self._say(line, "opened")
+            self._send_packet(line, "opened")
         elif kind == "opened" and not line.up:
-            self._rise(line)
-        self._acknowledged(line, told.ack)
+            self._link_up(line)
+        self._acknowledged(line, packet.ack)
         if kind == "frame":
-            self._take(line, told.seq, told.frame)
+            self._receive_frame(line, packet.seq, packet.frame)
 
     def _acknowledged(self, line: Line, ack: int) -> None:
         for number in [number for number in line.unacked if number <= ack]:
             line.queued_bytes -= len(line.unacked.pop(number)[0])
             line.progress = line.heard
 
-    def _take(self, line: Line, seq: int, frame: str) -> None:
+    def _receive_frame(self, line: Line, seq: int, frame: str) -> None:
         if line.ack_due is None:
             line.ack_due = line.heard + ACK_DELAY
-        if line.taken < seq <= line.taken + AHEAD_MAX:
+        if line.delivered < seq <= line.delivered + AHEAD_MAX:
             line.ahead[seq] = frame
-            self._hand_over(line)
+            self._deliver(line)
 
-    def _hand_over(self, line: Line) -> None:
-        """Frames whose turn has come."""
-        while line.up and not line.paused and (text := line.ahead.pop(line.taken + 1, None)) is not None:
-            line.taken += 1
+    def _deliver(self, line: Line) -> None:
+        """Deliver the buffered frames that are next in sequence."""
+        while line.up and not line.paused and (text := line.ahead.pop(line.delivered + 1, None)) is not None:
+            line.delivered += 1
             try:
-                frame = _unpacked(text)
+                frame = _decode_base64(text)
                 messages = decode_all(frame, self._limits)
             except BadFrame as error:
                 self.count(error.counter)
@@ -239,53 +242,53 @@ class LineTransport(Ledger):
             for message in messages:
                 self.events.message(line.number, message)
 
-    # -- time
+    # -- timers
 
     def _run(self) -> None:
         while not self._stopping.wait(TICK):
             with self._lock:
                 for line in list(self._lines.values()):
-                    self._look(line, time.monotonic())
+                    self._check_timers(line, time.monotonic())
 
-    def _look(self, line: Line, now: float) -> None:
+    def _check_timers(self, line: Line, now: float) -> None:
         if not line.up:
             if now - line.opened > self._config.connect_timeout:
                 self._forget(line)
                 self._failed(line.address, "UNAVAILABLE: no answer", "connects_failed")
-            elif now - line.heard > RESEND:
+            elif now - line.heard > RESEND_AFTER:
                 line.heard = now
-                self._say(line, "open")
+                self._send_packet(line, "open")
             return
         if line.unacked and now - line.progress > self._config.keepalive_timeout:
-            self._end(line, "UNAVAILABLE: nothing is acknowledged")
+            self._end(line, "UNAVAILABLE: no acknowledgement within keepalive_timeout")
             return
         for number, (text, last) in list(line.unacked.items()):
-            if now - last > RESEND:
+            if now - last > RESEND_AFTER:
                 line.unacked[number] = (text, now)
                 self.count("frames_resent")
-                self._say(line, "frame", seq=number, frame=text)
+                self._send_packet(line, "frame", seq=number, frame=text)
         if line.ack_due is not None and now >= line.ack_due:
-            self._say(line, "ack")
+            self._send_packet(line, "ack")
 
-    # -- the life of a line
+    # -- opening and closing links
 
     def _new(self, name: str, node: str, address: str, outgoing: bool) -> Line:
         line = Line(name, node, next(self._numbers), address, outgoing, time.monotonic())
         self._lines[name] = line
         return line
 
-    def _rise(self, line: Line) -> None:
+    def _link_up(self, line: Line) -> None:
         line.up = True
         self._by_number[line.number] = line
         self.count("links_opened")
         self.events.link_up(line.number, line.address, line.outgoing)
 
-    def _say(self, line: Line, kind: str, **rest: Any) -> None:
+    def _send_packet(self, line: Line, kind: str, **rest: Any) -> None:
         line.ack_due = None
-        self._send(line.node, {"type": TYPE, "line": line.name, "kind": kind, "ack": line.taken, **rest})
+        self._send(line.node, {"type": TYPE, "line": line.name, "kind": kind, "ack": line.delivered, **rest})
 
     def _end(self, line: Line, reason: str) -> None:
-        self._say(line, "end")
+        self._send_packet(line, "end")
         self._down(line, reason)
 
     def _down(self, line: Line, reason: str) -> None:
@@ -304,7 +307,7 @@ class LineTransport(Ledger):
         self._by_number.pop(line.number, None)
 
 
-def _unpacked(text: str) -> bytes:
+def _decode_base64(text: str) -> bytes:
     try:
         return base64.b64decode(text, validate=True)
     except ValueError as error:

@@ -1,4 +1,4 @@
-"""The main loop: lines in, requests answered, messages of other nodes handed to the transport."""
+"""The main loop: reads JSON lines, answers client requests, and passes other nodes' messages to the transport."""
 
 from __future__ import annotations
 
@@ -18,19 +18,19 @@ from crdtsync.node import Node
 from crdtsync.node import open as open_node
 
 log = logging.getLogger("crdtsync.maelstrom")
-LINE_MAX = 64 * 1024 * 1024  # bytes of one line
-JOIN_TIMEOUT = 9.0  # s: Maelstrom waits ten for init_ok
+LINE_MAX = 64 * 1024 * 1024  # bytes per line
+JOIN_TIMEOUT = 9.0  # seconds; Maelstrom waits ten for init_ok
 
 
 class Message(msgspec.Struct):
-    """One line."""
+    """One Maelstrom message."""
 
     src: str
     body: dict[str, Any]
 
 
 class Init(msgspec.Struct):
-    """The body of the first one."""
+    """The body of the `init` message."""
 
     node_id: str
     node_ids: list[str]
@@ -46,7 +46,7 @@ class Program:
         self._opening: threading.Thread | None = None
 
     def run(self, lines: BinaryIO) -> None:
-        """Until the input ends."""
+        """Handle messages until the input ends."""
         while line := lines.readline(LINE_MAX):
             self.take(line)
         if self._opening is not None:
@@ -55,29 +55,29 @@ class Program:
             self.node.close()
 
     def take(self, line: bytes) -> None:
-        """One line; one that is no message is logged and passed over."""
+        """Handle one line. A malformed line is logged and skipped."""
         try:
             message = msgspec.json.decode(line, type=Message)
             kind = message.body["type"]
             if kind == "init":
-                self._begin(message, msgspec.convert(message.body, Init))
+                self._handle_init(message, msgspec.convert(message.body, Init))
             elif kind != TYPE:
-                self._request(message)
-            elif self.transport is not None:  # what comes too early is sent again
+                self._handle_request(message)
+            elif self.transport is not None:  # a message that arrives before `init` is dropped and will be resent
                 self.transport.receive(message.src, message.body)
         except (msgspec.DecodeError, UnicodeDecodeError, KeyError, RecursionError) as error:
-            log.error("not a message: %r", error)
+            log.error("Skipped a malformed message: %r", error)
 
-    def _begin(self, message: Message, init: Init) -> None:
+    def _handle_init(self, message: Message, init: Init) -> None:
         if self._opening is not None or init.node_id not in init.node_ids:
-            why = "The node was initialised before." if self._opening is not None else "node_id is not in node_ids."
+            why = "The node is already initialised." if self._opening is not None else "node_id is not in node_ids."
             self.wire.reply(message.src, message.body, {"type": "error", "code": MALFORMED, "text": why})
             return
         self._opening = threading.Thread(target=self._open, args=(message, init), name="crdtsync-maelstrom-open")
         self._opening.start()
 
     def _open(self, message: Message, init: Init) -> None:
-        """Found the cluster, or join it through its first node, then say so."""
+        """Found the cluster, or join it through its first node, then reply to `init`."""
         name, nodes = init.node_id, init.node_ids
         self.wire.node = name
         addresses = Addresses(nodes)
@@ -93,11 +93,11 @@ class Program:
                 join=() if name == nodes[0] else (first,), close_timeout=0.5,
             )  # fmt: skip
         except CrdtsyncError as error:
-            self.wire.reply(message.src, message.body, _refusal(error))
+            self.wire.reply(message.src, message.body, _error_reply(error))
         else:
             self.wire.reply(message.src, message.body, {"type": "init_ok"})
 
-    def _request(self, message: Message) -> None:
+    def _handle_request(self, message: Message) -> None:
         body = message.body
         try:
             if self.node is None:
@@ -108,19 +108,19 @@ class Program:
         except RequestError as error:
             reply = {"type": "error", "code": error.code, "text": error.text}
         except CrdtsyncError as error:
-            reply = _refusal(error)
+            reply = _error_reply(error)
         except Exception as error:
-            log.exception("a request failed")
+            log.exception("A request failed.")
             reply = {"type": "error", "code": CRASH, "text": repr(error)}
         self.wire.reply(message.src, body, reply)
 
 
-def _refusal(error: CrdtsyncError) -> dict[str, Any]:
+def _error_reply(error: CrdtsyncError) -> dict[str, Any]:
     code = MALFORMED if isinstance(error, Misuse) else UNAVAILABLE
     return {"type": "error", "code": code, "text": str(error)}
 
 
 def main(workload: str) -> None:
-    """Speak the protocol on standard input and output; logs go to standard error."""
+    """Run the node on standard input and output. Logs go to standard error."""
     logging.basicConfig(stream=sys.stderr, level=logging.WARNING)
     Program(workload, sys.stdout.buffer).run(sys.stdin.buffer)

@@ -1,7 +1,7 @@
-"""What requests of Maelstrom's workloads mean in data types: each is one operation on one object.
+"""Maps the requests of Maelstrom's workloads to CRDT operations. Each request is one operation on one object.
 
-Maelstrom takes an answer with a field too many for malformed, and `read` has another one in each workload: so the node
-is told which it is in.  Fields and types are those of https://github.com/jepsen-io/maelstrom/blob/main/doc/workloads.md.
+The node must be given its workload, because the reply to `read` differs between workloads and Maelstrom rejects extra
+fields. Fields and types follow https://github.com/jepsen-io/maelstrom/blob/main/doc/workloads.md.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from crdtsync.node import Node
 
 Body = dict[str, Any]
 Handler = Callable[[Node, Body], Body]
-NAME = "maelstrom"  # of the one object
+NAME = "maelstrom"  # the key of the only object
 _text = msgspec.json.Encoder(order="deterministic").encode
 
 
 def _add(node: Node, element: Any) -> Body:
-    """Any JSON value is an element of a G-Set, as its text."""
+    """Add a JSON value to the G-Set, encoded as text."""
     node.gset(NAME).add(_text(element).decode())
     return {}
 
@@ -33,7 +33,7 @@ def _elements(node: Node) -> list[Any]:
 def _delta(body: Body) -> int:
     delta = body["delta"]
     if type(delta) is not int:
-        raise RequestError(MALFORMED, "A delta is an integer.")
+        raise RequestError(MALFORMED, "The delta must be an integer.")
     return delta
 
 
@@ -48,7 +48,7 @@ def _step(node: Node, body: Body) -> Body:
 
 
 def _generate(node: Node, body: Body) -> Body:
-    """An id that nobody else gets: the dot of an event of our own."""
+    """Return a globally unique id: the dot of a new local event."""
     node.gcounter(NAME).increment()
     actor = node.local.store.actor()
     return {"id": f"{actor:016x}-{node.clock()[actor]}"}
@@ -56,7 +56,7 @@ def _generate(node: Node, body: Body) -> Body:
 
 WORKLOADS: dict[str, dict[str, Handler]] = {
     "broadcast": {
-        "topology": lambda node, body: {},  # who should gossip with whom: nodes here find each other
+        "topology": lambda node, body: {},  # ignored, because nodes discover each other
         "broadcast": lambda node, body: _add(node, body["message"]),
         "read": lambda node, body: {"messages": _elements(node)},
     },
@@ -72,9 +72,9 @@ WORKLOADS: dict[str, dict[str, Handler]] = {
 
 
 def answer(node: Node, workload: str, body: Body) -> Body | None:
-    """The reply to a request; None when the workload has none of its type.
+    """Return the reply to a request, or None if the workload has no request of that type.
 
-    Raises RequestError, and what the data types raise.
+    Raises RequestError and the errors of the data types.
     """
     kind = body["type"]
     handler = WORKLOADS[workload].get(kind) if type(kind) is str else None
@@ -83,4 +83,4 @@ def answer(node: Node, workload: str, body: Body) -> Body | None:
     try:
         return {**handler(node, body), "type": f"{kind}_ok"}
     except KeyError as error:
-        raise RequestError(MALFORMED, f"A {kind} needs {error.args[0]!r}.") from None
+        raise RequestError(MALFORMED, f"The {kind} request lacks the field {error.args[0]!r}.") from None
