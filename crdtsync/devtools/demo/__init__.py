@@ -1,10 +1,14 @@
-"""The demonstration: a year of real flights on three nodes, compared with what the file alone says.
+"""The demos. `crdtsync demo` replays a year of real flights on three nodes, injects failures and checks the result.
 
-conductor   starts a worker process per airport, kills one, cuts one off, asks for the answers
-worker      one process: one node, one replay; talks JSON lines with the conductor
-replay      one flight = one batch on the node
-answers     reads the replica's answers back
-expected    the same answers from the file alone, knowing nothing of crdtsync
-compare     expected beside each replica
-screen      what one sees meanwhile; report: what one sees at the end
+coordinator     starts one worker process per airport, kills one, partitions another, and collects the results
+process         the coordinator's handle on a worker process
+worker          the worker process: one node and one replay, controlled through JSON lines
+network, proxy  the TCP proxies that partition the nodes
+flights         reads the input file
+replay          writes each flight to the node as one batch
+replica_values  reads the results back from a replica
+expected        computes the same results from the file, without crdtsync
+compare         compares the expected results with each replica's
+screen, report  the progress display and the final report
+shop            `crdtsync demo shop`, the demo of the hub
 """

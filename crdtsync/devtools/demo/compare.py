@@ -1,4 +1,4 @@
-"""Expected beside each replica: every number, name and register, not only the totals that the screen has room for."""
+"""Compares the expected results with each replica's, value by value. The report shows only totals."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from typing import Any
 
 from crdtsync.devtools.demo.expected import EXACT, ONE_OF, Sections
 
-EXAMPLES = 5  # differences shown in words
+EXAMPLES = 5  # differences that are printed in full
 
 
 @dataclass
-class Line:
-    """One line of the table: what, expected, and each replica's number."""
+class TableRow:
+    """One row of the report's table: its label, the expected total and each replica's total."""
 
     section: str
     name: str  # "" for the total of a section
@@ -23,13 +23,13 @@ class Line:
 
 @dataclass
 class Comparison:
-    lines: list[Line] = field(default_factory=list)
-    compared: int = 0  # answers compared, on all replicas
+    lines: list[TableRow] = field(default_factory=list)
+    compared: int = 0  # values compared, summed over the replicas
     differences: int = 0
     examples: list[str] = field(default_factory=list)
 
-    def differ(self, line: Line, text: str) -> None:
-        line.differences += 1
+    def add_difference(self, row: TableRow, text: str) -> None:
+        row.differences += 1
         self.differences += 1
         if len(self.examples) < EXAMPLES:
             self.examples.append(text)
@@ -39,7 +39,7 @@ PER_CARRIER = ("flights per carrier", "delay minutes per carrier", "aircraft per
 
 
 def compare(expected: Sections, replicas: dict[str, Sections]) -> Comparison:
-    """Compare what the file says with what each replica shows."""
+    """Compare the expected results with those of each replica."""
     result = Comparison()
     for name in sorted(expected["flights per carrier"]):
         for section in PER_CARRIER:
@@ -58,7 +58,7 @@ def compare(expected: Sections, replicas: dict[str, Sections]) -> Comparison:
 
 
 def every_name(section: str, expected: Sections, replicas: dict[str, Sections]) -> list[str]:
-    """Names that anyone has in a section: a replica may show what it should not."""
+    """Return a section's names from all sources, so that unexpected entries in a replica are caught too."""
     names = set(expected.get(section, {}))
     for sections in replicas.values():
         names.update(sections.get(section, {}))
@@ -67,40 +67,40 @@ def every_name(section: str, expected: Sections, replicas: dict[str, Sections]) 
 
 def compare_names(
     result: Comparison, expected: Sections, replicas: dict[str, Sections], section: str, name: str, names: list[str]
-) -> Line:
-    """Compare some names of a section; one line of the table."""
+) -> TableRow:
+    """Compare the given names in a section and return their table row."""
     wanted = expected.get(section, {})
     one_of = section in ONE_OF
-    line = Line(section, name, sum(size(wanted.get(each), one_of) for each in names), {})
+    row = TableRow(section, name, sum(size(wanted.get(each), one_of) for each in names), {})
     for replica, sections in replicas.items():
         shown = sections.get(section, {})
-        line.found[replica] = sum(size(shown.get(each), one_of) for each in names)
+        row.found[replica] = sum(size(shown.get(each), one_of) for each in names)
     for each in names:
         values = {replica: sections.get(section, {}).get(each) for replica, sections in replicas.items()}
         right = wanted.get(each)
         if right is not None or any(value is not None for value in values.values()):
             result.compared += len(values)
         if one_of:
-            check_one_of(result, line, f"{section}, {each}", right or [], values)
+            check_one_of(result, row, f"{section}, {each}", right or [], values)
         else:
             for replica, value in values.items():
                 if value != right:
                     text = f"{section}, {each}: {replica} shows {short(value)}, expected {short(right)}"
-                    result.differ(line, text)
-    return line
+                    result.add_difference(row, text)
+    return row
 
 
-def check_one_of(result: Comparison, line: Line, what: str, right: list[str], values: dict[str, Any]) -> None:
-    """A register of several writers: one of their own last values, the same everywhere."""
+def check_one_of(result: Comparison, row: TableRow, what: str, right: list[str], values: dict[str, Any]) -> None:
+    """Check a register with concurrent writers. All replicas must hold the same value: one writer's last."""
     for replica, value in values.items():
         if value not in right:
-            result.differ(line, f"{what}: {replica} shows {short(value)}, expected one of {short(right)}")
+            result.add_difference(row, f"{what}: {replica} shows {short(value)}, expected one of {short(right)}")
     if len({repr(value) for value in values.values()}) > 1:
-        result.differ(line, f"{what}: the replicas differ: {short(values)}")
+        result.add_difference(row, f"{what}: the replicas differ: {short(values)}")
 
 
 def size(value: Any, one_of: bool) -> int:
-    """What a value adds to its section's total: a number itself, a list its length, a register one."""
+    """Return a value's contribution to its section's total: a number's value, a list's length, or 1 for a register."""
     if value is None:
         return 0
     if one_of or isinstance(value, str):

@@ -1,7 +1,7 @@
-"""What the answers must be, from the file alone: plain Python that knows nothing of crdtsync or of the replay.
+"""The expected results, computed from the file in plain Python, independently of crdtsync and of the replay.
 
-Two kinds of sections: `EXACT` ones have one right answer; in `ONE_OF` ones several airports wrote a register
-at the same time, so any airport's own last value is right, as long as every replica shows the same.
+Each value in an `EXACT` section has one correct result. `ONE_OF` sections hold registers that several airports wrote
+concurrently. There, any airport's last value is correct, provided that all replicas agree on it.
 """
 
 from __future__ import annotations
@@ -36,7 +36,10 @@ Row = tuple[int, int, int, str, int, str, str, str, str, str, str]
 
 
 def expect(records: Iterable[dict[str, str]], rows: int | None = None) -> tuple[Sections, dict[str, int]]:
-    """(sections, facts) of the year's first `rows` flights: {section: {name: number, text, or sorted list}}."""
+    """Return (sections, input statistics) for the year's first `rows` flights.
+
+    Sections have the form {section: {name: number, text or sorted list}}.
+    """
     flights = sorted(map(columns, records))[:rows]
     sections: Sections = {
         **count_flights(flights),
@@ -49,7 +52,7 @@ def expect(records: Iterable[dict[str, str]], rows: int | None = None) -> tuple[
 
 
 def columns(record: dict[str, str]) -> Row:
-    """The columns that matter, those first that decide the order of the replay."""
+    """Return the columns that are used, starting with those that define the replay order."""
     return (
         int(record["month"]),
         int(record["day"]),
@@ -70,7 +73,7 @@ def given(text: str) -> bool:
 
 
 def departure(row: Row) -> str:
-    """One departure in words, as the registers hold it: ``2013-01-31 05:17 EWR UA1545 N14228``."""
+    """Format a departure as the registers store it: ``2013-01-31 05:17 EWR UA1545 N14228``."""
     month, day, _, carrier, number, origin, _, tail, departed, _, _ = row
     time = departed.zfill(4)
     return f"2013-{month:02d}-{day:02d} {time[:2]}:{time[2:]} {origin} {carrier}{number} {tail}"
@@ -148,7 +151,7 @@ def by_month(title: str, key: int, flights: list[Row]) -> Sections:
 
 
 def candidates(pairs: Iterable[tuple[str, str]]) -> dict[str, list[str]]:
-    """{name: each airport's own last value}."""
+    """Group the airports' last values by name."""
     found: dict[str, list[str]] = defaultdict(list)
     for name, text in pairs:
         found[name].append(text)
@@ -156,7 +159,7 @@ def candidates(pairs: Iterable[tuple[str, str]]) -> dict[str, list[str]]:
 
 
 def facts(flights: list[Row]) -> dict[str, int]:
-    """Figures of the input itself, to be recognised from the documentation of the data."""
+    """Return statistics of the input, which can be checked against the data set's documentation."""
     airports: dict[str, set[str]] = defaultdict(set)
     for row in flights:
         if given(row[7]):

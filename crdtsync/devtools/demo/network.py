@@ -1,7 +1,7 @@
-"""The roads between the airports: calls to a node come in through one proxy, its own calls go out through another.
+"""The network between the demo's nodes. Each node has one proxy for inbound and one for outbound connections.
 
-Cutting an airport cuts both.  With a proxy before each node alone nobody could tell who is calling, so cutting one
-airport's own calls would have cut the others from each other.
+Partitioning a node cuts both. Inbound proxies alone would not do: they cannot identify the caller, so blocking one
+node's outbound connections would also separate the other nodes from each other.
 """
 
 from __future__ import annotations
@@ -11,36 +11,36 @@ from collections.abc import Sequence
 from crdtsync.devtools.demo.proxy import Proxy
 
 
-class Roads:
-    """Proxies on loopback.  They stay; the nodes behind them come and go, at other ports."""
+class ProxyNetwork:
+    """Loopback proxies with stable addresses. The nodes behind them may restart on other ports."""
 
     def __init__(self, names: Sequence[str]) -> None:
-        self.inward = {name: Proxy() for name in names}
-        self.outward = {name: Proxy(connect=True) for name in names}
+        self.inbound = {name: Proxy() for name in names}
+        self.outbound = {name: Proxy(connect=True) for name in names}
 
     def address(self, name: str) -> str:
-        """What a node advertises: the address of the proxy before it."""
-        return self.inward[name].address
+        """Return the address that a node advertises, which is that of its inbound proxy."""
+        return self.inbound[name].address
 
-    def exit(self, name: str) -> str:
-        """The proxy that a node's own calls go through."""
-        return self.outward[name].address
+    def outbound_address(self, name: str) -> str:
+        """Return the address of a node's outbound proxy."""
+        return self.outbound[name].address
 
-    def lead_to(self, name: str, address: str) -> None:
-        """The node listens at `address` from now on."""
-        self.inward[name].target = address
+    def set_target(self, name: str, address: str) -> None:
+        """Point a node's inbound proxy at `address`."""
+        self.inbound[name].target = address
 
     def cut(self, name: str) -> None:
-        """Nothing to or from this airport any more; open connections break."""
-        self.inward[name].cut()
-        self.outward[name].cut()
+        """Partition a node: reset its connections and refuse new ones in both directions."""
+        self.inbound[name].cut()
+        self.outbound[name].cut()
 
     def heal(self, name: str) -> None:
-        """Connections to and from this airport can be made again."""
-        self.inward[name].heal()
-        self.outward[name].heal()
+        """Allow connections to and from a node again."""
+        self.inbound[name].heal()
+        self.outbound[name].heal()
 
     def close(self) -> None:
         """Reset every connection and stop listening."""
-        for proxy in (*self.inward.values(), *self.outward.values()):
+        for proxy in (*self.inbound.values(), *self.outbound.values()):
             proxy.close()

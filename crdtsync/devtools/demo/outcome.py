@@ -1,4 +1,4 @@
-"""What one run came to: everything that the report shows."""
+"""The results of one demo run."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from crdtsync.devtools.demo.compare import Comparison
 
 @dataclass
 class Recovery:
-    """What was missed, and how long it took to be there."""
+    """The number of events missed during an outage, and the time that catching up took."""
 
     what: str
     events: int
@@ -23,7 +23,7 @@ class Outcome:
 
     rows: int
     seconds: float = 0.0  # from the first flight to the last
-    settled: float = 0.0  # s from the last flight until every replica had everything
+    settled: float = 0.0  # seconds from the last flight until the replicas converged
     recoveries: list[Recovery] = field(default_factory=list)
     reports: dict[str, dict[str, Any]] = field(default_factory=dict)  # airport -> reply to "report"
     comparison: Comparison = field(default_factory=Comparison)

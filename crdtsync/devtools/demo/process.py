@@ -1,4 +1,4 @@
-"""A worker process as the conductor sees it: start, ask, kill, start again."""
+"""The coordinator's handle on a worker process: start it, send it requests, kill it and restart it."""
 
 from __future__ import annotations
 
@@ -17,24 +17,24 @@ import msgspec
 import crdtsync
 from crdtsync.errors import EnvironmentFault
 
-STOP_TIMEOUT = 20.0  # s a worker has to close its node before it is killed
-LOG_LINES = 5  # of a dead worker's log, shown with the error
+STOP_TIMEOUT = 20.0  # seconds for a worker to close its node before it is killed
+LOG_LINES = 5  # lines of a dead worker's log to show with the error
 
 
 class Task(msgspec.Struct):
-    """What a worker is started with."""
+    """A worker's startup parameters."""
 
     airport: str
     directory: str
     file: str  # the zipped flights
     count: int  # flights to replay
-    advertise: str  # address of the proxy that leads here
-    connect_proxy: str  # the proxy that this process's own calls go through
+    advertise: str  # address of the node's inbound proxy
+    connect_proxy: str  # address of the node's outbound proxy
     join: list[str]
 
 
 class Process:
-    """One airport's worker, over all its starts."""
+    """One airport's worker process, across restarts."""
 
     def __init__(self, airport: str, log: Path) -> None:
         self.airport, self.log = airport, log
@@ -49,7 +49,7 @@ class Process:
         self.lock = threading.Lock()
 
     def start(self, task: Task) -> Future[str]:
-        """Start the process; the future is the address that its node listens on."""
+        """Start the process. Return a future of its node's listen address."""
         with self.log.open("ab") as log:
             child = subprocess.Popen(
                 [sys.executable, "-m", "crdtsync.devtools.demo.worker"],
@@ -57,7 +57,7 @@ class Process:
                 stdout=subprocess.PIPE,
                 stderr=log,
                 env=environment(),
-                start_new_session=True,  # ^C is the conductor's to handle
+                start_new_session=True,  # only the coordinator handles Ctrl-C
             )
         self.child, self.ready, self.alive = child, Future(), True
         self.write(msgspec.json.encode(task))
@@ -65,16 +65,16 @@ class Process:
         self.reader.start()
         return self.ready
 
-    def ask(self, do: str, **arguments: Any) -> Future[dict[str, Any]]:
-        """Send a request; the future is its reply, or EnvironmentFault when it failed or the process ended."""
-        answer: Future[dict[str, Any]] = Future()
+    def request(self, do: str, **arguments: Any) -> Future[dict[str, Any]]:
+        """Send a request. Return a future of the reply, or of EnvironmentFault if it fails or the process exits."""
+        reply: Future[dict[str, Any]] = Future()
         with self.lock:
             number = next(self.numbers)
-            self.waiting[number] = answer
+            self.waiting[number] = reply
             alive = self.alive
         if not alive or not self.write(msgspec.json.encode({"id": number, "do": do, **arguments})):
             self.fail_waiting()
-        return answer
+        return reply
 
     def write(self, line: bytes) -> bool:
         assert self.child is not None and self.child.stdin is not None
@@ -87,12 +87,12 @@ class Process:
         return True
 
     def read(self, child: subprocess.Popen[bytes], ready: Future[str]) -> None:
-        """Take the worker's lines until it ends."""
+        """Handle the worker's output until it exits."""
         assert child.stdout is not None
         for line in child.stdout:
             try:
-                self.take(msgspec.json.decode(line), ready)
-            except msgspec.DecodeError:  # the last line of a killed process may be half a line
+                self.handle(msgspec.json.decode(line), ready)
+            except msgspec.DecodeError:  # a killed process may leave a partial last line
                 break
         child.stdout.close()
         child.wait()
@@ -101,42 +101,42 @@ class Process:
             ready.set_exception(self.ended())
         self.fail_waiting()
 
-    def take(self, message: dict[str, Any], ready: Future[str]) -> None:
+    def handle(self, message: dict[str, Any], ready: Future[str]) -> None:
         self.position = message.get("position", self.position)
         self.clock = message.get("clock", self.clock)
         if "ready" in message:
             ready.set_result(message["ready"])
         if "reply" in message:
             with self.lock:
-                answer = self.waiting.pop(message["reply"], None)
-            if answer is None:
+                reply = self.waiting.pop(message["reply"], None)
+            if reply is None:
                 return
             if "error" in message:
-                answer.set_exception(EnvironmentFault(f"{self.airport}: {message['error']}", changed=""))
+                reply.set_exception(EnvironmentFault(f"{self.airport}: {message['error']}", changed=""))
             else:
-                answer.set_result(message)
+                reply.set_result(message)
 
     def fail_waiting(self) -> None:
         with self.lock:
-            answers, self.waiting = list(self.waiting.values()), {}
-        for answer in answers:
-            answer.set_exception(self.ended())
+            replies, self.waiting = list(self.waiting.values()), {}
+        for reply in replies:
+            reply.set_exception(self.ended())
 
     def ended(self) -> EnvironmentFault:
-        """The error that says that the process is gone, with the end of its log."""
+        """Return the error for an exited process, including the end of its log."""
         code = self.child.poll() if self.child else None
         lines = self.log.read_text(errors="replace").splitlines()[-LOG_LINES:] if self.log.exists() else []
         hint = "\n  ".join([f"The end of {self.log}:", *lines]) if lines else ""
-        return EnvironmentFault(f"The process of {self.airport} ended with status {code}.", hint=hint, changed="")
+        return EnvironmentFault(f"The {self.airport} worker exited with status {code}.", hint=hint, changed="")
 
     def kill(self) -> None:
-        """kill -9."""
+        """Send SIGKILL and wait for the process to exit."""
         if self.child is not None and self.reader is not None:
             self.child.kill()
             self.reader.join()
 
     def stop(self) -> None:
-        """Let the worker close its node."""
+        """Close the worker's standard input, which makes it close its node and exit."""
         if self.child is not None and self.child.stdin is not None:
             try:
                 self.child.stdin.close()
@@ -144,7 +144,7 @@ class Process:
                 pass
 
     def join(self, deadline: float) -> None:
-        """Wait for the end of a stopped worker; kill it at the deadline (monotonic)."""
+        """Wait for a stopped worker to exit, and kill it at `deadline` (monotonic time)."""
         if self.child is None:
             return
         try:
@@ -154,7 +154,7 @@ class Process:
 
 
 def environment() -> dict[str, str]:
-    """The worker imports the same crdtsync as the conductor, wherever that was found."""
+    """Return an environment in which a child process imports the same crdtsync as this one."""
     here = str(Path(crdtsync.__file__).parent.parent)
     paths = [here, os.environ.get("PYTHONPATH", "")]
     return {**os.environ, "PYTHONPATH": os.pathsep.join(path for path in paths if path)}

@@ -1,4 +1,4 @@
-"""The live screen on a terminal: a progress bar per airport, rows per second, and how far the replica is behind."""
+"""The progress display for a terminal: each airport's progress bar, rows per second and replication lag."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from types import TracebackType
 from rich.console import Console
 from rich.progress import BarColumn, Progress, TaskID, TextColumn, TimeElapsedColumn
 
-from crdtsync.devtools.demo.screen import Lane, Rates
+from crdtsync.devtools.demo.screen import AirportProgress, Rates
 
 
 class BarScreen:
-    """Bars at the bottom, what happens scrolls above them."""
+    """Progress bars at the bottom, with event messages scrolling above them."""
 
     def __init__(self) -> None:
         self.rates = Rates()
@@ -36,16 +36,16 @@ class BarScreen:
     ) -> None:
         self.close()
 
-    def show(self, lanes: list[Lane]) -> None:
-        for lane in lanes:
-            if lane.airport not in self.bars:
-                self.bars[lane.airport] = self.progress.add_task(lane.airport, total=lane.total, rate=0.0, state="")
-            state = f"[yellow]{lane.note}[/]" if lane.note else f"behind {lane.behind:,} events"
+    def show(self, airports: list[AirportProgress]) -> None:
+        for each in airports:
+            if each.airport not in self.bars:
+                self.bars[each.airport] = self.progress.add_task(each.airport, total=each.total, rate=0.0, state="")
+            state = f"[yellow]{each.note}[/]" if each.note else f"behind {each.behind:,} events"
             self.progress.update(
-                self.bars[lane.airport], completed=lane.position, rate=self.rates.rate(lane), state=state
+                self.bars[each.airport], completed=each.position, rate=self.rates.rate(each), state=state
             )
 
-    def say(self, text: str) -> None:
+    def log(self, text: str) -> None:
         self.progress.console.print(text, highlight=False, markup=False)
 
     def close(self) -> None:

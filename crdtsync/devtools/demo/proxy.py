@@ -1,7 +1,7 @@
-"""A TCP proxy that can be cut, turned into a black hole, slowed down and healed.
+"""A TCP proxy that injects faults: connection resets, black holes and latency.
 
-All proxies of a process share one event loop on one background thread.  Every method may be called from any thread and
-returns when it has taken effect.
+All proxies in a process share one event loop on a background thread. Every method may be called from any thread and
+returns once it has taken effect.
 """
 
 from __future__ import annotations
@@ -17,16 +17,17 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 
 CHUNK_BYTES = 64 * 1024
-CHUNKS_IN_FLIGHT = 64  # chunks that one direction of a connection holds while they are delayed or held
-CALL_TIMEOUT = 10.0  # s: only a machine in distress takes longer
+CHUNKS_IN_FLIGHT = 64  # chunks buffered per direction of a connection during a delay or black hole
+CALL_TIMEOUT = 10.0  # seconds; exceeded only on an overloaded machine
 NO_LINGER = struct.pack("ii", 1, 0)  # closing sends a reset
 TO_TARGET, FROM_TARGET = "to_target", "from_target"
 
 
 class Proxy:
-    """Forwards connections at `address` to `target`, a "host:port" that may be set and changed at any time.
+    """Forwards connections from `address` to `target`, a "host:port" that may be changed at any time.
 
-    With `connect=True` it is an HTTP CONNECT proxy instead: callers name the target, as with the setting connect_proxy.
+    With `connect=True` it is an HTTP CONNECT proxy, as the `connect_proxy` setting expects, and callers name the
+    target.
     """
 
     def __init__(self, target: str = "", *, listen: str = "127.0.0.1:0", connect: bool = False) -> None:
@@ -39,28 +40,28 @@ class Proxy:
 
     @property
     def address(self) -> str:
-        """host:port of the proxy itself."""
+        """The host:port that the proxy listens on."""
         host, port = self._server.sockets[0].getsockname()[:2]
         return f"{host}:{port}"
 
     def cut(self) -> None:
-        """Reset all connections, and every new one as soon as it is made."""
+        """Reset all connections, and each new one as soon as it is accepted."""
         self._run(self._cut())
 
     def blackhole(self, *directions: str) -> None:
-        """Hold back all bytes, or those of one direction; connections stay, and new ones are taken but not served."""
+        """Stall the given directions, or both. Connections stay open, and new ones are accepted but not served."""
         self._run(self._block(directions or (TO_TARGET, FROM_TARGET)))
 
     def delay(self, seconds: float) -> None:
-        """Every byte takes this much longer, each way."""
+        """Add latency in each direction."""
         self._delay = seconds
 
     def heal(self) -> None:
-        """Forward again, without delay; what a black hole held back arrives."""
+        """Remove all faults, and deliver the bytes that a black hole held back."""
         self._run(self._heal())
 
     def connections(self) -> int:
-        """Connections being forwarded."""
+        """Return the number of connections being forwarded."""
         return len(self._connections)
 
     def close(self) -> None:
@@ -100,7 +101,7 @@ class Proxy:
 
     async def _close(self) -> None:
         await self._cut()
-        for listening in self._server.sockets:  # asyncio forgets what it has accepted just before its server closes
+        for listening in self._server.sockets:  # asyncio leaks connections accepted just before its server closes
             asyncio.get_running_loop().remove_reader(listening.fileno())
         await asyncio.sleep(0)
         self._server.close()
@@ -111,20 +112,20 @@ class Proxy:
 
     async def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
-        assert task is not None  # asyncio runs this as one
+        assert task is not None  # asyncio runs this callback as a task
         connection = Connection(task, writer)
         self._connections.add(connection)
         try:
             if not self._is_cut:
                 await self._serve(reader, connection)
         except (OSError, ValueError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
-            pass  # either side is gone, or asked for nonsense: it sees a reset
+            pass  # a disconnect or an invalid request; the connection is reset below
         finally:
             connection.reset()
             self._connections.discard(connection)
 
     async def _serve(self, reader: asyncio.StreamReader, connection: Connection) -> None:
-        target = await self._asked(reader, connection) if self.connect else self.target
+        target = await self._read_connect_target(reader, connection) if self.connect else self.target
         await self._open[TO_TARGET].wait()
         host, _, port = target.rpartition(":")
         far_reader, far_writer = await asyncio.open_connection(host, int(port))
@@ -134,30 +135,30 @@ class Proxy:
         if self.connect:
             connection.near.write(b"HTTP/1.1 200 Connection established\r\n\r\n")
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._carry(reader, far_writer, TO_TARGET))
-            group.create_task(self._carry(far_reader, connection.near, FROM_TARGET))
+            group.create_task(self._forward(reader, far_writer, TO_TARGET))
+            group.create_task(self._forward(far_reader, connection.near, FROM_TARGET))
 
-    async def _asked(self, reader: asyncio.StreamReader, connection: Connection) -> str:
-        """The target of a CONNECT request."""
+    async def _read_connect_target(self, reader: asyncio.StreamReader, connection: Connection) -> str:
+        """Read a CONNECT request and return its target."""
         request = await reader.readuntil(b"\r\n\r\n")
         method, target, *_ = request.decode("ascii").split(" ", 2)
         if method != "CONNECT":
             raise ValueError(f"{method} is not CONNECT")
         return target
 
-    async def _carry(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, direction: str) -> None:
-        """One direction of a connection: bytes leave in order, when their delay is over and the gate is open."""
+    async def _forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, direction: str) -> None:
+        """Forward one direction of a connection in order, subject to the delay and the black hole."""
         queue: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(CHUNKS_IN_FLIGHT)
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._leave(queue, writer, direction))
+            group.create_task(self._drain(queue, writer, direction))
             try:
                 while chunk := await reader.read(CHUNK_BYTES):
                     await queue.put((asyncio.get_running_loop().time() + self._delay, chunk))
             except OSError:
-                pass  # a reset is passed on as the end of what came before it
+                pass  # forward a reset as EOF, after the buffered data
             await queue.put((0.0, b""))
 
-    async def _leave(
+    async def _drain(
         self, queue: asyncio.Queue[tuple[float, bytes]], writer: asyncio.StreamWriter, direction: str
     ) -> None:
         now = asyncio.get_running_loop().time
@@ -184,7 +185,7 @@ class Connection:
         self.far: asyncio.StreamWriter | None = None
 
     def reset(self) -> None:
-        """Drop both sides without a word of farewell."""
+        """Reset both sockets."""
         for writer in (self.near, self.far):
             if writer is not None and not writer.transport.is_closing():
                 writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, NO_LINGER)
@@ -193,7 +194,7 @@ class Connection:
 
 @functools.cache
 def shared_loop() -> asyncio.AbstractEventLoop:
-    """The loop of all proxies, on a daemon thread that lives as long as the process."""
+    """Return the loop that all proxies share. It runs on a daemon thread for the life of the process."""
     loop = asyncio.new_event_loop()
     threading.Thread(target=loop.run_forever, name="crdtsync-proxy", daemon=True).start()
     return loop

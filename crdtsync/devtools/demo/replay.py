@@ -1,6 +1,6 @@
-"""One airport's replay: each flight is one batch on the node, which also moves the replay's position.
+"""One airport's replay. Each flight is one atomic batch, which also advances the replay position.
 
-The position is data like the rest: a killed process finds it at exactly the flight that it had taken in last.
+The position is stored in the node with the other data, so a killed process resumes exactly where it stopped.
 """
 
 from __future__ import annotations
@@ -12,19 +12,19 @@ from crdtsync.devtools.demo.flights import Flight
 from crdtsync.handles import Map
 from crdtsync.node import Node
 
-LATE = 60  # minutes of delay above which a flight is among the day's late ones
+LATE = 60  # a flight is late if its delay exceeds this many minutes
 
 
 class Replay:
-    """Writes an airport's flights to its node, in order, from where the node's data says that it stopped."""
+    """Writes an airport's flights to its node in order, starting at the position stored in the node."""
 
     def __init__(self, node: Node, airport: str, flights: Sequence[Flight]) -> None:
         self.node = node
         self.flights = flights
-        self.place = node.lwwregister(f"replay:{airport}")
+        self.stored_position = node.lwwregister(f"replay:{airport}")
         self.late = node.orset(f"late:{airport}")
-        self.carriers = cache(lambda name: Line(node, "carrier", name))
-        self.destinations = cache(lambda name: Line(node, "destination", name))
+        self.carriers = cache(lambda name: Group(node, "carrier", name))
+        self.destinations = cache(lambda name: Group(node, "destination", name))
         self.delays = cache(lambda carrier: node.pncounter(f"delay:carrier:{carrier}"))
         self.fleets = cache(lambda carrier: node.orset(f"aircraft:carrier:{carrier}"))
         self.cancelled = cache(lambda month: node.gset(f"cancelled:{month:02d}"))
@@ -32,31 +32,31 @@ class Replay:
         self.position = position(node, airport)
 
     def step(self) -> None:
-        """Take in the flight at the position, whole or not at all."""
+        """Apply the next flight atomically."""
         flight = self.flights[self.position]
         with self.node.batch():
-            self.place.set(self.position + 1)
+            self.stored_position.set(self.position + 1)
             self.count(flight)
-            self.follow_delay(flight)
+            self.record_delay(flight)
             if flight.aircraft is not None:
-                self.follow_aircraft(flight, flight.aircraft)
+                self.record_aircraft(flight, flight.aircraft)
             if flight.departed is None:
                 self.cancelled(flight.month).add(label(flight))
         self.position += 1
 
     def count(self, flight: Flight) -> None:
-        for line, month in (
+        for group, month in (
             (self.carriers(flight.carrier), flight.month),
             (self.destinations(flight.destination), flight.month),
         ):
-            line.flights.increment()
-            fields = line.months(month)
+            group.flights.increment()
+            fields = group.months(month)
             fields.flights.increment()
             if flight.air_minutes is not None:
                 fields.minutes.increment(flight.air_minutes)
 
-    def follow_delay(self, flight: Flight) -> None:
-        """Delays of the carrier, and the day's late flights: cleared at each change of day."""
+    def record_delay(self, flight: Flight) -> None:
+        """Update the carrier's total delay and the day's set of late flights, which is cleared each new day."""
         before = self.flights[self.position - 1] if self.position else flight
         if (before.month, before.day) != (flight.month, flight.day):
             self.late.clear()
@@ -70,7 +70,7 @@ class Replay:
         if flight.delay > LATE:
             self.late.add(label(flight))
 
-    def follow_aircraft(self, flight: Flight, aircraft: str) -> None:
+    def record_aircraft(self, flight: Flight, aircraft: str) -> None:
         self.fleets(flight.carrier).add(aircraft)
         maps = (
             self.carriers(flight.carrier).months(flight.month),
@@ -87,8 +87,8 @@ class Replay:
             fields.last.set(text)
 
 
-class Line:
-    """Handles of one carrier or destination: its count of flights, and its map of months."""
+class Group:
+    """The handles of one carrier or destination: its flight counter and its map of months."""
 
     def __init__(self, node: Node, kind: str, name: str) -> None:
         self.flights = node.gcounter(f"flights:{kind}:{name}")
@@ -106,19 +106,19 @@ class Month:
 
 
 def position(node: Node, airport: str) -> int:
-    """How many of the airport's flights the node has taken in."""
+    """Return the number of the airport's flights that the node has applied."""
     return node.lwwregister(f"replay:{airport}").value or 0
 
 
 def label(flight: Flight) -> str:
-    """A flight by date, schedule and number: unique in the year."""
+    """Identify a flight by date, scheduled time and number. The label is unique within the year."""
     hour, minute = divmod(flight.scheduled, 100)
     date = f"2013-{flight.month:02d}-{flight.day:02d}"
     return f"{date} {hour:02d}:{minute:02d} {flight.origin} {flight.carrier}{flight.number}"
 
 
 def departure(flight: Flight, aircraft: str, departed: int) -> str:
-    """A departure as registers hold it."""
+    """Format a departure as the registers store it."""
     hour, minute = divmod(departed, 100)
     date = f"2013-{flight.month:02d}-{flight.day:02d}"
     return f"{date} {hour:02d}:{minute:02d} {flight.origin} {flight.carrier}{flight.number} {aircraft}"

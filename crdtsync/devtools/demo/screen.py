@@ -1,6 +1,6 @@
-"""What one sees while the demonstration runs: a bar per airport on a terminal, plain lines elsewhere.
+"""The demo's progress display: a bar per airport on a terminal, and plain lines otherwise.
 
-All of it goes to standard error; standard output is for the report.
+Progress goes to standard error, because standard output is for the report.
 """
 
 from __future__ import annotations
@@ -11,18 +11,18 @@ from collections import deque
 from types import TracebackType
 from typing import NamedTuple, Protocol
 
-PLAIN_INTERVAL = 5.0  # s between two plain lines of progress
-RATE_WINDOW = 3.0  # s over which rows/s are measured
+PLAIN_INTERVAL = 5.0  # seconds between plain progress lines
+RATE_WINDOW = 3.0  # seconds over which rows/s is measured
 
 
-class Lane(NamedTuple):
-    """One airport, now."""
+class AirportProgress(NamedTuple):
+    """One airport's current progress."""
 
     airport: str
     position: int  # flights replayed
-    total: int  # of so many
+    total: int  # flights to replay
     behind: int  # events that others have and this replica lacks
-    note: str  # "", or why it stands still
+    note: str  # why the replay is stalled, or ""
 
 
 class Screen(Protocol):
@@ -30,13 +30,13 @@ class Screen(Protocol):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None: ...
-    def show(self, lanes: list[Lane]) -> None: ...
-    def say(self, text: str) -> None: ...
+    def show(self, airports: list[AirportProgress]) -> None: ...
+    def log(self, text: str) -> None: ...
     def close(self) -> None: ...
 
 
 def make_screen() -> Screen:
-    """Bars on a terminal, plain lines elsewhere."""
+    """Return progress bars on a terminal, and plain lines otherwise."""
     if sys.stderr.isatty():
         from crdtsync.devtools.demo.progress_bars import BarScreen
 
@@ -45,23 +45,23 @@ def make_screen() -> Screen:
 
 
 class Rates:
-    """Rows per second of each airport, over the last seconds."""
+    """Each airport's rows per second over the last RATE_WINDOW seconds."""
 
     def __init__(self) -> None:
         self.points: dict[str, deque[tuple[float, int]]] = {}
 
-    def rate(self, lane: Lane) -> float:
+    def rate(self, each: AirportProgress) -> float:
         now = time.monotonic()
-        points = self.points.setdefault(lane.airport, deque())
-        points.append((now, lane.position))
+        points = self.points.setdefault(each.airport, deque())
+        points.append((now, each.position))
         while now - points[0][0] > RATE_WINDOW and len(points) > 2:
             points.popleft()
         elapsed = now - points[0][0]
-        return (lane.position - points[0][1]) / elapsed if elapsed else 0.0
+        return (each.position - points[0][1]) / elapsed if elapsed else 0.0
 
 
 class PlainScreen:
-    """A line every few seconds, and one for each thing that happens."""
+    """Prints a progress line every few seconds, and one line per event."""
 
     def __init__(self) -> None:
         self.rates = Rates()
@@ -76,18 +76,18 @@ class PlainScreen:
     ) -> None:
         self.close()
 
-    def show(self, lanes: list[Lane]) -> None:
+    def show(self, airports: list[AirportProgress]) -> None:
         parts = [
-            f"{lane.airport} {lane.position:,}/{lane.total:,} {self.rates.rate(lane):,.0f}/s "
-            f"{lane.note or f'behind {lane.behind:,}'}"
-            for lane in lanes
+            f"{each.airport} {each.position:,}/{each.total:,} {self.rates.rate(each):,.0f}/s "
+            f"{each.note or f'behind {each.behind:,}'}"
+            for each in airports
         ]
         if time.monotonic() >= self.next:
             self.next += PLAIN_INTERVAL
-            self.say("; ".join(parts))
+            self.log("; ".join(parts))
 
-    def say(self, text: str) -> None:
+    def log(self, text: str) -> None:
         print(f"{time.monotonic() - self.began:7.1f} s  {text}", file=sys.stderr, flush=True)
 
     def close(self) -> None:
-        """Nothing to restore."""
+        """Do nothing: there is no terminal state to restore."""

@@ -1,8 +1,8 @@
-"""One airport's process: a node, its replay, and a conversation with the conductor over standard input and output.
+"""One airport's process: a node and its replay, controlled by the coordinator through standard input and output.
 
-Lines of JSON.  The first line in is the `Task`; then come requests ``{"id", "do", ...}``, each answered by
-``{"reply": id, ...}`` or ``{"reply": id, "error"}``.  Unasked, the process says ``{"ready": address, "position"}`` and,
-a few times a second, ``{"position", "clock"}``.  The end of standard input ends the process.
+The protocol is JSON lines. The first input line is the `Task`. Each later one is a request ``{"id", "do", ...}``,
+answered by ``{"reply": id, ...}`` or ``{"reply": id, "error"}``. The worker also sends ``{"ready": address,
+"position"}`` once, and ``{"position", "clock"}`` a few times a second. It exits at the end of standard input.
 """
 
 from __future__ import annotations
@@ -22,21 +22,21 @@ import crdtsync
 from crdtsync.devtools.demo.flights import flights_of
 from crdtsync.devtools.demo.process import Task
 from crdtsync.devtools.demo.replay import Replay, position
-from crdtsync.devtools.demo.replica_values import answers
+from crdtsync.devtools.demo.replica_values import read_sections
 from crdtsync.node import Node
 
-PROGRESS_INTERVAL = 0.25  # s between two lines of progress
+PROGRESS_INTERVAL = 0.25  # seconds between progress messages
 
 
 class Worker:
-    """The process: replays in the main thread, answers in others."""
+    """Replays flights in the main thread and handles requests in other threads."""
 
     def __init__(self, task: Task, lines: BinaryIO, out: BinaryIO) -> None:
         self.task = task
         self.lines, self.out = lines, out
         self.writing = threading.Lock()
         self.changed = threading.Condition()
-        self.limit = 0  # flights after which the replay waits for a new limit
+        self.limit = 0  # the replay pauses after this many flights, until the limit is raised
         self.stopping = False
         self.node = crdtsync.open(
             task.directory,
@@ -48,9 +48,9 @@ class Worker:
         self.position = position(self.node, task.airport)
 
     def run(self) -> None:
-        """Replay until told to stop."""
-        self.say(ready=self.node.address, position=self.position)
-        for job in (self.listen, self.tell_progress):
+        """Replay flights until stopped."""
+        self.send(ready=self.node.address, position=self.position)
+        for job in (self.listen, self.report_progress):
             threading.Thread(target=job, name=job.__name__, daemon=True).start()
         flights = flights_of(self.task.airport, Path(self.task.file), self.task.count)
         replay = Replay(self.node, self.task.airport, flights)
@@ -63,7 +63,7 @@ class Worker:
         self.node.close()
 
     def wait_for_work(self) -> bool:
-        """Wait until the replay may go on; False when it is time to stop."""
+        """Wait until the replay may continue. Return False if the worker is stopping."""
         with self.changed:
             self.changed.wait_for(lambda: self.stopping or self.position < min(self.limit, self.task.count))
         return not self.stopping
@@ -74,7 +74,7 @@ class Worker:
             self.changed.notify_all()
 
     def listen(self) -> None:
-        """Take requests until standard input ends."""
+        """Handle requests until standard input ends."""
         for line in self.lines:
             request = msgspec.json.decode(line)
             threading.Thread(target=self.reply, args=(request,), name=request["do"], daemon=True).start()
@@ -85,12 +85,12 @@ class Worker:
         number = request["id"]
         try:
             arguments = {name: value for name, value in request.items() if name not in ("id", "do")}
-            self.say(reply=number, **do(**arguments))
-        except Exception as error:  # whatever it is, the conductor waits for a reply
-            self.say(reply=number, error=f"{type(error).__name__}: {error}")
+            self.send(reply=number, **do(**arguments))
+        except Exception as error:  # the coordinator is waiting for a reply, whatever the error
+            self.send(reply=number, error=f"{type(error).__name__}: {error}")
 
-    def say(self, **message: Any) -> None:
-        """Write one line.  A conductor that no longer reads means that the end of standard input is near."""
+    def send(self, **message: Any) -> None:
+        """Write one line. A broken pipe means that the coordinator has gone, so stop."""
         with self.writing:
             try:
                 self.out.write(msgspec.json.encode(message) + b"\n")
@@ -98,10 +98,10 @@ class Worker:
             except BrokenPipeError:
                 self.stopping = True
 
-    def tell_progress(self) -> None:
+    def report_progress(self) -> None:
         pause = threading.Event()
         while not self.stopping:
-            self.say(position=self.position, clock=clock_of(self.node))
+            self.send(position=self.position, clock=clock_of(self.node))
             pause.wait(PROGRESS_INTERVAL)
 
     # -- requests
@@ -132,16 +132,16 @@ class Worker:
         }
 
     def do_answers(self) -> dict[str, Any]:
-        return {"answers": answers(self.node)}
+        return {"answers": read_sections(self.node)}
 
 
 def clock_of(node: Node) -> dict[str, int]:
-    """The node's clock with the actors' ids as text, as JSON wants them."""
+    """Return the node's version vector with string keys, as JSON requires."""
     return {str(actor): seq for actor, seq in node.clock().items()}
 
 
 def memory() -> int:
-    """Bytes that this process has in memory; its peak where the system does not say."""
+    """Return the process's resident memory in bytes, or its peak on systems without /proc."""
     try:
         return int(Path("/proc/self/statm").read_text().split()[1]) * resource.getpagesize()
     except OSError:
@@ -149,9 +149,9 @@ def memory() -> int:
 
 
 def main() -> None:
-    """Run one worker; the conductor alone starts it."""
+    """Run one worker. Only the coordinator starts this."""
     lines, out = sys.stdin.buffer, os.fdopen(os.dup(1), "wb")
-    os.dup2(2, 1)  # whatever prints goes to the log, not between the lines
+    os.dup2(2, 1)  # send stray prints to the log, to keep the JSON stream intact
     task = msgspec.json.decode(lines.readline(), type=Task)
     worker = Worker(task, lines, out)
     signal.signal(signal.SIGTERM, worker.stop)

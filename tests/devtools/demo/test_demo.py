@@ -27,10 +27,10 @@ SMALL = """
 import sys
 from pathlib import Path
 from crdtsync.cli.main import main
-from crdtsync.devtools.demo import conductor
+from crdtsync.devtools.demo import coordinator
 
-conductor.data_file = lambda: Path(sys.argv[1])
-conductor.OUTAGE = 1.0
+coordinator.data_file = lambda: Path(sys.argv[1])
+coordinator.OUTAGE = 1.0
 sys.exit(main(["demo", *sys.argv[2:]]))
 """
 
@@ -150,12 +150,12 @@ def test_a_process_that_ends_by_itself_is_status_1(january: Path, tmp_path: Path
     os.kill(children[0], signal.SIGKILL)
     output, messages = process.communicate(timeout=TIMEOUT)
     assert process.returncode == 1 and output == ""
-    assert "ended with status -9" in messages and "Traceback" not in messages
+    assert "exited with status -9" in messages and "Traceback" not in messages
     wait_gone(children)
 
 
 @needs_proc
-def test_a_conductor_that_is_killed_leaves_no_process(january: Path, tmp_path: Path) -> None:
+def test_a_coordinator_that_is_killed_leaves_no_process(january: Path, tmp_path: Path) -> None:
     process = demo(january, "--rows", "2000", "--keep", str(tmp_path))
     children = children_when(process, "Three nodes are up")
     process.kill()

@@ -8,7 +8,7 @@ from crdtsync.devtools.demo.compare import compare
 from crdtsync.devtools.demo.expected import expect
 from crdtsync.devtools.demo.outcome import Outcome, Recovery
 from crdtsync.devtools.demo.report import print_report
-from crdtsync.devtools.demo.screen import Lane, PlainScreen, Rates, make_screen
+from crdtsync.devtools.demo.screen import AirportProgress, PlainScreen, Rates, make_screen
 from tests.devtools.demo.sample import records
 from tests.devtools.demo.test_compare import shown
 
@@ -33,7 +33,7 @@ def test_an_equal_run(capsys: pytest.CaptureFixture[str]) -> None:
     united = next(line for line in lines if line.split()[:2] == ["UA", "flights"])
     assert united.split()[2:] == ["6", "6", "6", "-"]
     text = "\n".join(lines)
-    for part in ("3 rows/s", "12 missed events", "25.0", "dead rows uncollected", "cancelled 2", "EQUAL: "):
+    for part in ("3 rows/s", "12 missed events", "25.0", "tombstones awaiting GC", "cancelled 2", "EQUAL: "):
         assert part in text
     assert "DIFFERENCE" not in text and "\x1b" not in text
 
@@ -63,8 +63,8 @@ def test_without_a_terminal_there_are_plain_lines(capsys: pytest.CaptureFixture[
     assert isinstance(screen, PlainScreen)
     with screen:
         screen.next = 0.0
-        screen.show([Lane("EWR", 500, 1000, 7, ""), Lane("JFK", 10, 1000, 0, "killed")])
-        screen.say("JFK: killed.")
+        screen.show([AirportProgress("EWR", 500, 1000, 7, ""), AirportProgress("JFK", 10, 1000, 0, "killed")])
+        screen.log("JFK: killed.")
     shown = capsys.readouterr()
     assert shown.out == ""
     assert "EWR 500/1,000" in shown.err and "behind 7" in shown.err and "killed" in shown.err
@@ -77,6 +77,6 @@ def test_rates_follow_the_last_seconds(monkeypatch: pytest.MonkeyPatch) -> None:
     seen = []
     for second in range(10):
         now[0] = float(second)
-        seen.append(rates.rate(Lane("EWR", 100 * second if second < 5 else 400, 1000, 0, "")))
+        seen.append(rates.rate(AirportProgress("EWR", 100 * second if second < 5 else 400, 1000, 0, "")))
     assert seen[1:5] == [100.0] * 4
     assert seen[-1] == 0.0

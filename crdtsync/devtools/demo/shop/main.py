@@ -12,7 +12,7 @@ from pathlib import Path
 from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress
 
-from crdtsync.devtools.demo.network import Roads
+from crdtsync.devtools.demo.network import ProxyNetwork
 from crdtsync.devtools.demo.shop.erp import Erp, PostgresErp, SQLiteErp
 from crdtsync.devtools.demo.shop.groceries import Groceries
 from crdtsync.devtools.demo.shop.hub import HubProcess
@@ -78,7 +78,7 @@ def _set_up(stack: ExitStack, groceries: Groceries, erp: Erp, folder: Path, cons
         say("In a run this long, only orders come by webhook. Products are polled.")
     polling = {"poll_interval": POLL_SECONDS, "overlap": 1}
     systems = {"erp": erp.settings, "shopify": shopify.settings | polling, "woo": woo.settings | polling}
-    network = stack.enter_context(closing(Roads(TILLS)))
+    network = stack.enter_context(closing(ProxyNetwork(TILLS)))
     hub = stack.enter_context(closing(HubProcess(folder, systems, erp.table)))
     say("crdtsync start hub --hub hub.toml")
     hub.start()

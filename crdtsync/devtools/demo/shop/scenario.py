@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from rich.progress import Progress
 
-from crdtsync.devtools.demo.network import Roads
+from crdtsync.devtools.demo.network import ProxyNetwork
 from crdtsync.devtools.demo.shop.erp import Erp
 from crdtsync.devtools.demo.shop.groceries import Basket, Groceries, Product
 from crdtsync.devtools.demo.shop.hub import HubProcess
@@ -36,7 +36,7 @@ class Scenario:
     shopify: ShopifyStandIn
     woo: WooCommerceStandIn
     tills: Sequence[Till]
-    network: Roads
+    network: ProxyNetwork
     hub: HubProcess
     progress: Progress
     say: Callable[[str], None]

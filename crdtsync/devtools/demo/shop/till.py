@@ -6,12 +6,12 @@ from decimal import Decimal
 from pathlib import Path
 
 import crdtsync
-from crdtsync.devtools.demo.network import Roads
+from crdtsync.devtools.demo.network import ProxyNetwork
 from crdtsync.devtools.demo.shop.groceries import Basket, Product
 
 
 class Till:
-    def __init__(self, name: str, folder: Path, join: str, network: Roads) -> None:
+    def __init__(self, name: str, folder: Path, join: str, network: ProxyNetwork) -> None:
         """All its traffic goes through `network`, which can cut it."""
         self.name = name
         self.node = crdtsync.open(
@@ -19,10 +19,10 @@ class Till:
             name=name,
             listen="127.0.0.1:0",
             advertise=network.address(name),
-            connect_proxy=network.exit(name),
+            connect_proxy=network.outbound_address(name),
             join=[join],
         )
-        network.lead_to(name, self.node.address)
+        network.set_target(name, self.node.address)
 
     def sell(self, basket: Basket) -> None:
         with self.node.batch():
