@@ -83,7 +83,6 @@ class MemoryNetwork:
         self.lock = threading.RLock()  # held by every action, so a network's events never run concurrently
         self.ports = itertools.count(40_000)
         self._cut: set[frozenset[str]] = set()
-        self._held: set[tuple[str, str]] = set()
 
     def after(self, delay: float, action: Action) -> None:
         """Schedule an action to run under the network's lock."""
@@ -109,23 +108,12 @@ class MemoryNetwork:
                 for one, other in itertools.product(group, others):
                     self.cut(one, other)
 
-    def hold(self, sender: str, receiver: str) -> None:
-        """Stall one direction silently. Frames are queued until `heal`."""
-        self._held.add((sender, receiver))
-
     def heal(self) -> None:
-        """Remove all cuts and holds, and deliver the held frames."""
+        """Remove all cuts."""
         self._cut.clear()
-        self._held.clear()
-        for transport in list(self.listening.values()):
-            for end in transport.ends():
-                self.after(0.0, end.flush)
 
     def is_cut(self, one: str, other: str) -> bool:
         return frozenset((one, other)) in self._cut
-
-    def is_held(self, sender: str, receiver: str) -> bool:
-        return (sender, receiver) in self._held
 
     def _between(self, one: str, other: str) -> list[LinkEnd]:
         here = self.listening.get(one)
@@ -180,9 +168,8 @@ class LinkEnd:
         self.flush()
 
     def flush(self) -> None:
-        """Deliver the frames that have arrived, in order, unless the other end is paused or the link is held."""
-        blocked = self.owner.network.is_held(self.owner.address, self.far.owner.address)
-        while self._in_flight and self._in_flight[0][1] and not blocked and not self.far.paused and not self.far.ended:
+        """Deliver the frames that have arrived, in order, unless the other end is paused."""
+        while self._in_flight and self._in_flight[0][1] and not self.far.paused and not self.far.ended:
             frame = self._in_flight.popleft()[0]
             with self._lock:
                 self.queued_bytes -= len(frame)
@@ -346,8 +333,6 @@ class MemoryTransport(BaseTransport):
         callee = self.network.listening.get(address)
         if callee is None or self.network.is_cut(self._address, address):
             self._failed(address, "UNAVAILABLE: connection refused", "connects_failed")
-        elif self.network.is_held(self._address, address) or self.network.is_held(address, self._address):
-            self.network.after(self._config.connect_timeout, lambda: self._dial_timed_out(address))
         else:
             self._link(callee, address)
 
@@ -363,10 +348,6 @@ class MemoryTransport(BaseTransport):
         end = LinkEnd(self, next(self._numbers), address, outgoing)
         self._ends[end.number] = end
         return end
-
-    def _dial_timed_out(self, address: str) -> None:
-        if self._state == "running":
-            self._failed(address, f"no answer within {self._config.connect_timeout} s", "connects_failed")
 
     def _failed(self, address: str, reason: str, counter: str) -> None:
         self.count(counter)

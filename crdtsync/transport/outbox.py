@@ -27,10 +27,6 @@ class Outbox:
         """Bytes that are queued or being written."""
         return self._bytes
 
-    @property
-    def closed(self) -> bool:
-        return self._closed
-
     def put(self, frame: bytes, expanded: int = 0) -> bool | None:
         """Queue a frame. Return whether the writer must be woken, or None if the queue is closed.
 
