@@ -70,9 +70,9 @@ def test_replicas_agree_with_the_file_after_a_kill_and_a_cut(finished: tuple[Pat
     assert status == 0, messages + output
     assert "\nEQUAL: " in output
     assert "JFK: killed with kill -9" in messages and "LGA: cut off" in messages
-    for what in ("JFK since its restart", "LGA and its peers since healing"):
+    for what in ("JFK, after its restart", "LGA and its peers, after healing"):
         line = next(line for line in output.splitlines() if line.startswith(what))
-        assert not line.startswith(f"{what}: 0 missed"), "nothing was written during the outage"
+        assert not line.startswith(f"{what}: caught up on 0 missed"), "nothing was written during the outage"
     assert "flights 2,000" in output
     assert str(directory) in messages
 
