@@ -20,7 +20,7 @@ from crdtsync.errors import BadFrame, DeadlineExceeded, Unreachable
 from crdtsync.transport.pb import admin_pb2 as pb
 
 if TYPE_CHECKING:
-    from crdtsync.client import Client
+    from crdtsync.client.sync.client import Client
 
 SERVICE = "/crdtsync.v1.Admin/"
 CHUNK = 256 * 1024  # bytes of a backup file in one message

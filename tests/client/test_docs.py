@@ -13,9 +13,7 @@ import pytest
 
 import crdtsync
 from crdtsync.client import RemoteBucket, RemoteWatcher, WriteStream
-from crdtsync.client.aio.client import AsyncBucket, AsyncClient
-from crdtsync.client.aio.watcher import AsyncWatcher
-from crdtsync.client.aio.write_stream import AsyncWriteStream
+from crdtsync.client.aio import AsyncBucket, AsyncClient, AsyncWatcher, AsyncWriteStream
 
 ROOT = Path(__file__).parent.parent.parent
 TEXT = (ROOT / "docs/guide/client.md").read_text()
@@ -50,6 +48,6 @@ def test_settings_are_documented_with_their_defaults() -> None:
 
 
 def test_counters_are_documented() -> None:
-    sources = "\n".join(path.read_text() for path in (ROOT / "crdtsync" / "client").glob("*.py"))
+    sources = "\n".join(path.read_text() for path in (ROOT / "crdtsync" / "client").rglob("*.py"))
     for name in re.findall(r'counters\.count\("(\w+)"', sources):
         assert f"`{name}`" in TEXT, name

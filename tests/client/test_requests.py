@@ -71,7 +71,7 @@ def test_what_is_remembered_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_a_client_loads_no_store() -> None:
     code = (
-        "import sys, crdtsync; crdtsync.connect, crdtsync.Client, crdtsync.aio.connect; import crdtsync.client.aio.client; "
+        "import sys, crdtsync; crdtsync.connect, crdtsync.Client, crdtsync.aio.connect; import crdtsync.client.aio; "
         "print([n for n in ('lmdb', 'crdtsync.node', 'crdtsync.storage', 'crdtsync.replication') if n in sys.modules])"
     )
     done = subprocess.run([sys.executable, "-W", "error", "-c", code], capture_output=True, text=True, check=True)

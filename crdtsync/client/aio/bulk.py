@@ -9,12 +9,14 @@ import functools
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, cast
 
+from crdtsync.client.aio.backend import AsyncBackend
 from crdtsync.client.core import rpcs
 from crdtsync.datatypes import pncounter
 from crdtsync.datatypes.record import single
 from crdtsync.datatypes.registry import TYPES, everything_under
 from crdtsync.errors import CrdtsyncError
 from crdtsync.handles import Item
+from crdtsync.handles.batches import Operation
 from crdtsync.handles.bulk import ROWS, Backend, BulkCalls, column_of, operations_of, page_of
 from crdtsync.handles.key_calls import expiry_of, places_of
 from crdtsync.rows import keys
@@ -22,8 +24,6 @@ from crdtsync.rows.times import Duration
 from crdtsync.rows.txn import Verb
 
 if TYPE_CHECKING:
-    from crdtsync.client.aio.client import AsyncBucket
-    from crdtsync.handles.batches import Operation
     from crdtsync.rows.columns import Arguments, Array, Columns, Texts
 
 P = ParamSpec("P")
@@ -33,7 +33,7 @@ Written = Callable[Concatenate[Any, P], Coroutine[Any, Any, None]]
 class NotingColumns(BulkCalls):
     """As much of a bucket as bulk calls need: keeps what they would write, or read."""
 
-    def __init__(self, bucket: AsyncBucket) -> None:
+    def __init__(self, bucket: AsyncBackend) -> None:
         self.depth_max, self.key_bytes_max = bucket.depth_max, bucket.key_bytes_max
         self.value_bytes_max = bucket.value_bytes_max
         self.refused = bucket.refused
@@ -76,7 +76,7 @@ class AsyncBulkCalls:
     __slots__ = ()
 
     @property
-    def _bulk(self) -> AsyncBucket:
+    def _bulk(self) -> AsyncBackend:
         """The bucket that they go to."""
         raise NotImplementedError
 
@@ -134,7 +134,7 @@ class AsyncBulkCalls:
 _top = keys.top  # under a name that no argument has
 
 
-async def _pages(bucket: AsyncBucket, items: AsyncIterator[Item], code: bytes, rows: int) -> AsyncIterator[Columns]:
+async def _pages(bucket: AsyncBackend, items: AsyncIterator[Item], code: bytes, rows: int) -> AsyncIterator[Columns]:
     """Columns of the objects of one type among all."""
     type, page = TYPES[code].name, list[Item]()
     async for item in items:

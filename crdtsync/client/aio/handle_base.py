@@ -7,18 +7,16 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, cast
+from typing import Any, Concatenate, ParamSpec, cast
 
+from crdtsync.client.aio.backend import AsyncBackend
 from crdtsync.client.core import rpcs
 from crdtsync.errors import CrdtsyncError
 from crdtsync.handles import Backend, Handle
 from crdtsync.handles.base import R
+from crdtsync.handles.batches import Operation
 from crdtsync.rows.keys import Place
 from crdtsync.rows.txn import Verb
-
-if TYPE_CHECKING:
-    from crdtsync.client.aio.client import AsyncBucket
-    from crdtsync.handles.batches import Operation
 
 P = ParamSpec("P")
 
@@ -28,7 +26,7 @@ class Noting:
 
     writer = None
 
-    def __init__(self, bucket: AsyncBucket) -> None:
+    def __init__(self, bucket: AsyncBackend) -> None:
         self.depth_max, self.key_bytes_max = bucket.depth_max, bucket.key_bytes_max
         self.value_bytes_max = bucket.value_bytes_max
         self._bucket = bucket
@@ -77,7 +75,7 @@ class AsyncHandle:
     __slots__ = ("_bucket", "_place")
     KIND: type[Handle]
 
-    def __init__(self, bucket: AsyncBucket, place: Place) -> None:
+    def __init__(self, bucket: AsyncBackend, place: Place) -> None:
         self._bucket, self._place = bucket, place
 
     def _on(self, noted: Noting) -> Any:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterable
-from typing import TYPE_CHECKING, Any, Generic
+from typing import Any, Generic
 
+from crdtsync.client.aio.backend import AsyncBackend
 from crdtsync.client.aio.extension_handles import (
     AsyncBoundedCounter,
     AsyncFWWRegister,
@@ -36,9 +37,6 @@ from crdtsync.handles.bounded import BoundedCounter
 from crdtsync.rows import values
 from crdtsync.rows.keys import Place
 from crdtsync.rows.times import Duration
-
-if TYPE_CHECKING:
-    from crdtsync.client.aio.client import AsyncBucket
 
 
 class AsyncGCounter(AsyncHandle):
@@ -184,7 +182,7 @@ class AsyncObjects:
 
     __slots__ = ()
 
-    def _at(self, name: str, code: bytes) -> tuple[AsyncBucket, Place]:
+    def _at(self, name: str, code: bytes) -> tuple[AsyncBackend, Place]:
         raise NotImplementedError
 
     def gcounter(self, name: str) -> AsyncGCounter:
@@ -254,7 +252,7 @@ class AsyncMap(AsyncHandle, AsyncObjects):
     update = awaited(Map.update)
     set = awaited(Map.__setitem__)  # an assignment cannot be awaited
 
-    def _at(self, name: str, code: bytes) -> tuple[AsyncBucket, Place]:
+    def _at(self, name: str, code: bytes) -> tuple[AsyncBackend, Place]:
         return self._bucket, self._on(Noting(self._bucket))._inside(name, code)
 
     async def fields(self) -> list[str]:

@@ -5,16 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from contextvars import Context
-from typing import TYPE_CHECKING
 
+from crdtsync.client.aio.connection import AsyncLine
 from crdtsync.client.core.failures import CallFailed
 from crdtsync.client.core.retry import Call
 from crdtsync.client.core.watch import Telling
 from crdtsync.errors import CrdtsyncError
 from crdtsync.handles import Change
-
-if TYPE_CHECKING:
-    from crdtsync.client.aio.client import AsyncLine
 
 
 class AsyncWatcher:

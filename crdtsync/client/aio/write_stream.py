@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable
 from types import TracebackType
-from typing import TYPE_CHECKING
 
-from crdtsync.client.aio.client import AsyncBatch, AsyncBucket
+from crdtsync.client.aio.bucket import AsyncBucket
+from crdtsync.client.aio.connection import AsyncBatch, AsyncLine
 from crdtsync.client.aio.driver import Stream
 from crdtsync.client.core.batching import Batching, RefusedBatch
 from crdtsync.client.core.failures import CallFailed
@@ -15,9 +15,6 @@ from crdtsync.client.core.nodes import Instance
 from crdtsync.client.core.retry import Call
 from crdtsync.errors import BatchMisuse
 from crdtsync.handles.batches import Operation
-
-if TYPE_CHECKING:
-    from crdtsync.client.aio.client import AsyncLine
 
 
 class AsyncWriteStream(AsyncBucket):

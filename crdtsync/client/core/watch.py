@@ -9,6 +9,7 @@ from crdtsync.client.core.retry import Caller
 from crdtsync.config import milliseconds
 from crdtsync.errors import CrdtsyncError, DeadlineExceeded, NotOffered, OtherInstance, Unreachable, WaitTimeout
 from crdtsync.handles import Change
+from crdtsync.rows import keys
 from crdtsync.transport.pb import data_pb2 as pb
 
 LASTING = (Unreachable, DeadlineExceeded, WaitTimeout)  # what a watcher waits out
@@ -20,6 +21,12 @@ class Telling:
     def __init__(
         self, caller: Caller, bucket: str | None, prefix: str, after: str | None, values: bool, records: bool = False
     ) -> None:
+        try:
+            if bucket is not None:
+                keys.check_bucket(bucket)
+            keys.check_prefix(prefix)
+        except CrdtsyncError as error:
+            raise caller.counters.refused(error) from None
         if after is not None:
             caller.check_token(after)
         self._caller = caller

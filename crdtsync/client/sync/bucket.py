@@ -6,7 +6,9 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.client.core import rpcs
+from crdtsync.client.sync.connection import Line
 from crdtsync.client.sync.consumer import RemoteConsumer
+from crdtsync.client.sync.watcher import RemoteWatcher
 from crdtsync.datatypes.registry import DELETE, everything_under
 from crdtsync.errors import BatchTooLarge, CrdtsyncError, InvalidKey
 from crdtsync.handles import Item, Objects
@@ -20,10 +22,7 @@ from crdtsync.rows.keys import Place
 from crdtsync.rows.txn import Verb
 
 if TYPE_CHECKING:
-    from crdtsync.client.sync.connection import Line
-    from crdtsync.client.sync.watcher import RemoteWatcher
     from crdtsync.rows.columns import Arguments, Array, Columns, Texts
-
 
 
 class RemoteBucket(Objects, BulkCalls):
@@ -200,7 +199,7 @@ class RemoteBucket(Objects, BulkCalls):
         self, prefix: str = "", *, after: str | None = None, values: bool = True, records: bool = False
     ) -> RemoteWatcher:
         """Changes in this bucket.  See Client.watch."""
-        return self._line.watch(self.name, prefix, after, values, records)
+        return RemoteWatcher(self._line, self.name, prefix, after, values, records)
 
     def consumer(self, name: str, prefix: str = "", **options: Any) -> RemoteConsumer:
         """A durable cursor over this bucket's changes.  See Client.consumer."""

@@ -181,7 +181,7 @@ class Client(Objects, BulkCalls):
         As Node.watch.  When its node goes away it goes on at the next one, from the last token: everything is told at
         least once.  Raises TokenTooOld, InvalidToken; a reader that falls too far behind gets SlowConsumer.
         """
-        return self._line.watch(bucket, prefix, after, values, records)
+        return RemoteWatcher(self._line, bucket, prefix, after, values, records)
 
     def consumer(
         self,

@@ -6,22 +6,22 @@ line of a client or a bucket here.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from crdtsync.client.core import rpcs
 from crdtsync.client.core.rpcs import Answer
 from crdtsync.client.sync.driver import Blocking
-from crdtsync.client.sync.watcher import RemoteWatcher
 from crdtsync.errors import CrdtsyncError
 from crdtsync.handles.batches import Operation
-from crdtsync.rows import keys
-
-if TYPE_CHECKING:
-    from crdtsync.client.sync.bucket import RemoteBucket
-    from crdtsync.client.sync.client import Client
 
 
-def line_of(speaker: Client | RemoteBucket) -> Line:
+class HasLine(Protocol):
+    """A `Client` or a `RemoteBucket`."""
+
+    _line: Line
+
+
+def line_of(speaker: HasLine) -> Line:
     """The line that a client, or a bucket of it, speaks through; it ends with the client."""
     return speaker._line
 
@@ -52,13 +52,3 @@ class Line(Blocking):
 
     def wait_durable(self) -> None:
         """The node has waited: `carry_out` asked it to."""
-
-    def watch(self, bucket: str | None, prefix: str, after: str | None, values: bool, records: bool) -> RemoteWatcher:
-        """See Client.watch."""
-        try:
-            if bucket is not None:
-                keys.check_bucket(bucket)
-            keys.check_prefix(prefix)
-        except CrdtsyncError as error:
-            raise self.refused(error) from None
-        return RemoteWatcher(self, bucket, prefix, after, values, records)

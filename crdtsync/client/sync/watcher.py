@@ -11,7 +11,7 @@ import queue
 import threading
 import time
 from collections import deque
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import grpc
 
@@ -19,11 +19,9 @@ from crdtsync.client.core.failures import failed
 from crdtsync.client.core.retry import Call
 from crdtsync.client.core.watch import Telling
 from crdtsync.client.sync.bidi_stream import cancel
+from crdtsync.client.sync.connection import Line
 from crdtsync.errors import Closed, CrdtsyncError, Forked
 from crdtsync.handles import Change
-
-if TYPE_CHECKING:
-    from crdtsync.client.sync.connection import Line
 
 PUT_INTERVAL = 0.1  # s between two looks whether a reader that is behind has closed its watcher
 

@@ -18,6 +18,7 @@ from crdtsync.client.core.nodes import Instance
 from crdtsync.client.core.retry import Call
 from crdtsync.client.sync.bidi_stream import Flow
 from crdtsync.client.sync.bucket import RemoteBucket
+from crdtsync.client.sync.connection import Line
 from crdtsync.errors import BatchMisuse
 from crdtsync.handles.batches import BatchScope, Operation
 from crdtsync.handles.bulk import operations_of
@@ -25,7 +26,6 @@ from crdtsync.rows.keys import Place
 from crdtsync.rows.txn import Verb
 
 if TYPE_CHECKING:
-    from crdtsync.client.sync.connection import Line
     from crdtsync.rows.columns import Arguments, Texts
 
 

@@ -1,0 +1,33 @@
+"""The import rules of the client's subpackages."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import pytest
+
+from tests.test_style import PACKAGE, covered, imports
+
+
+@pytest.mark.parametrize(
+    ("package", "banned"),
+    [
+        ("core", {"client.sync", "client.aio", "grpc", "asyncio"}),
+        ("sync", {"client.aio", "asyncio"}),
+        ("aio", {"client.sync"}),
+    ],
+)
+def test_subpackages_stay_independent(package: str, banned: set[str]) -> None:
+    paths = list((PACKAGE / "client" / package).glob("*.py"))
+    assert paths
+    assert [(path.name, name) for path in paths for _, name in imports(path) if covered(name, banned)] == []
+
+
+def test_the_asyncio_client_is_loaded_on_demand() -> None:
+    code = (
+        "import sys, crdtsync.client; assert 'crdtsync.client.aio' not in sys.modules; "
+        "from crdtsync.client.aio import AsyncBucket, AsyncClient, connect; "
+        "assert (crdtsync.aio.AsyncBucket, crdtsync.aio.AsyncClient) == (AsyncBucket, AsyncClient)"
+    )
+    subprocess.run([sys.executable, "-W", "error", "-c", code], check=True)
