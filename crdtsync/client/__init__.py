@@ -1,12 +1,14 @@
-"""The remote client: handles of the data that nodes elsewhere serve.
+"""The remote client: the handles of an embedded node, backed by gRPC calls to one of several nodes.
 
-    client     `connect`, Client; `buckets` (handles, listings), `watching`, `streaming` (writing much)
-    verbs      what is asked of a node, as generators of steps: written once, run blocking and on asyncio
-    calls      one call through retries, failover and the session: what may be sent again, and where
-    blocking   takes the steps with gRPC's synchronous channels
-    nodes session failures requests answers: addresses, joined tokens, what went wrong, bytes out, values in
+    core/       sans-IO logic: RPCs as generators of effects, retries, failover, the session, encoding
+    sync/       the blocking client, which `connect` returns
+    aio/        the asyncio client
+    admin       a client of the Admin service
+    objects     untyped reads and paged scans, for the command line and exports
+    raw_writes  writes that handles do not offer
 
-It shares handles, batches and values with the node, and loads neither storage nor replication.
+`core` does no I/O itself: the drivers in `sync` and `aio` run its generators, and neither imports the other. The client
+shares handles, batches and values with the node, and loads neither storage nor replication.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Reading beyond what handles offer: every type at a place, and a listing page by page."""
+"""Reads that handles do not offer: all types at a place, and paged scans with cursors."""
 
 from __future__ import annotations
 
@@ -19,29 +19,29 @@ if TYPE_CHECKING:
     from crdtsync.node import Bucket
 
 SETS = ("gset", "orset")
-DEADLINE = "deadline"  # in a file, the type of an object whose value is the time at which its key or field expires
+DEADLINE = "deadline"  # in an export file, the type of an object whose value is the expiry time of its key or field
 
 
 class Object(NamedTuple):
-    """One object, with the fields that lead to it."""
+    """One object and its location."""
 
     key: str
     path: tuple[str, ...]
     type: str
     value: Any
-    beside: str = ""  # the type that its field is told with first, where two writers gave it several at the same time
+    beside: str = ""  # if concurrent writers gave its field several types: the type that is listed first
 
 
 class Found(NamedTuple):
-    """One page of a listing."""
+    """One page of a scan."""
 
     items: list[pb.Item]
-    cursor: bytes  # where the next one begins; empty: this was the last
+    cursor: bytes  # the start of the next page; empty after the last
     deadlines: bool = False  # whether an item may have a deadline
 
 
 def has_dump(kind: str) -> bool:
-    """Whether a file holds an object of this type as the entries of its dump, since its value is not all its state."""
+    """Return whether a type is exported as the entries of its dump, because its value is not its full state."""
     return kind in BY_NAME and BY_NAME[kind].dump is not None
 
 
@@ -49,7 +49,7 @@ def has_dump(kind: str) -> bool:
 
 
 def handle(bucket: RemoteBucket | Bucket, key: str, fields: Sequence[str], kind: str) -> Any:
-    """The handle of an object under a key, or in a field of the map there."""
+    """Return the handle of the object under a key, or in a field of the key's map."""
     holder: Any = bucket
     for name in (key, *fields)[:-1]:
         holder = holder.map(name)
@@ -57,37 +57,37 @@ def handle(bucket: RemoteBucket | Bucket, key: str, fields: Sequence[str], kind:
 
 
 def objects(bucket: RemoteBucket, key: str, path: Sequence[str], kind: str | None = None) -> list[Object]:
-    """Every object at a place, or that of one type, in the order of types.  Raises InvalidKey, ValueTooLarge."""
+    """Return all objects at a place, sorted by type, or only that of `kind`. Raises InvalidKey or ValueTooLarge."""
     if kind is None:
         (result,) = ask(bucket, [pb.Query(place=pb.Place(key=key, path=path), value=True)])
         return [Object(key, tuple(path), item.type, plain(item.value)) for item in result.objects.items]
-    place = pb.Place(key=key, path=path, type=kind)  # others may be too large to be told
-    there = pb.Query(place=place, exists=True)  # twice: a value is told of what is not there, too
-    before, told, after = ask(bucket, [there, pb.Query(place=place, value=True), there])
-    return [Object(key, tuple(path), kind, plain(told.value))] if before.truth and after.truth else []
+    place = pb.Place(key=key, path=path, type=kind)  # objects of other types may be too large to return
+    exists_query = pb.Query(place=place, exists=True)  # before and after: a missing object also returns a value
+    before, read_value, after = ask(bucket, [exists_query, pb.Query(place=place, value=True), exists_query])
+    return [Object(key, tuple(path), kind, plain(read_value.value))] if before.truth and after.truth else []
 
 
 def ask(bucket: RemoteBucket, queries: list[pb.Query]) -> Sequence[pb.Result]:
-    """The results of queries, from one call.  Raises what the node refuses."""
+    """Run queries in one call and return their results. Raises the node's error."""
     request = pb.ReadRequest(bucket=bucket.name, queries=queries, packed=True)
     (answer,) = _call(bucket, Call("Read", request.SerializeToString()))
     results = read(pb.ReadResponse, answer).results
     if len(results) != len(queries):
-        raise BadFrame(f"A node answers {len(queries)} queries with {len(results)} results.")
+        raise BadFrame(f"The node returned {len(results)} results for {len(queries)} queries.")
     return results
 
 
 def _call(bucket: RemoteBucket, call: Call) -> list[bytes]:
-    line = line_of(bucket)
-    _, answers, _ = line.run(line.caller.make(call))
+    conn = line_of(bucket)
+    _, answers, _ = conn.run(conn.caller.make(call))
     return answers
 
 
-# ---- listings
+# ---- scans
 
 
 def scan(bucket: RemoteBucket, prefix: str, cursor: bytes, limit: int, kind: str | None = None) -> Found:
-    """At most `limit` objects behind `cursor`, in the order of keys, then of types."""
+    """Return at most `limit` objects after `cursor`, sorted by key and then type."""
     items: list[pb.Item] = []
     while len(items) < limit:
         found = _page(bucket, prefix, cursor, limit - len(items), kind)
@@ -102,8 +102,8 @@ def _page(bucket: RemoteBucket, prefix: str, cursor: bytes, limit: int, kind: st
     request = pb.ScanRequest(
         bucket=bucket.name, prefix=prefix, cursor=cursor, limit=limit, type=kind or "", packed=True
     )
-    line = line_of(bucket)
-    _, answers, complete = line.run(line.caller.make(Call("Scan", request.SerializeToString(), pages=True)))
+    conn = line_of(bucket)
+    _, answers, complete = conn.run(conn.caller.make(Call("Scan", request.SerializeToString(), pages=True)))
     responses = [read(pb.ScanResponse, answer) for answer in answers]
     items = [item for response in responses for item in response.items]
     more = responses and (not complete or len(items) >= limit)
@@ -111,7 +111,7 @@ def _page(bucket: RemoteBucket, prefix: str, cursor: bytes, limit: int, kind: st
 
 
 def pages(bucket: RemoteBucket, prefix: str, cursor: bytes, limit: int) -> Iterator[Found]:
-    """All pages from a cursor on."""
+    """Yield all pages after a cursor."""
     while True:
         found = _page(bucket, prefix, cursor, limit, None)
         yield found
@@ -121,18 +121,18 @@ def pages(bucket: RemoteBucket, prefix: str, cursor: bytes, limit: int) -> Itera
 
 
 def listed(item: pb.Item) -> Object:
-    """An object as a listing tells it; the value is None when it is too large for that."""
+    """Convert a scan item. Its value is None if it was too large for the response."""
     return Object(item.key, (), item.type, None if item.omitted else plain(item.value))
 
 
 def cursor_of(text: str | None) -> bytes:
-    """The cursor of what `text_of` made.  Raises InvalidToken."""
+    """Parse a cursor formatted by `text_of`. Raises InvalidToken."""
     try:
         return base64.b64decode(text + "=" * (-len(text) % 4), b"-_", validate=True) if text else b""
     except (binascii.Error, ValueError):
-        raise InvalidToken("This is no cursor.", hint="Pass on what an earlier scan told, as it was.") from None
+        raise InvalidToken("The cursor is not valid.", hint="Pass the cursor of an earlier scan unchanged.") from None
 
 
 def text_of(cursor: bytes) -> str:
-    """A cursor as text."""
+    """Format a cursor as URL-safe text."""
     return base64.urlsafe_b64encode(cursor).decode().rstrip("=")

@@ -16,7 +16,7 @@ ARRAY_BYTES = 5  # the longest header of a MessagePack array
 
 
 def place_of(bucket: Backend, key: str, path: Sequence[str], kind: str | None = None) -> keys.Place:
-    """The object of one type in a key or field; without `kind`, all that it holds.  Raises InvalidKey."""
+    """Return the place of one type in a key or field, or of all types if `kind` is None. Raises InvalidKey."""
     if not path:
         return everything_under(key) if kind is None else keys.top(key, BY_NAME[kind].code, bucket.key_bytes_max)
     parent = place_of(bucket, key, path[:-1], "map")
@@ -26,21 +26,24 @@ def place_of(bucket: Backend, key: str, path: Sequence[str], kind: str | None = 
 
 
 def expire(bucket: Backend, key: str, path: Sequence[str], seconds: times.Duration | None) -> None:
-    """Let a key or field expire after so many seconds; None removes its deadline.  Raises InvalidKey, InvalidValue."""
+    """Expire a key or field after `seconds`; None removes its deadline. Raises InvalidKey or InvalidValue."""
     ttl = None if seconds is None else times.duration_us(seconds) / 1e6
     bucket.write(EXPIRE, place_of(bucket, key, path), values.encode(ttl))
 
 
 def load(bucket: Backend, key: str, path: Sequence[str], kind: str, entries: list[Any]) -> None:
-    """Write entries of an extension type's dump.  Raises InvalidKey, InvalidValue, ValueTooLarge."""
+    """Write entries of an extension type's dump. Raises InvalidKey, InvalidValue or ValueTooLarge."""
     verb, place = BY_NAME[kind].load, place_of(bucket, key, path, kind)
     assert verb is not None
-    for chunk in chunks(entries, bucket.value_bytes_max - ARRAY_BYTES):  # the verb's argument is bounded like a value
+    for chunk in chunks(entries, bucket.value_bytes_max - ARRAY_BYTES):  # an argument has the size limit of a value
         bucket.write(verb, place, values.encode(chunk, bucket.depth_max, bucket.value_bytes_max))
 
 
 def chunks(items: list[Any], bytes_max: int, overhead: int = 0) -> Iterator[list[Any]]:
-    """Consecutive lists of at most `bytes_max` encoded bytes, plus `overhead` per item.  A larger item is alone."""
+    """Split items into lists of at most `bytes_max` encoded bytes, counting `overhead` per item.
+
+    An item that exceeds the limit gets a list of its own.
+    """
     chunk: list[Any] = []
     size = 0
     for item in items:

@@ -1,14 +1,16 @@
-"""A node served over gRPC: programs read and write through the Data service, operators through the Admin service.
+"""The gRPC server of a node: the Data service for programs and the Admin service for operators.
 
-    server     listeners, their life and their end
-    calls      what every call goes through: bounds, counters, errors; `workers` says on which thread it is worked off
-    data       the Data service; `applying`, `reading`, `scanning` and `watching` are its parts
-    admin      the Admin service
-    values     Value messages <-> Python values and canonical bytes; `answers` makes them from rows
-    operations Operation messages -> what a batch carries out
-    errors     error classes <-> gRPC statuses
+    server       starts and stops the listeners; `listener` binds addresses; `health` adds health and reflection
+    interceptor  admission, counters and error mapping for every call
+    workers      decides whether work runs on the event loop or on a thread
+    data         the Data service, with `apply`, `apply_stream`, `read`, `scan`, `watch`, `consumers` and `tokens`
+    admin        the Admin service
+    values       Value messages <-> Python values and canonical bytes; `encode` builds them from rows
+    operations   Operation messages -> validated operations; `places` does the same for Place messages
+    errors       error classes -> gRPC statuses
 
-Protobuf types stay in here.  grpcio-health-checking and grpcio-reflection come with `pip install crdtsync[server]`.
+Handlers run on the transport's event loop, which also carries replication, so they must never block. Protobuf types do
+not leave this package. It needs `pip install 'crdtsync[server]'`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The Admin service: what operators say to a node.
+"""The Admin service.
 
-What they ask may take long and is worked off on threads of its own, so that it holds up neither programs nor gossip.
-What changes something goes on when its caller leaves, as a running call that a stop waits for.
+Admin calls can be slow, so they run on their own threads and delay neither Data calls nor replication. A call that
+changes something continues if its caller disconnects, and a stopping server waits for it.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ import msgspec
 
 from crdtsync.errors import BadRequest, CrdtsyncError, DiskFull, NotOffered, ValueTooLarge
 from crdtsync.rows import jsonform
-from crdtsync.service.interceptor import Calls, confirm, read, read_on, write
+from crdtsync.service.interceptor import Calls, confirm, read, read_next, write
 from crdtsync.transport.pb import admin_pb2 as pb
 
 if TYPE_CHECKING:
@@ -29,29 +29,29 @@ if TYPE_CHECKING:
     from crdtsync.node.node import Node
     from crdtsync.service.workers import Workers
 
-FILES_MAX = 10_000  # of one restore: a full backup, and one for each day of many years
+FILES_MAX = 10_000  # files per restore: a full backup and many years of daily increments
 
 
-class Pieces:
-    """A backup's pieces, which one thread may be making while another gives the backup up."""
+class BackupReader:
+    """A backup stream that one thread can close while another is reading it."""
 
     def __init__(self, stream: Stream) -> None:
         self._stream, self._lock, self._closed = stream, threading.Lock(), False
 
     def next(self) -> bytes | None:
-        """The next one; None at the end."""
+        """Return the next chunk, or None at the end."""
         with self._lock:
             return None if self._closed else next(self._stream, None)
 
     def close(self) -> None:
-        """Let go of the state that is backed up."""
+        """Release the backup's snapshot."""
         with self._lock:
             self._closed = True
             self._stream.close()
 
 
 class Admin:
-    """The methods of the Admin service; each takes requests as bytes and gives, or writes, responses as bytes."""
+    """The handlers of the Admin service. Requests and responses are bytes."""
 
     def __init__(
         self, node: Node, config: ServeConfig, calls: Calls, workers: Workers, on_stop: Callable[[], None] | None
@@ -60,146 +60,150 @@ class Admin:
         self._on_stop = on_stop
 
     def handlers(self) -> dict[str, Any]:
-        """{method name: handler}."""
-        answers = {
+        """Return {method name: handler}."""
+        unary_handlers = {
             "Status": self.status, "Members": self.members, "Join": self.join, "Leave": self.leave,
             "Evict": self.evict, "ListRescue": self.list_rescue, "ReplayRescue": self.replay_rescue,
             "DropRescue": self.drop_rescue, "Stop": self.stop,
         }  # fmt: skip
         return {
-            **{name: self._calls.unary(f"Admin.{name}", handler) for name, handler in answers.items()},
-            "Backup": self._calls.answers("Admin.Backup", self.backup),
-            "Restore": self._calls.requests("Admin.Restore", self.restore),
+            **{name: self._calls.unary(f"Admin.{name}", handler) for name, handler in unary_handlers.items()},
+            "Backup": self._calls.server_stream("Admin.Backup", self.backup),
+            "Restore": self._calls.client_stream("Admin.Restore", self.restore),
         }
 
-    def _patience(self, context: Any, wish_ms: int = 0) -> float:
-        """s that a call may wait: what it asks for, its deadline, `wait_max`, whichever ends first."""
+    def _timeout(self, context: Any, requested_ms: int = 0) -> float:
+        """Return the seconds that a call may wait: the least of its requested timeout, its deadline and `wait_max`."""
         left = context.time_remaining()
-        bounds = (self._config.wait_max, left, wish_ms / 1000 if wish_ms else None)
+        bounds = (self._config.wait_max, left, requested_ms / 1000 if requested_ms else None)
         return min(bound for bound in bounds if bound is not None)
 
-    # -- looking
+    # -- status
 
     async def status(self, data: bytes, context: Any) -> bytes:
-        """One snapshot of the node."""
+        """Return the node's status."""
         read(pb.StatusRequest, data)
-        return self._calls.fitting(pb.StatusResponse(json=json.dumps(await self._workers.operate(self._node.status))))
+        return self._calls.serialize(
+            pb.StatusResponse(json=json.dumps(await self._workers.run_admin(self._node.status)))
+        )
 
     async def members(self, data: bytes, context: Any) -> bytes:
-        """The member list."""
+        """Return the member list."""
         read(pb.MembersRequest, data)
         response = pb.MembersResponse()
-        for name, record in (await self._workers.operate(self._node.members)).items():
+        for name, record in (await self._workers.run_admin(self._node.members)).items():
             response.members.add(node=name, epoch=record["epoch"], state=record["state"], address=record["address"])
-        return self._calls.fitting(response)
+        return self._calls.serialize(response)
 
     # -- membership
 
     async def join(self, data: bytes, context: Any) -> bytes:
-        """Dial these addresses too, and join through them where that makes sense."""
+        """Dial additional addresses, and join through them if the node is not a member."""
         request = read(pb.JoinClusterRequest, data)
-        patience = self._patience(context, request.timeout_ms or int(self._node.config.join_timeout * 1000))
-        joining = self._workers.wait(self._node.join, list(request.addresses), patience)
-        state = await self._calls.outlast("Admin.Join", joining)
+        timeout = self._timeout(context, request.timeout_ms or int(self._node.config.join_timeout * 1000))
+        joining = self._workers.run_waiting(self._node.join, list(request.addresses), timeout)
+        state = await self._calls.run_detached("Admin.Join", joining)
         return pb.JoinClusterResponse(state=state).SerializeToString()
 
     async def leave(self, data: bytes, context: Any) -> bytes:
-        """Leave the cluster in good order."""
+        """Leave the cluster gracefully."""
         request = read(pb.LeaveRequest, data)
-        leaving = self._workers.wait(self._node.leave, self._patience(context, request.timeout_ms))
-        await self._calls.outlast("Admin.Leave", leaving)
+        leaving = self._workers.run_waiting(self._node.leave, self._timeout(context, request.timeout_ms))
+        await self._calls.run_detached("Admin.Leave", leaving)
         return pb.LeaveResponse().SerializeToString()
 
     async def evict(self, data: bytes, context: Any) -> bytes:
-        """Declare a member gone for good."""
+        """Permanently remove a member."""
         request = read(pb.EvictRequest, data)
         if not request.node:
             raise BadRequest("node is not set.")
-        evicting = self._workers.operate(lambda: self._node.evict(request.node, force=request.force))
-        await self._calls.outlast("Admin.Evict", evicting)
+        evicting = self._workers.run_admin(lambda: self._node.evict(request.node, force=request.force))
+        await self._calls.run_detached("Admin.Evict", evicting)
         return pb.EvictResponse().SerializeToString()
 
-    # -- what was set aside
+    # -- rescue files
 
     async def list_rescue(self, data: bytes, context: Any) -> bytes:
-        """What this node set aside when it started over."""
+        """List the writes that this node saved in rescue files before a full resync."""
         request = read(pb.ListRescueRequest, data)
-        files = await self._workers.operate(self._node.rescue.show)
+        files = await self._workers.run_admin(self._node.rescue.show)
         for file in files:
-            told = file.pop("objects")
+            objects = file.pop("objects")
             if request.contents:
-                file["objects"] = [{**each, "value": jsonform.encode(each["value"])} for each in told]
-        return self._calls.fitting(pb.ListRescueResponse(json=json.dumps(files)))
+                file["objects"] = [{**each, "value": jsonform.encode(each["value"])} for each in objects]
+        return self._calls.serialize(pb.ListRescueResponse(json=json.dumps(files)))
 
     async def replay_rescue(self, data: bytes, context: Any) -> bytes:
-        """Write it again, once."""
+        """Apply a rescue file, at most once."""
         request = read(pb.ReplayRescueRequest, data)
-        replaying = self._workers.operate(self._node.rescue.replay, request.name)
-        done = await self._calls.outlast("Admin.ReplayRescue", replaying)
+        replaying = self._workers.run_admin(self._node.rescue.replay, request.name)
+        done = await self._calls.run_detached("Admin.ReplayRescue", replaying)
         return pb.ReplayRescueResponse(**done).SerializeToString()
 
     async def drop_rescue(self, data: bytes, context: Any) -> bytes:
-        """Give it up."""
+        """Delete a rescue file."""
         request = read(pb.DropRescueRequest, data)
-        dropping = self._workers.operate(self._node.rescue.drop, request.name)
-        await self._calls.outlast("Admin.DropRescue", dropping)
+        dropping = self._workers.run_admin(self._node.rescue.drop, request.name)
+        await self._calls.run_detached("Admin.DropRescue", dropping)
         return pb.DropRescueResponse().SerializeToString()
 
     # -- backups
 
     async def backup(self, data: bytes, context: Any) -> None:
-        """The bytes of a backup file, made while the node goes on."""
+        """Stream an online backup."""
         request = read(pb.BackupRequest, data)
-        making = self._workers.operate(
+        opening = self._workers.run_admin(
             lambda: self._node.backup_stream(since=request.since or None, parent=request.parent)
         )
-        # What nobody reads would hold its snapshot for hours; to let go of it may take a while.
-        stream = await self._workers.made(making, lambda given_up: threading.Thread(target=given_up.close).start())
-        pieces = Pieces(stream)
+        # An abandoned stream would hold its snapshot for hours. Closing it can be slow, so a thread does it.
+        stream = await self._workers.create(opening, lambda unused: threading.Thread(target=unused.close).start())
+        reader = BackupReader(stream)
         try:
-            while piece := await self._workers.operate(pieces.next):
+            while piece := await self._workers.run_admin(reader.next):
                 for at in range(0, len(piece), self._config.page_bytes):
                     chunk = pb.BackupChunk(data=piece[at : at + self._config.page_bytes])
                     await write(context, chunk.SerializeToString(), self._config.stall_max)
-        finally:  # the caller may have gone while a thread makes the next piece
-            threading.Thread(target=pieces.close, name="crdtsync-backup").start()
+        finally:  # the caller may disconnect while a thread is producing the next chunk
+            threading.Thread(target=reader.close, name="crdtsync-backup").start()
 
     async def restore(self, context: Any) -> bytes:
-        """Merge backup files into the running node.  Once all have come, the merge goes on without its caller."""
+        """Merge backup files into the running node. Once all have arrived, the merge continues without its caller."""
         self._node.local.check()
-        room = self._node.backups.receive()
+        upload_dir = self._node.backups.receive()
         try:
-            paths = await self._received(context, Path(room.name))
+            paths = await self._receive_files(context, Path(upload_dir.name))
             await confirm(context)
         except BaseException:
-            threading.Thread(target=room.cleanup, name="crdtsync-restore").start()  # a thread may be writing there
+            threading.Thread(
+                target=upload_dir.cleanup, name="crdtsync-restore"
+            ).start()  # a thread may be writing there
             raise
-        merged = await self._calls.outlast("Admin.Restore", self._merged(paths, room))
+        merged = await self._calls.run_detached("Admin.Restore", self._merge_on_thread(paths, upload_dir))
         return pb.RestoreResponse(json=merged).SerializeToString()
 
-    async def _merged(self, paths: list[Path], room: TemporaryDirectory[str]) -> str:
+    async def _merge_on_thread(self, paths: list[Path], upload_dir: TemporaryDirectory[str]) -> str:
         try:
-            return await self._workers.operate(self._merge, paths, room)
-        except asyncio.CancelledError:  # the server has stopped before a thread was free
-            room.cleanup()
+            return await self._workers.run_admin(self._merge, paths, upload_dir)
+        except asyncio.CancelledError:  # the server stopped before a thread was free
+            upload_dir.cleanup()
             raise
 
-    def _merge(self, paths: list[Path], room: TemporaryDirectory[str]) -> str:
-        """What was applied and skipped, as JSON."""
-        with room:
+    def _merge(self, paths: list[Path], upload_dir: TemporaryDirectory[str]) -> str:
+        """Merge the files. Return what was applied and skipped, as JSON."""
+        with upload_dir:
             try:
                 return json.dumps(msgspec.structs.asdict(self._node.restore(paths)))
-            except CrdtsyncError as error:  # the caller knows no such path, and its files by their order
-                error.message = error.message.replace(f"{room.name}{os.sep}", "of what was sent, ")
+            except CrdtsyncError as error:  # the caller knows the files by their order, not by the server's paths
+                error.message = error.message.replace(f"{upload_dir.name}{os.sep}", "uploaded ")
                 raise
 
-    async def _received(self, context: Any, directory: Path) -> list[Path]:
-        """The files that a caller sends, in their order.  Raises BadRequest, ValueTooLarge."""
+    async def _receive_files(self, context: Any, directory: Path) -> list[Path]:
+        """Write the uploaded files to `directory` and return their paths. Raises BadRequest or ValueTooLarge."""
         paths: list[Path] = []
         left = self._config.restore_bytes_max
         file: BinaryIO | None = None
         try:
-            while (data := await read_on(context)) is not None:
+            while (data := await read_next(context)) is not None:
                 chunk = read(pb.RestoreChunk, data)
                 left -= len(chunk.data)
                 if left < 0 or len(paths) >= FILES_MAX:
@@ -209,14 +213,14 @@ class Admin:
                 if file is None:
                     paths.append(directory / f"file {len(paths) + 1}")
                     file = paths[-1].open("wb")
-                await self._workers.operate(file.write, chunk.data)
+                await self._workers.run_admin(file.write, chunk.data)
                 if chunk.last:
                     file.close()
                     file = None
             if file is not None:
-                raise BadRequest("The last file has no end.", hint="The last chunk of each file has last=true.")
+                raise BadRequest("The last file is incomplete.", hint="Set last=true on the final chunk of each file.")
         except OSError as error:
-            raise DiskFull(f"There is no room for what is sent: {error.strerror}.") from error
+            raise DiskFull(f"Cannot store the uploaded backup: {error.strerror}.") from error
         finally:
             if file is not None:
                 file.close()
@@ -224,14 +228,14 @@ class Admin:
             raise BadRequest("No file was sent.")
         return paths
 
-    # -- the end
+    # -- stopping
 
     async def stop(self, data: bytes, context: Any) -> bytes:
-        """Have the process end; this answer still leaves, as calls under way get their time."""
+        """Make the process exit. The response is still sent, since running calls get a grace period."""
         read(pb.StopRequest, data)
         if self._on_stop is None:
             raise NotOffered(
-                "The program that this node is part of does not let operators end it.", hint="End that program."
+                "The program that embeds this node does not allow a remote stop.", hint="Stop that program itself."
             )
         threading.Thread(target=self._on_stop, name="crdtsync-stop", daemon=True).start()
         return pb.StopResponse().SerializeToString()

@@ -1,4 +1,4 @@
-"""Apply: batches carried out, all or nothing each, whether they come one by one or as a stream."""
+"""Applies atomic batches, for both Apply and ApplyStream."""
 
 from __future__ import annotations
 
@@ -18,42 +18,42 @@ if TYPE_CHECKING:
     from crdtsync.service.tokens import Tokens
     from crdtsync.service.workers import Workers
 
-# Token of the last event, empty if there is none; whether it had been made before; what the last operation returned.
-Done = tuple[str, bool, Any]
+# (token of the last event or "", whether the request id was a duplicate, result of the last operation)
+Outcome = tuple[str, bool, Any]
 
 
-class Applying:
-    """The writing half of one server."""
+class Applier:
+    """The write path of one server."""
 
     def __init__(self, node: Node, calls: Calls, workers: Workers, operations: Operations, tokens: Tokens) -> None:
         self._node, self._calls, self._workers = node, calls, workers
         self._operations, self._tokens = operations, tokens
-        self._each = node.config.durability == "each"  # every write is answered from the disk
+        self._always_sync = node.config.durability == "each"  # every response waits for a sync
 
     async def apply(self, data: bytes, context: Any) -> tuple[pb.ApplyResponse, bool]:
-        """Carry a request out; the response, and whether it may be given only once all so far is on the disk."""
+        """Apply a request. Return the response, and whether it must wait for `durable` before it is sent."""
         if len(data) <= self._workers.inline_bytes:
             request, operations = self._read(data)
-            done = None
+            outcome = None
         else:
-            request, operations, done = await self._workers.run(self._at_once, data)
-        if done is None:
+            request, operations, outcome = await self._workers.run(self._decode_and_apply, data)
+        if outcome is None:
             if request.after:
-                await self._tokens.held(request.after, context)
-            call = self._workers.run if is_heavy(operations) else self._workers.small
-            done = await call(self._carry_out, request, operations)
+                await self._tokens.wait_for(request.after, context)
+            call = self._workers.run if is_heavy(operations) else self._workers.run_short
+            outcome = await call(self._apply, request, operations)
         self._calls.operations += len(operations)
-        token, repeated, result = done
+        token, repeated, result = outcome
         response = pb.ApplyResponse(token=token, repeated=repeated)
         if result is not None:
             response.result.CopyFrom(make_value(result))
-        return response, request.sync or self._each or any(verb.durable for verb, _, _ in operations)
+        return response, request.sync or self._always_sync or any(verb.durable for verb, _, _ in operations)
 
     async def durable(self) -> None:
-        """Return once everything that was carried out is on the disk.  Raises NotDurable, Closed."""
+        """Wait until all applied writes are on disk. Raises NotDurable or Closed."""
         try:
             await self._workers.durable()
-        except JournalFailed as error:  # which as it is would say that the write was refused
+        except JournalFailed as error:  # JournalFailed would imply that the write was rejected
             raise NotDurable(error.message) from error
 
     def _read(self, data: bytes) -> tuple[pb.ApplyRequest, list[Operation]]:
@@ -64,13 +64,13 @@ class Applying:
         request = self._calls.read(pb.ApplyRequest, data)
         return request, self._operations.of(request.operations)
 
-    def _at_once(self, data: bytes) -> tuple[pb.ApplyRequest, list[Operation], Done | None]:
-        """Read a large request, and carry it out on the same thread unless it must wait."""
+    def _decode_and_apply(self, data: bytes) -> tuple[pb.ApplyRequest, list[Operation], Outcome | None]:
+        """Decode a large request and apply it on the same thread, unless it must wait for a token."""
         request, operations = self._read(data)
-        return request, operations, None if request.after else self._carry_out(request, operations)
+        return request, operations, None if request.after else self._apply(request, operations)
 
-    def _carry_out(self, request: pb.ApplyRequest, operations: list[Operation]) -> Done:
-        """Raises Absent for an `orset.remove` of what is not there, and what a batch of the Python API raises."""
+    def _apply(self, request: pb.ApplyRequest, operations: list[Operation]) -> Outcome:
+        """Apply a batch. Raises Absent for `orset.remove` of a missing element, and the errors of `Node.batch`."""
         if request.request_id:
             check_request_id(request.request_id)
         local, bucket = self._node.local, request.bucket or DEFAULT_BUCKET
@@ -82,5 +82,5 @@ class Applying:
 
 
 def is_heavy(operations: list[Operation]) -> bool:
-    """Whether a few bytes of request may change any number of rows, or wait for the disk."""
+    """Return whether a small request could still change many rows or wait for the disk."""
     return any(verb.durable or (verb.bulk and verb.takes != txn.ELEMENTS) for verb, _, _ in operations)

@@ -1,7 +1,7 @@
-"""Consume and Consumers: the feed's durable cursors for remote programs.
+"""Consume and Consumers: durable change-feed cursors for remote programs.
 
-A request carries the caller's position, so it can be repeated, and sent to any member.  The server keeps the last
-reader of each consumer only to save work.  A commit is an ordinary operation of Apply, and so can be part of a batch.
+A request carries the caller's position, so it can be repeated or sent to any member. The server caches each consumer's
+last reader only as an optimization. A commit is an ordinary Apply operation, so it can be part of a batch.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ if TYPE_CHECKING:
     from crdtsync.service.interceptor import Calls
     from crdtsync.service.workers import Workers
 
-CHANGE_BYTES = 512  # room that a change gets in a response for its names
+CHANGE_BYTES = 512  # bytes of a response budgeted for the names in one change
 
 
 class FeedOperations(Operations):
-    """Also reads the verbs of cursors, the only system rows that callers may write."""
+    """Also decodes cursor operations. Cursors are the only system rows that callers may write."""
 
     def _untyped(self, message: pb.Operation) -> Operation:
         verb = next((verb for verb in cursor.VERBS if verb.name == message.verb), None)
@@ -46,16 +46,16 @@ class FeedOperations(Operations):
 
 
 class Consumers:
-    """The consumer calls of one server.  Its methods run on the event loop."""
+    """The consumer calls of one server. Its methods run on the event loop."""
 
     def __init__(self, node: Node, config: ServeConfig, calls: Calls, workers: Workers) -> None:
         self._node, self._config, self._calls, self._workers = node, config, calls, workers
-        self._readers: dict[ConsumerOptions, tuple[int, FeedReader]] = {}  # idle ones with their ids, the oldest first
+        self._readers: dict[ConsumerOptions, tuple[int, FeedReader]] = {}  # idle readers with their ids, oldest first
         self._ids = itertools.count(1)
         self._running = 0
 
     async def consume(self, request: pb.ConsumeRequest) -> bytes:
-        """The next batch, after waiting up to `wait_ms` for one; without a cursor, the committed position."""
+        """Return the next batch, waiting up to `wait_ms`. Without a cursor, return the committed position."""
         if self._running >= self._config.watchers_max:
             raise ServerBusy(f"{self._running:,} consumers are being served already.")
         self._running += 1
@@ -78,7 +78,7 @@ class Consumers:
         ).checked()  # fmt: skip
         most = self._config.message_bytes_max // (8 * CHANGE_BYTES)
         options = options._replace(batch_size=min(options.batch_size, most))
-        position, delivered = await self._workers.sized(request.ByteSize(), _cursors_of, request)
+        position, delivered = await self._workers.run_by_size(request.ByteSize(), _cursors_of, request)
         number, reader = self._readers.pop(options, (0, None))
         if reader is not None and number == request.reader and reader.position == position:
             return reader
@@ -95,7 +95,7 @@ class Consumers:
         finally:
             calls.on_stop.discard(wake.set)
         if batch is None and calls.stopping:
-            raise Unavailable("The server is stopping.", hint="Go on at another node, with the same cursor.")
+            raise Unavailable("The server is stopping.", hint="Resume at another node with the same cursor.")
         return batch
 
     def _encode(self, reader: FeedReader, number: int, batch: ChangeBatch | None, packed: bool) -> bytes:
@@ -105,18 +105,18 @@ class Consumers:
             response.snapshot_start, response.snapshot_end = batch.snapshot_start, batch.snapshot_end
             for change in batch:
                 encode_change(response.changes.add(), change, PACKED if packed else PLAIN, self._config)
-        return self._calls.fitting(response)
+        return self._calls.serialize(response)
 
     async def list(self, request: pb.ConsumersRequest) -> bytes:
-        """The consumers of one bucket or of all, or one of them."""
+        """List the consumers of one bucket or of all buckets, optionally filtered by name."""
         self._node.local.check()
         bucket = self._node.bucket(request.bucket).name if request.bucket else None
         found = await self._workers.run(list_consumers, self._node.local, bucket, request.name or None)
-        return self._calls.fitting(pb.ConsumersResponse(consumers=[pb.Consumer(**info._asdict()) for info in found]))
+        return self._calls.serialize(pb.ConsumersResponse(consumers=[pb.Consumer(**info._asdict()) for info in found]))
 
 
 def _cursors_of(request: pb.ConsumeRequest) -> list[Cursor | None]:
     try:
         return [cursor.cursor_of(values.decode(each)) if each else None for each in (request.cursor, request.delivered)]
     except (TypeError, ValueError):
-        raise InvalidToken("A cursor is cut off or altered.", hint="Pass on a response's cursor unchanged.") from None
+        raise InvalidToken("A cursor is cut off or altered.", hint="Pass a response's cursor unchanged.") from None

@@ -1,4 +1,4 @@
-"""The Data service: what programs say to a node."""
+"""The Data service: reads, writes and changes for programs."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Any
 from crdtsync import __version__ as VERSION
 from crdtsync.errors import BadRequest, Unavailable
 from crdtsync.handles.batches import DEFAULT_BUCKET
-from crdtsync.service.apply import Applying
-from crdtsync.service.apply_stream import Stream
+from crdtsync.service.apply import Applier
+from crdtsync.service.apply_stream import ApplyStream
 from crdtsync.service.consumers import Consumers, FeedOperations
 from crdtsync.service.interceptor import Calls, write
 from crdtsync.service.places import Places
-from crdtsync.service.read import QUICK_QUERIES, Large, Reading
+from crdtsync.service.read import QUICK_QUERIES, QueryRunner, TooManyRows
 from crdtsync.service.scan import Scan
 from crdtsync.service.tokens import Tokens
 from crdtsync.service.watch import Watches
@@ -25,28 +25,28 @@ if TYPE_CHECKING:
 
 
 class Data:
-    """The methods of the Data service; each takes a request as bytes and gives, or writes, responses as bytes."""
+    """The handlers of the Data service. Requests and responses are bytes."""
 
     def __init__(self, node: Node, config: ServeConfig, calls: Calls, workers: Workers) -> None:
         self._node, self._config, self._calls, self._workers = node, config, calls, workers
         places = Places(node.config.cluster)
         operations = FeedOperations(node.config.cluster, places)
         self._tokens = Tokens(node, config, calls, workers)
-        self._applying = Applying(node, calls, workers, operations, self._tokens)
-        self._reading = Reading(config, places, operations)
+        self._applier = Applier(node, calls, workers, operations, self._tokens)
+        self._queries = QueryRunner(config, places, operations)
         self._watches = Watches(node, config, calls, workers)
         self._consumers = Consumers(node, config, calls, workers)
 
     def handlers(self) -> dict[str, Any]:
-        """{method name: handler}."""
+        """Return {method name: handler}."""
         calls = self._calls
         return {
             "Describe": calls.unary("Data.Describe", self.describe),
             "Apply": calls.unary("Data.Apply", self.apply),
-            "ApplyStream": calls.stream("Data.ApplyStream", self.apply_stream),
+            "ApplyStream": calls.bidi_stream("Data.ApplyStream", self.apply_stream),
             "Read": calls.unary("Data.Read", self.read),
-            "Scan": calls.answers("Data.Scan", self.scan),
-            "Watch": calls.answers("Data.Watch", self.watch),
+            "Scan": calls.server_stream("Data.Scan", self.scan),
+            "Watch": calls.server_stream("Data.Watch", self.watch),
             "Consume": calls.unary("Data.Consume", self.consume),
             "Consumers": calls.unary("Data.Consumers", self.consumers),
             "WaitFor": calls.unary("Data.WaitFor", self.wait_for),
@@ -55,13 +55,13 @@ class Data:
 
     @property
     def watching(self) -> int:
-        """Watches that are running."""
+        """The number of running watches."""
         return self._watches.running
 
-    # -- who serves
+    # -- identity
 
     async def describe(self, data: bytes, context: Any) -> bytes:
-        """Who serves, and the bounds that calls must keep."""
+        """Return the node's identity, state, limits and buckets."""
         self._calls.read(pb.DescribeRequest, data)
         node, cluster = self._node, self._node.config.cluster
         return pb.DescribeResponse(
@@ -82,80 +82,82 @@ class Data:
     # -- writing
 
     async def apply(self, data: bytes, context: Any) -> bytes:
-        """One batch."""
-        response, waits = await self._applying.apply(data, context)
+        """Apply one batch."""
+        response, waits = await self._applier.apply(data, context)
         if waits:
-            await self._applying.durable()
+            await self._applier.durable()
         return response.SerializeToString()
 
     async def apply_stream(self, context: Any) -> None:
-        """Many batches."""
+        """Apply a stream of batches."""
         self._calls.admit_lane(context)
-        await Stream(self._config, self._applying, self._calls, self._workers, context).run()
+        await ApplyStream(self._config, self._applier, self._calls, self._workers, context).run()
 
     # -- reading
 
     async def read(self, data: bytes, context: Any) -> bytes:
-        """Single objects, each of one state."""
-        request = await self._workers.sized(len(data), self._calls.read, pb.ReadRequest, data)
+        """Answer queries about single objects. Each result is a consistent read."""
+        request = await self._workers.run_by_size(len(data), self._calls.read, pb.ReadRequest, data)
         if request.after:
-            await self._tokens.held(request.after, context)
+            await self._tokens.wait_for(request.after, context)
         bucket = self._node.bucket(request.bucket or DEFAULT_BUCKET)
-        answer = self._reading.answer
+        answer = self._queries.answer
         try:
-            small = self._workers.small if len(request.queries) <= QUICK_QUERIES else self._workers.run
-            response = await small(answer, bucket, request, True)
-        except Large:
+            run = self._workers.run_short if len(request.queries) <= QUICK_QUERIES else self._workers.run
+            response = await run(answer, bucket, request, True)
+        except TooManyRows:
             response = await self._workers.run(answer, bucket, request, False)
-        return self._calls.fitting(response)
+        return self._calls.serialize(response)
 
     async def scan(self, data: bytes, context: Any) -> None:
-        """Keys or objects in order, in pages."""
-        request = await self._workers.sized(len(data), self._calls.read, pb.ScanRequest, data)
+        """Stream keys or objects in order, page by page."""
+        request = await self._workers.run_by_size(len(data), self._calls.read, pb.ScanRequest, data)
         if request.after:
-            await self._tokens.held(request.after, context)
+            await self._tokens.wait_for(request.after, context)
         listing = Scan(self._node.bucket(request.bucket or DEFAULT_BUCKET), request, self._config)
         while not listing.ended:
             if self._calls.stopping:
-                raise Unavailable("The server is stopping.", hint="Go on at another node, from the last cursor.")
+                raise Unavailable("The server is stopping.", hint="Resume at another node from the last cursor.")
             page = await self._workers.run(listing.page)
             await write(context, page.SerializeToString(), self._config.stall_max)
 
     async def watch(self, data: bytes, context: Any) -> None:
-        """Changes, as they come."""
-        await self._watches.run(await self._workers.sized(len(data), self._calls.read, pb.WatchRequest, data), context)
+        """Stream changes."""
+        await self._watches.run(
+            await self._workers.run_by_size(len(data), self._calls.read, pb.WatchRequest, data), context
+        )
 
     async def consume(self, data: bytes, context: Any) -> bytes:
-        """The next batch of a consumer."""
-        request = await self._workers.sized(len(data), self._calls.read, pb.ConsumeRequest, data)
+        """Return the next batch of a consumer."""
+        request = await self._workers.run_by_size(len(data), self._calls.read, pb.ConsumeRequest, data)
         return await self._consumers.consume(request)
 
     async def consumers(self, data: bytes, context: Any) -> bytes:
-        """Consumers and their lag."""
-        request = await self._workers.sized(len(data), self._calls.read, pb.ConsumersRequest, data)
+        """List consumers and their lag."""
+        request = await self._workers.run_by_size(len(data), self._calls.read, pb.ConsumersRequest, data)
         return await self._consumers.list(request)
 
-    # -- where this node stands
+    # -- tokens
 
     async def wait_for(self, data: bytes, context: Any) -> bytes:
-        """Return once this node holds all that a token names."""
-        request = await self._workers.sized(len(data), self._calls.read, pb.WaitForRequest, data)
+        """Wait until this node has everything that a token covers."""
+        request = await self._workers.run_by_size(len(data), self._calls.read, pb.WaitForRequest, data)
         if not request.token:
             raise BadRequest("token is not set.")
-        await self._tokens.held(request.token, context, request.timeout_ms / 1000)
+        await self._tokens.wait_for(request.token, context, request.timeout_ms / 1000)
         return pb.WaitForResponse().SerializeToString()
 
     async def position(self, data: bytes, context: Any) -> bytes:
-        """Where this node stands: token, clocks, digest."""
+        """Return this node's token, version vectors and digests."""
         request = self._calls.read(pb.PositionRequest, data)
         self._node.local.check()
         if request.sync:
             await self._workers.durable()
-        return self._calls.fitting(await self._workers.run(self._position, list(request.buckets)))
+        return self._calls.serialize(await self._workers.run(self._position, list(request.buckets)))
 
     def _position(self, wanted: list[str]) -> pb.PositionResponse:
         store = self._node.local.store
-        with store.lock:  # all of one state
+        with store.lock:  # for a consistent snapshot
             names = sorted(set(wanted)) or sorted(store.buckets())
             response = pb.PositionResponse(token=self._node.sessions.token(names), digest=_digest(store.digest()))
             for name in names:

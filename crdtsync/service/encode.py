@@ -1,6 +1,6 @@
-"""Rows as Value messages: what `registry` makes as Python values, made for the wire without losing anything.
+"""Encodes an object's rows as a Value message: the lossless wire form of the values that `registry` computes.
 
-A set is a Value.set with every element told apart, where a Python set may take two of them for equal.
+A set becomes a Value.set that keeps every element, including those that Python considers equal.
 """
 
 from __future__ import annotations
@@ -19,16 +19,16 @@ from crdtsync.rows.packed import Row
 from crdtsync.service.values import from_payload, from_payload_packed, make_value
 from crdtsync.transport.pb import data_pb2 as pb
 
-Meaning = Callable[[Sequence[Row], int], pb.Value]
-DEPTH_MAX = bounds.INTEGER_MAX["cluster.depth_max"] + 2  # of the deepest value, inside the entries of a dump
+Encode = Callable[[Sequence[Row], int], pb.Value]
+DEPTH_MAX = bounds.INTEGER_MAX["cluster.depth_max"] + 2  # the deepest value, nested in the entries of a dump
 
 
-class Answers:
-    """How rows are told: stored values as Value messages of their kind, or packed."""
+class RowEncoder:
+    """Encodes stored values either as Value messages of their own kind or as `packed` bytes."""
 
     def __init__(self, packed: bool) -> None:
         self.stored: Callable[[bytes], pb.Value] = from_payload_packed if packed else from_payload
-        self._by_code: dict[bytes, Meaning] = {
+        self._by_code: dict[bytes, Encode] = {
             flag.CODE: lambda rows, skip: pb.Value(boolean=flag.value(rows, skip)),
             gcounter.CODE: lambda rows, skip: make_value(gcounter.value(rows, skip)),
             pncounter.CODE: lambda rows, skip: make_value(pncounter.value(rows, skip)),
@@ -40,12 +40,12 @@ class Answers:
         }
 
     def value(self, code: bytes, rows: Sequence[Row], skip: int) -> pb.Value:
-        """What the rows of one object mean; `skip` is the length of the object's prefix."""
-        meaning = self._by_code.get(code)
-        return self.of(TYPES[code].plain(rows, skip)) if meaning is None else meaning(rows, skip)
+        """Encode the value of one object. `skip` is the length of the prefix of its row keys."""
+        encode = self._by_code.get(code)
+        return self.of(TYPES[code].plain(rows, skip)) if encode is None else encode(rows, skip)
 
     def of(self, value: Any) -> pb.Value:
-        """A storable value: that of an extension type, or a view."""
+        """Encode a storable Python value, such as that of an extension type or a view."""
         return self.stored(values.encode(value, DEPTH_MAX, bounds.MESSAGE))
 
     def _set(self, rows: Sequence[Row], skip: int) -> pb.Value:
@@ -62,14 +62,14 @@ class Answers:
     def _map(self, rows: Sequence[Row], skip: int) -> pb.Value:
         fields: dict[str, pb.Value] = {}
         for field, below, start in map_type.by_field([row for row in rows if not row_dead(row[1])], skip):
-            told = dict(self.objects(below, start))
-            if map_type.NAME in told and told.get(lwwregister.NAME) == self.stored(record.EMPTY):
-                del told[lwwregister.NAME]  # as record.single
-            fields[field.decode()] = next(iter(told.values())) if len(told) == 1 else _dict(told)
+            by_type = dict(self.objects(below, start))
+            if map_type.NAME in by_type and by_type.get(lwwregister.NAME) == self.stored(record.EMPTY):
+                del by_type[lwwregister.NAME]  # as record.single
+            fields[field.decode()] = next(iter(by_type.values())) if len(by_type) == 1 else _dict(by_type)
         return _dict(fields)
 
     def objects(self, rows: Sequence[Row], start: int) -> Iterator[tuple[str, pb.Value]]:
-        """(type name, value) of the objects whose type byte stands at `start` in their row keys."""
+        """Yield (type name, value) of the objects whose type byte is at index `start` of their row keys."""
         for code, below in groupby(rows, lambda row: row[0][start : start + 1]):
             yield TYPES[code].name, self.value(code, list(below), start + 1)
 
@@ -78,4 +78,4 @@ def _dict(fields: dict[str, pb.Value]) -> pb.Value:
     return pb.Value(dict=pb.Fields(fields=fields))
 
 
-PLAIN, PACKED = Answers(packed=False), Answers(packed=True)
+PLAIN, PACKED = RowEncoder(packed=False), RowEncoder(packed=True)

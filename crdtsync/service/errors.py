@@ -1,7 +1,7 @@
-"""Errors across the wire: for every class a gRPC status, and a message that says the rest.
+"""Maps error classes to gRPC statuses.
 
-The status message is text for people.  The trailing metadata `crdtsync-error-bin` is a crdtsync.v1.Error: the name of
-the class, its hint, and whether anything was changed, so that a caller raises what the node raised.
+The status message is for people. The trailer `crdtsync-error-bin` holds a crdtsync.v1.Error with the class name, the
+hint and what was changed, so that a client can raise the same exception as the node.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from crdtsync.service.values import from_payload, make_value
 from crdtsync.transport.pb import data_pb2 as pb
 
 TRAILER = "crdtsync-error-bin"
-TEXT_MAX = 1024  # bytes of a text that crosses: callers take 8 KiB of trailers in all
+TEXT_MAX = 1024  # bytes per text field; clients accept 8 KiB of trailers in total
 DETAILS_MAX = 512  # characters of the status message, which HTTP/2 carries as ASCII
-EXTRA_MAX = 2048  # bytes of a token or an element that crosses with an error
+EXTRA_MAX = 2048  # bytes of a token or element attached to an error
 
 Code = grpc.StatusCode
-# A class that is not here has the status of the nearest of its bases that is.
+# A class that is not listed has the status of its nearest listed base.
 STATUS: dict[type[Exception], grpc.StatusCode] = {
     e.Misuse: Code.INVALID_ARGUMENT,
     e.FieldTypeError: Code.FAILED_PRECONDITION,
@@ -54,7 +54,7 @@ STATUS: dict[type[Exception], grpc.StatusCode] = {
 
 
 class Absent(Exception):
-    """An operation raised KeyError: the element, in canonical bytes, is not in the set."""
+    """An operation raised KeyError because `element` (canonical bytes) is not in the set."""
 
     def __init__(self, element: bytes) -> None:
         super().__init__()
@@ -62,14 +62,14 @@ class Absent(Exception):
 
 
 def status_of(error: BaseException) -> grpc.StatusCode:
-    """The gRPC status of an error; INTERNAL for one that is not of ours."""
+    """Return the gRPC status of an error, or INTERNAL for an unexpected exception."""
     if isinstance(error, Absent):
         return STATUS[KeyError]
     return next((STATUS[kind] for kind in type(error).__mro__ if kind in STATUS), Code.INTERNAL)
 
 
 def make_error(error: BaseException, token: str = "") -> pb.Error:
-    """The message of an error.  One that is not of ours says nothing about our insides."""
+    """Encode an error. An unexpected exception reveals no internal details."""
     if isinstance(error, Absent):
         message = pb.Error(name="KeyError", message="The element is not in the set.", changed=CrdtsyncError.changed)
         if len(error.element) <= EXTRA_MAX:
@@ -77,13 +77,13 @@ def make_error(error: BaseException, token: str = "") -> pb.Error:
         return message
     if not isinstance(error, CrdtsyncError):
         return pb.Error(
-            name="InternalError", message="A bug in crdtsync; its log has the rest.", hint=e.InternalError.hint
+            name="InternalError", message="A bug in crdtsync; see the node's log.", hint=e.InternalError.hint
         )
     message = pb.Error(
         name=type(error).__name__,
-        message=_cut(error.message),
-        hint=_cut(error.hint),
-        changed=_cut(error.changed),
+        message=_truncate(error.message),
+        hint=_truncate(error.hint),
+        changed=_truncate(error.changed),
         token=token if len(token) <= EXTRA_MAX else "",
     )
     if isinstance(error, e.Insufficient):
@@ -94,10 +94,10 @@ def make_error(error: BaseException, token: str = "") -> pb.Error:
 
 
 def details(message: pb.Error) -> str:
-    """The status message: what a person reads who sees nothing else."""
+    """Return the status message, for clients that do not read the trailer."""
     text = f"{message.message} {message.hint}".strip()
     return text.encode("ascii", "backslashreplace").decode()[:DETAILS_MAX]
 
 
-def _cut(text: str) -> str:
+def _truncate(text: str) -> str:
     return text.encode("utf-8", "backslashreplace")[:TEXT_MAX].decode("utf-8", "ignore")

@@ -1,4 +1,4 @@
-"""What every listener offers besides: health (grpc.health.v1) and reflection (grpc.reflection.v1 and v1alpha)."""
+"""The standard services of every listener: health (grpc.health.v1) and reflection (v1 and v1alpha)."""
 
 from __future__ import annotations
 
@@ -30,25 +30,25 @@ REFLECTIONS = (V1, V1ALPHA)
 
 
 class Health:
-    """The health of one server: all of it serves, or nothing does."""
+    """The health status of one listener, which is the same for all of its services."""
 
     def __init__(self, services: Iterable[str]) -> None:
         self._names = ["", *services]
         self._servicer: health_aio.HealthServicer = health.aio.HealthServicer()
 
     def offer(self, server: Any) -> None:
-        """Add it to a gRPC server."""
+        """Register the health service with a gRPC server."""
         health_pb2_grpc.add_HealthServicer_to_server(self._servicer, server)
 
     async def set(self, serving: bool) -> None:
-        """Tell it to who asks, and to who watches."""
+        """Set the status for Check calls and notify Watch calls."""
         states = health_pb2.HealthCheckResponse
         for name in self._names:
             await self._servicer.set(name, states.SERVING if serving else states.NOT_SERVING)
 
 
 def offer_reflection(server: Any, services: Iterable[str]) -> None:
-    """Let callers ask a gRPC server for its services and their messages.  v1 has the messages of v1alpha."""
+    """Register reflection with a gRPC server. v1 has the same messages as v1alpha."""
     offered = [*services, health.SERVICE_NAME, *REFLECTIONS]
     servicer = reflection.aio.ReflectionServicer(offered, _described(offered))
     handler = grpc.stream_stream_rpc_method_handler(
@@ -63,7 +63,7 @@ def offer_reflection(server: Any, services: Iterable[str]) -> None:
 
 
 def _described(services: Iterable[str]) -> DescriptorPool:
-    """What these services look like, and nothing of the program around them."""
+    """Return a descriptor pool with only these services, so that the host program's descriptors are not exposed."""
     pool = descriptor_pool.DescriptorPool()
     for name in services:
         _describe(pool, descriptor_pool.Default().FindServiceByName(V1ALPHA if name == V1 else name).file, name == V1)
@@ -71,7 +71,7 @@ def _described(services: Iterable[str]) -> DescriptorPool:
 
 
 def _describe(pool: DescriptorPool, file: FileDescriptor, as_v1: bool) -> None:
-    """Add a file and what it imports; `as_v1` under the name of v1, which grpcio-reflection does not bring."""
+    """Add a file and its imports. `as_v1` renames v1alpha to v1, which grpcio-reflection does not ship."""
     for other in file.dependencies:
         _describe(pool, other, as_v1)
     described = FileDescriptorProto()

@@ -1,4 +1,4 @@
-"""What every call goes through: bounds, counters, and errors turned into statuses."""
+"""The wrapper around every call: admission control, counters, and the mapping of errors to statuses."""
 
 from __future__ import annotations
 
@@ -35,11 +35,11 @@ T = TypeVar("T")
 Unary = Callable[[bytes, Any], Awaitable[bytes]]
 Stream = Callable[[Any], Awaitable[None]]
 ServerStream = Callable[[bytes, Any], Awaitable[None]]
-LANE = "crdtsync-lane"  # metadata of a stream that carries single writes, which may as well be calls of their own
+LANE = "crdtsync-lane"  # metadata key of a client's sticky stream, for which unary calls are a fallback
 
 
-class Tally:
-    """One method: its figures, and whom it is open to where callers show certificates."""
+class MethodStats:
+    """The counters of one method, and the certificate roles that may call it."""
 
     __slots__ = ("calls", "errors", "name", "roles", "running")
 
@@ -49,38 +49,41 @@ class Tally:
 
 
 class Calls:
-    """The calls of one server.  Its methods run on the event loop."""
+    """Wraps and tracks the calls of one server. Its methods run on the event loop."""
 
     def __init__(self, local: Local, config: ServeConfig, verified: bool) -> None:
-        """`verified`: callers over TCP show a certificate, which must say who they are."""
+        """With `verified`, TCP callers present a certificate, and its role is checked."""
         self._local, self._config, self._verified = local, config, verified
         self.running = 0
-        self._bytes = 0  # of the requests that are being worked off, streams apart
-        self.operations = 0  # carried out
+        self._bytes = 0  # total size of the unary requests in progress
+        self.operations = 0  # applied so far
         self.stopping = False
         self.on_stop: set[Callable[[], None]] = set()
-        self._left: set[asyncio.Future[Any]] = set()  # work that goes on without its caller
-        self.tallies: dict[str, Tally] = {}
+        self._detached: set[asyncio.Future[Any]] = set()  # work that continues after its caller disconnected
+        self.stats_by_method: dict[str, MethodStats] = {}
 
     def stop(self) -> None:
-        """Take no more calls, and end what waits for changes."""
+        """Reject new calls and wake those that are waiting."""
         self.stopping = True
         for end in list(self.on_stop):
             end()
 
     async def drain(self, deadline: float) -> None:
-        """Wait for work that goes on without its caller, until `deadline` on the loop's clock at most."""
-        if self._left:
-            await asyncio.wait(self._left, timeout=max(0.0, deadline - asyncio.get_running_loop().time()))
-        if self._left:
-            log.warning("%d calls whose callers have left still run; they end with the node.", len(self._left))
+        """Wait for detached work, at most until `deadline` on the loop's clock."""
+        if self._detached:
+            await asyncio.wait(self._detached, timeout=max(0.0, deadline - asyncio.get_running_loop().time()))
+        if self._detached:
+            log.warning(
+                "%d calls are still running after their callers disconnected; they end with the node.",
+                len(self._detached),
+            )
 
-    def fitting(self, response: Any) -> bytes:
-        """A response as bytes.  Raises ValueTooLarge."""
+    def serialize(self, response: Any) -> bytes:
+        """Serialize a response. Raises ValueTooLarge if it exceeds `message_bytes_max`."""
         encoded: bytes = response.SerializeToString()
         if len(encoded) > self._config.message_bytes_max:
             raise ValueTooLarge(
-                f"The response takes {len(encoded):,} bytes; {self._config.message_bytes_max:,} are possible.",
+                f"The response takes {len(encoded):,} bytes; the limit is {self._config.message_bytes_max:,}.",
                 hint="Ask for less at a time, or raise message_bytes_max of the server.",
             )
         return encoded
@@ -88,45 +91,45 @@ class Calls:
     # -- handlers
 
     def unary(self, name: str, handler: Unary) -> Any:
-        """A handler of one request with one response, both as bytes."""
-        tally = self.tallies[name] = Tally(name)
+        """Wrap a unary handler."""
+        stats = self.stats_by_method[name] = MethodStats(name)
 
         async def call(request: bytes, context: Any) -> bytes:
-            self._begin(tally)
+            self._begin(stats)
             self._bytes += len(request)
             try:
-                self._admit(tally, context)
+                self._admit(stats, context)
                 return await handler(request, context)
             except Exception as error:
-                await self._refuse(tally, context, error)
+                await self._refuse(stats, context, error)
                 raise
             finally:
                 self._bytes -= len(request)
-                self._end(tally)
+                self._end(stats)
 
         return grpc.unary_unary_rpc_method_handler(call)
 
-    def answers(self, name: str, handler: ServerStream) -> Any:
-        """A handler of one request with a stream of responses, which it writes to its context."""
-        tally = self.tallies[name] = Tally(name)
+    def server_stream(self, name: str, handler: ServerStream) -> Any:
+        """Wrap a server-streaming handler, which writes its responses to the context."""
+        stats = self.stats_by_method[name] = MethodStats(name)
 
         async def call(request: bytes, context: Any) -> None:
-            await self._stream(tally, context, lambda: handler(request, context))
+            await self._stream(stats, context, lambda: handler(request, context))
 
         return grpc.unary_stream_rpc_method_handler(call)
 
-    def stream(self, name: str, handler: Stream) -> Any:
-        """A handler of a stream of requests, with a stream of responses."""
-        tally = self.tallies[name] = Tally(name)
+    def bidi_stream(self, name: str, handler: Stream) -> Any:
+        """Wrap a bidirectional streaming handler."""
+        stats = self.stats_by_method[name] = MethodStats(name)
 
         async def call(_: Any, context: Any) -> None:
-            await self._stream(tally, context, lambda: handler(context))
+            await self._stream(stats, context, lambda: handler(context))
 
         return grpc.stream_stream_rpc_method_handler(call)
 
-    def requests(self, name: str, handler: Callable[[Any], Awaitable[bytes]]) -> Any:
-        """A handler of a stream of requests, with one response."""
-        tally = self.tallies[name] = Tally(name)
+    def client_stream(self, name: str, handler: Callable[[Any], Awaitable[bytes]]) -> Any:
+        """Wrap a client-streaming handler."""
+        stats = self.stats_by_method[name] = MethodStats(name)
 
         async def call(_: Any, context: Any) -> bytes:
             response = b""
@@ -135,123 +138,122 @@ class Calls:
                 nonlocal response
                 response = await handler(context)
 
-            await self._stream(tally, context, run)
+            await self._stream(stats, context, run)
             return response
 
         return grpc.stream_unary_rpc_method_handler(call)
 
-    async def _stream(self, tally: Tally, context: Any, run: Callable[[], Awaitable[None]]) -> None:
-        self._begin(tally)
+    async def _stream(self, stats: MethodStats, context: Any, run: Callable[[], Awaitable[None]]) -> None:
+        self._begin(stats)
         try:
-            self._admit(tally, context)
+            self._admit(stats, context)
             await run()
         except Exception as error:
-            await self._refuse(tally, context, error)
+            await self._refuse(stats, context, error)
             raise
         finally:
-            self._end(tally)
+            self._end(stats)
 
-    async def outlast(self, name: str, work: Coroutine[Any, Any, T]) -> T:
-        """Work of a call of method `name` that goes on when the caller leaves: the call then runs until it is done."""
+    async def run_detached(self, name: str, work: Coroutine[Any, Any, T]) -> T:
+        """Run work that must continue if the caller of method `name` disconnects."""
         task = asyncio.get_running_loop().create_task(work)
         try:
             return await asyncio.shield(task)
         except asyncio.CancelledError:
-            log.info("%s: the caller has left; what it asked for goes on", name)
-            self._leave(self.tallies[name], task)
+            log.info("%s: the caller disconnected; the operation continues", name)
+            self._detach(self.stats_by_method[name], task)
             raise
 
-    def _leave(self, tally: Tally, task: asyncio.Task[Any]) -> None:
-        """Count work as a running call until its end, and tell its error to the log, as nobody else hears of it."""
+    def _detach(self, stats: MethodStats, task: asyncio.Task[Any]) -> None:
+        """Count detached work as a running call until it ends, and record its error, which no caller will see."""
 
         def ended(_: Any) -> None:
-            self._left.discard(task)
-            self._end(tally)
+            self._detached.discard(task)
+            self._end(stats)
             error = None if task.cancelled() else task.exception()
             if error is not None:
-                tally.errors += 1
-                self.noted(error)
+                stats.errors += 1
+                self.record_error(error)
 
-        tally.running += 1
+        stats.running += 1
         self.running += 1
-        self._left.add(task)
+        self._detached.add(task)
         task.add_done_callback(ended)
 
     def read(self, kind: type[M], data: bytes) -> M:
-        """A request of the Data service, decoded.  Raises BadRequest, and OtherInstance unless it is meant for us."""
+        """Parse a Data request. Raises BadRequest, or OtherInstance if it names another incarnation."""
         message = read(kind, data)
-        meant: int = message.instance  # type: ignore[attr-defined]  # every request of data.proto has it
+        meant: int = message.instance  # type: ignore[attr-defined]  # every Data request has it
         if meant and meant != self._local.store.instance:
-            raise OtherInstance(f"The call was meant for another node than {self._local.store.node}, or another start.")
+            raise OtherInstance(f"The call was meant for another node or an earlier run of {self._local.store.node}.")
         return message
 
-    # -- bounds and figures
+    # -- admission and counters
 
-    def _begin(self, tally: Tally) -> None:
-        tally.calls += 1
-        tally.running += 1
+    def _begin(self, stats: MethodStats) -> None:
+        stats.calls += 1
+        stats.running += 1
         self.running += 1
 
-    def _end(self, tally: Tally) -> None:
-        tally.running -= 1
+    def _end(self, stats: MethodStats) -> None:
+        stats.running -= 1
         self.running -= 1
 
-    def _admit(self, tally: Tally, context: Any) -> None:
+    def _admit(self, stats: MethodStats, context: Any) -> None:
         if self._verified and b"ssl" in context.auth_context().get("transport_security_type", ()):
             who = caller(context)
-            if who.role not in tally.roles:
-                raise RefusedRole(f"{tally.name} is for operators and nodes; the certificate is that of {who}.")
+            if who.role not in stats.roles:
+                raise RefusedRole(f"{stats.name} is for operators and nodes; the certificate is that of {who}.")
         if self.stopping:
             raise Unavailable("The server is stopping.")
         if self.running > self._config.calls_max:
             raise ServerBusy(f"{self._config.calls_max:,} calls are running already.")
         if self._bytes > self._config.work_bytes_max:
-            raise ServerBusy(f"Requests of {self._bytes:,} bytes are being worked off.", hint="Try again in a moment.")
+            raise ServerBusy(
+                f"Requests of {self._bytes:,} bytes are already in progress.", hint="Try again in a moment."
+            )
 
     def admit_lane(self, context: Any) -> None:
-        """Refuse a stream whose caller has another way when streams may come to take the place of all other calls.
-
-        Raises ServerBusy.
-        """
+        """Raise ServerBusy for a sticky stream above half of `calls_max`, so that they cannot starve other calls."""
         most = self._config.calls_max // 2
         if self.running > most and any(key == LANE for key, _ in context.invocation_metadata() or ()):
             raise ServerBusy(f"More than {most:,} calls are running.", hint="Make single calls.")
 
-    async def _refuse(self, tally: Tally, context: Any, error: Exception) -> None:
-        """End a call with the status of an error, counted and logged."""
-        if isinstance(error, CallerGone):  # as grpc ends such a call: anything else is a bug to it, with a traceback
+    async def _refuse(self, stats: MethodStats, context: Any, error: Exception) -> None:
+        """Count and log an error, and abort the call with its status."""
+        if isinstance(error, CallerGone):  # grpc logs a traceback for any other exception from such a call
             raise asyncio.CancelledError
-        tally.errors += 1
-        message = self.noted(error)
+        stats.errors += 1
+        message = self.record_error(error)
         trailer = ((TRAILER, message.SerializeToString()),)
         await context.abort(status_of(error), details(message), trailer)
 
-    def noted(self, error: BaseException, token: str = "") -> Any:
-        """The message of an error that ends a call or a batch; it is counted and logged here."""
+    def record_error(self, error: BaseException, token: str = "") -> Any:
+        """Count and log the error of a call or batch, and return its Error message."""
         if isinstance(error, CrdtsyncError):
             self._local.refused(error)
         elif isinstance(error, Absent):
             self._local.store.counters["key_error"] += 1
         else:
             self._local.store.counters["internal_error"] += 1
-            log.error("a bug in crdtsync, met by a call", exc_info=error)
+            log.error("a bug in crdtsync: a call raised an unexpected exception", exc_info=error)
         return make_error(error, token or getattr(error, "token", ""))
 
     def status(self) -> dict[str, Any]:
-        """Figures of every method that was called."""
-        methods = {name: tally for name, tally in sorted(self.tallies.items()) if tally.calls}
+        """Return the counters of every method that has been called."""
+        methods = {name: stats for name, stats in sorted(self.stats_by_method.items()) if stats.calls}
         return {
             "running": self.running,
             "operations": self.operations,
             "methods": {
-                name: {"calls": tally.calls, "errors": tally.errors, "running": tally.running}
-                for name, tally in methods.items()
+                name: {"calls": stats.calls, "errors": stats.errors, "running": stats.running}
+                for name, stats in methods.items()
             },
         }
 
 
 def read(kind: type[M], data: bytes) -> M:
-    """A request, decoded.  Raises BadRequest."""
+    """Parse a request. Raises BadRequest."""
     message = kind()
     try:
         message.ParseFromString(data)
@@ -261,22 +263,22 @@ def read(kind: type[M], data: bytes) -> M:
 
 
 class CallerGone(Exception):
-    """Whoever made the call is not there any more: nobody to tell, and nothing went wrong here."""
+    """The caller has disconnected. This is not a server error, and no status can be sent."""
 
 
 async def write(context: Any, response: bytes, stall_max: float) -> None:
-    """Hand a response to its reader, once there is room.  Raises WaitTimeout after `stall_max` seconds, CallerGone."""
+    """Send a response, waiting for flow control. Raises WaitTimeout after `stall_max` seconds, or CallerGone."""
     try:
         async with asyncio.timeout(stall_max):
             await context.write(response)
     except TimeoutError:
         raise WaitTimeout(f"The caller has not read for {stall_max:g} s.") from None
-    except Exception as error:  # grpc raises its internal errors here, a different set in every release
+    except Exception as error:  # grpc raises internal errors here, which differ between releases
         raise CallerGone from error
 
 
-async def read_on(context: Any) -> bytes | None:
-    """The next request of a stream, None at its end.  Raises CallerGone."""
+async def read_next(context: Any) -> bytes | None:
+    """Return the next request of a stream, or None at its end. Raises CallerGone."""
     try:
         request = await context.read()
     except Exception as error:
@@ -285,10 +287,10 @@ async def read_on(context: Any) -> bytes | None:
 
 
 async def confirm(context: Any) -> None:
-    """Tell the caller that all of its requests have come.  Raises CallerGone.
+    """Check that the caller is still connected after its last request. Raises CallerGone.
 
-    To a server a stream of requests ends the same way when its caller is done and when it is killed; only an answer
-    shows which.
+    To the server, the end of a request stream looks the same whether the caller finished or was killed. Only sending
+    something reveals which.
     """
     try:
         await context.send_initial_metadata(())

@@ -1,8 +1,7 @@
-"""Addresses of listeners: "host:port", or "unix:/path" for a socket that only this user may open.
+"""Binds listener addresses: "host:port", or "unix:/path" for a socket that only this user can open.
 
-A socket file comes into being in a directory of its own that nobody else may enter, gets mode 0600, and is then moved
-to its place, so that at no moment anybody else could connect.  A file that is there already is replaced only when it is
-a socket on which nobody answers.
+A socket file is created in a private directory, set to mode 0600 and then moved into place, so that no other user can
+ever connect. An existing file is replaced only if it is a socket that refuses connections.
 """
 
 from __future__ import annotations
@@ -22,16 +21,16 @@ from crdtsync.transport.addresses import bindable
 
 log = logging.getLogger("crdtsync.service")
 UNIX = "unix:"
-PATH_MAX = 107  # bytes of a socket's path, says Linux
-MAKING = ".crdt-"  # begins the directory in which a socket is made
-MAKING_BYTES = len(MAKING) + 8 + 2  # mkdtemp's name and "/s"
+PATH_MAX = 107  # Linux's limit on a socket path, in bytes
+TEMP_PREFIX = ".crdt-"  # prefix of the private directory in which a socket is created
+TEMP_PATH_BYTES = len(TEMP_PREFIX) + 8 + 2  # mkdtemp's name and "/s"
 
 
 def bind(server: Any, what: str, address: str, insecure: bool, credentials: Any = None) -> Listener:
-    """Have a gRPC server listen at an address; `what` names the setting.
+    """Bind a gRPC server to an address. `what` names the setting, for error messages.
 
-    `credentials` (gRPC's, of a server) are for TCP; what goes over a socket file does not leave the machine.  Without
-    them an address beyond loopback must be allowed by `insecure`.  Raises ListenFailed, ConfigError, InsecureAddress.
+    `credentials` (gRPC server credentials) apply only to TCP. Without them, a non-loopback address needs `insecure`.
+    Raises ListenFailed, ConfigError or InsecureAddress.
     """
     if is_socket(what, address):
         return _bind_unix(server, socket_path(what, address))
@@ -43,14 +42,14 @@ def bind(server: Any, what: str, address: str, insecure: bool, credentials: Any 
 
 
 class Listener:
-    """A bound address; for a socket file, also its end."""
+    """A bound address, and the socket file behind it if there is one."""
 
     def __init__(self, address: str, path: str = "") -> None:
         self.address, self._path = address, path
         self._inode = os.stat(path).st_ino if path else 0
 
     def remove(self) -> None:
-        """Remove the socket file, if it is still ours."""
+        """Remove the socket file, unless it has been replaced."""
         with contextlib.suppress(OSError):
             if self._path and os.stat(self._path).st_ino == self._inode:
                 os.unlink(self._path)
@@ -66,9 +65,9 @@ def _add_port(server: Any, target: str, address: str, credentials: Any = None) -
 
 
 def socket_path(what: str, address: str) -> str:
-    """The absolute path of "unix:PATH"; `what` names the setting.  Raises ConfigError when Linux takes none so long."""
+    """Return the absolute path of "unix:PATH". `what` names the setting. Raises ConfigError if it is too long."""
     path = os.path.abspath(address.removeprefix(UNIX))
-    longest = max(len(os.fsencode(path)), len(os.fsencode(os.path.dirname(path))) + 1 + MAKING_BYTES)
+    longest = max(len(os.fsencode(path)), len(os.fsencode(os.path.dirname(path))) + 1 + TEMP_PATH_BYTES)
     if longest > PATH_MAX:
         raise ConfigError(
             f"{what}: the path of a unix socket may have {PATH_MAX} bytes, {path!r} takes up to {longest}.",
@@ -81,21 +80,21 @@ def _bind_unix(server: Any, path: str) -> Listener:
     parent = os.path.dirname(path)
     _check_free(path)
     try:
-        making = tempfile.mkdtemp(prefix=MAKING, dir=parent)
+        private = tempfile.mkdtemp(prefix=TEMP_PREFIX, dir=parent)
     except OSError as error:
         raise ListenFailed(f"Nothing can listen at unix:{path}: {error.strerror}.") from error
     try:
-        fresh = os.path.join(making, "s")
+        fresh = os.path.join(private, "s")
         _add_port(server, UNIX + fresh, UNIX + path)
         os.chmod(fresh, 0o600)
         os.rename(fresh, path)
     finally:
-        shutil.rmtree(making, ignore_errors=True)
+        shutil.rmtree(private, ignore_errors=True)
     return Listener(UNIX + path, path)
 
 
 def _check_free(path: str) -> None:
-    """Raise ListenFailed when something is there that must stay."""
+    """Raise ListenFailed unless the path is free or a stale socket."""
     try:
         kind = os.lstat(path).st_mode
     except FileNotFoundError:
@@ -103,12 +102,12 @@ def _check_free(path: str) -> None:
     except OSError as error:
         raise ListenFailed(f"Nothing can listen at unix:{path}: {error.strerror}.") from error
     if not stat.S_ISSOCK(kind):
-        raise ListenFailed(f"Nothing can listen at unix:{path}: a file that is no socket is there.")
+        raise ListenFailed(f"Nothing can listen at unix:{path}: the path exists and is not a socket.")
     with socket.socket(socket.AF_UNIX) as probe:
         try:
             probe.connect(path)
         except ConnectionRefusedError:
-            return  # left behind by a process that is gone
+            return  # left behind by a process that has exited
         except OSError as error:
             raise ListenFailed(f"Nothing can listen at unix:{path}: {error.strerror}.") from error
-    raise ListenFailed(f"Nothing can listen at unix:{path}: somebody does already.")
+    raise ListenFailed(f"Nothing can listen at unix:{path}: the socket is already in use.")

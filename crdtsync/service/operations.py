@@ -1,4 +1,4 @@
-"""Operation messages turned into what a batch carries out, with the checks that handles make at the call."""
+"""Decodes Operation messages into the operations of a batch, with the same validation as handles."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ from crdtsync.service.places import KEPT_BYTES_MAX, KEPT_MAX, Places
 from crdtsync.service.values import Limits, at, read_value
 from crdtsync.transport.pb import data_pb2 as pb
 
-NONE = object()  # the operation changes nothing: a step of 0, an update with no elements
+NONE = object()  # marks a no-op: an increment of 0, or an update without elements
 Reader = Callable[[pb.Operation], Any]
-# What the kernels read themselves of what a verb takes.
+# The kinds of argument that the kernel decodes by itself.
 TAKES = {
     txn.NOTHING: TAKES_NOTHING, txn.GROWTH: TAKES_GROWTH, txn.STEP: TAKES_STEP, txn.ELEMENT: TAKES_VALUE,
     txn.VALUE: TAKES_VALUE,
@@ -30,14 +30,15 @@ TAKES = {
 
 
 class Operations:
-    """The reader of one node's batches."""
+    """Decodes the operations of one node's Apply requests."""
 
     def __init__(self, cluster: ClusterSettings, places: Places) -> None:
         self._places, self._most = places, cluster.batch_bytes_max // OPERATION_BYTES
         self._key_max = cluster.key_bytes_max
-        self._heads: dict[bytes, tuple[Verb, Place, int]] = {}  # by the bytes of place and verb
+        self._heads: dict[bytes, tuple[Verb, Place, int]] = {}  # keyed by the encoded place and verb
         self._limits = Limits(cluster.depth_max, cluster.value_bytes_max)
-        self._text_max = cluster.value_bytes_max // 4 - 2  # characters: four bytes each at most, and a head
+        # characters that always fit: up to four bytes each, plus a header
+        self._text_max = cluster.value_bytes_max // 4 - 2
         self._readers: dict[str, Reader] = {
             txn.NOTHING: _nothing,
             txn.GROWTH: _growth,
@@ -48,17 +49,15 @@ class Operations:
             txn.ARGUMENTS: self._arguments,
             txn.FIELD: self._field,
         }
-        # verb name -> (the verb, type byte that its place must have, reader of its argument)
+        # verb name -> (verb, required type byte of its place, decoder of its argument)
         self._verbs: dict[str, tuple[Verb, bytes, Reader]] = {
-            verb.name: (verb, info.code, self._readers[verb.takes])
-            for info in BY_NAME.values()
-            for verb in info.verbs
+            verb.name: (verb, info.code, self._readers[verb.takes]) for info in BY_NAME.values() for verb in info.verbs
         }
 
     def read(self, data: bytes) -> tuple[bytes, list[Operation]] | None:
-        """(the other fields, the operations) of an ApplyRequest that is written plainly, and has nothing to be refused.
+        """Decode an ApplyRequest on the fast path. Return (its other fields as bytes, its operations).
 
-        None: `of` knows, or says what is wrong.
+        Return None if the request is invalid or unusually encoded; `of` then decodes it or raises the error.
         """
         try:
             return operations_read(data, self._heads, self._other, self._most, self._limits.bytes_max)
@@ -66,7 +65,7 @@ class Operations:
             return None
 
     def _other(self, data: bytes, head: bytes | None) -> Operation | None:
-        """One operation whose head is not known, or whose argument is not a simple one."""
+        """Decode one operation for the kernel, when its head is not cached or its argument is not simple."""
         found = self._operation(pb.Operation.FromString(data))
         if found[2] is NONE:
             return None
@@ -78,10 +77,10 @@ class Operations:
         return found
 
     def of(self, messages: Any) -> list[Operation]:
-        """The operations of a request.
+        """Decode the operations of a parsed request.
 
-        Raises BadRequest, InvalidKey, InvalidValue, ValueTooLarge, NegativeStep, CounterOverflow, BatchTooLarge, with
-        the place in the request.
+        Raises BadRequest, InvalidKey, InvalidValue, ValueTooLarge, NegativeStep, CounterOverflow or BatchTooLarge. The
+        message gives the position in the request.
         """
         if len(messages) > self._most:
             raise BatchTooLarge.fitting(
@@ -109,7 +108,7 @@ class Operations:
         return verb, place, argument_of(message)
 
     def _untyped(self, message: pb.Operation) -> Operation:
-        """A verb that every place takes, also one without a type: all that a key or field holds."""
+        """Decode an operation that accepts a place of any type, or without one (everything in a key or field)."""
         verb = UNTYPED.get(message.verb)
         if verb is None:
             raise BadRequest(f"There is no verb {message.verb[:64]!r}.", hint=f"Verbs are {', '.join(VERBS)}.")
@@ -117,12 +116,12 @@ class Operations:
         return verb, place, self._readers[verb.takes](message)
 
     def element(self, message: pb.Value, where: str) -> bytes:
-        """Canonical bytes of an element that is asked for.  Raises InvalidValue, ValueTooLarge."""
+        """Return the canonical bytes of a queried element. Raises InvalidValue or ValueTooLarge."""
         return self._limits.element(message, where)
 
     def _element(self, message: pb.Operation) -> bytes:
         text = message.argument.text
-        if 0 < len(text) <= self._text_max:  # set, and sure to be within bounds
+        if 0 < len(text) <= self._text_max:  # set, and certainly within the size limit
             return values.pack_text(text)
         return self._limits.element(message.argument, "argument")
 
@@ -153,7 +152,7 @@ class Operations:
             raise at("argument", error) from None
 
 
-# What is not set reads as a message without a kind, which no reader takes for a value.
+# An unset argument reads as a Value without a kind, which every decoder rejects.
 
 
 def _growth(message: pb.Operation) -> Any:

@@ -1,4 +1,4 @@
-"""Places of requests: where one object lives, checked as handles check it, and kept for the next request."""
+"""Decodes Place messages with the same validation as handles, and caches the results."""
 
 from __future__ import annotations
 
@@ -9,34 +9,34 @@ from crdtsync.rows import keys
 from crdtsync.rows.keys import MAP, Place
 from crdtsync.transport.pb import data_pb2 as pb
 
-KEPT_MAX = 16_384  # places remembered; then all are forgotten
-KEPT_BYTES_MAX = 512  # of a place that is remembered: 8 MiB in all
+KEPT_MAX = 16_384  # cached places; a full cache is cleared
+KEPT_BYTES_MAX = 512  # size of the largest cached place, for 8 MiB in total
 
 
 class Places:
-    """Places of one node.  A place remembers a row key of its own (Place.cell), so nodes do not share them."""
+    """The place cache of one node. A place caches a node's own row key (Place.cell), so nodes cannot share it."""
 
     def __init__(self, cluster: ClusterSettings) -> None:
         self._depth_max, self._key_max = cluster.depth_max, cluster.key_bytes_max
-        self._kept: dict[bytes, Place] = {}  # by the message's bytes: one lookup, where its parts would be three
+        self._cache: dict[bytes, Place] = {}  # keyed by the serialized message: one lookup instead of three
 
     def of(self, message: pb.Place) -> Place:
-        """The object's place.  Raises InvalidKey, BadRequest, InvalidValue for an unknown type."""
-        return self._kept.get(message.SerializeToString()) or self._keep(message)
+        """Decode a typed place. Raises InvalidKey, BadRequest, or InvalidValue for an unknown type."""
+        return self._cache.get(message.SerializeToString()) or self._decode(message)
 
-    def _keep(self, message: pb.Place) -> Place:
+    def _decode(self, message: pb.Place) -> Place:
         if message.path:
             place = self.inner(message, message.type)
         else:
             place = keys.top(message.key, code_of(message.type), self._key_max)
         if message.ByteSize() <= KEPT_BYTES_MAX:
-            if len(self._kept) >= KEPT_MAX:
-                self._kept.clear()
-            self._kept[message.SerializeToString()] = place
+            if len(self._cache) >= KEPT_MAX:
+                self._cache.clear()
+            self._cache[message.SerializeToString()] = place
         return place
 
     def inner(self, message: pb.Place, kind: str) -> Place:
-        """A place inside a map."""
+        """Decode a place inside a map."""
         place = keys.top(message.key, MAP, self._key_max)
         *around, last = message.path
         for field in around:
@@ -44,7 +44,7 @@ class Places:
         return place.inside(last, code_of(kind), self._depth_max, self._key_max)
 
     def every(self, message: pb.Place) -> Place:
-        """The place of all types: everything under a key, or in a field."""
+        """Decode an untyped place: everything under a key or in a field."""
         if not message.path:
             return Place(message.key, (), b"", keys.check_name(message.key, "A key", self._key_max) + b"\0", ())
         inner = self.inner(message, "map")
@@ -52,7 +52,7 @@ class Places:
 
 
 def code_of(kind: str) -> bytes:
-    """The type byte of a type's name.  Raises BadRequest, InvalidValue."""
+    """Return the type byte for a type name. Raises BadRequest or InvalidValue."""
     info = BY_NAME.get(kind)
     if info is not None:
         return info.code

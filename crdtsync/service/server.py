@@ -1,4 +1,4 @@
-"""Listeners of one node, their life and their end."""
+"""`serve` and `Server`: start and stop the gRPC listeners of a node."""
 
 from __future__ import annotations
 
@@ -32,22 +32,24 @@ if TYPE_CHECKING:
     from crdtsync.node.node import Node
 
 log = logging.getLogger("crdtsync.service")
-aio: Any = grpc.aio  # its published stubs describe another API
+aio: Any = grpc.aio  # the published stubs describe a different API
 PACKAGE = "crdtsync.v1"
 DATA, ADMIN = f"{PACKAGE}.Data", f"{PACKAGE}.Admin"
-LOOP_TIMEOUT = 30.0  # s that opening ports may take; stopping takes `grace` besides
-RPCS_BEYOND = 64  # calls that gRPC lets through beyond calls_max, to be refused by name; then it refuses itself
+LOOP_TIMEOUT = 30.0  # seconds allowed for opening ports, and for stopping on top of `grace`
+RPCS_BEYOND = 64  # calls that gRPC admits beyond calls_max, so that they get ServerBusy; it rejects the rest itself
 
 _running: weakref.WeakSet[Server] = weakref.WeakSet()
 
 
 def serve(node: Node, *, on_stop: Callable[[], None] | None = None, **settings: Unpack[ServeSettings]) -> Server:
-    """Serve a node to programs in any language, over gRPC; docs/reference/grpc.md has the calls.
+    """Serve a node over gRPC. docs/reference/grpc.md describes the calls.
 
-    `settings` are the fields of crdtsync.ServeConfig: `serve` is the address of the Data service, "127.0.0.1:0" unless
-    given; `admin` that of a listener with the Admin service, too, "unix:/path" or "host:port"; none unless given.
-    `on_stop` is called, on a thread of its own, when an operator asks the process to end; without it they cannot.
-    The server ends with the node, or by `stop`.  Raises ConfigError, InsecureAddress, ListenFailed, Closed, Forked.
+    `settings` are the fields of crdtsync.ServeConfig. `serve` is the address of the Data service (default
+    "127.0.0.1:0"). `admin`, "unix:/path" or "host:port", adds a listener that also has the Admin service. `on_stop` is
+    called on a new thread when an operator calls Stop; without it, Stop is rejected.
+
+    The server runs until `stop` or until the node is closed. Raises ConfigError, InsecureAddress, ListenFailed, Closed
+    or Forked.
     """
     server = Server(node, make_serve_config(settings), on_stop)
     server.start()
@@ -55,7 +57,7 @@ def serve(node: Node, *, on_stop: Callable[[], None] | None = None, **settings: 
 
 
 class Server:
-    """A node being served; a context manager that stops it.  Any thread may call."""
+    """The gRPC server of a node. Thread-safe. As a context manager, it stops on exit."""
 
     def __init__(self, node: Node, config: ServeConfig, on_stop: Callable[[], None] | None = None) -> None:
         check_process()
@@ -68,13 +70,13 @@ class Server:
         self._listeners: list[Listener] = []
         self._servers: list[Any] = []
         self._health: list[Health] = []
-        self._lock, self._process = threading.RLock(), os.getpid()  # a signal's handler may stop what is being stopped
+        self._lock, self._process = threading.RLock(), os.getpid()  # reentrant: a signal handler may call `stop` again
         self._state = "new"  # new -> running -> stopped
 
-    # -- beginning
+    # -- starting
 
     def start(self) -> None:
-        """Listen and serve; called by `serve`."""
+        """Open the listeners. Called by `serve`."""
         _check_thread()
         with self._lock:
             if self._state != "new":
@@ -101,16 +103,16 @@ class Server:
             self.admin_address = await self._listen("admin", self.config.admin, offered)
 
     async def _listen(self, what: str, address: str, offered: dict[str, dict[str, Any]]) -> str:
-        """One gRPC server at one address; the address that it is bound to."""
+        """Start one gRPC server and return the address that it is bound to."""
         server = aio.server(
             options=server_options(self.config, what), maximum_concurrent_rpcs=self.config.calls_max + RPCS_BEYOND
         )
         health = Health(offered)
         health.offer(server)
         offer_reflection(server, offered)
-        server.add_generic_rpc_handlers((Handlers(self._node.local.store.counters, offered),))  # the last one asked
+        server.add_generic_rpc_handlers((Handlers(self._node.local.store.counters, offered),))  # consulted last
         await health.set(self._node.state == states.MEMBER)
-        # Each listener has credentials of its own: those that reload are good for one port.
+        # Each listener needs its own credentials, since reloading credentials work for only one port.
         credentials = None if self._node.tls is None else ServerCredentials(self._node.tls).grpc
         listener = bind(server, what, address, self.config.insecure, credentials)
         self._listeners.append(listener)
@@ -120,10 +122,10 @@ class Server:
         log.info("%s: serves %s at %s", self._node.name, ", ".join(offered), listener.address)
         return listener.address
 
-    # -- the node's part (node.shell.Attached)
+    # -- called by the node (`crdtsync.node.node.Attached`)
 
     def status(self) -> dict[str, Any]:
-        """Its part of `Node.status()`."""
+        """Return the server's section of `Node.status()`."""
         encryption = "plaintext" if self._node.tls is None else "tls"
         return {
             "address": self.address, "admin_address": self.admin_address, "encryption": encryption,
@@ -131,27 +133,27 @@ class Server:
         }  # fmt: skip
 
     def state_changed(self, state: str) -> None:
-        """Tell by the health service whether the node takes writes: as it is by then, which may be another state."""
-        self._loop.call_soon_threadsafe(lambda: self._loop.create_task(self._tell_health()))
+        """Schedule an update of the health status. It uses the node's state at that time, not `state`."""
+        self._loop.call_soon_threadsafe(lambda: self._loop.create_task(self._update_health()))
 
-    async def _tell_health(self) -> None:
+    async def _update_health(self) -> None:
         for health in self._health:
             await health.set(not self._calls.stopping and self._node.state == states.MEMBER)
 
     def close(self) -> None:
-        """The node is being closed."""
+        """Stop, because the node is closing."""
         self.stop()
 
-    # -- the end
+    # -- stopping
 
     def stop(self, grace: float | None = None) -> None:
-        """Take no more calls; those under way get `grace` seconds to end (`stop_grace` unless given), watches end now.
+        """Reject new calls, end watches, and give running calls `grace` seconds (default `stop_grace`) to finish.
 
-        May be called again.
+        Calling it again does nothing.
         """
         _check_thread()
         if os.getpid() != self._process:
-            return  # a forked child: ports, files and the loop are its parent's
+            return  # in a forked child, the ports, files and loop belong to the parent
         with self._lock:
             state, self._state = self._state, "stopped"
             if state != "running":
@@ -164,7 +166,7 @@ class Server:
     async def _shut_down(self, grace: float) -> None:
         deadline = self._loop.time() + grace
         self._calls.stop()
-        await self._tell_health()
+        await self._update_health()
         await asyncio.gather(*(server.stop(grace) for server in self._servers))
         await self._calls.drain(deadline)
         for listener in self._listeners:
@@ -195,7 +197,7 @@ def _check_thread() -> None:
 
 
 class Handlers:
-    """Finds the handler of a method; what there is not is counted and answered with UNIMPLEMENTED."""
+    """Looks up the handler of a method. Unknown methods are counted and get UNIMPLEMENTED."""
 
     def __init__(self, counters: Any, offered: dict[str, dict[str, Any]]) -> None:
         self._counters = counters
@@ -206,7 +208,7 @@ class Handlers:
         }
 
     def service(self, handler_call_details: Any) -> Any:
-        """The handler, or None."""
+        """Return the handler, or None."""
         handler = self._by_path.get(handler_call_details.method)
         if handler is None:
             self._counters["unknown_methods"] += 1
@@ -214,7 +216,7 @@ class Handlers:
 
 
 def server_options(config: ServeConfig, what: str) -> list[tuple[str, Any]]:
-    """Bounds of messages, headers and connections; no shared ports.  `what` names the setting of the address."""
+    """Return the gRPC options: limits on messages, headers and connections. `what` names the address setting."""
     return [
         ("grpc.so_reuseport", 0),
         ("grpc.enable_channelz", 0),

@@ -1,4 +1,4 @@
-"""Waiting until a node holds what a token names."""
+"""Waits until the node has everything that a token covers."""
 
 from __future__ import annotations
 
@@ -16,19 +16,20 @@ if TYPE_CHECKING:
 
 
 class Tokens:
-    """The tokens that calls of one server name."""
+    """The token waits of one server."""
 
     def __init__(self, node: Node, config: ServeConfig, calls: Calls, workers: Workers) -> None:
         self._node, self._config, self._calls, self._workers = node, config, calls, workers
 
-    async def held(self, token: str, context: Any, timeout: float = 0.0) -> None:
-        """Return once this node holds all that `token` names, after at most `timeout` s (0: as long as may be).
+    async def wait_for(self, token: str, context: Any, timeout: float = 0.0) -> None:
+        """Wait until this node has everything that `token` covers, for at most `timeout` seconds.
 
-        Raises InvalidToken, WaitTimeout, TokenLost, Closed, and Unavailable when the server stops meanwhile.
+        The call's deadline and `wait_max` also apply; 0 sets no further limit. Raises InvalidToken, WaitTimeout,
+        TokenLost, Closed, or Unavailable if the server stops.
         """
         left = context.time_remaining()
         longest = self._config.wait_max if left is None else min(left, self._config.wait_max)
-        wanted = await self._workers.sized(len(token), self._node.sessions.read, token)
+        wanted = await self._workers.run_by_size(len(token), self._node.sessions.read, token)
         if not self._node.sessions.held(wanted):
             await self._wait(self._node.aio.wait_until(wanted, min(timeout, longest) if timeout else longest))
 

@@ -1,7 +1,7 @@
-"""Value messages: read strictly into Python values and canonical bytes, and made from them.
+"""Converts between Value messages and Python values or canonical bytes.
 
-A message that is not a value (no kind set, `none` set to false, a timestamp or decimal that is none, packed bytes that
-are not in canonical form) is InvalidValue, with the place in the request that it stands at.
+Decoding is strict. A malformed message (no kind set, `none` set to false, an invalid timestamp or decimal, packed bytes
+that are not canonical) raises InvalidValue with its position in the request.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from crdtsync.errors import CrdtsyncError, InvalidValue, ValueTooLarge
 from crdtsync.rows import iso8601, jsonform, values
 from crdtsync.transport.pb import data_pb2 as pb
 
-INT_DIGITS = 4300  # of an integer as text: Python's own bound against quadratic work; longer ones travel packed
-DEPTH_MAX = 64  # of a packed value within another: as deep as a cluster may allow
-INT_BITS = 14_000  # integers below surely have fewer digits
+INT_DIGITS = 4300  # Python's own limit on parsing an integer, against quadratic time; longer ones are sent packed
+DEPTH_MAX = 64  # for a nested packed value: the greatest depth that a cluster can allow
+INT_BITS = 14_000  # integers up to this size have fewer than INT_DIGITS digits
 _INTEGER = re.compile(r"0|-?[1-9][0-9]*")
 _DECIMAL = re.compile(r"-?(([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][+-]?[0-9]+)?|Infinity)")
 _TIMESTAMP = re.compile(
@@ -28,12 +28,12 @@ _TIMESTAMP = re.compile(
 
 
 def at(where: str, error: CrdtsyncError, separator: str = ": ") -> CrdtsyncError:
-    """The error with the place in the request in front."""
+    """Return a copy of the error, prefixed with its position in the request."""
     return type(error)(f"{where}{separator}{error.message}", hint=error.hint, changed=error.changed)
 
 
 class _Bad(Exception):
-    """A part of a message is not a value; the path to it is made on the way out, so that good values cost nothing."""
+    """Part of a message is malformed. Its path is built while unwinding, so that valid values cost nothing."""
 
     def __init__(self, message: str, hint: str | None = None, path: str = "") -> None:
         super().__init__(message)
@@ -43,11 +43,11 @@ class _Bad(Exception):
         return _Bad(self.message, self.hint, step + self.path)
 
 
-# ---- reading
+# ---- decoding
 
 
 def read_value(message: pb.Value, where: str) -> Any:
-    """The Python value.  Raises InvalidValue."""
+    """Decode a message into a Python value. Raises InvalidValue."""
     try:
         return _read(message)
     except _Bad as bad:
@@ -55,7 +55,7 @@ def read_value(message: pb.Value, where: str) -> Any:
 
 
 class Limits:
-    """What values of one cluster may be, and the way from messages to canonical bytes."""
+    """Converts messages to canonical bytes within a cluster's depth and size limits."""
 
     __slots__ = ("bytes_max", "depth_max")
 
@@ -63,15 +63,15 @@ class Limits:
         self.depth_max, self.bytes_max = depth_max, bytes_max
 
     def payload(self, message: pb.Value, where: str) -> bytes:
-        """Canonical bytes of a value.  Raises InvalidValue, ValueTooLarge."""
+        """Return the canonical bytes of a value. Raises InvalidValue or ValueTooLarge."""
         return self._encoded(message, where, values.encode)
 
     def element(self, message: pb.Value, where: str) -> bytes:
-        """Canonical bytes of a set element: as `payload`, and hashable."""
+        """Like `payload`, for a set element, which must also be hashable."""
         return self._encoded(message, where, values.encode_element)
 
     def _encoded(self, message: pb.Value, where: str, encode: Callable[[Any, int, int], bytes]) -> bytes:
-        packed = message.packed  # empty when another kind is set, as no value has empty bytes
+        packed = message.packed  # empty only if another kind is set, since no value encodes to zero bytes
         try:
             if len(packed) > self.bytes_max:
                 raise ValueTooLarge(f"A value takes {len(packed):,} bytes; the bound is {self.bytes_max:,}.")
@@ -100,7 +100,7 @@ def _load(packed: bytes) -> Any:
 
 
 def _packed(message: pb.Value) -> Any:
-    """A packed value within another."""
+    """Decode a packed value that is nested in another."""
     try:
         return values.decode(message.packed, DEPTH_MAX, len(message.packed))
     except ValueError as error:
@@ -173,7 +173,7 @@ def _items(items: Iterable[pb.Value]) -> list[Any]:
     done: list[Any] = []
     try:
         for item in items:
-            done.append(_read(item))  # noqa: PERF401 - its length says where an error stands
+            done.append(_read(item))  # noqa: PERF401 - len(done) locates an error
     except _Bad as bad:
         raise bad.inside(f"[{len(done)}]") from None
     return done
@@ -220,21 +220,21 @@ _READ: dict[str, Callable[[pb.Value], Any]] = {
 }
 
 
-# ---- making
+# ---- encoding
 
 
 def make_value(value: Any) -> pb.Value:
-    """The message of a Python value that the store holds, or of a counter's sum."""
+    """Encode a storable Python value or a counter's sum."""
     return _MAKE[type(value)](value)
 
 
 def from_payload(payload: bytes) -> pb.Value:
-    """The message of canonical bytes."""
+    """Encode canonical bytes as a message of their own kind."""
     return make_value(values.load(payload))
 
 
 def from_payload_packed(payload: bytes) -> pb.Value:
-    """Canonical bytes as they are."""
+    """Wrap canonical bytes in a message unchanged."""
     return pb.Value(packed=payload)
 
 
@@ -248,7 +248,7 @@ def _make_int(value: int) -> pb.Value:
 
 def _make_datetime(value: datetime) -> pb.Value:
     offset = value.utcoffset()
-    if offset is not None and offset.microseconds:  # Python writes such an offset, but does not read it
+    if offset is not None and offset.microseconds:  # isoformat() writes such an offset, but it cannot be parsed back
         return pb.Value(packed=values.encode(value))
     return pb.Value(timestamp=value.isoformat())
 

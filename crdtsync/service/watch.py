@@ -1,7 +1,7 @@
-"""Watch: changes of state told to a caller as it can take them, resumable from a token.
+"""Watch: streams state changes at the caller's pace, resumable from a token.
 
-A caller that reads slowly makes writing wait; meanwhile the node's watcher notes down which objects have changed, up to
-`watch_pending_max`, and no value is kept anywhere.
+While a slow caller blocks the stream, the node's watcher records only which objects changed, up to `watch_pending_max`.
+No values are buffered.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from crdtsync.handles.batches import DEFAULT_BUCKET
 from crdtsync.node.aio import Wake
 from crdtsync.node.watcher import Watcher
 from crdtsync.rows.packed import Row
-from crdtsync.service.encode import PACKED, PLAIN, Answers
+from crdtsync.service.encode import PACKED, PLAIN, RowEncoder
 from crdtsync.service.interceptor import Calls, write
-from crdtsync.service.scan import tell_value
+from crdtsync.service.scan import set_value
 from crdtsync.transport.pb import data_pb2 as pb
 
 if TYPE_CHECKING:
@@ -26,19 +26,19 @@ if TYPE_CHECKING:
     from crdtsync.node.node import Node
     from crdtsync.service.workers import Workers
 
-CHANGES_MAX = 1000  # of one response
-HEARTBEAT_MIN = 0.1  # s: a wish for more frequent responses counts as one for this
+CHANGES_MAX = 1000  # per response
+HEARTBEAT_MIN = 0.1  # seconds; shorter requested intervals are raised to this
 
 
 class Rows(NamedTuple):
-    """The rows of a changed object as its "value": they are encoded later, in the form that the caller asked for."""
+    """The rows of a changed object, as a change's value. They are encoded later, in the form that the caller chose."""
 
     code: bytes
     rows: list[Row]
     skip: int
 
 
-def encode_change(message: pb.Change, change: Change, answers: Answers, config: ServeConfig) -> None:
+def encode_change(message: pb.Change, change: Change, encoder: RowEncoder, config: ServeConfig) -> None:
     """Fill a message from a change whose value, if it has one, is `Rows`."""
     message.bucket, message.deleted = change.bucket, change.deleted
     message.node, message.time_ms, message.time_exact = change.node or "", change.time_ms or 0, change.time_exact
@@ -46,7 +46,7 @@ def encode_change(message: pb.Change, change: Change, answers: Answers, config: 
     message.place.path.extend(change.path)
     rows = change.value
     if isinstance(rows, Rows):
-        tell_value(message, answers, rows.code, rows.rows, rows.skip, config.message_bytes_max // 2)
+        set_value(message, encoder, rows.code, rows.rows, rows.skip, config.message_bytes_max // 2)
 
 
 class Watches:
@@ -54,11 +54,11 @@ class Watches:
 
     def __init__(self, node: Node, config: ServeConfig, calls: Calls, workers: Workers) -> None:
         self._node, self._config, self._calls, self._workers = node, config, calls, workers
-        self._kind = partial(Watcher, value_of=Rows, seen_max=config.backlog_max)
+        self._make_watcher = partial(Watcher, value_of=Rows, seen_max=config.backlog_max)
         self.running = 0
 
     async def run(self, request: pb.WatchRequest, context: Any) -> None:
-        """Tell changes until the caller, the node or the server ends it."""
+        """Stream changes until the caller, the node or the server ends the watch."""
         if request.all_buckets and request.bucket:
             raise BadRequest("all_buckets and bucket are both set.", hint="Set one of them.")
         if self.running >= self._config.watchers_max:
@@ -71,24 +71,24 @@ class Watches:
 
     async def _watch(self, request: pb.WatchRequest, context: Any) -> None:
         watcher = await self._begin(request)
-        told = Telling(watcher, request, self._config)
+        sender = WatchSender(watcher, request, self._config)
         wake = Wake(asyncio.get_running_loop())
         watcher.wake = wake.set
         self._calls.on_stop.add(wake.set)
         try:
-            await told.send(context, await self._silence(watcher))
+            await sender.send(context, await self._heartbeat(watcher))
             while True:
                 wake.clear()
                 if not watcher.ready and not self._calls.stopping:
-                    await wake.next(told.heartbeat)
+                    await wake.next(sender.heartbeat)
                 if self._calls.stopping:
                     raise Unavailable("The server is stopping.")
-                await told.send(context, await self._next(told, watcher))
+                await sender.send(context, await self._next(sender, watcher))
         except SlowConsumer as slow:
-            slow.token = told.token
+            slow.token = sender.token
             raise
         except WaitTimeout as stalled:
-            raise told.slow(stalled) from None
+            raise sender.slow(stalled) from None
         finally:
             self._calls.on_stop.discard(wake.set)
             watcher.close()
@@ -96,55 +96,55 @@ class Watches:
     async def _begin(self, request: pb.WatchRequest) -> Watcher:
         bucket = None if request.all_buckets else request.bucket or DEFAULT_BUCKET
         options = request.prefix, request.after or None, not request.no_values, request.records
-        making = self._workers.run(self._node.start_watcher, self._kind, bucket, *options)
-        watcher: Watcher = await self._workers.made(making, Watcher.close)
+        starting = self._workers.run(self._node.start_watcher, self._make_watcher, bucket, *options)
+        watcher: Watcher = await self._workers.create(starting, Watcher.close)
         return watcher
 
-    async def _next(self, told: Telling, watcher: Watcher) -> pb.WatchResponse:
-        """What there is to tell now; nothing but the token after a silence."""
+    async def _next(self, sender: WatchSender, watcher: Watcher) -> pb.WatchResponse:
+        """Return the pending changes, or a heartbeat if there are none."""
         if not watcher.ready:
-            return await self._silence(watcher)
-        return await self._workers.run(told.gather)
+            return await self._heartbeat(watcher)
+        return await self._workers.run(sender.gather)
 
-    async def _silence(self, watcher: Watcher) -> pb.WatchResponse:
-        """Nothing but the token, which the store's lock is needed for."""
-        return await self._workers.small(lambda: pb.WatchResponse(token=watcher.token))
+    async def _heartbeat(self, watcher: Watcher) -> pb.WatchResponse:
+        """Return a response with only the token. Reading the token needs the store's lock."""
+        return await self._workers.run_short(lambda: pb.WatchResponse(token=watcher.token))
 
 
-class Telling:
-    """The responses of one watch."""
+class WatchSender:
+    """Builds and sends the responses of one watch."""
 
     def __init__(self, watcher: Watcher, request: pb.WatchRequest, config: ServeConfig) -> None:
         self._watcher, self._config = watcher, config
-        self._answers: Answers = PACKED if request.packed else PLAIN
-        wish = request.heartbeat_ms / 1000
-        self.heartbeat = max(wish, HEARTBEAT_MIN) if wish else config.heartbeat
+        self._encoder: RowEncoder = PACKED if request.packed else PLAIN
+        requested = request.heartbeat_ms / 1000
+        self.heartbeat = max(requested, HEARTBEAT_MIN) if requested else config.heartbeat
         self.token = ""  # the last one sent
 
     def gather(self) -> pb.WatchResponse:
-        """Changes that wait, about a page of them.  Raises SlowConsumer, Closed at the end of the node."""
+        """Collect about a page of pending changes. Raises SlowConsumer, or Closed if the node has been closed."""
         response = pb.WatchResponse()
         size = 0
         while size < self._config.page_bytes and len(response.changes) < CHANGES_MAX:
             change = self._watcher.next(0)
             if change is None:
                 if self._watcher.closed:
-                    raise Closed("The node has been closed.", hint="Go on at another node, from the last token.")
+                    raise Closed("The node has been closed.", hint="Resume at another node from the last token.")
                 break
-            told = response.changes.add()
-            encode_change(told, change, self._answers, self._config)
-            size += told.ByteSize()
+            message = response.changes.add()
+            encode_change(message, change, self._encoder, self._config)
+            size += message.ByteSize()
             response.token = change.token
         response.token = response.token or self._watcher.token
         return response
 
     async def send(self, context: Any, response: pb.WatchResponse) -> None:
-        """Hand it to the caller.  Raises WaitTimeout when that does not read."""
+        """Send a response. Raises WaitTimeout if the caller does not read."""
         await write(context, response.SerializeToString(), self._config.stall_max)
         self.token = response.token
 
     def slow(self, stalled: WaitTimeout) -> SlowConsumer:
-        """The error of a caller that does not read at all."""
+        """Return the error for a caller that has stopped reading."""
         error = SlowConsumer(stalled.message)
         error.token = self.token
         return error

@@ -1,8 +1,8 @@
-"""Which thread a call is worked off on.
+"""Decides whether a call's work runs on the event loop or on a thread.
 
-The event loop is shared with the gossip of every node of the process, so nothing may hold it up.  What is small is done
-on the loop when the store's lock is free: that costs less than handing it over.  The rest goes to a few threads.  What
-waits for the disk holds none: one sync serves all that wait.
+The loop also carries the replication of every node in the process, so it must not block. Small work runs on the loop
+when the store's lock is free, which is cheaper than a thread handoff; the rest goes to thread pools. Calls that wait
+for the disk hold no thread, and share one sync.
 """
 
 from __future__ import annotations
@@ -20,53 +20,54 @@ T = TypeVar("T")
 
 
 class Workers:
-    """The threads of one server, and the waiting for the disk."""
+    """The thread pools and the group commit of one server."""
 
     def __init__(self, local: Local, threads: int, inline_bytes: int) -> None:
         self._store = local.store
-        self.inline_bytes = inline_bytes  # what is smaller takes a millisecond or two at most
+        self.inline_bytes = inline_bytes  # smaller requests take a millisecond or two at most
         self._pool = ThreadPool(threads, "crdtsync-service")
-        self._operators = ThreadPool(threads, "crdtsync-admin")
-        self._patient = ThreadPool(threads, "crdtsync-waiting")
-        self._waiting: list[tuple[int, asyncio.Future[None]]] = []  # (record, who waits until it is on the disk)
+        self._admin_pool = ThreadPool(threads, "crdtsync-admin")
+        self._waiting_pool = ThreadPool(threads, "crdtsync-waiting")
+        # (WAL record, future that is set once it is on disk)
+        self._waiting: list[tuple[int, asyncio.Future[None]]] = []
         self._syncing: asyncio.Task[None] | None = None
 
     async def run(self, call: Callable[..., T], *arguments: Any) -> T:
-        """On a thread."""
+        """Run on a worker thread."""
         return await asyncio.get_running_loop().run_in_executor(self._pool, call, *arguments)
 
-    async def operate(self, call: Callable[..., T], *arguments: Any) -> T:
-        """On a thread kept for operators: what they ask may take long."""
-        return await asyncio.get_running_loop().run_in_executor(self._operators, call, *arguments)
+    async def run_admin(self, call: Callable[..., T], *arguments: Any) -> T:
+        """Run on an admin thread. Admin calls can be slow."""
+        return await asyncio.get_running_loop().run_in_executor(self._admin_pool, call, *arguments)
 
-    async def wait(self, call: Callable[..., T], *arguments: Any) -> T:
-        """On a thread kept for what waits for other nodes, so that operators can look on meanwhile."""
-        return await asyncio.get_running_loop().run_in_executor(self._patient, call, *arguments)
+    async def run_waiting(self, call: Callable[..., T], *arguments: Any) -> T:
+        """Run on a thread reserved for calls that wait for other nodes, so that they do not block admin calls."""
+        return await asyncio.get_running_loop().run_in_executor(self._waiting_pool, call, *arguments)
 
-    async def made(self, making: Coroutine[Any, Any, T], undo: Callable[[T], object]) -> T:
-        """What a thread makes, which goes on when the caller leaves meanwhile: then it is undone at once."""
-        future = asyncio.ensure_future(making)
+    async def create(self, creating: Coroutine[Any, Any, T], undo: Callable[[T], object]) -> T:
+        """Await a resource that a thread is creating. If the caller is cancelled, `undo` releases it once it exists."""
+        future = asyncio.ensure_future(creating)
 
-        def give_up(done: asyncio.Future[T]) -> None:
+        def release(done: asyncio.Future[T]) -> None:
             if not done.cancelled() and done.exception() is None:
                 undo(done.result())
 
         try:
             return await asyncio.shield(future)
         except asyncio.CancelledError:
-            future.add_done_callback(give_up)
+            future.add_done_callback(release)
             raise
 
-    async def sized(self, size: int, call: Callable[..., T], *arguments: Any) -> T:
-        """Work without the store on `size` bytes: here and now if they are few, else on a thread."""
+    async def run_by_size(self, size: int, call: Callable[..., T], *arguments: Any) -> T:
+        """Run work on `size` bytes that does not touch the store: inline if it is small, else on a thread."""
         if size <= self.inline_bytes:
             return call(*arguments)
         return await self.run(call, *arguments)
 
-    async def small(self, call: Callable[..., T], *arguments: Any) -> T:
-        """Little work on the store: here and now if its lock is free and no writer waits, else on a thread.
+    async def run_short(self, call: Callable[..., T], *arguments: Any) -> T:
+        """Run a short store operation: inline if the lock is free and there is no backpressure, else on a thread.
 
-        It may run under that lock: what writes says `wait`=False to the store.
+        `call` may run with the store's lock held, so a write must pass `wait=False`.
         """
         store = self._store
         if store.lock.acquire(blocking=False):
@@ -78,7 +79,7 @@ class Workers:
         return await self.run(call, *arguments)
 
     async def durable(self) -> None:
-        """Return once everything written so far is on the disk.  Raises JournalFailed, Closed."""
+        """Wait until everything written so far is on disk. Raises JournalFailed or Closed."""
         record = self._store.last_record
         if self._store.synced_record >= record:
             return
@@ -89,28 +90,28 @@ class Workers:
         await waiting
 
     async def _sync(self) -> None:
-        """Sync for all that wait, again and again until nobody does."""
+        """Sync repeatedly, once for all current waiters, until none are left."""
         try:
             while self._waiting:
-                asked, self._waiting = self._waiting, []
+                waiters, self._waiting = self._waiting, []
                 try:
-                    await self.run(self._store.wait_durable, max(record for record, _ in asked))
+                    await self.run(self._store.wait_durable, max(record for record, _ in waiters))
                 except Exception as error:
-                    _tell(asked, error)
+                    _resolve(waiters, error)
                 else:
-                    _tell(asked, None)
+                    _resolve(waiters, None)
         finally:
             self._syncing = None
 
     def stop(self) -> None:
-        """Take nothing more; what runs ends by itself."""
+        """Cancel queued work. Running work finishes by itself."""
         self._pool.shutdown(wait=False, cancel_futures=True)
-        self._operators.shutdown(wait=False, cancel_futures=True)
-        self._patient.shutdown(wait=False, cancel_futures=True)
+        self._admin_pool.shutdown(wait=False, cancel_futures=True)
+        self._waiting_pool.shutdown(wait=False, cancel_futures=True)
 
 
-def _tell(asked: list[tuple[int, asyncio.Future[None]]], error: Exception | None) -> None:
-    for _, waiting in asked:
+def _resolve(waiters: list[tuple[int, asyncio.Future[None]]], error: Exception | None) -> None:
+    for _, waiting in waiters:
         if waiting.done():
             continue
         if error is None:

@@ -14,7 +14,7 @@ import pytest
 import crdtsync
 from crdtsync.client.aio import handles
 from crdtsync.client.aio.client import AsyncClient
-from crdtsync.client.aio.driver import hop
+from crdtsync.client.aio.driver import on_grpc_loop
 from crdtsync.client.aio.watcher import AsyncWatcher
 from crdtsync.clocks.tokens import make_token
 from crdtsync.datatypes.registry import BY_NAME
@@ -372,7 +372,7 @@ def test_what_is_cancelled_at_once_does_what_needs_no_waiting() -> None:
 
     async def main() -> None:
         shared_loop().call_soon_threadsafe(time.sleep, 0.02)
-        hopping = asyncio.create_task(hop(work()))
+        hopping = asyncio.create_task(on_grpc_loop(work()))
         await asyncio.sleep(0)
         hopping.cancel()
         with pytest.raises(asyncio.CancelledError):

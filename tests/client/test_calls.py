@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from crdtsync.client.core import rpcs
-from crdtsync.client.core.batching import Batching
+from crdtsync.client.core.batching import WriteStreamState
 from crdtsync.client.core.failures import CallFailed, failed
 from crdtsync.datatypes import gcounter, gset
 from crdtsync.datatypes.registry import BY_NAME
@@ -36,8 +36,8 @@ INCREMENT = [(gcounter.INCREMENT, PLACE, 1)]
 ADD = [(gset.ADD, keys.top("s", gset.CODE), b"\x01")]
 
 
-def write(world: World, operations: Any = INCREMENT, request_id: str | None = None) -> rpcs.Answer:
-    answer: rpcs.Answer = world.run(rpcs.write(world.caller, "default", operations, request_id, False))
+def write(world: World, operations: Any = INCREMENT, request_id: str | None = None) -> rpcs.WriteResult:
+    answer: rpcs.WriteResult = world.run(rpcs.write(world.caller, "default", operations, request_id, False))
     world.caller.unsettled.settle(request_id)
     return answer
 
@@ -77,7 +77,7 @@ def test_a_node_that_lags_does_not_take_the_time_of_the_next() -> None:
 
 def test_calls_beyond_the_limit_of_grpc_were_not_taken() -> None:
     failure = failed(Status("RESOURCE_EXHAUSTED", "Concurrent RPC limit exceeded!"))
-    assert isinstance(failure.error, ServerBusy) and not failure.taken and not failure.final
+    assert isinstance(failure.error, ServerBusy) and not failure.maybe_applied and not failure.final
 
 
 def total(world: World) -> int:
@@ -89,7 +89,7 @@ def test_a_read_goes_to_the_next_node(fault: str) -> None:
     world = World(2)
     world.fault = once(fault, "Read")
     assert read(world) == 0
-    assert (world.caller.nodes.now.name, world.sent[-1]) == ("n2", ("n2", "Read"))
+    assert (world.caller.nodes.current.name, world.sent[-1]) == ("n2", ("n2", "Read"))
     assert world.caller.counters.plain()["failovers"] == 1
 
 
@@ -151,7 +151,7 @@ def test_an_interrupted_write_goes_to_the_same_node_again() -> None:
     first, second = world.nodes.values()
     interrupt(world, "order-17")
     assert world.caller.status()["unsettled"] == 1
-    world.caller.nodes.pass_on(world.caller.nodes.now)
+    world.caller.nodes.fail_over(world.caller.nodes.current)
     assert write(world, request_id="order-17").repeated
     assert (first.carried_out["order-17"], second.carried_out) == (1, {})
     assert world.caller.status()["unsettled"] == 0
@@ -169,15 +169,15 @@ def test_a_stream_that_is_ended_unread_goes_to_the_same_node_again() -> None:
     """The node has carried out what it could not tell any more."""
     world = World(2)
     first, second = world.nodes.values()
-    batching = Batching(world.caller, "default")
+    batching = WriteStreamState(world.caller, "default")
     write(world)
     batching.add(*INCREMENT[0])
     batch = batching.cut()
     assert batch is not None
     first.apply(batch.request)
     first.reachable = False
-    stalled = CallFailed("", WaitTimeout("The caller has not read."), final=True, taken=False)
-    batching.lost(world.caller.nodes.now.there, stalled)
+    stalled = CallFailed("", WaitTimeout("The caller has not read."), final=True, maybe_applied=False)
+    batching.lost(world.caller.nodes.current.instance, stalled)
     with pytest.raises(OutcomeUnknown):
         world.run(batching.settle())
     with pytest.raises(OutcomeUnknown):
@@ -198,7 +198,7 @@ def test_another_node_at_the_address_does_not_know_the_request() -> None:
         return ""
 
     world.fault = fail
-    with pytest.raises(OutcomeUnknown, match="stranger answers there now"):
+    with pytest.raises(OutcomeUnknown, match="now leads to node stranger"):
         write(world)
     assert total(world) == 1
 
@@ -212,7 +212,7 @@ def test_a_fresh_directory_under_the_old_name_does_not_know_the_request() -> Non
     node.reachable, node.answers = True, {}
     node.restart()
     node.store += 1
-    with pytest.raises(OutcomeUnknown, match="does not know what that one did"):
+    with pytest.raises(OutcomeUnknown, match="with a different store"):
         write(world, request_id=caught.value.request_id)
     assert total(world) == 1
 
@@ -240,7 +240,7 @@ def test_a_connection_that_moves_in_silence_is_noticed_by_the_next_call() -> Non
             node.restart()
         else:
             clock, world.nodes["127.0.0.1:1"] = node.clock, other
-        with pytest.raises(WaitTimeout, match="does not hold yet"):
+        with pytest.raises(WaitTimeout, match="has not yet caught up"):
             read(world)
         world.nodes["127.0.0.1:1"].clock = clock
         assert read(world) == 1
@@ -260,7 +260,7 @@ def test_a_write_is_not_sent_again_over_a_connection_that_has_moved_in_silence()
         return "after"
 
     world.fault = fault
-    with pytest.raises(OutcomeUnknown, match=r"n1 .* n2 answers there now"):
+    with pytest.raises(OutcomeUnknown, match=r"n1 .* now leads to node n2"):
         write(world)
     assert (total(world), other.carried_out) == (0, {})
 
@@ -276,7 +276,7 @@ def test_an_address_that_leads_to_nodes_in_turn_is_given_up() -> None:
 
     world.fault = fault
     write(world)
-    assert world.caller.nodes.now.name == "n2"
+    assert world.caller.nodes.current.name == "n2"
     assert sum(node.carried_out.total() for node in [*first, *world.nodes.values()]) == 1
 
 
@@ -376,7 +376,7 @@ def test_a_deadline_around_several_calls() -> None:
         assert world.time <= 2.1
         world.fault = lambda node, method: ""
         sent = list(world.sent)
-        with pytest.raises(DeadlineExceeded, match="not been sent"):
+        with pytest.raises(DeadlineExceeded, match="was not sent"):
             write(world)
         assert world.sent == sent
     write(world)
@@ -397,7 +397,7 @@ def test_you_read_your_writes_after_a_failover() -> None:
     one, two = world.nodes.values()
     write(world)
     one.reachable = False
-    with pytest.raises(WaitTimeout, match="does not hold yet"):
+    with pytest.raises(WaitTimeout, match="has not yet caught up"):
         read(world)
     with pytest.raises(WaitTimeout):
         write(world)
@@ -418,7 +418,7 @@ def test_a_node_that_lags_is_passed_over() -> None:
     world.gossip(one, three)
     one.reachable = False
     assert read(world) == 1
-    assert world.caller.nodes.now.name == "n3"
+    assert world.caller.nodes.current.name == "n3"
 
 
 def test_what_was_read_counts_if_asked_for() -> None:
@@ -476,7 +476,7 @@ def test_tokens_that_cannot_be_had_anew_are_lost_and_the_write_is_not(elsewhere:
     assert total(world) == 2
     one.reachable = two.reachable = True
     for call in (read, write):
-        with pytest.raises(TokenLost, match="before that had its first peer"):
+        with pytest.raises(TokenLost, match="before their node had its first peer"):
             call(world)
     assert total(world) == 2
     world.caller.session.forget()

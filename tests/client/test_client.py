@@ -351,7 +351,7 @@ def test_answers_that_cannot_be_read() -> None:
             with pytest.raises(BadFrame):
                 _ = client.flag("f").value
         handler.answer = pb.ApplyResponse(token="nonsense").SerializeToString()
-        with pytest.raises(InvalidToken, match="has carried the write out"):
+        with pytest.raises(InvalidToken, match="applied the write"):
             client.flag("f").enable()
         assert client.status()["counters"]["bad_frame"] >= len(calls) + len(results)
 

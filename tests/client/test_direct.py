@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 import crdtsync
-from crdtsync.client.sync.cygrpc_stream import Direct
+from crdtsync.client.sync.cygrpc_stream import CygrpcStream
 from crdtsync.client.sync.sticky_stream import IN_A_ROW
 from tests.client.conftest import Served, until
 
@@ -39,8 +39,8 @@ def test_an_interrupted_step_leaves_nobody_waiting_for_what_never_comes(served: 
         for _ in range(2 * IN_A_ROW):
             client.gcounter("k").increment()
         [lane] = client._line._lanes.values()
-        flow = lane._flow
-        assert isinstance(flow, Direct)
+        flow = lane._stream
+        assert isinstance(flow, CygrpcStream)
         flow._call = Interrupted(flow._call, step)
         with pytest.raises(KeyboardInterrupt), client.batch(request_id="mine"):
             client.gcounter("k").increment()

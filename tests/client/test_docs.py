@@ -21,7 +21,7 @@ ALL = TEXT + (ROOT / "docs/reference/python-api.md").read_text()
 EXAMPLES = re.findall(r"^```python\n(.*?)^```$", TEXT, re.MULTILINE | re.DOTALL)
 CLASSES = [crdtsync.Client, RemoteBucket, RemoteWatcher, WriteStream, AsyncBucket, AsyncClient,
            AsyncWatcher, AsyncWriteStream]  # fmt: skip
-INTERNAL = {"refused", "write", "elements", "count", "ask", "write_all", "write_columns", "read_columns",
+INTERNAL = {"refused", "write", "elements", "count", "rpc", "write_all", "write_columns", "read_columns",
             "scan_columns", "values_of", "call", "lookup", "view"}  # the seam below handles
 
 

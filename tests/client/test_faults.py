@@ -15,12 +15,12 @@ from typing import Any
 import pytest
 
 import crdtsync
-from crdtsync.client.aio.driver import Awaiting, hop
-from crdtsync.client.core.effects import Ask
+from crdtsync.client.aio.driver import AsyncDriver, on_grpc_loop
+from crdtsync.client.core.effects import UnaryCall
 from crdtsync.client.core.failures import CallFailed
 from crdtsync.client.core.nodes import Nodes
 from crdtsync.client.core.retry import Caller
-from crdtsync.client.sync.driver import Blocking
+from crdtsync.client.sync.driver import SyncDriver
 from crdtsync.client.sync.watcher import RemoteWatcher
 from crdtsync.config import KIB, ConnectConfig
 from crdtsync.devtools.demo.proxy import FROM_TARGET, Proxy
@@ -195,8 +195,8 @@ def test_a_new_connection_is_asked_who_is_there(stack: ExitStack) -> None:
         a.proxy.target = b.server.address
         a.proxy.cut()
         a.proxy.heal()
-        until(lambda: not client._caller.nodes.now.known, "the end of the connection to be noticed")
-        with pytest.raises(InvalidToken, match=r"b at .* cannot have what this session has written"):
+        until(lambda: not client._caller.nodes.current.known, "the end of the connection to be noticed")
+        with pytest.raises(InvalidToken, match=r"b at .* cannot catch up with this session"):
             _ = client.flag("f").value
         client.forget()
         assert (client.flag("f").value, client.name) == (False, "b")
@@ -209,7 +209,7 @@ def test_a_new_connection_is_asked_who_is_there(stack: ExitStack) -> None:
             a.proxy.target = a.server.address
             a.proxy.cut()
             a.proxy.heal()
-            while client._caller.nodes.now.known:
+            while client._caller.nodes.current.known:
                 await asyncio.sleep(0.005)
             with pytest.raises(InvalidToken, match="a at"):
                 await client.flag("g").value()
@@ -348,18 +348,18 @@ def test_without_a_connection_nothing_was_taken() -> None:
         address = f"127.0.0.1:{probe.getsockname()[1]}"
     config = ConnectConfig()
     caller = Caller(Nodes(address, config, random.Random()), config, random.Random())
-    apply = Ask(caller.nodes.now, "Apply", b"", 5.0)
-    blocking, awaiting = Blocking(caller), Awaiting(caller)
+    apply = UnaryCall(caller.nodes.current, "Apply", b"", 5.0)
+    blocking, awaiting = SyncDriver(caller), AsyncDriver(caller)
     with pytest.raises(CallFailed) as caught:
         blocking._take(apply)
-    assert not caught.value.taken
+    assert not caught.value.maybe_applied
     blocking.close()
     caller.closed = False
 
     async def main() -> None:
         with pytest.raises(CallFailed) as caught:
-            await hop(awaiting._take(apply))
-        assert not caught.value.taken
+            await on_grpc_loop(awaiting._take(apply))
+        assert not caught.value.maybe_applied
         await awaiting.close()
 
     asyncio.run(main())

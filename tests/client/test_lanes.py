@@ -13,13 +13,13 @@ from typing import Any
 import pytest
 
 import crdtsync
-from crdtsync.client.core.effects import Ask
+from crdtsync.client.core.effects import UnaryCall
 from crdtsync.client.core.failures import CallFailed
 from crdtsync.client.core.nodes import Node
 from crdtsync.client.sync import sticky_stream
-from crdtsync.client.sync.bidi_stream import Flow
-from crdtsync.client.sync.cygrpc_stream import Direct
-from crdtsync.client.sync.sticky_stream import IN_A_ROW, REQUEST_BYTES, TIMEOUT_MIN, Lane
+from crdtsync.client.sync.bidi_stream import BidiStream
+from crdtsync.client.sync.cygrpc_stream import CygrpcStream
+from crdtsync.client.sync.sticky_stream import IN_A_ROW, REQUEST_BYTES, TIMEOUT_MIN, StickyStream
 from crdtsync.config import ConnectConfig
 from crdtsync.devtools.demo.proxy import FROM_TARGET
 from crdtsync.errors import CrdtsyncError, FieldTypeError, OutcomeUnknown, StartingOver
@@ -38,22 +38,22 @@ def calls_of(served: Served) -> dict[str, int]:
 # -- with a node
 
 
-@pytest.fixture(params=[Direct, Flow], autouse=True)
-def kind(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> type[Direct | Flow]:
+@pytest.fixture(params=[CygrpcStream, BidiStream], autouse=True)
+def kind(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> type[CygrpcStream | BidiStream]:
     """Both kinds of streams that a lane may have."""
-    if request.param is Flow:
+    if request.param is BidiStream:
         monkeypatch.setattr("crdtsync.client.sync.driver.begin", lambda *arguments: None)
-    found: type[Direct | Flow] = request.param
+    found: type[CygrpcStream | BidiStream] = request.param
     return found
 
 
-def test_a_stream_is_dealt_with_directly(served: Served, kind: type[Direct | Flow]) -> None:
+def test_a_stream_is_dealt_with_directly(served: Served, kind: type[CygrpcStream | BidiStream]) -> None:
     """A grpc whose insides have changed shows here."""
     with crdtsync.connect(served.address) as client:
         for _ in range(2 * IN_A_ROW):
             client.flag("f").enable()
         [lane] = client._line._lanes.values()
-        assert type(lane._flow) is kind
+        assert type(lane._stream) is kind
 
 
 def test_writes_in_a_row_share_a_stream_that_ends_when_they_do(served: Served) -> None:
@@ -169,8 +169,8 @@ def test_an_interrupted_write_is_not_taken_for_the_next_one(served: Served, monk
             raise KeyboardInterrupt
 
         with monkeypatch.context() as patch:
-            patch.setattr(Direct, "_answered", interrupted)
-            patch.setattr(Flow, "next", interrupted)
+            patch.setattr(CygrpcStream, "_answered", interrupted)
+            patch.setattr(BidiStream, "next", interrupted)
             with pytest.raises(KeyboardInterrupt), client.batch(request_id="mine"):
                 client.gcounter("k").increment()
         assert client.status()["unsettled"] == 1
@@ -245,7 +245,7 @@ class FakeStream:
         self.cancelled = True
 
 
-def lane_of(answer: Callable[[bytes], bytes]) -> tuple[Lane, list[FakeStream]]:
+def lane_of(answer: Callable[[bytes], bytes]) -> tuple[StickyStream, list[FakeStream]]:
     """A lane that is open from the next write on, and the streams that it begins."""
     streams: list[FakeStream] = []
 
@@ -253,19 +253,19 @@ def lane_of(answer: Callable[[bytes], bytes]) -> tuple[Lane, list[FakeStream]]:
         streams.append(FakeStream(requests, answer))
         return streams[-1]
 
-    lane = Lane(lambda rests: Flow(begin, 10.0, rests), idle=10.0)
+    lane = StickyStream(lambda rests: BidiStream(begin, 10.0, rests), idle=10.0)
     come_in_a_row(lane)
     return lane, streams
 
 
-def come_in_a_row(lane: Lane) -> None:
+def come_in_a_row(lane: StickyStream) -> None:
     """So many writes that the next one is on a stream."""
     for _ in range(IN_A_ROW):
-        assert lane.ask(asked(b"early")) is None
+        assert lane.exchange(asked(b"early")) is None
 
 
-def asked(request: bytes, timeout: float = 10.0) -> Ask:
-    return Ask(NODE, "Apply", request, timeout)
+def asked(request: bytes, timeout: float = 10.0) -> UnaryCall:
+    return UnaryCall(NODE, "Apply", request, timeout)
 
 
 def told(request: bytes) -> bytes:
@@ -282,29 +282,29 @@ def test_an_answer_that_comes_late_is_no_other_writes_answer() -> None:
 
     lane, streams = lane_of(answer)
     with pytest.raises(CallFailed, match="no answer in time") as caught:
-        lane.ask(asked(b"one", timeout=TIMEOUT_MIN))
-    assert (caught.value.late, caught.value.taken, caught.value.error) == (True, True, None)
+        lane.exchange(asked(b"one", timeout=TIMEOUT_MIN))
+    assert (caught.value.timed_out, caught.value.maybe_applied, caught.value.error) == (True, True, None)
     late.set()
     assert streams[0].cancelled
     come_in_a_row(lane)
-    assert lane.ask(asked(b"two")) == told(b"two")
+    assert lane.exchange(asked(b"two")) == told(b"two")
     assert len(streams) == 2
 
 
 def test_an_interrupted_write_leaves_no_answer_behind(monkeypatch: pytest.MonkeyPatch) -> None:
     lane, streams = lane_of(told)
-    assert lane.ask(asked(b"one")) == told(b"one")
+    assert lane.exchange(asked(b"one")) == told(b"one")
 
     def interrupted(flow: Any, timeout: float) -> bytes:
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patch:
-        patch.setattr(Flow, "next", interrupted)
+        patch.setattr(BidiStream, "next", interrupted)
         with pytest.raises(KeyboardInterrupt):
-            lane.ask(asked(b"two"))
+            lane.exchange(asked(b"two"))
     assert streams[0].cancelled
     come_in_a_row(lane)
-    assert lane.ask(asked(b"three")) == told(b"three")
+    assert lane.exchange(asked(b"three")) == told(b"three")
 
 
 def test_a_refusal_of_what_passes_ends_the_stream() -> None:
@@ -312,11 +312,11 @@ def test_a_refusal_of_what_passes_ends_the_stream() -> None:
     answers = [refusal, told(b"two")]
     lane, streams = lane_of(lambda request: answers.pop(0))
     with pytest.raises(CallFailed, match="soon") as caught:
-        lane.ask(asked(b"one"))
+        lane.exchange(asked(b"one"))
     assert isinstance(caught.value.error, StartingOver)
-    assert (caught.value.final, caught.value.taken) == (False, False)
+    assert (caught.value.final, caught.value.maybe_applied) == (False, False)
     come_in_a_row(lane)
-    assert lane.ask(asked(b"two")) == told(b"two")
+    assert lane.exchange(asked(b"two")) == told(b"two")
     assert [stream.cancelled for stream in streams] == [True, False]
 
 
@@ -330,10 +330,10 @@ def test_a_write_finds_the_lane_taken() -> None:
 
     lane, _ = lane_of(answer)
     found: list[bytes | None] = []
-    thread = threading.Thread(target=lambda: found.append(lane.ask(asked(b"one"))))
+    thread = threading.Thread(target=lambda: found.append(lane.exchange(asked(b"one"))))
     thread.start()
     assert arrived.wait(10)
-    assert lane.ask(asked(b"two")) is None
+    assert lane.exchange(asked(b"two")) is None
     go.set()
     thread.join()
     assert found == [told(b"one")]
@@ -341,13 +341,13 @@ def test_a_write_finds_the_lane_taken() -> None:
 
 def test_an_old_stream_is_replaced_and_answers_what_it_was_sent(monkeypatch: pytest.MonkeyPatch) -> None:
     lane, streams = lane_of(told)
-    assert lane.ask(asked(b"one")) == told(b"one")
+    assert lane.exchange(asked(b"one")) == told(b"one")
     monkeypatch.setattr(sticky_stream, "AGE_MAX", 0.0)
-    assert lane.ask(asked(b"two")) == told(b"two")
+    assert lane.exchange(asked(b"two")) == told(b"two")
     assert [stream.cancelled for stream in streams] == [False, False]
     assert len(streams) == 2
 
 
 def test_what_is_no_answer_is_left_to_the_reader() -> None:
     lane, _ = lane_of(lambda request: b"\xff")
-    assert lane.ask(asked(b"one")) == b"\xff"
+    assert lane.exchange(asked(b"one")) == b"\xff"

@@ -10,8 +10,8 @@ import pytest
 
 import crdtsync
 from crdtsync.client.aio.client import AsyncClient
-from crdtsync.client.aio.driver import hop
-from crdtsync.client.core.effects import Ask
+from crdtsync.client.aio.driver import on_grpc_loop
+from crdtsync.client.core.effects import UnaryCall
 from crdtsync.devtools.demo.proxy import FROM_TARGET
 from crdtsync.errors import InvalidToken, OutcomeUnknown
 from tests.client.conftest import Process, Served, until
@@ -27,11 +27,11 @@ def move(client: Any, served: Served, target: Served) -> None:
 
 def connect_again(client: Any) -> None:
     """Once a connection is lost: have a new one, as when another thread's call was first."""
-    node = client._caller.nodes.now
+    node = client._caller.nodes.current
     until(lambda: not node.connected(), "the end of the connection to be noticed")
-    ask = Ask(node, "Describe", b"", 10.0)
+    ask = UnaryCall(node, "Describe", b"", 10.0)
     if isinstance(client, AsyncClient):
-        asyncio.run(hop(client._line._take(ask)))
+        asyncio.run(on_grpc_loop(client._line._take(ask)))
     else:
         client._line._take(ask)
     assert node.connected()
@@ -49,7 +49,7 @@ def test_reads_and_writes_wait_for_the_session(stack: ExitStack) -> None:
         move(client, a, b)
         read, listed = (lambda: client.flag("f").value), (lambda: list(client.keys()))
         for call in (read, client.flag("g").enable, listed, client.token):
-            with pytest.raises(InvalidToken, match=r"b at .* cannot have what this session has written"):
+            with pytest.raises(InvalidToken, match=r"b at .* cannot catch up with this session"):
                 call()
         assert list(b.node.keys()) == []
         assert (b.node.status()["counters"]["other_instance"], moves(client)) == (1, 1)
@@ -94,7 +94,7 @@ def test_a_write_without_an_answer_is_not_made_again_elsewhere(stack: ExitStack)
         move(client, a, b)
         for _ in range(2):
             with (
-                pytest.raises(OutcomeUnknown, match="b answers there now, and does not know") as again,
+                pytest.raises(OutcomeUnknown, match="now leads to node b, with a different store") as again,
                 client.batch(request_id=caught.value.request_id),
             ):
                 client.gcounter("k").increment()

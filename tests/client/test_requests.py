@@ -65,7 +65,7 @@ def test_what_is_remembered_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(encode, "KEPT_MAX", 10)
     for number in range(100):
         encode.operation(DELETE, everything_under(f"k{number}"), None)
-    assert len(encode._ready) <= 10
+    assert len(encode._encoded) <= 10
     assert len(encode._heads) <= 10
 
 

@@ -11,7 +11,7 @@ import pytest
 
 import crdtsync
 from crdtsync.client.aio.write_stream import AsyncWriteStream
-from crdtsync.client.sync.bidi_stream import Flow
+from crdtsync.client.sync.bidi_stream import BidiStream
 from crdtsync.client.sync.write_stream import WriteStream
 from crdtsync.devtools.demo.proxy import FROM_TARGET
 from crdtsync.errors import Closed, CrdtsyncError, OutcomeUnknown, Overloaded, ServerBusy, StartingOver
@@ -219,7 +219,7 @@ def test_a_batch_that_an_interrupt_kept_from_leaving_leaves_later(
 ) -> None:
     """The answers of later ones were taken for its own."""
 
-    def interrupted(flow: Flow, request: bytes) -> None:
+    def interrupted(flow: BidiStream, request: bytes) -> None:
         raise Interrupted
 
     with crdtsync.connect(served.address) as client:
@@ -229,7 +229,7 @@ def test_a_batch_that_an_interrupt_kept_from_leaving_leaves_later(
         stream.flush()
         counter.increment()
         with monkeypatch.context() as patch, pytest.raises(Interrupted):
-            patch.setattr(Flow, "send", interrupted)
+            patch.setattr(BidiStream, "send", interrupted)
             stream.cut()
         for _ in range(3):
             counter.increment()

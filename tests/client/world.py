@@ -6,7 +6,7 @@ import random
 from collections import Counter
 from typing import Any
 
-from crdtsync.client.core.effects import Ask, Collect, Look, Pause, Step, Steps
+from crdtsync.client.core.effects import Diagnose, Sleep, Step, Steps, StreamingCall, UnaryCall
 from crdtsync.client.core.failures import NO_CONNECTION, CallFailed, failed
 from crdtsync.client.core.nodes import Nodes
 from crdtsync.client.core.retry import Caller
@@ -128,16 +128,16 @@ class World:
             return end.value
 
     def _take(self, step: Step) -> Any:
-        if isinstance(step, Pause):
+        if isinstance(step, Sleep):
             self.time += step.seconds
             self.pauses.append(step.seconds)
             return None
-        if isinstance(step, Look):
+        if isinstance(step, Diagnose):
             return None
         answer = self._ask(step)
-        return ([answer], True) if isinstance(step, Collect) else answer
+        return ([answer], True) if isinstance(step, StreamingCall) else answer
 
-    def _ask(self, step: Ask | Collect) -> bytes:
+    def _ask(self, step: UnaryCall | StreamingCall) -> bytes:
         node = self.nodes[step.node.address]
         self.time += 0.001
         try:
@@ -145,7 +145,7 @@ class World:
         except Status as status:
             raise failed(status) from None
 
-    def _answer(self, node: FakeNode, step: Ask | Collect) -> Any:
+    def _answer(self, node: FakeNode, step: UnaryCall | StreamingCall) -> Any:
         reachable = node.reachable
         fault = self.fault(node, step.method)
         if fault.endswith("!"):

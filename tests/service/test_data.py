@@ -257,7 +257,7 @@ def test_a_call_that_is_meant_for_another_instance_does_nothing(
 
 def test_a_stream_that_is_meant_for_another_instance_does_nothing(node: crdtsync.Node, caller: Caller) -> None:
     other = caller.call("Describe", pb.DescribeRequest()).instance + 1
-    with pytest.raises(Refused, match="another node than a"):
+    with pytest.raises(Refused, match="another node or an earlier run of a"):
         caller.call("Watch", pb.WatchRequest(instance=other))
     requests = [pb.ApplyRequest(operations=[add("x")], instance=each) for each in (other, 0)]
     answers = caller.call("ApplyStream", iter(requests))

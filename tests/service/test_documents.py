@@ -34,6 +34,6 @@ def test_every_setting_and_call_is_there() -> None:
 
 
 def test_the_table_of_errors_is_the_one_in_use() -> None:
-    table = TEXT[TEXT.index("## Errors") : TEXT.index("## Bounds")]
+    table = TEXT[TEXT.index("## Errors") : TEXT.index("## Settings")]
     rows = dict(re.findall(r"^\| `(\w+)` \| (\w+) \|$", table, re.MULTILINE))
     assert rows == {kind.__name__: status.name for kind, status in STATUS.items()}

@@ -40,7 +40,7 @@ class Held:
             call = caller.start(name, self.request, None)
             assert self.begun.wait(SECONDS)
             call.cancel()
-        until(lambda: bool(self.server._calls._left), SECONDS)
+        until(lambda: bool(self.server._calls._detached), SECONDS)
 
     def _hold(self, *_: Any, **__: Any) -> Any:
         self.begun.set()
@@ -90,7 +90,7 @@ def test_a_stop_waits_for_it(held: Callable[[str], Held], name: str) -> None:
 def test_a_stop_waits_no_longer_than_its_grace(held: Callable[[str], Held], caplog: pytest.LogCaptureFixture) -> None:
     it = held("Leave")
     it.server.stop(0.1)
-    assert not it.done.is_set() and "1 calls whose callers have left still run" in caplog.text
+    assert not it.done.is_set() and "1 calls are still running after their callers disconnected" in caplog.text
 
 
 def test_its_error_is_counted_as_nobody_hears_it(held: Callable[[str], Held], node: crdtsync.Node) -> None:

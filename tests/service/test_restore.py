@@ -72,7 +72,7 @@ class Restoring:
 
     def left_behind(self) -> bool:
         """Whether the server has noticed that the caller has gone."""
-        return bool(self.server._calls._left)
+        return bool(self.server._calls._detached)
 
     @property
     def merged(self) -> bool:
@@ -123,7 +123,7 @@ def test_a_stop_waits_no_longer_than_its_deadline(tmp_path: Path, caplog: pytest
         it.kill()
         until(it.left_behind, SECONDS)
         it.server.stop(0.1)
-        assert "1 calls whose callers have left still run" in caplog.text
+        assert "1 calls are still running after their callers disconnected" in caplog.text
         it.go_on.set()
         until(lambda: not it.received(), SECONDS)
         assert it.merged

@@ -68,7 +68,7 @@ def test_a_socket_file_is_this_users_alone_and_goes_with_the_server(node: crdtsy
     with crdtsync.serve(node, serve=f"unix:{path}") as server, Caller(server.address) as caller:
         assert stat.S_IMODE(os.stat(path).st_mode) == 0o600
         assert caller.call("Describe", pb.DescribeRequest()).node == "a"
-        with pytest.raises(ListenFailed, match="somebody"):
+        with pytest.raises(ListenFailed, match="already in use"):
             crdtsync.serve(node, serve=f"unix:{path}")
         assert caller.call("Describe", pb.DescribeRequest()).node == "a"
     assert list(tmp_path.iterdir()) == []
@@ -81,7 +81,7 @@ def test_a_socket_file_that_was_left_behind_is_replaced_and_nothing_else(node: c
     file.write_text("mine")
     with crdtsync.serve(node, serve=f"unix:{stale}") as server, Caller(server.address) as caller:
         assert caller.call("Describe", pb.DescribeRequest()).node == "a"
-    with pytest.raises(ListenFailed, match="no socket"):
+    with pytest.raises(ListenFailed, match="not a socket"):
         crdtsync.serve(node, serve=f"unix:{file}")
     with pytest.raises(ListenFailed):
         crdtsync.serve(node, serve=f"unix:{tmp_path}/nowhere/s")

@@ -361,12 +361,12 @@ def test_a_call_whose_caller_has_gone_ends_as_a_cancelled_one(node: crdtsync.Nod
     async def main() -> None:
         for call, requests in (
             (calls.unary("unary", gone).unary_unary, b""),
-            (calls.answers("answers", gone).unary_stream, b""),
-            (calls.stream("stream", gone).stream_stream, None),
-            (calls.requests("requests", gone).stream_unary, None),
+            (calls.server_stream("answers", gone).unary_stream, b""),
+            (calls.bidi_stream("stream", gone).stream_stream, None),
+            (calls.client_stream("requests", gone).stream_unary, None),
         ):
             with pytest.raises(asyncio.CancelledError):
                 await call(requests, None)
 
     asyncio.run(main())
-    assert all((tally.errors, tally.running) == (0, 0) for tally in calls.tallies.values())
+    assert all((tally.errors, tally.running) == (0, 0) for tally in calls.stats_by_method.values())

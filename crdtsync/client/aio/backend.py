@@ -28,7 +28,7 @@ class AsyncBackend(Protocol):
 
     def _checked(self, check: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T: ...
 
-    async def ask(
+    async def rpc(
         self, verb: Callable[Concatenate[Caller, str, P], Steps[T]], *args: P.args, **kwargs: P.kwargs
     ) -> T: ...
 

@@ -1,6 +1,7 @@
-"""Bulk calls for asyncio: those of `crdtsync.handles.bulk`, run on a bucket that notes down what they ask of it.
+"""Bulk calls for asyncio.
 
-So columns are checked by the same lines; what is awaited is only the way to the node.
+They run the code of `crdtsync.handles.bulk` against a recording backend, so columns are validated in one place. Only
+the call to the node is awaited.
 """
 
 from __future__ import annotations
@@ -27,18 +28,18 @@ if TYPE_CHECKING:
     from crdtsync.rows.columns import Arguments, Array, Columns, Texts
 
 P = ParamSpec("P")
-Written = Callable[Concatenate[Any, P], Coroutine[Any, Any, None]]
+AsyncWrite = Callable[Concatenate[Any, P], Coroutine[Any, Any, None]]
 
 
-class NotingColumns(BulkCalls):
-    """As much of a bucket as bulk calls need: keeps what they would write, or read."""
+class RecordingColumns(BulkCalls):
+    """A minimal backend that records what a bulk call would write or read."""
 
     def __init__(self, bucket: AsyncBackend) -> None:
         self.depth_max, self.key_bytes_max = bucket.depth_max, bucket.key_bytes_max
         self.value_bytes_max = bucket.value_bytes_max
         self.refused = bucket.refused
         self.operations: list[Operation] = []
-        self.code, self.asked = b"", cast("Texts", ())
+        self.code, self.read_keys = b"", cast("Texts", ())
 
     @property
     def _bulk(self) -> Backend:
@@ -51,33 +52,33 @@ class NotingColumns(BulkCalls):
         self.operations = operations
 
     def read_columns(self, code: bytes, keys: Texts) -> None:
-        self.code, self.asked = code, keys
+        self.code, self.read_keys = code, keys
 
     def scan_columns(self, prefix: str, code: bytes, rows: int) -> None:
         self.code = code
 
 
-def awaited(call: Callable[Concatenate[Any, P], None]) -> Written[P]:
-    """The twin of a call that writes."""
+def awaited(call: Callable[Concatenate[Any, P], None]) -> AsyncWrite[P]:
+    """Return the async variant of a bulk write."""
 
-    async def twin(self: AsyncBulkCalls, /, *args: P.args, **kwargs: P.kwargs) -> None:
-        noted = NotingColumns(self._bulk)
-        call(noted, *args, **kwargs)
-        if noted.operations:
-            await self._bulk.write_all(noted.operations)
+    async def wrapper(self: AsyncBulkCalls, /, *args: P.args, **kwargs: P.kwargs) -> None:
+        recorder = RecordingColumns(self._bulk)
+        call(recorder, *args, **kwargs)
+        if recorder.operations:
+            await self._bulk.write_all(recorder.operations)
 
-    functools.update_wrapper(twin, call)
-    return twin
+    functools.update_wrapper(wrapper, call)
+    return wrapper
 
 
 class AsyncBulkCalls:
-    """Calls for many objects at once; of a client and its buckets."""
+    """Calls on many objects at once, shared by the client and its buckets."""
 
     __slots__ = ()
 
     @property
     def _bulk(self) -> AsyncBackend:
-        """The bucket that they go to."""
+        """The bucket that the calls go to."""
         raise NotImplementedError
 
     increment_many = awaited(BulkCalls.increment_many)
@@ -92,12 +93,12 @@ class AsyncBulkCalls:
     async def get_many(self, keys: Iterable[str], default: Any = None) -> list[Any]:
         """As Client.get_many."""
         bucket = self._bulk
-        return [single(found, default) for found in await bucket.ask(rpcs.values, bucket._checked(places_of, keys))]
+        return [single(found, default) for found in await bucket.rpc(rpcs.values, bucket._checked(places_of, keys))]
 
     async def contains(self, key: str) -> bool:
-        """Whether anything is stored under a key."""
+        """Return whether anything is stored under a key."""
         bucket = self._bulk
-        return await bucket.ask(rpcs.exists, bucket._checked(everything_under, key))
+        return await bucket.rpc(rpcs.exists, bucket._checked(everything_under, key))
 
     async def expire(self, key: str, seconds: Duration | None) -> bool | None:
         """As Client.expire."""
@@ -108,34 +109,34 @@ class AsyncBulkCalls:
     async def ttl(self, key: str) -> float | None:
         """As Client.ttl."""
         bucket = self._bulk
-        left: float | None = await bucket.ask(rpcs.view, bucket._checked(everything_under, key), "ttl")
+        left: float | None = await bucket.rpc(rpcs.view, bucket._checked(everything_under, key), "ttl")
         return left
 
     async def read_many(self, keys: Any, *, type: str = pncounter.NAME) -> Array:
         """As Client.read_many."""
         bucket = self._bulk
-        noted = NotingColumns(bucket)
-        noted.read_many(keys, type=type)
-        places = [_top(name, noted.code) for name in noted.asked.tolist()]
-        found = await bucket.ask(rpcs.values, places) if places else []
+        recorder = RecordingColumns(bucket)
+        recorder.read_many(keys, type=type)
+        places = [_top(name, recorder.code) for name in recorder.read_keys.tolist()]
+        found = await bucket.rpc(rpcs.values, places) if places else []
         try:
-            return column_of(noted.code, found, noted.asked)
+            return column_of(recorder.code, found, recorder.read_keys)
         except CrdtsyncError as error:
             raise bucket.refused(error) from None
 
     def columns(self, prefix: str = "", *, type: str = pncounter.NAME, rows: int = ROWS) -> AsyncIterator[Columns]:
         """As Client.columns, for `async for`."""
         bucket = self._bulk
-        noted = NotingColumns(bucket)
-        noted.columns(prefix, type=type, rows=rows)
-        return _pages(bucket, bucket.items(prefix), noted.code, rows)
+        recorder = RecordingColumns(bucket)
+        recorder.columns(prefix, type=type, rows=rows)
+        return _pages(bucket, bucket.items(prefix), recorder.code, rows)
 
 
-_top = keys.top  # under a name that no argument has
+_top = keys.top  # `keys` is shadowed by an argument in `read_many`
 
 
 async def _pages(bucket: AsyncBackend, items: AsyncIterator[Item], code: bytes, rows: int) -> AsyncIterator[Columns]:
-    """Columns of the objects of one type among all."""
+    """Yield the objects of one type among `items` as pages of columns."""
     type, page = TYPES[code].name, list[Item]()
     async for item in items:
         if item.type == type:

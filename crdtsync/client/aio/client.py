@@ -1,9 +1,9 @@
-"""AsyncClient: the same for asyncio, with handles whose verbs are awaited.
+"""`AsyncClient`: the asyncio client, whose handles have awaitable operations.
 
 async with crdtsync.aio.connect("127.0.0.1:7500") as client:
     await client.pncounter("stock").increment(12)
     async with client.batch(sync=True):
-        await client.orset("seen").add("x")                     # noted down; sent at the end
+        await client.orset("seen").add("x")                     # buffered until the batch ends
     async for change in client.watch("product:"): ...
 """
 
@@ -16,7 +16,7 @@ from typing import Any, Unpack
 
 from crdtsync.client.aio.bucket import AsyncBucket
 from crdtsync.client.aio.bulk import AsyncBulkCalls
-from crdtsync.client.aio.connection import AsyncBatch, AsyncLine
+from crdtsync.client.aio.connection import AsyncBatch, AsyncConnection
 from crdtsync.client.aio.consumer import AsyncConsumer
 from crdtsync.client.aio.handles import AsyncObjects
 from crdtsync.client.aio.watcher import AsyncWatcher
@@ -40,16 +40,16 @@ def connect(addresses: str | Iterable[str], **settings: Unpack[ConnectSettings])
 
 
 class AsyncClient(AsyncObjects, AsyncBulkCalls):
-    """A connection to one of several nodes, for one event loop; `crdtsync.aio.connect` makes it.
+    """A connection to one of several nodes, for one event loop. Create it with `crdtsync.aio.connect`.
 
-    The handles and listings of a client are those of the default bucket; `bucket(name)` has the same in another.
+    Its handles and listings use the default bucket; `bucket(name)` offers the same methods for another bucket.
     """
 
     def __init__(self, addresses: str | Iterable[str], config: ConnectConfig) -> None:
         rng = random.Random()
         self.config = config
         self._caller = Caller(Nodes(addresses, config, rng), config, rng)
-        self._line = AsyncLine(self._caller)
+        self._line = AsyncConnection(self._caller)
         self._buckets: dict[str, AsyncBucket] = {}
 
     async def _connect(self) -> AsyncClient:
@@ -62,13 +62,13 @@ class AsyncClient(AsyncObjects, AsyncBulkCalls):
 
     @property
     def name(self) -> str:
-        """Name of the node that calls go to."""
-        return self._caller.nodes.now.name
+        """The name of the current node."""
+        return self._caller.nodes.current.name
 
     @property
     def address(self) -> str:
-        """The address that calls go to: one of those given."""
-        return self._caller.nodes.now.address
+        """The address of the current node."""
+        return self._caller.nodes.current.address
 
     @property
     def closed(self) -> bool:
@@ -76,10 +76,10 @@ class AsyncClient(AsyncObjects, AsyncBulkCalls):
         return self._caller.closed
 
     def __repr__(self) -> str:
-        return f"<crdtsync async client of {self._caller.nodes.now}{' closed' if self.closed else ''}>"
+        return f"<crdtsync async client of {self._caller.nodes.current}{' closed' if self.closed else ''}>"
 
     def bucket(self, name: str) -> AsyncBucket:
-        """The bucket `name`: a group of keys with all the same methods.  Raises InvalidKey."""
+        """Return the bucket `name`, a group of keys with the same data methods as the client. Raises InvalidKey."""
         bucket = self._buckets.get(name)
         if bucket is None:
             try:
@@ -98,7 +98,7 @@ class AsyncClient(AsyncObjects, AsyncBulkCalls):
         return self._default
 
     async def buckets(self) -> list[str]:
-        """Names of the buckets that have been written to, in order."""
+        """Return the sorted names of the buckets that have been written to."""
         return await self._line.run(rpcs.buckets(self._caller))
 
     def _at(self, name: str, code: bytes) -> tuple[AsyncBucket, Place]:
@@ -159,7 +159,7 @@ class AsyncClient(AsyncObjects, AsyncBulkCalls):
         values: bool = True,
         records: bool = False,
     ) -> AsyncWatcher:
-        """As Client.watch, for `async for`; it begins with `async with`, or when the first change is asked for."""
+        """As Client.watch, for `async for`. The watch starts at `async with` or at the first read."""
         return AsyncWatcher(self._line, bucket, prefix, after, values, records)
 
     def consumer(
@@ -210,7 +210,7 @@ class AsyncClient(AsyncObjects, AsyncBulkCalls):
 
 
 class Connecting:
-    """A client being connected: await it, or use it with `async with`, which closes the client."""
+    """A pending connection. Await it, or use it with `async with`, which also closes the client."""
 
     def __init__(self, addresses: str | Iterable[str], settings: dict[str, Any]) -> None:
         self._addresses, self._config = addresses, make_connect_config(settings)

@@ -5,37 +5,37 @@ from __future__ import annotations
 from types import TracebackType
 from typing import Any
 
-from crdtsync.client.aio.driver import Awaiting
+from crdtsync.client.aio.driver import AsyncDriver
 from crdtsync.client.core import rpcs
 from crdtsync.handles.backoff import patiently_async
 from crdtsync.handles.batches import DEFAULT_BUCKET, BatchScope, Operation
 
 
-class AsyncLine(Awaiting):
-    """What the buckets of one client share."""
+class AsyncConnection(AsyncDriver):
+    """The driver that a client's buckets share, acting as the `Writer` of their batches."""
 
     @property
     def batch_bytes_max(self) -> int:
-        """ClusterSettings.batch_bytes_max of the node."""
+        """The node's `ClusterSettings.batch_bytes_max`."""
         return int(self.caller.described.batch_bytes_max)
 
     def carry_out(self, bucket: str, operations: list[Operation], request_id: str | None, *, sync: bool) -> Any:
-        raise NotImplementedError  # AsyncBatch does it, and awaits it
+        raise NotImplementedError  # AsyncBatch sends the batch itself, since it has to await it
 
     def token_after(self, bucket: str, answer: Any) -> str:
-        """The token of a batch; empty when it changed nothing."""
+        """Return the token of a batch, or "" if it changed nothing."""
         return "" if answer is None else str(answer.token)
 
     def wait_durable(self) -> None:
-        """The node has waited."""
+        """Do nothing: the node syncs before it responds."""
 
 
 class AsyncBatch:
-    """The async context manager behind `batch()`; afterwards `repeated` and `token` tell what became of it."""
+    """The async context manager behind `batch()`. After it exits, `repeated` and `token` give the outcome."""
 
-    def __init__(self, line: AsyncLine, bucket: str | None, sync: bool, request_id: str | None) -> None:
-        self._line = line
-        self._scope = BatchScope(line, bucket, sync, request_id)
+    def __init__(self, conn: AsyncConnection, bucket: str | None, sync: bool, request_id: str | None) -> None:
+        self._line = conn
+        self._scope = BatchScope(conn, bucket, sync, request_id)
 
     async def __aenter__(self) -> BatchScope:
         return self._scope.__enter__()

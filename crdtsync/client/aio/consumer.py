@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from crdtsync.client.aio.backend import AsyncBackend
-from crdtsync.client.aio.connection import AsyncLine
+from crdtsync.client.aio.connection import AsyncConnection
 from crdtsync.client.core.feed import RemoteFeed
 from crdtsync.handles.feed import ChangeBatch, ConsumerOptions
 
 
 class AsyncConsumer:
-    """The same for asyncio.  It is opened by `async with`, or by the first call."""
+    """The asyncio variant of `RemoteConsumer`. It opens at `async with` or at the first call."""
 
-    def __init__(self, line: AsyncLine, bucket: AsyncBackend, options: ConsumerOptions) -> None:
-        self._line, self._bucket, self._feed = line, bucket, RemoteFeed(line.caller, options)
+    def __init__(self, conn: AsyncConnection, bucket: AsyncBackend, options: ConsumerOptions) -> None:
+        self._line, self._bucket, self._feed = conn, bucket, RemoteFeed(conn.caller, options)
         self.bucket, self.name, self.prefix = options[:3]
 
     async def _opened(self) -> RemoteFeed:
@@ -21,7 +21,7 @@ class AsyncConsumer:
         return self._feed
 
     async def next(self, timeout: float | None = None) -> ChangeBatch | None:
-        """As RemoteConsumer.next.  Cancelling it loses no change."""
+        """As RemoteConsumer.next. Cancelling it loses no change."""
         return None if self.closed else await self._line.run((await self._opened()).next(timeout))
 
     async def commit(self, batch: ChangeBatch | None = None) -> None:
@@ -38,7 +38,7 @@ class AsyncConsumer:
 
     @property
     def closed(self) -> bool:
-        """Whether it or its client has been closed."""
+        """Whether the consumer or its client has been closed."""
         return self._feed.closed
 
     def close(self) -> None:

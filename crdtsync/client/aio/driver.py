@@ -1,7 +1,7 @@
-"""Steps taken for an event loop: grpc.aio's channels, on the one loop of this process that gRPC uses.
+"""The asyncio driver: runs the effects of `core` on grpc.aio channels.
 
-grpc.aio tells every loop that ever used it of every completion, and with two of them some are told to nobody.  So a
-call hops to the transport's loop and back.
+grpc.aio signals every completion to every loop that has ever used it, and with two loops some completions are lost. So
+all calls run on the transport's shared loop, and their results are handed back to the caller's loop.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from typing import Any, TypeVar
 
 import grpc.aio
 
-from crdtsync.client.core.channels import Dialing, method
-from crdtsync.client.core.effects import Ask, Collect, Look, Pause, Step, Steps
+from crdtsync.client.core.channels import ChannelFactory, method
+from crdtsync.client.core.effects import Diagnose, Sleep, Step, Steps, StreamingCall, UnaryCall
 from crdtsync.client.core.failures import CallFailed, failed
 from crdtsync.client.core.nodes import Node
 from crdtsync.client.core.retry import Caller
@@ -25,24 +25,24 @@ from crdtsync.transport.loop import shared_loop
 
 T = TypeVar("T")
 READY = grpc.ChannelConnectivity.READY
-CANCEL_MAX = 1.0  # s that a cancelled task waits for the end of its call, which takes as long as gRPC's loop is busy
-aio: Any = grpc.aio  # its published stubs describe another API
+CANCEL_MAX = 1.0  # seconds that a cancelled task waits for its call to end, in case gRPC's loop is busy
+aio: Any = grpc.aio  # the published stubs describe a different API
 
 
-class Awaiting:
-    """The connections of one client, and who takes its steps."""
+class AsyncDriver:
+    """Owns the channels of one asyncio client and runs its effects."""
 
     def __init__(self, caller: Caller) -> None:
         self.caller = caller
-        self._dialing = Dialing(caller.config)
-        self._retired: list[Any] = []  # channels with certificates that have been replaced
+        self._factory = ChannelFactory(caller.config)
+        self._retired: list[Any] = []  # channels whose certificates have been replaced
         self._channels: dict[Node, Any] = {}
         self._calls: dict[tuple[Node, str], Any] = {}
-        self._running: weakref.WeakSet[Any] = weakref.WeakSet()  # closing a channel does not end all that runs on it
+        self._running: weakref.WeakSet[Any] = weakref.WeakSet()  # closing a channel does not end all of its calls
 
     async def run(self, steps: Steps[T]) -> T:
-        """Take all steps; what the generator returns or raises."""
-        return await hop(self._run(steps))
+        """Run a generator of effects to its end and return its result."""
+        return await on_grpc_loop(self._run(steps))
 
     async def _run(self, steps: Steps[T]) -> T:
         try:
@@ -57,37 +57,37 @@ class Awaiting:
         except StopIteration as end:
             return end.value  # type: ignore[no-any-return]
         finally:
-            steps.close()  # after an interruption they note down what may have been taken
+            steps.close()  # lets an interrupted generator record a write that may have been applied
 
     def refused(self, error: CrdtsyncError) -> CrdtsyncError:
-        """Count a refusal; gives it back, to be raised."""
+        """Count an error and return it for the caller to raise."""
         return self.caller.counters.refused(error)
 
     async def _take(self, step: Step) -> Any:
-        if type(step) is Ask:
-            return await self._ask(step)
-        if type(step) is Collect:
+        if type(step) is UnaryCall:
+            return await self._unary(step)
+        if type(step) is StreamingCall:
             return await self._collect(step)
-        if type(step) is Pause:
+        if type(step) is Sleep:
             return await asyncio.sleep(step.seconds)
-        assert type(step) is Look
-        return await run_in_thread(self._dialing.look, step.node)
+        assert type(step) is Diagnose
+        return await run_in_thread(self._factory.diagnose, step.node)
 
-    async def _ask(self, step: Ask) -> bytes:
-        if step.method == "Describe" and self._dialing.renewed():
+    async def _unary(self, step: UnaryCall) -> bytes:
+        if step.method == "Describe" and self._factory.renewed():
             self._retire()
         try:
             call = self._begin(step.node, step.method, "unary_unary", step.request, step.timeout)
             answer: bytes = await call
             return answer
         except asyncio.CancelledError:
-            raise self.ended() from None
+            raise self._cancellation() from None
         except aio.AioRpcError as error:
             raise failed(error) from None
-        except (aio.UsageError, Closed) as error:  # the channel, or the client, was closed in between
-            raise CallFailed(str(error), taken=False) from None
+        except (aio.UsageError, Closed) as error:  # the channel or the client was closed concurrently
+            raise CallFailed(str(error), maybe_applied=False) from None
 
-    async def _collect(self, step: Collect) -> tuple[list[bytes], bool]:
+    async def _collect(self, step: StreamingCall) -> tuple[list[bytes], bool]:
         answers: list[bytes] = []
         try:
             stream = self._begin(step.node, step.method, "unary_stream", step.request, step.timeout)
@@ -95,15 +95,15 @@ class Awaiting:
             async for answer in stream:
                 answers.append(answer)
                 size += len(answer)
-                if size >= step.most:
+                if size >= step.bytes_max:
                     stream.cancel()
                     return answers, False
         except asyncio.CancelledError:
-            raise self.ended() from None
+            raise self._cancellation() from None
         except aio.AioRpcError as error:
             raise failed(error) from None
         except (aio.UsageError, Closed) as error:
-            raise CallFailed(str(error), taken=False) from None
+            raise CallFailed(str(error), maybe_applied=False) from None
         return answers, True
 
     def _begin(self, node: Node, name: str, kind: str, request: bytes | None, timeout: float | None = None) -> Any:
@@ -112,15 +112,15 @@ class Awaiting:
         return call
 
     async def open(self, node: Node, name: str, kind: str, request: bytes | None) -> Stream:
-        """Begin a stream; one of requests takes None, and has them written to it."""
+        """Open a stream. For a stream of requests, pass None and write them to the result."""
 
         async def begin() -> Any:
             return self._begin(node, name, kind, request)
 
-        return Stream(await hop(begin()))
+        return Stream(await on_grpc_loop(begin()))
 
-    def ended(self) -> BaseException:
-        """What a cancelled call means: that `close` ended it, or that its caller was cancelled, who has to hear it."""
+    def _cancellation(self) -> BaseException:
+        """Return the exception for a cancelled call: CallFailed if `close` ended it, else the task's cancellation."""
         task = asyncio.current_task()
         if self.caller.closed and (task is None or not task.cancelling()):
             return CallFailed("the client has been closed")
@@ -136,22 +136,22 @@ class Awaiting:
         self.caller.check()
         channel = self._channels.get(node)
         if channel is None:
-            channel = self._channels[node] = self._dialing.channel(aio, node)
+            channel = self._channels[node] = self._factory.channel(aio, node)
             node.connected = lambda: channel.get_state() is READY
         return channel
 
     def _retire(self) -> None:
-        """Make all channels anew; calls on the old ones go on."""
+        """Replace all channels. Calls on the old ones continue."""
         self._retired += self._channels.values()
         for node in self._channels:
-            node.greeted = False
+            node.identified = False
         self._channels.clear()
         self._calls.clear()
 
     async def close(self) -> None:
-        """End all connections; calls that wait are ended, too."""
+        """Close all channels and cancel pending calls."""
         self.caller.closed = True
-        await hop(self._close())
+        await on_grpc_loop(self._close())
 
     async def _close(self) -> None:
         channels = [*self._channels.values(), *self._retired]
@@ -165,14 +165,14 @@ class Awaiting:
 
 
 class Stream:
-    """A stream under way, for the loop of its user."""
+    """An open gRPC stream that can be used from the caller's loop."""
 
     def __init__(self, call: Any) -> None:
         self._stream = call
 
     async def read(self) -> bytes | None:
-        """The next answer, None at the end.  Raises CallFailed."""
-        return await hop(self._read())
+        """Return the next response, or None at the end. Raises CallFailed."""
+        return await on_grpc_loop(self._read())
 
     async def _read(self) -> bytes | None:
         try:
@@ -181,13 +181,13 @@ class Stream:
             raise failed(error) from None
         except asyncio.CancelledError:
             task = asyncio.current_task()
-            if self._stream.cancelled() and (task is None or not task.cancelling()):  # else nobody is there to hear it
+            if self._stream.cancelled() and (task is None or not task.cancelling()):  # else propagate
                 raise CallFailed("the stream has been ended") from None
             raise
         return None if answer is aio.EOF else answer
 
     async def write(self, request: bytes) -> bool:
-        """Send a request; False when the stream has ended, which `read` tells more of."""
+        """Send a request. Return False if the stream has ended; `read` then reports why."""
 
         async def write() -> bool:
             try:
@@ -196,41 +196,41 @@ class Stream:
                 return False
             return True
 
-        return await hop(write())
+        return await on_grpc_loop(write())
 
     def cancel(self) -> None:
-        """End it, whatever is on the way."""
+        """Cancel the stream, discarding messages in flight."""
         shared_loop().call_soon_threadsafe(self._stream.cancel)
 
 
-async def hop(work: Coroutine[Any, Any, T]) -> T:
-    """Have the loop of gRPC do it.
+async def on_grpc_loop(work: Coroutine[Any, Any, T]) -> T:
+    """Run a coroutine on gRPC's loop and return its result.
 
-    A task that is cancelled meanwhile cancels it there, and goes on once it has ended: what it notes down at its end,
-    as that a write may have been taken, must be there for the next call.
+    If the calling task is cancelled, the coroutine is cancelled too, and awaited: what it records on its way out, such
+    as a write that may have been applied, must be visible to the next call.
     """
-    here, there = asyncio.get_running_loop(), shared_loop()
+    caller_loop, grpc_loop = asyncio.get_running_loop(), shared_loop()
     ended = asyncio.Event()
     task: asyncio.Task[T]
 
     def begin() -> None:
         nonlocal task
-        task = there.create_task(work)
-        task.add_done_callback(tell)
+        task = grpc_loop.create_task(work)
+        task.add_done_callback(notify)
 
-    def tell(done: asyncio.Task[T]) -> None:
-        _ = done.cancelled() or done.exception()  # else asyncio logs an error that a cancelled caller does not ask for
+    def notify(done: asyncio.Task[T]) -> None:
+        _ = done.cancelled() or done.exception()  # else asyncio logs "exception was never retrieved"
         with suppress(RuntimeError):  # the caller's loop has been closed
-            here.call_soon_threadsafe(ended.set)
+            caller_loop.call_soon_threadsafe(ended.set)
 
-    there.call_soon_threadsafe(begin)
+    grpc_loop.call_soon_threadsafe(begin)
     try:
         await ended.wait()
     except asyncio.CancelledError:
-        there.call_soon_threadsafe(there.call_soon, lambda: task.cancel())  # after its first step, which may be all
-        limit = here.call_later(CANCEL_MAX, ended.set)
+        grpc_loop.call_soon_threadsafe(grpc_loop.call_soon, lambda: task.cancel())  # only after the task has started
+        limit = caller_loop.call_later(CANCEL_MAX, ended.set)
         while not ended.is_set():
-            with suppress(asyncio.CancelledError):  # cancelled again: it is on its way out already
+            with suppress(asyncio.CancelledError):  # cancelled again while already unwinding
                 await ended.wait()
         limit.cancel()
         raise

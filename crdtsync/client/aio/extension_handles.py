@@ -15,19 +15,19 @@ from crdtsync.rows.times import Duration, Instant
 
 
 class _AsyncRanked(AsyncHandle, Generic[T]):
-    """What all forms of the ranked register do."""
+    """The base of the ranked registers."""
 
     __slots__ = ()
     clear = awaited(RankedRegister.clear)
 
     async def value(self) -> T | None:
-        """The winning value; None also when there is none."""
+        """Return the winning value, or None if there is none."""
         value: T | None = await self._value()
         return value
 
 
 class AsyncRankedRegister(_AsyncRanked[T]):
-    """One value; the one with the greatest rank wins."""
+    """A register in which the value with the greatest rank wins."""
 
     __slots__ = ()
     KIND = RankedRegister
@@ -37,7 +37,7 @@ class AsyncRankedRegister(_AsyncRanked[T]):
         await self._run(RankedRegister.set, value, rank=rank, ttl=ttl)
 
     async def rank(self) -> Any:
-        """The rank of the value; None when there is none."""
+        """Return the rank of the value, or None if there is none."""
         return await self._view("rank")
 
 
@@ -47,7 +47,7 @@ class _AsyncExtreme(_AsyncRanked[T]):
     __slots__ = ()
 
     async def set(self, value: T, *, ttl: Duration | None = None) -> None:
-        """Write a value if it beats the present one."""
+        """Write a value if it beats the current one."""
         await self._run(MaxRegister.set, value, ttl=ttl)
 
 
@@ -66,7 +66,7 @@ class AsyncMinRegister(_AsyncExtreme[T]):
 
 
 class AsyncFWWRegister(_AsyncRanked[T]):
-    """One value; the first write wins."""
+    """A register in which the first write wins."""
 
     __slots__ = ()
     KIND = FWWRegister
@@ -77,7 +77,7 @@ class AsyncFWWRegister(_AsyncRanked[T]):
 
 
 class AsyncLedger(AsyncHandle):
-    """A level: the latest count plus all movements after it."""
+    """A stock level: the latest count plus all movements after it."""
 
     __slots__ = ()
     KIND = Ledger
@@ -91,11 +91,11 @@ class AsyncLedger(AsyncHandle):
             pass
 
     async def value(self) -> int:
-        """The level; 0 for an empty ledger."""
+        """Return the level, which is 0 for an empty ledger."""
         return int(await self._value())
 
     async def counted_at(self) -> datetime | None:
-        """The time of the latest count, if there is one."""
+        """Return the time of the latest count, or None."""
         at: datetime | None = await self._view("counted_at")
         return at
 
@@ -126,15 +126,15 @@ class AsyncBoundedCounter(AsyncHandle):
         await patiently_async(lambda: self._run(verb, *arguments), self._bucket._checked(seconds_to_wait, timeout))
 
     async def value(self) -> int:
-        """What is left on all nodes together, without what is reserved."""
+        """Return the amount left across all nodes, excluding reservations."""
         return int(await self._value())
 
     async def reserved(self) -> int:
-        """The sum of the open reservations."""
+        """Return the sum of the open reservations."""
         return int(await self._view("reserved"))
 
     async def rights(self) -> dict[str, int]:
-        """{node name: what it can spend without asking}."""
+        """Return {node name: the amount that it can spend without coordination}."""
         return dict(await self._view("rights"))
 
 

@@ -1,6 +1,7 @@
-"""The base of the asyncio handles: they run the verbs of `crdtsync.handles` on a backend that records the requests.
+"""The base of the asyncio handles.
 
-So every check of arguments is written once; only the call to the node is awaited.
+They run the methods of `crdtsync.handles` against a recording backend, so arguments are validated in one place. Only
+the call to the node is awaited.
 """
 
 from __future__ import annotations
@@ -21,8 +22,8 @@ from crdtsync.rows.txn import Verb
 P = ParamSpec("P")
 
 
-class Noting:
-    """As much of a backend as a verb that writes needs: keeps what it would write."""
+class RecordingBackend:
+    """A minimal backend that records a handle's requests instead of sending them."""
 
     writer = None
 
@@ -31,7 +32,7 @@ class Noting:
         self.value_bytes_max = bucket.value_bytes_max
         self._bucket = bucket
         self.operations: list[Operation] = []
-        self.request: Callable[[], Awaitable[Any]] | None = None  # the one call or read whose result the verb returns
+        self.request: Callable[[], Awaitable[Any]] | None = None  # the call or read whose result the method returns
 
     def refused(self, error: CrdtsyncError) -> CrdtsyncError:
         return self._bucket.refused(error)
@@ -46,11 +47,11 @@ class Noting:
         self.request = functools.partial(self._bucket.call, verb, place, argument)
 
     def value(self, place: Place) -> None:
-        self.request = functools.partial(self._bucket.ask, rpcs.value, place)
+        self.request = functools.partial(self._bucket.rpc, rpcs.value, place)
 
 
 def awaited(verb: Callable[Concatenate[Any, P], R]) -> Callable[Concatenate[Any, P], Coroutine[Any, Any, R]]:
-    """The async form of a verb that only writes, or returns the result of one call."""
+    """Return the async variant of a handle method that only writes, or returns the result of one call."""
 
     async def call(self: AsyncHandle, /, *args: P.args, **kwargs: P.kwargs) -> R:
         return await self._run(verb, *args, **kwargs)
@@ -60,11 +61,11 @@ def awaited(verb: Callable[Concatenate[Any, P], R]) -> Callable[Concatenate[Any,
 
 
 def documented_as(verb: Callable[..., Any]) -> Callable[[R], R]:
-    """Give the async form of a verb that verb's docstring."""
+    """Copy a blocking method's docstring to its async variant."""
 
-    def decorate(twin: R) -> R:
-        twin.__doc__ = verb.__doc__
-        return twin
+    def decorate(method: R) -> R:
+        method.__doc__ = verb.__doc__
+        return method
 
     return decorate
 
@@ -78,41 +79,41 @@ class AsyncHandle:
     def __init__(self, bucket: AsyncBackend, place: Place) -> None:
         self._bucket, self._place = bucket, place
 
-    def _on(self, noted: Noting) -> Any:
-        """The handle whose twin this is."""
-        return self.KIND(cast(Backend, noted), self._place)
+    def _blocking(self, recorder: RecordingBackend) -> Any:
+        """Return the equivalent blocking handle, bound to `recorder`."""
+        return self.KIND(cast(Backend, recorder), self._place)
 
     async def _run(self, verb: Callable[Concatenate[Any, P], R], /, *args: P.args, **kwargs: P.kwargs) -> R:
-        """Run a verb of the blocking handle, then send what it has asked of its backend."""
-        noted = Noting(self._bucket)
-        result = verb(self._on(noted), *args, **kwargs)
-        if noted.request is not None:
-            result = await noted.request()
-        elif len(noted.operations) == 1:
-            await self._bucket.write(noted.operations[0])
-        elif noted.operations:
-            await self._bucket.write_all(noted.operations)
+        """Run a method of the blocking handle, then send the requests that it made."""
+        recorder = RecordingBackend(self._bucket)
+        result = verb(self._blocking(recorder), *args, **kwargs)
+        if recorder.request is not None:
+            result = await recorder.request()
+        elif len(recorder.operations) == 1:
+            await self._bucket.write(recorder.operations[0])
+        elif recorder.operations:
+            await self._bucket.write_all(recorder.operations)
         return result
 
     @property
     def key(self) -> str:
-        """The key that the object lives under."""
+        """The key that the object is stored under."""
         return self._place.name
 
     @property
     def path(self) -> tuple[str, ...]:
-        """The field names that lead to it inside the key's map; () when it is not in a map."""
+        """The field names that lead to the object inside the key's map; () at the top level."""
         return self._place.fields
 
     async def exists(self) -> bool:
-        """Whether anything of it is stored: tells a register that holds None from one that holds nothing."""
-        return await self._bucket.ask(rpcs.exists, self._place)
+        """Return whether the object is stored. This distinguishes a register that holds None from an empty one."""
+        return await self._bucket.rpc(rpcs.exists, self._place)
 
     async def _value(self) -> Any:
-        return await self._bucket.ask(rpcs.value, self._place)
+        return await self._bucket.rpc(rpcs.value, self._place)
 
     async def _view(self, name: str) -> Any:
-        return await self._bucket.ask(rpcs.view, self._place, name)
+        return await self._bucket.rpc(rpcs.view, self._place, name)
 
     def __repr__(self) -> str:
-        return f"<async {repr(self._on(Noting(self._bucket)))[1:]}"
+        return f"<async {repr(self._blocking(RecordingBackend(self._bucket)))[1:]}"

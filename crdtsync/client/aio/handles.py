@@ -1,4 +1,4 @@
-"""The asyncio handles of counters, sets, registers, the flag and the map, and the list of all handles by name."""
+"""The asyncio handles of counters, sets, registers, the flag and the map, and the accessors for all types."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from crdtsync.client.aio.extension_handles import (
     AsyncMinRegister,
     AsyncRankedRegister,
 )
-from crdtsync.client.aio.handle_base import AsyncHandle, Noting, awaited, documented_as
+from crdtsync.client.aio.handle_base import AsyncHandle, RecordingBackend, awaited, documented_as
 from crdtsync.client.core import rpcs
 from crdtsync.datatypes.record import single
 from crdtsync.handles import (
@@ -48,7 +48,7 @@ class AsyncGCounter(AsyncHandle):
     add = awaited(GCounter.add)
 
     async def value(self) -> int:
-        """The sum over all nodes, as far as the node knows it."""
+        """Return the sum over all nodes, as known to the current node."""
         return int(await self._value())
 
 
@@ -63,42 +63,42 @@ class AsyncPNCounter(AsyncHandle):
     add = awaited(PNCounter.add)
 
     async def value(self) -> int:
-        """The sum over all nodes, as far as the node knows it."""
+        """Return the sum over all nodes, as known to the current node."""
         return int(await self._value())
 
 
 class _AsyncSet(AsyncHandle, Generic[T]):
-    """What both sets do."""
+    """The base of both sets."""
 
     __slots__ = ()
 
     async def add(self, element: T) -> None:
-        """Add an element; it is a new event also when it is present."""
+        """Add an element. This creates an event even if the element is present."""
         await self._run(GSet.add, element)
 
     async def update(self, elements: Iterable[T]) -> None:
-        """Add every element, all or none."""
+        """Add all elements atomically."""
         await self._run(GSet.update, elements)
 
     async def value(self) -> set[T]:
-        """The elements as a set.  Raises InvalidValue when Python takes two of them for equal."""
+        """Return the elements as a set. Raises InvalidValue if Python considers two of them equal."""
         elements: set[T] = await self._value()
         return elements
 
     async def contains(self, element: Any) -> bool:
-        """Whether an element is present."""
-        encoded = self._on(Noting(self._bucket))._element(element)
-        return await self._bucket.ask(rpcs.contains, self._place, encoded)
+        """Return whether an element is present."""
+        encoded = self._blocking(RecordingBackend(self._bucket))._element(element)
+        return await self._bucket.rpc(rpcs.contains, self._place, encoded)
 
     async def count(self) -> int:
-        """Number of elements."""
-        return await self._bucket.ask(rpcs.count, self._place)
+        """Return the number of elements."""
+        return await self._bucket.rpc(rpcs.count, self._place)
 
     async def __aiter__(self) -> AsyncIterator[T]:
-        """The elements in the order of their canonical bytes, slice by slice, as in the handle of a node."""
+        """Yield the elements in the order of their canonical bytes, fetching them in pages."""
         after = b""
         while True:
-            elements = await self._bucket.ask(rpcs.elements, self._place, after, SLICE)
+            elements = await self._bucket.rpc(rpcs.elements, self._place, after, SLICE)
             for element in elements:
                 yield values.load(element)
             if len(elements) < SLICE:
@@ -114,7 +114,7 @@ class AsyncGSet(_AsyncSet[T]):
 
 
 class AsyncORSet(_AsyncSet[T]):
-    """A set whose elements come and go; an add survives a removal that has not seen it."""
+    """An observed-remove set: an add wins over a concurrent removal."""
 
     __slots__ = ()
     KIND = ORSet
@@ -124,7 +124,7 @@ class AsyncORSet(_AsyncSet[T]):
 
 
 class AsyncLWWRegister(AsyncHandle, Generic[T]):
-    """One value; the last write stays."""
+    """A register in which the last write wins."""
 
     __slots__ = ()
     KIND = LWWRegister
@@ -139,13 +139,13 @@ class AsyncLWWRegister(AsyncHandle, Generic[T]):
         return await self._run(LWWRegister.compare_and_set, expected, new)
 
     async def value(self) -> T | None:
-        """The value; None also when there is none (`exists` tells)."""
+        """Return the value, or None if there is none. Use `exists` to distinguish that from a stored None."""
         value: T | None = await self._value()
         return value
 
 
 class AsyncMVRegister(AsyncHandle, Generic[T]):
-    """All values that were written concurrently, until one is written that has seen them."""
+    """A register that keeps all concurrently written values until a later write supersedes them."""
 
     __slots__ = ()
     KIND = MVRegister
@@ -157,7 +157,7 @@ class AsyncMVRegister(AsyncHandle, Generic[T]):
         await self._run(MVRegister.set, value, ttl=ttl)
 
     async def value(self) -> list[T]:
-        """The values, ordered by their canonical bytes; more than one is a conflict, none an empty register."""
+        """Return the values in the order of their canonical bytes. More than one means a conflict."""
         known: list[T] = await self._value()
         return known
 
@@ -165,7 +165,7 @@ class AsyncMVRegister(AsyncHandle, Generic[T]):
 
 
 class AsyncFlag(AsyncHandle):
-    """On or off; on wins."""
+    """A boolean in which an enable wins over a concurrent disable."""
 
     __slots__ = ()
     KIND = Flag
@@ -173,12 +173,12 @@ class AsyncFlag(AsyncHandle):
     disable = awaited(Flag.disable)
 
     async def value(self) -> bool:
-        """Whether it is on."""
+        """Return whether the flag is enabled."""
         return bool(await self._value())
 
 
 class AsyncObjects:
-    """Handles by name.  A bucket's names are keys, a map's names are fields; both raise InvalidKey for a bad one."""
+    """Typed handle accessors. A name is a key in a bucket or a field in a map; a bad one raises InvalidKey."""
 
     __slots__ = ()
 
@@ -186,59 +186,59 @@ class AsyncObjects:
         raise NotImplementedError
 
     def gcounter(self, name: str) -> AsyncGCounter:
-        """The G-Counter `name`."""
+        """Return the G-Counter `name`."""
         return AsyncGCounter(*self._at(name, GCounter.CODE))
 
     def pncounter(self, name: str) -> AsyncPNCounter:
-        """The PN-Counter `name`."""
+        """Return the PN-Counter `name`."""
         return AsyncPNCounter(*self._at(name, PNCounter.CODE))
 
     def gset(self, name: str) -> AsyncGSet[Any]:
-        """The G-Set `name`."""
+        """Return the G-Set `name`."""
         return AsyncGSet(*self._at(name, GSet.CODE))
 
     def orset(self, name: str) -> AsyncORSet[Any]:
-        """The OR-Set `name`."""
+        """Return the OR-Set `name`."""
         return AsyncORSet(*self._at(name, ORSet.CODE))
 
     def lwwregister(self, name: str) -> AsyncLWWRegister[Any]:
-        """The LWW-Register `name`."""
+        """Return the LWW-Register `name`."""
         return AsyncLWWRegister(*self._at(name, LWWRegister.CODE))
 
     def mvregister(self, name: str) -> AsyncMVRegister[Any]:
-        """The MV-Register `name`."""
+        """Return the MV-Register `name`."""
         return AsyncMVRegister(*self._at(name, MVRegister.CODE))
 
     def flag(self, name: str) -> AsyncFlag:
-        """The flag `name`."""
+        """Return the flag `name`."""
         return AsyncFlag(*self._at(name, Flag.CODE))
 
     def map(self, name: str) -> AsyncMap:
-        """The map `name`."""
+        """Return the map `name`."""
         return AsyncMap(*self._at(name, Map.CODE))
 
     def rankedregister(self, name: str) -> AsyncRankedRegister[Any]:
-        """The ranked register `name`."""
+        """Return the ranked register `name`."""
         return AsyncRankedRegister(*self._at(name, RankedRegister.CODE))
 
     def maxregister(self, name: str) -> AsyncMaxRegister[Any]:
-        """The max register `name`."""
+        """Return the max register `name`."""
         return AsyncMaxRegister(*self._at(name, MaxRegister.CODE))
 
     def minregister(self, name: str) -> AsyncMinRegister[Any]:
-        """The min register `name`."""
+        """Return the min register `name`."""
         return AsyncMinRegister(*self._at(name, MinRegister.CODE))
 
     def fwwregister(self, name: str) -> AsyncFWWRegister[Any]:
-        """The first-write-wins register `name`."""
+        """Return the first-write-wins register `name`."""
         return AsyncFWWRegister(*self._at(name, FWWRegister.CODE))
 
     def ledger(self, name: str) -> AsyncLedger:
-        """The ledger `name`."""
+        """Return the ledger `name`."""
         return AsyncLedger(*self._at(name, Ledger.CODE))
 
     def boundedcounter(self, name: str) -> AsyncBoundedCounter:
-        """The bounded counter `name`."""
+        """Return the bounded counter `name`."""
         return AsyncBoundedCounter(*self._at(name, BoundedCounter.CODE))
 
 
@@ -253,24 +253,24 @@ class AsyncMap(AsyncHandle, AsyncObjects):
     set = awaited(Map.__setitem__)  # an assignment cannot be awaited
 
     def _at(self, name: str, code: bytes) -> tuple[AsyncBackend, Place]:
-        return self._bucket, self._on(Noting(self._bucket))._inside(name, code)
+        return self._bucket, self._blocking(RecordingBackend(self._bucket))._inside(name, code)
 
     async def fields(self) -> list[str]:
-        """Names of the fields that hold something, in byte order."""
-        return await self._bucket.ask(rpcs.fields, self._place)
+        """Return the names of the non-empty fields, in byte order."""
+        return await self._bucket.rpc(rpcs.fields, self._place)
 
     async def contains(self, field: str) -> bool:
-        """Whether a field holds something."""
-        encoded = self._on(Noting(self._bucket))._field(field)
-        return await self._bucket.ask(rpcs.exists, self._place.slot(encoded))
+        """Return whether a field holds anything."""
+        encoded = self._blocking(RecordingBackend(self._bucket))._field(field)
+        return await self._bucket.rpc(rpcs.exists, self._place.slot(encoded))
 
     async def value(self) -> dict[str, Any]:
-        """A plain dict of one state: {field: value}; sets are Python sets, nested maps are dicts."""
+        """Return a consistent snapshot as {field: value}. Sets become Python sets, nested maps become dicts."""
         plain: dict[str, Any] = await self._value()
         return plain
 
     async def __getitem__(self, field: str) -> Any:
-        """`await map[field]`: the plain value of a field, whatever its type.  Raises KeyError."""
+        """Return the plain value of a field of any type, as `await map[field]`. Raises KeyError."""
         objects = await self._lookup(field)
         if not objects:
             raise KeyError(field)
@@ -281,13 +281,13 @@ class AsyncMap(AsyncHandle, AsyncObjects):
         return single(await self._lookup(field), default)
 
     async def _lookup(self, field: str) -> dict[str, Any]:
-        slot = self._place.slot(self._on(Noting(self._bucket))._field(field))
-        objects: dict[str, Any] = (await self._bucket.ask(rpcs.values, [slot]))[0]
+        slot = self._place.slot(self._blocking(RecordingBackend(self._bucket))._field(field))
+        objects: dict[str, Any] = (await self._bucket.rpc(rpcs.values, [slot]))[0]
         return objects
 
     @documented_as(Map.to)
     async def to(self, kind: type[R]) -> R:
-        record: R = self._on(Noting(self._bucket))._convert(await self.value(), kind)
+        record: R = self._blocking(RecordingBackend(self._bucket))._convert(await self.value(), kind)
         return record
 
     @documented_as(Map.keys)
@@ -302,4 +302,4 @@ class AsyncMap(AsyncHandle, AsyncObjects):
     async def items(self) -> list[tuple[str, Any]]:
         return list((await self.value()).items())
 
-    __iter__ = None  # or Python would iterate through `__getitem__`, without end
+    __iter__ = None  # otherwise Python would iterate through `__getitem__` forever

@@ -1,4 +1,4 @@
-"""Watchers of remote nodes for asyncio: a task takes responses in, the reader takes changes out."""
+"""The asyncio watcher: a background task receives responses and queues their changes for the reader."""
 
 from __future__ import annotations
 
@@ -6,108 +6,114 @@ import asyncio
 from collections import deque
 from contextvars import Context
 
-from crdtsync.client.aio.connection import AsyncLine
+from crdtsync.client.aio.connection import AsyncConnection
 from crdtsync.client.core.failures import CallFailed
 from crdtsync.client.core.retry import Call
-from crdtsync.client.core.watch import Telling
+from crdtsync.client.core.watch import WatchState
 from crdtsync.errors import CrdtsyncError
 from crdtsync.handles import Change
 
 
 class AsyncWatcher:
-    """An async iterator over changes; made by `watch`, begun by `async with` or by the first `next`."""
+    """An async iterator over changes, created by `watch`. It starts at `async with` or at the first `next`."""
 
     def __init__(
-        self, line: AsyncLine, bucket: str | None, prefix: str, after: str | None, values: bool, records: bool = False
+        self,
+        conn: AsyncConnection,
+        bucket: str | None,
+        prefix: str,
+        after: str | None,
+        values: bool,
+        records: bool = False,
     ) -> None:
-        self.bucket = bucket  # None: all
-        self._line = line
-        self._telling = Telling(line.caller, bucket, prefix, after, values, records)
-        self._queue: asyncio.Queue[tuple[list[Change], str] | None] = asyncio.Queue(line.caller.config.watch_ahead)
-        self._current: deque[Change] = deque()  # being told
-        self._token = self._aim = after or ""  # told; told after the current ones
+        self.bucket = bucket  # None: all buckets
+        self._line = conn
+        self._state = WatchState(conn.caller, bucket, prefix, after, values, records)
+        self._queue: asyncio.Queue[tuple[list[Change], str] | None] = asyncio.Queue(conn.caller.config.watch_ahead)
+        self._current: deque[Change] = deque()  # the rest of the response that is being returned
+        self._token = self._next_token = after or ""  # resume tokens: now, and once `_current` is drained
         self._task: asyncio.Task[None] | None = None
         self._closed = False
-        self._over = False  # nothing more is taken in
-        self._error: Exception | None = None  # why
+        self._finished = False  # the background task has ended
+        self._error: Exception | None = None  # why it ended
 
     async def start(self) -> None:
-        """Return when the node tells from where on it tells everything.  Raises what keeps it from doing so."""
+        """Wait until the node has started the watch; no later change is missed. Raises what prevents the start."""
         if self._task is not None or self._closed:
             return
-        patience = self._line.caller.patience()
-        # It outlives the deadline() that it may have been begun in.
-        self._task = asyncio.create_task(self._take_in(), context=Context())
+        time_left = self._line.caller.time_left()
+        # A fresh context, because the watch outlives any deadline() that it was started in.
+        self._task = asyncio.create_task(self._receive(), context=Context())
         try:
-            async with asyncio.timeout(patience):
+            async with asyncio.timeout(time_left):
                 first = await self._queue.get()
         except TimeoutError:
             self.close()
-            raise self._telling.late() from None
+            raise self._state.start_timeout() from None
         if first is None and self._error is None:
             self._line.caller.check()
-        self._begin(first)
+        self._load(first)
 
-    # -- the task that takes in
+    # -- background task
 
-    async def _take_in(self) -> None:
+    async def _receive(self) -> None:
         try:
             while not self._line.caller.closed:
                 await asyncio.sleep(await self._follow())
         except Exception as error:
-            if not self._line.caller.closed:  # else that is what it ends of
+            if not self._line.caller.closed:  # otherwise closing the client caused the error
                 self._error = error
-        finally:  # a channel that is closed cancels what waits for it
+        finally:  # closing a channel cancels the tasks that wait on it
             self._stop_reading()
 
     def _stop_reading(self) -> None:
-        """Wake the reader: nothing more comes."""
-        self._over = True
+        """Signal to the reader that no more responses will come."""
+        self._finished = True
         if self._queue.empty():
             self._queue.put_nowait(None)
 
     async def _follow(self) -> float:
-        """One stream, until it fails; seconds to wait before the next."""
+        """Read one stream until it ends. Return the seconds to wait before reconnecting."""
         caller = self._line.caller
         try:
-            there, _, _ = await self._line.run(caller.make(Call("Describe", b"")))
+            instance, _, _ = await self._line.run(caller.make(Call("Describe", b"")))
         except CrdtsyncError as error:
-            return self._telling.outlast(error)
-        stream = await self._line.open(there.node, "Watch", "unary_stream", self._telling.request(there))
+            return self._state.delay_after_error(error)
+        stream = await self._line.open(instance.node, "Watch", "unary_stream", self._state.request(instance))
         try:
             while (response := await stream.read()) is not None:
-                changes = self._telling.take_in(response, there)
-                if changes or self._queue.empty():  # else a heartbeat that nobody waits for
-                    await self._queue.put((changes, self._telling.token))
+                changes = self._state.decode(response, instance)
+                if changes or self._queue.empty():  # drop a heartbeat if the reader is behind
+                    await self._queue.put((changes, self._state.token))
         except CallFailed as failure:
             if caller.closed:
                 return 0.0
-            caller.lost(there.node, failure)
-            return self._telling.pause(failure, there.node)
+            caller.lost(instance.node, failure)
+            return self._state.delay_after_failure(failure, instance.node)
         finally:
             stream.cancel()
-        return caller.backoff(1)  # the node has ended it in good order: it is stopping
+        return caller.backoff(1)  # the node ended the stream gracefully: it is stopping
 
-    # -- the reader's side
+    # -- reader
 
     async def next(self, timeout: float | None = None) -> Change | None:
-        """The next change; None when `timeout` seconds bring none, and at the end.  Raises SlowConsumer."""
+        """Return the next change, or None after `timeout` seconds or at the end. Raises SlowConsumer."""
         try:
             async with asyncio.timeout(timeout) as limit:
                 await self.start()
                 while not self._current:
-                    if self._over and self._queue.empty():
+                    if self._finished and self._queue.empty():
                         self._end()
                     if self._closed:
                         return None
-                    self._begin(await self._queue.get())
+                    self._load(await self._queue.get())
         except TimeoutError:
             if not limit.expired():
                 raise
             return None
         change = self._current.popleft()
         if not self._current:
-            self._token = self._aim
+            self._token = self._next_token
         return change
 
     def _end(self) -> None:
@@ -116,31 +122,31 @@ class AsyncWatcher:
         if error is not None:
             raise error
 
-    def _begin(self, told: tuple[list[Change], str] | None) -> None:
-        if told is None:
+    def _load(self, received: tuple[list[Change], str] | None) -> None:
+        if received is None:
             self._end()
             return
-        self._current.extend(told[0])
-        self._aim = told[1]
+        self._current.extend(received[0])
+        self._next_token = received[1]
         if not self._current:
-            self._token = self._aim
+            self._token = self._next_token
 
     @property
     def token(self) -> str:
-        """Everything up to here has been told: where to resume when this watcher is lost."""
+        """A token that covers all changes returned so far. Pass it as `after` to resume."""
         return self._token
 
     @property
     def closed(self) -> bool:
-        """Whether it has ended."""
+        """Whether the watcher has been closed."""
         return self._closed
 
     def close(self) -> None:
-        """End it."""
+        """Close the watcher."""
         self._closed = True
         if self._task is not None:
             self._task.cancel()
-            self._stop_reading()  # a task that is cancelled before its first turn does not say so
+            self._stop_reading()  # a task that is cancelled before it starts never runs its `finally`
 
     def __aiter__(self) -> AsyncWatcher:
         return self
@@ -148,7 +154,7 @@ class AsyncWatcher:
     async def __anext__(self) -> Change:
         try:
             change = await self.next()
-        except asyncio.CancelledError:  # as a generator: nobody else could end it
+        except asyncio.CancelledError:  # close as a generator would: `async for` holds the only reference
             self.close()
             raise
         if change is None:

@@ -1,4 +1,4 @@
-"""Writing much from asyncio: as `streaming`, with handles whose verbs are awaited."""
+"""Pipelined writes for asyncio. See `crdtsync.client.sync.write_stream` for the rules."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from collections.abc import Iterable
 from types import TracebackType
 
 from crdtsync.client.aio.bucket import AsyncBucket
-from crdtsync.client.aio.connection import AsyncBatch, AsyncLine
+from crdtsync.client.aio.connection import AsyncBatch, AsyncConnection
 from crdtsync.client.aio.driver import Stream
-from crdtsync.client.core.batching import Batching, RefusedBatch
+from crdtsync.client.core.batching import RefusedBatch, WriteStreamState
 from crdtsync.client.core.failures import CallFailed
 from crdtsync.client.core.nodes import Instance
 from crdtsync.client.core.retry import Call
@@ -18,96 +18,96 @@ from crdtsync.handles.batches import Operation
 
 
 class AsyncWriteStream(AsyncBucket):
-    """Handles that write through a stream; made by `AsyncClient.stream`, for one task."""
+    """A bucket whose writes are batched and pipelined. Created by `AsyncClient.stream`, for one task."""
 
-    __slots__ = ("_batching", "_flow")
+    __slots__ = ("_bidi", "_state")
 
-    def __init__(self, line: AsyncLine, name: str) -> None:
-        super().__init__(line, name)
-        self._batching = Batching(line.caller, name)
-        self._flow: AsyncFlow | None = None
+    def __init__(self, conn: AsyncConnection, name: str) -> None:
+        super().__init__(conn, name)
+        self._state = WriteStreamState(conn.caller, name)
+        self._bidi: AsyncBidiStream | None = None
 
     async def write(self, operation: Operation) -> None:
-        """Put one operation into the current batch; every so many, it leaves."""
-        if self._batching.add(*operation):
+        """Add an operation to the current batch, and send the batch if it is full."""
+        if self._state.add(*operation):
             await self.cut()
 
     async def write_all(self, operations: Iterable[Operation]) -> None:
-        """All of them in the stream's own batches."""
+        """Add operations to the stream's own batches."""
         for operation in operations:
             await self.write(operation)
 
     def batch(self, *, sync: bool = False, request_id: str | None = None) -> AsyncBatch:
-        """Raises BatchMisuse: a stream makes its own batches, see `cut`."""
+        """Raise BatchMisuse: a stream makes its own batches. See `cut`."""
         raise self.refused(BatchMisuse("A stream makes its own batches.", hint="Use client.batch(), or stream.cut()."))
 
     async def cut(self) -> None:
         """As WriteStream.cut."""
-        batch = self._batching.cut()
+        batch = self._state.cut()
         if batch is None:
             return
-        if self._flow is not None:
-            self._flow.send(batch.request)
+        if self._bidi is not None:
+            self._bidi.send(batch.request)
         else:
             await self._begin()
-        while len(self._batching.waiting) >= self._batching.window:
+        while len(self._state.waiting) >= self._state.window:
             await self._await_one()
 
     async def flush(self) -> None:
         """As WriteStream.flush."""
         await self.cut()
-        while self._batching.waiting:
+        while self._state.waiting:
             await self._await_one()
-        self._batching.check()
+        self._state.check()
 
     @property
     def refused_batches(self) -> list[RefusedBatch]:
-        """Batches that the node refused: the first thousand."""
-        return self._batching.refused
+        """The first 1,000 batches that the node rejected."""
+        return self._state.refused
 
     @property
     def unanswered(self) -> list[tuple[str, int]]:
-        """(request id, number of operations) of the batches that have left and have no answer, in their order."""
-        return self._batching.unanswered()
+        """(request id, number of operations) of the batches that were sent and not yet acknowledged, in order."""
+        return self._state.unanswered()
 
     @property
     def answered(self) -> int:
-        """Operations that have been answered: carried out, or refused."""
-        return self._batching.answered
+        """The number of operations that the node has applied or rejected."""
+        return self._state.answered
 
     async def _begin(self) -> None:
-        """Open a stream to the node that calls go to, and send what has not been sent."""
-        line = self._line
-        await line.run(self._batching.resume())
-        there, _, _ = await line.run(line.caller.make(Call("Describe", b"")))
-        self._flow = AsyncFlow(there, await line.open(there.node, "ApplyStream", "stream_stream", None))
-        for batch in self._batching.waiting:
-            self._flow.send(batch.request)
+        """Open a stream to the current node and send the pending batches."""
+        conn = self._line
+        await conn.run(self._state.resume())
+        instance, _, _ = await conn.run(conn.caller.make(Call("Describe", b"")))
+        self._bidi = AsyncBidiStream(instance, await conn.open(instance.node, "ApplyStream", "stream_stream", None))
+        for batch in self._state.waiting:
+            self._bidi.send(batch.request)
 
     async def _await_one(self) -> None:
-        flow = self._flow
-        if flow is None:
+        bidi = self._bidi
+        if bidi is None:
             await self._begin()
             return
         try:
-            answer = await flow.next(self._line.caller.attempt())
-            await self._line.run(self._batching.take(flow.there, answer))
+            answer = await bidi.next(self._line.caller.response_timeout())
+            await self._line.run(self._state.take(bidi.instance, answer))
         except CallFailed as failure:
-            self._batching.lost(flow.there, failure)
+            self._state.lost(bidi.instance, failure)
             await self._end()
-            await self._line.run(self._batching.settle())
+            await self._line.run(self._state.settle())
 
     async def close(self) -> None:
-        """Flush, and end the stream."""
+        """Flush and close the stream."""
         try:
             await self.flush()
         finally:
             await self._end()
 
     async def _end(self) -> None:
-        flow, self._flow = self._flow, None
-        if flow is not None:
-            await flow.close()
+        bidi, self._bidi = self._bidi, None
+        if bidi is not None:
+            await bidi.close()
 
     async def __aenter__(self) -> AsyncWriteStream:
         return self
@@ -115,33 +115,33 @@ class AsyncWriteStream(AsyncBucket):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """After an exception, what has not left is dropped; what has left may be carried out."""
+        """After an exception, unsent operations are dropped. Those already sent may still be applied."""
         if kind is None:
             await self.close()
         else:
-            self._batching.drop()
+            self._state.drop()
             await self._end()
 
 
-class AsyncFlow:
-    """One gRPC stream: a task sends requests, another takes the answers in."""
+class AsyncBidiStream:
+    """A bidirectional gRPC stream, with one task that sends requests and one that receives responses."""
 
-    def __init__(self, there: Instance, stream: Stream) -> None:
-        self.there = there
+    def __init__(self, instance: Instance, stream: Stream) -> None:
+        self.instance = instance
         self._stream = stream
         self._requests: asyncio.Queue[bytes] = asyncio.Queue()
         self._answers: asyncio.Queue[bytes | CallFailed] = asyncio.Queue()
-        self._tasks = [asyncio.create_task(self._send()), asyncio.create_task(self._take_in())]
+        self._tasks = [asyncio.create_task(self._send()), asyncio.create_task(self._receive())]
 
     def send(self, request: bytes) -> None:
-        """Hand a request over; it leaves when gRPC has room for it."""
+        """Queue a request. It is sent when flow control allows."""
         self._requests.put_nowait(request)
 
     async def _send(self) -> None:
-        while await self._stream.write(await self._requests.get() + self.there.stamp):
+        while await self._stream.write(await self._requests.get() + self.instance.stamp):
             pass
 
-    async def _take_in(self) -> None:
+    async def _receive(self) -> None:
         try:
             while (answer := await self._stream.read()) is not None:
                 self._answers.put_nowait(answer)
@@ -150,7 +150,7 @@ class AsyncFlow:
             self._answers.put_nowait(failure)
 
     async def next(self, timeout: float) -> bytes:
-        """The next answer.  Raises CallFailed."""
+        """Return the next response. Raises CallFailed."""
         try:
             async with asyncio.timeout(timeout):
                 answer = await self._answers.get()
@@ -161,7 +161,7 @@ class AsyncFlow:
         return answer
 
     async def close(self) -> None:
-        """End the stream, whatever is on the way."""
+        """Cancel the stream, discarding messages in flight."""
         self._stream.cancel()
         for task in self._tasks:
             task.cancel()

@@ -1,4 +1,4 @@
-"""What a stream of writes knows, whoever waits: the batch being put together, those without an answer, refusals."""
+"""Sans-IO state of a write stream: the current batch, unacknowledged batches and rejections."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from crdtsync.rows.keys import Place
 from crdtsync.rows.txn import Verb
 from crdtsync.transport.pb import data_pb2 as pb
 
-REFUSED_KEPT = 1000  # refused batches that a stream lists
-# The node is the trouble, not the batch, which is kept: a flush tries it again.
-LASTING = (*PASSING, Denied, DeadlineExceeded, OutcomeUnknown, Unreachable)
+REFUSED_KEPT = 1000  # rejected batches that a stream remembers
+# Errors of the node rather than of the batch. The batch is kept, and the next flush retries it.
+NODE_ERRORS = (*PASSING, Denied, DeadlineExceeded, OutcomeUnknown, Unreachable)
 
 
 class Batch(NamedTuple):
-    """A batch of a stream that has left."""
+    """An encoded batch that is waiting for its response."""
 
     request_id: str
     operations: int
@@ -29,15 +29,15 @@ class Batch(NamedTuple):
 
 
 class RefusedBatch(NamedTuple):
-    """A batch that the node refused: nothing of it was carried out."""
+    """A batch that the node rejected. None of its operations were applied."""
 
-    first: int  # number, within the stream, of its first operation; the first of all is 0
+    first: int  # zero-based index of its first operation within the stream
     operations: int
     error: Exception
 
 
-class Batching:
-    """The state of one stream."""
+class WriteStreamState:
+    """The state of one write stream, shared by the blocking and asyncio clients."""
 
     def __init__(self, caller: Caller, bucket: str) -> None:
         config = caller.config
@@ -45,15 +45,15 @@ class Batching:
         self._limit_operations = config.stream_operations
         self._limit_bytes = min(config.stream_bytes, caller.described.batch_bytes_max // 2)
         self.window = config.stream_window
-        self._operations: list[bytes] = []  # encoded, of the batch that is being put together
+        self._operations: list[bytes] = []  # the encoded operations of the current batch
         self._bytes = 0
-        self.waiting: deque[Batch] = deque()  # for their answers
-        self.answered = 0  # operations
+        self.waiting: deque[Batch] = deque()  # unacknowledged, oldest first
+        self.answered = 0  # operations applied or rejected
         self.refused: list[RefusedBatch] = []
-        self._raised = 0  # of these
+        self._raised = 0  # entries of `refused` that `check` has reported
 
     def add(self, verb: Verb, place: Place, argument: Any) -> bool:
-        """Put one operation into the current batch; whether it is time to send it."""
+        """Add an operation to the current batch. Return whether the batch is full."""
         encoded = encode.operation(verb, place, argument)
         operations = self._operations
         operations.append(encoded)
@@ -61,39 +61,39 @@ class Batching:
         return len(operations) >= self._limit_operations or self._bytes >= self._limit_bytes
 
     def cut(self) -> Batch | None:
-        """The current batch, which now waits for an answer; None when it is empty."""
+        """Move the current batch to `waiting` and return it, or None if it is empty."""
         if not self._operations:
             return None
         self._caller.check()
         name = self._caller.next_id()
         batch = Batch(name, len(self._operations), encode.apply(self._bucket, self._operations, name))
-        self._operations, self._bytes = [], 0  # no ^C comes between this and the next line: it would lose the batch
+        self._operations, self._bytes = [], 0  # no call before the append: a Ctrl-C there would lose the batch
         self.waiting.append(batch)
         return batch
 
     def drop(self) -> None:
-        """Forget the current batch."""
+        """Discard the current batch."""
         self._operations, self._bytes = [], 0
 
-    def take(self, there: Instance, answer: bytes) -> Steps[None]:
-        """The answer of the batch that has waited longest.
+    def take(self, instance: Instance, answer: bytes) -> Steps[None]:
+        """Process the response to the oldest waiting batch.
 
-        Raises CallFailed when the node cannot take it now: then it takes none of the later ones of this stream either,
-        so that they can be sent again in their order.
+        Raises CallFailed for a transient rejection. The node then also rejects all later batches of this stream, so
+        they can be resent in order.
         """
         response = self._caller.read(pb.ApplyResponse, answer)
         if response.HasField("error"):
             failure = refused(response.error)
             if not failure.final:
                 raise failure
-            assert failure.error is not None  # it is what the node has told
+            assert failure.error is not None  # `refused` always sets it
             self._refuse(failure.error)
             return
-        yield from self._accept(there, response)
+        yield from self._accept(instance, response)
 
-    def _accept(self, there: Instance, response: pb.ApplyResponse) -> Steps[None]:
+    def _accept(self, instance: Instance, response: pb.ApplyResponse) -> Steps[None]:
         self.answered += self.waiting.popleft().operations
-        yield from self._caller.note(response.token, there)
+        yield from self._caller.note(response.token, instance)
 
     def _refuse(self, error: Exception) -> None:
         self._caller.counters.of(error)
@@ -102,65 +102,65 @@ class Batching:
             self.refused.append(RefusedBatch(self.answered, batch.operations, error))
         self.answered += batch.operations
 
-    def lost(self, there: Instance, failure: CallFailed) -> None:
-        """The stream is lost: note down what may have been taken, before an interruption can come, then `settle`."""
+    def lost(self, instance: Instance, failure: CallFailed) -> None:
+        """Record which batches a broken stream may have applied. Call this at once, and then `settle`."""
         caller = self._caller
-        caller.lost(there.node, failure)
+        caller.lost(instance.node, failure)
         caller.counters.count("stream_reconnects")
-        # A node that ends the stream because nobody reads its answers has carried out what these are about.
-        if failure.taken or isinstance(failure.error, WaitTimeout):
+        # WaitTimeout means that the node could not deliver responses to batches that it has applied.
+        if failure.maybe_applied or isinstance(failure.error, WaitTimeout):
             for batch in self.waiting:
-                caller.unsettled.note(batch.request_id, there)
+                caller.unsettled.note(batch.request_id, instance)
 
     def settle(self) -> Steps[None]:
-        """After the stream is lost: settle what waits, batch by batch, at the node that may have taken it.
+        """Resend the waiting batches of a broken stream one by one, each to the node that may have applied it.
 
-        What no node has taken goes to whichever node takes it, in the same order.  Raises OutcomeUnknown, Unreachable
-        when it stays away, and what a node says that cannot take it now, when that lasts for the time of a call.
+        Batches that no node can have applied go to any node, in the same order. Raises OutcomeUnknown or Unreachable if
+        the node stays down, or the node's transient error if it lasts for a call's timeout.
         """
         yield from self._send_again(len(self.waiting))
 
     def resume(self) -> Steps[None]:
-        """Before a new stream: settle what an earlier one has left open, which no other node may be sent.
+        """Before opening a new stream, resend the batches that are pinned to the previous node.
 
-        Raises as `settle`.
+        Raises the same errors as `settle`.
         """
         unsettled = self._caller.unsettled
         yield from self._send_again(sum(batch.request_id in unsettled for batch in self.waiting))
 
     def _send_again(self, count: int) -> Steps[None]:
-        """Have the batches that have waited longest answered one by one."""
+        """Resend the `count` oldest batches as unary calls."""
         for _ in range(count):
             batch = self.waiting[0]
             try:
                 yield from self._send_alone(batch)
-            except LASTING:
+            except NODE_ERRORS:
                 raise
-            except BaseException:  # ^C, maybe after its answer: no other node may be sent it
+            except BaseException:  # Ctrl-C, possibly after the node applied it: pin the batch to that node
                 unsettled = self._caller.unsettled
                 if self.waiting and self.waiting[0] is batch and batch.request_id not in unsettled:
-                    unsettled.note(batch.request_id, self._caller.nodes.now.there)
+                    unsettled.note(batch.request_id, self._caller.nodes.current.instance)
                 raise
 
     def _send_alone(self, batch: Batch) -> Steps[None]:
         caller = self._caller
         try:
             call = Call("Apply", batch.request, True, self._bucket, batch.request_id)
-            there, [answer], _ = yield from caller.make(call)
+            instance, [answer], _ = yield from caller.make(call)
         except (CrdtsyncError, KeyError) as error:
-            if batch.request_id in caller.unsettled or isinstance(error, LASTING):
+            if batch.request_id in caller.unsettled or isinstance(error, NODE_ERRORS):
                 raise
             self._refuse(error)
         else:
-            yield from self._accept(there, caller.read(pb.ApplyResponse, answer))
+            yield from self._accept(instance, caller.read(pb.ApplyResponse, answer))
 
     def check(self) -> None:
-        """Raise the first refusal that has not been raised before."""
+        """Raise the first rejection that has not been raised yet."""
         if self._raised < len(self.refused):
             error = self.refused[self._raised].error
             self._raised = len(self.refused)
             raise error
 
     def unanswered(self) -> list[tuple[str, int]]:
-        """(request id, number of operations) of the batches that wait."""
+        """Return (request id, number of operations) of the waiting batches."""
         return [(batch.request_id, batch.operations) for batch in self.waiting]

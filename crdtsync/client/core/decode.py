@@ -1,4 +1,4 @@
-"""What nodes answer, as Python values: the same as an embedded node gives."""
+"""Decodes responses into the same Python values that an embedded node returns."""
 
 from __future__ import annotations
 
@@ -20,47 +20,47 @@ M = TypeVar("M", bound=Message)
 
 
 def read(kind: type[M], answer: bytes) -> M:
-    """An answer, decoded.  Raises BadFrame."""
+    """Parse a response. Raises BadFrame."""
     message = kind()
     try:
         message.ParseFromString(answer)
     except DecodeError:
-        raise BadFrame(f"A node answers with {len(answer):,} bytes that are no {kind.__name__}.") from None
+        raise BadFrame(f"The node's response of {len(answer):,} bytes is not a valid {kind.__name__}.") from None
     return message
 
 
 def value_of(message: pb.Value) -> Any:
-    """The value of one object.  Raises InvalidValue for a set that Python cannot hold, BadFrame."""
-    return _made(message, _WHOLE)
+    """Decode the value of one object. Raises BadFrame, or InvalidValue for a set that Python cannot represent."""
+    return _decode(message, _READ_EXACT)
 
 
 def plain(message: pb.Value) -> Any:
-    """A value where it stands among others: a set that Python cannot hold is a list.  Raises BadFrame."""
-    return _made(message, _READ)
+    """Decode a nested or listed value; a set that Python cannot represent becomes a list. Raises BadFrame."""
+    return _decode(message, _READ)
 
 
-def _made(message: pb.Value, kinds: dict[str | None, Callable[[pb.Value], Any]]) -> Any:
+def _decode(message: pb.Value, kinds: dict[str | None, Callable[[pb.Value], Any]]) -> Any:
     kind = message.WhichOneof("kind")
     try:
         return kinds[kind](message)
     except CrdtsyncError:
         raise
     except (KeyError, ValueError, TypeError, ArithmeticError, RecursionError) as error:
-        raise BadFrame(f"A node answers with a value of kind {kind} that is none: {error}.") from error
+        raise BadFrame(f"The node returned an invalid value of kind {kind}: {error}.") from error
 
 
 def item_of(message: pb.Item) -> Item:
-    """One object of a listing.  Raises ValueTooLarge when the node left its value out."""
+    """Decode one item of a scan. Raises ValueTooLarge if the node omitted its value."""
     if message.omitted:
         raise ValueTooLarge(
-            f"The {message.type} under {message.key!r} is larger than one answer may be.",
-            hint="Iterate over it, or raise message_bytes_max here and on the node.",
+            f"The {message.type} under {message.key!r} is too large for one response.",
+            hint="Iterate over it, or raise message_bytes_max on the client and the node.",
         )
     return Item(message.key, message.type, plain(message.value))
 
 
 def change_of(message: pb.Change, token: str) -> Change:
-    """One change of a watcher; a value too large for an answer is left out, as with values=False."""
+    """Decode one change. A value that is too large for a response is omitted, as with values=False."""
     where = message.place
     value = plain(message.value) if message.HasField("value") else None
     change = Change(message.bucket, where.key, where.type, tuple(where.path), value, message.deleted, token)
@@ -74,7 +74,7 @@ def _all(message: pb.Values) -> list[Any]:
 
 
 def _fields(message: pb.Value) -> dict[str, Any]:
-    fields = message.dict.fields  # a protobuf map has no order: as in an embedded node, it is that of UTF-8 bytes
+    fields = message.dict.fields  # protobuf maps are unordered; sort by UTF-8 bytes like an embedded node
     return {name: plain(fields[name]) for name in sorted(fields)}
 
 
@@ -95,4 +95,4 @@ _READ: dict[str | None, Callable[[pb.Value], Any]] = {
     "uuid": lambda message: UUID(bytes=message.uuid),
     "packed": lambda message: values.load(message.packed),
 }
-_WHOLE = _READ | {"set": lambda message: exact_set(_all(message.set))}
+_READ_EXACT = _READ | {"set": lambda message: exact_set(_all(message.set))}

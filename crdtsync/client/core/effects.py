@@ -1,7 +1,7 @@
-"""What a call asks of the world, step by step: the logic of calls is generators of these, without sockets.
+"""The I/O effects that the client's sans-IO generators yield.
 
-`crdtsync.client.sync.driver` takes the steps with threads that wait, `crdtsync.client.aio.driver` on an event loop.  Both
-send the result of a step into the generator, or throw the CallFailed that it ended with.
+`crdtsync.client.sync.driver` performs them on the calling thread, `crdtsync.client.aio.driver` on an event loop. A
+driver sends each effect's result into the generator, or throws its CallFailed.
 """
 
 from __future__ import annotations
@@ -12,40 +12,40 @@ from typing import Any, NamedTuple, TypeVar
 from crdtsync.client.core.nodes import Node
 
 
-class Ask(NamedTuple):
-    """Send one request and wait for its answer, which is bytes."""
+class UnaryCall(NamedTuple):
+    """Send one request. The result is the response, as bytes."""
 
     node: Node
     method: str
     request: bytes
-    timeout: float  # s
+    timeout: float  # seconds
 
 
-class Collect(NamedTuple):
-    """Send one request and gather its stream of answers until it ends, or has grown to `most` bytes.
+class StreamingCall(NamedTuple):
+    """Send one request and collect its streamed responses, until the stream ends or reaches `bytes_max`.
 
-    Gives a list of bytes, and whether it ended by itself.
+    The result is (list of responses, whether the stream ended by itself).
     """
 
     node: Node
     method: str
     request: bytes
-    timeout: float  # s
-    most: int
+    timeout: float  # seconds
+    bytes_max: int
 
 
-class Pause(NamedTuple):
-    """Wait."""
+class Sleep(NamedTuple):
+    """Wait for a number of seconds."""
 
     seconds: float
 
 
-class Look(NamedTuple):
-    """Find out why a node cannot be reached: a Diagnosis, or None without one."""
+class Diagnose(NamedTuple):
+    """Probe why a node is unreachable. The result is a Diagnosis or None."""
 
     node: Node
 
 
 T = TypeVar("T")
-Step = Ask | Collect | Pause | Look
+Step = UnaryCall | StreamingCall | Sleep | Diagnose
 Steps = Generator[Step, Any, T]

@@ -1,8 +1,8 @@
-"""How a call can fail: the error that the node raised, or what gRPC tells of a connection that did not carry it.
+"""Classifies failed calls: errors raised by the node, and gRPC failures of the connection.
 
-What matters for a write is whether the node can have taken it.  Three things say that it cannot: the node refused it
-with an error of its own, which is none of a wait for its disk; gRPC refused it by a rule; or no connection came about,
-so that no byte of it left.  Everything else leaves it open.
+For a write, what matters is whether the node may have applied it. It certainly has not in three cases: the node
+rejected it with an error that did not come from waiting for the disk; gRPC rejected it by a rule; or no connection was
+established, so nothing was sent. In every other case the outcome is unknown.
 """
 
 from __future__ import annotations
@@ -28,35 +28,37 @@ from crdtsync.errors import (
 from crdtsync.transport.pb import data_pb2 as pb
 
 TRAILER = "crdtsync-error-bin"
-# What gRPC says of a call for which no connection could be had: it never left this process.
+# gRPC's status details when it could not connect, which means that the call never left this process.
 NO_CONNECTION = "failed to connect to all addresses"
 TOO_LARGE = ("message larger than max", "larger than max (")
 
 
 class CallFailed(Exception):
-    """One try of a call has failed.
+    """One attempt of a call failed.
 
-    `error` is what to raise when nothing else is tried, `final` whether trying again is of no use, and `taken` whether
-    the node can have carried the call out.
+    `error` is the exception to raise if there is no retry, `final` means that retrying is pointless, and
+    `maybe_applied` means that the node may have applied the call.
     """
 
-    def __init__(self, text: str, error: Exception | None = None, *, final: bool = False, taken: bool = True) -> None:
+    def __init__(
+        self, text: str, error: Exception | None = None, *, final: bool = False, maybe_applied: bool = True
+    ) -> None:
         super().__init__(text)
-        self.text, self.error, self.final, self.taken = text, error, final, taken
-        self.late = False  # it was the time that ran out
-        self.cut_off = False  # somebody was there, and ended the call without a word
+        self.text, self.error, self.final, self.maybe_applied = text, error, final, maybe_applied
+        self.timed_out = False  # the attempt timed out
+        self.cut_off = False  # the other side was reached but cancelled the call without an error
 
 
 def failed(error: Any) -> CallFailed:
-    """The failure behind a gRPC error, which has code(), details() and trailing_metadata()."""
+    """Classify a gRPC error, which has code(), details() and trailing_metadata()."""
     trailer = next((value for key, value in error.trailing_metadata() or () if key == TRAILER), None)
     text = f"{error.code().name}: {error.details()}"
     if trailer is not None:
         return _of_node(trailer, text)
-    found = _of_grpc(error.code().name, error.details() or "", text)
-    found.late = error.code().name == "DEADLINE_EXCEEDED"
-    found.cut_off = error.code().name == "CANCELLED"
-    return found
+    failure = _of_grpc(error.code().name, error.details() or "", text)
+    failure.timed_out = error.code().name == "DEADLINE_EXCEEDED"
+    failure.cut_off = error.code().name == "CANCELLED"
+    return failure
 
 
 def _of_node(trailer: bytes, text: str) -> CallFailed:
@@ -68,35 +70,37 @@ def _of_node(trailer: bytes, text: str) -> CallFailed:
 
 
 def refused(message: pb.Error, text: str = "") -> CallFailed:
-    """The failure behind an error that a node tells of."""
-    error = rebuilt(message)
-    # A node that was closed while it waited for the disk says so, too, after it has carried the write out.
-    taken = isinstance(error, Closed | NotDurable)
-    return CallFailed(text or str(error), error, final=not isinstance(error, (*PASSING, NotDurable)), taken=taken)
+    """Classify an error reported by the node."""
+    error = rebuild_error(message)
+    # A node that is closed while waiting for the disk raises Closed after it has applied the write.
+    maybe_applied = isinstance(error, Closed | NotDurable)
+    return CallFailed(
+        text or str(error), error, final=not isinstance(error, (*PASSING, NotDurable)), maybe_applied=maybe_applied
+    )
 
 
 def _of_grpc(code: str, details: str, text: str) -> CallFailed:
     if code in ("PERMISSION_DENIED", "UNAUTHENTICATED"):
-        return CallFailed(text, Denied(f"The node refuses this client: {details}"), final=True, taken=False)
+        return CallFailed(text, Denied(f"The node refuses this client: {details}"), final=True, maybe_applied=False)
     if code == "UNIMPLEMENTED":
         hint = (
-            "Is this the address that the node serves data on (serve=), and not the one for its peers (listen=)? "
-            "Is the node of an older version that lacks this call?"
+            "Check that this is the node's data address (serve=), not its replication address (listen=), "
+            "and that the node's version has this call."
         )
-        error = Unreachable("What answers there does not serve data.", hint=hint)
-        return CallFailed(text, error, final=True, taken=False)
+        error = Unreachable("The server at this address does not serve data.", hint=hint)
+        return CallFailed(text, error, final=True, maybe_applied=False)
     if code == "RESOURCE_EXHAUSTED" and details.startswith("Concurrent RPC limit exceeded"):
-        return CallFailed(text, ServerBusy("The node carries as many calls as it may."), taken=False)
+        return CallFailed(text, ServerBusy("The node has reached its limit of concurrent calls."), maybe_applied=False)
     if code == "RESOURCE_EXHAUSTED" and any(words in details for words in TOO_LARGE):
-        hint = "Read or write it in parts, or raise message_bytes_max here and on the node."
+        hint = "Read or write it in parts, or raise message_bytes_max on the client and the node."
         return CallFailed(text, ValueTooLarge(f"A message is too large: {details}", hint=hint), final=True)
     if code in ("INVALID_ARGUMENT", "NOT_FOUND", "FAILED_PRECONDITION", "OUT_OF_RANGE"):
-        return CallFailed(text, Refused(f"The node answers {text}"), final=True)
-    return CallFailed(text, taken=not details.startswith(NO_CONNECTION))
+        return CallFailed(text, Refused(f"The node rejected the call with {text}"), final=True)
+    return CallFailed(text, maybe_applied=not details.startswith(NO_CONNECTION))
 
 
-def rebuilt(message: pb.Error) -> Exception:
-    """The error that the node raised.  One of a class that this version does not have is its family's base."""
+def rebuild_error(message: pb.Error) -> Exception:
+    """Rebuild the exception that the node raised. A class unknown to this version becomes CrdtsyncError."""
     if message.name == "KeyError":
         return KeyError(plain(message.argument)) if message.HasField("argument") else KeyError(message.message)
     kind = getattr(errors, message.name, None)
@@ -109,29 +113,29 @@ def rebuilt(message: pb.Error) -> Exception:
 
 
 class Counters:
-    """Figures of one client, and every refusal by its name."""
+    """The counters of one client, including one for each error class."""
 
     def __init__(self) -> None:
         self._counted: Counter[str] = Counter()
 
     def count(self, name: str, by: int = 1) -> None:
-        """Add to a figure."""
+        """Increment a counter."""
         self._counted[name] += by
 
     def refused(self, error: CrdtsyncError) -> CrdtsyncError:
-        """Count a refusal, once; gives it back, to be raised."""
+        """Count an error, at most once, and return it for the caller to raise."""
         if not getattr(error, "counted", False):
             error.counted = True
             self._counted[error.counter] += 1
         return error
 
     def of(self, error: Exception) -> Exception:
-        """As `refused`, for any error."""
+        """Like `refused`, but also accept a KeyError."""
         if isinstance(error, CrdtsyncError):
             return self.refused(error)
         self._counted["key_error"] += 1
         return error
 
     def plain(self) -> dict[str, int]:
-        """All of them."""
+        """Return all counters, sorted by name."""
         return dict(sorted(self._counted.items()))

@@ -14,11 +14,11 @@ from crdtsync.handles.feed import ChangeBatch, ConsumerInfo, ConsumerOptions, cu
 from crdtsync.rows import values
 from crdtsync.transport.pb import data_pb2 as pb
 
-POLL_MAX = 1.0  # s that one call waits at the node: how long `close` may take to end a waiting reader
+POLL_MAX = 1.0  # seconds of one long poll, and so the longest that `close` takes to wake a reader
 
 
 class RemoteFeed:
-    """The position of one consumer.  It changes only when a response has been read, so any call can be repeated."""
+    """The position of one consumer. It changes only when a response has been read, so any call can be repeated."""
 
     def __init__(self, caller: Caller, options: ConsumerOptions) -> None:
         """Raises InvalidKey, ConsumerMisuse."""
@@ -29,32 +29,34 @@ class RemoteFeed:
         self._caller = caller
         self.position: Cursor | None = None  # None: not opened yet
         self._delivered = b""  # the position after the last batch, encoded
-        self._reader = 0  # the server's id for what it keeps of the last call
+        self._reader = 0  # the server's id for the reader that it cached after the last call
         self._closed = False
 
     @property
     def closed(self) -> bool:
-        """Whether it or its client has been closed."""
+        """Whether the consumer or its client has been closed."""
         return self._closed or self._caller.closed
 
     def close(self) -> None:
-        """End it."""
+        """Close the consumer."""
         self._closed = True
 
     def open(self) -> Steps[None]:
-        """Go to the committed position; the node creates the consumer if there is none."""
-        response, self.position = yield from self._ask(None, 0.0)
+        """Seek to the committed position. The node creates the consumer if it does not exist."""
+        response, self.position = yield from self._consume(None, 0.0)
         self._reader, self._delivered = response.reader, response.cursor
 
     def next(self, timeout: float | None) -> Steps[ChangeBatch | None]:
-        """The next batch.  Without a timeout it also waits for a node to come back."""
+        """Return the next batch, or None. Without a timeout, also wait out unreachable nodes."""
         now = self._caller.now
         deadline = None if timeout is None else now() + timeout
         while not self.closed:
             assert self.position is not None
-            wait = min(POLL_MAX, self._caller.attempt() / 2, POLL_MAX if deadline is None else deadline - now())
+            wait = min(
+                POLL_MAX, self._caller.response_timeout() / 2, POLL_MAX if deadline is None else deadline - now()
+            )
             try:
-                response, position = yield from self._ask(self.position, wait)
+                response, position = yield from self._consume(self.position, wait)
             except CrdtsyncError as error:
                 if self.closed or (deadline is None and isinstance(error, Unreachable)):
                     continue
@@ -70,7 +72,7 @@ class RemoteFeed:
                 break
         return None
 
-    def _ask(self, position: Cursor | None, wait: float) -> Steps[tuple[pb.ConsumeResponse, Cursor]]:
+    def _consume(self, position: Cursor | None, wait: float) -> Steps[tuple[pb.ConsumeResponse, Cursor]]:
         caller, options = self._caller, self.options
         request = pb.ConsumeRequest(
             bucket=options.bucket, name=options.name, prefix=options.prefix, records=options.records,
@@ -79,14 +81,14 @@ class RemoteFeed:
         if position is not None:
             request.cursor, request.delivered, request.reader = position.encode(), self._delivered, self._reader
             request.wait_ms = milliseconds(wait) if wait > 0 else 0
-        there, [answer], _ = yield from caller.make(Call("Consume", request.SerializeToString()))
+        instance, [answer], _ = yield from caller.make(Call("Consume", request.SerializeToString()))
         response = caller.read(pb.ConsumeResponse, answer)
         try:
             after = cursor.cursor_of(values.decode(response.cursor))
         except (TypeError, ValueError) as error:
-            raise caller.counters.refused(BadFrame(f"A node answers with a bad cursor: {error}")) from None
+            raise caller.counters.refused(BadFrame(f"The node returned a bad cursor: {error}")) from None
         if response.batch and caller.session.mode == "reads":
-            yield from caller.note(after.token, there)
+            yield from caller.note(after.token, instance)
         return response, after
 
     def _batch(self, response: pb.ConsumeResponse, before: Cursor, after: Cursor) -> ChangeBatch:
@@ -96,17 +98,17 @@ class RemoteFeed:
         return ChangeBatch(changes, *markers, after, self.options[:2])
 
     def commit(self, batch: ChangeBatch | None) -> Operation:
-        """The operation that stores the position after `batch`, or after all that was returned."""
+        """Return the operation that commits the position after `batch`, or after everything returned so far."""
         assert self.position is not None
         return cursor.COMMIT, cursor.place_of(self.options.name), cursor_to_commit(self.options, self.position, batch)
 
     def lag(self) -> Steps[int]:
-        """See ConsumerInfo."""
+        """Return the consumer's lag. See ConsumerInfo."""
         return sum(info.lag for info in (yield from consumers(self._caller, *self.options[:2])))
 
 
 def consumers(caller: Caller, bucket: str | None, name: str = "") -> Steps[list[ConsumerInfo]]:
-    """The consumers of a bucket (None: of all), or the one called `name`."""
+    """List the consumers of a bucket (None: of all buckets), or only the one called `name`."""
     request = pb.ConsumersRequest(bucket=bucket or "", name=name)
     _, [answer], _ = yield from caller.make(Call("Consumers", request.SerializeToString()))
     found = caller.read(pb.ConsumersResponse, answer).consumers
@@ -114,7 +116,7 @@ def consumers(caller: Caller, bucket: str | None, name: str = "") -> Steps[list[
 
 
 def deletion(caller: Caller, name: str) -> Operation:
-    """The operation that deletes a consumer.  Raises InvalidKey."""
+    """Return the operation that deletes a consumer. Raises InvalidKey."""
     try:
         return cursor.DELETE, cursor.place_of(name), None
     except CrdtsyncError as error:

@@ -1,7 +1,7 @@
-"""The nodes that a client may talk to, and which one it talks to now.
+"""The nodes that a client can use, and which of them is current.
 
-It stays with one node while that answers.  When it does not, the next one of the list has its turn, at once until all
-have been tried, then after pauses.
+The client stays with one node while it responds. Otherwise it fails over to the next in the list: immediately until all
+have been tried, then with backoff.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import random
 import threading
 from collections.abc import Callable, Iterable
 
-from crdtsync.client.core.encode import meant_for
+from crdtsync.client.core.encode import instance_field
 from crdtsync.config import HOST_CHARACTERS, ConnectConfig, check_address, split_address
 from crdtsync.errors import ConfigError
 
@@ -18,42 +18,42 @@ UNIX = "unix:"
 
 
 class Instance:
-    """One start of one node, as it has said of itself; a later start, or another node, is another one.
+    """One incarnation of one node, as reported by Describe. A restart or another node gives a new Instance.
 
-    What is known of a node belongs in here: a thread that still deals with the one before cannot mix them up.
+    Per-incarnation state belongs here, so that a thread that still uses the previous incarnation cannot mix them up.
     """
 
     def __init__(self, node: Node, name: str = "", number: int = 0, store: int = 0) -> None:
-        self.node, self.name = node, name  # where, and who
-        self.store = store  # its directory, which remembers request ids over restarts
-        self.stamp = meant_for(number)  # ends every request to it
-        self.holds = 0  # version of the session that it is known to hold
+        self.node, self.name = node, name
+        self.store = store  # id of its data directory, which remembers request ids across restarts
+        self.stamp = instance_field(number)  # appended to every request to it
+        self.session_version = 0  # the version of the client's session that it is known to have
 
-    def remembers(self, sent: Instance) -> bool:
-        """Whether it knows the request ids that `sent` has been sent: it has the same directory."""
+    def same_store(self, sent: Instance) -> bool:
+        """Return whether it has the same store as `sent`, and so knows the request ids that were sent there."""
         return (self.name, self.store) == (sent.name, sent.store)
 
 
 class Node:
-    """One address, and who answers there."""
+    """One address, and the node that was last seen there."""
 
     def __init__(self, address: str, config: ConnectConfig) -> None:
         self.address = address
         self.target = target_of(address, config)
-        self.there = Instance(self)  # who said so last
-        self.greeted = False  # it has said who it is, on a connection that has not failed since
-        self.connected: Callable[[], bool] = lambda: True  # whether that connection is still there, as far as is known
+        self.instance = Instance(self)  # from the last Describe
+        self.identified = False  # Describe has succeeded, and the connection has not failed since
+        self.connected: Callable[[], bool] = lambda: True  # whether that connection is still up, as far as is known
         self.trouble = ""  # the last failure
 
     @property
     def name(self) -> str:
-        """Name of the node that said so last."""
-        return self.there.name
+        """The node's name from the last Describe."""
+        return self.instance.name
 
     @property
     def known(self) -> bool:
-        """Whether who is there now has said who it is: a new connection may lead to another node."""
-        return self.greeted and self.connected()
+        """Whether `instance` is still valid. A new connection may lead to a different node."""
+        return self.identified and self.connected()
 
     def __str__(self) -> str:
         return f"{self.name} at {self.address}" if self.name else self.address
@@ -61,12 +61,12 @@ class Node:
 
 def _checked(address: object) -> str:
     if type(address) is not str:
-        raise ConfigError(f'An address is of type {type(address).__name__}; it is "host:port" or "unix:path".')
+        raise ConfigError(f'An address must be "host:port" or "unix:path", not of type {type(address).__name__}.')
     return address
 
 
 def target_of(address: str, config: ConnectConfig) -> str:
-    """gRPC's name of an address.  Raises ConfigError, InsecureAddress."""
+    """Return the gRPC target of an address. Raises ConfigError or InsecureAddress."""
     if address.startswith(UNIX):
         if len(address) == len(UNIX) or "\0" in address:
             raise ConfigError(f"The address {address!r} names no socket; write unix:path.")
@@ -79,10 +79,10 @@ def target_of(address: str, config: ConnectConfig) -> str:
 
 
 class Nodes:
-    """The list, and the place in it.  Any thread may call."""
+    """The list of nodes and the index of the current one. Thread-safe."""
 
     def __init__(self, addresses: str | Iterable[str], config: ConnectConfig, rng: random.Random) -> None:
-        """Raises ConfigError, InsecureAddress."""
+        """Raises ConfigError or InsecureAddress."""
         listed = list(addresses) if isinstance(addresses, Iterable) and not isinstance(addresses, str) else [addresses]
         self.all = [Node(address, config) for address in dict.fromkeys(map(_checked, listed))]
         if not self.all:
@@ -90,21 +90,21 @@ class Nodes:
         if config.shuffle:
             rng.shuffle(self.all)
         self._lock = threading.Lock()
-        self._now = 0
+        self._index = 0
 
     @property
-    def now(self) -> Node:
+    def current(self) -> Node:
         """The node that calls go to."""
-        return self.all[self._now]
+        return self.all[self._index]
 
-    def pass_on(self, node: Node) -> bool:
-        """Take the next one, unless another thread has done so; whether calls now go to another node."""
+    def fail_over(self, node: Node) -> bool:
+        """Fail over from `node` to the next one, unless another thread already has. Return whether this call did."""
         with self._lock:
-            if self.now is not node or len(self.all) == 1:
+            if self.current is not node or len(self.all) == 1:
                 return False
-            self._now = (self._now + 1) % len(self.all)
+            self._index = (self._index + 1) % len(self.all)
             return True
 
     def troubles(self) -> str:
-        """Why nobody could be reached."""
+        """Describe the last failure of each node."""
         return "; ".join(f"{node}: {node.trouble}" for node in self.all if node.trouble)

@@ -1,9 +1,9 @@
-"""One call: tried until a node has answered it, the time is up, or trying again could carry a write out twice.
+"""Retries and failover: a call is tried until a node responds, time runs out, or a retry could apply a write twice.
 
-Before the first call on a connection the node says who it is, and is waited for until it holds what the session has;
-both are reads.  So of a write that fails before that it is known that nobody took it, and it may go to the next node.
-A write that was sent and not answered may only be sent again to the same node, where its request id makes that
-harmless; when that node stays away, the call ends with OutcomeUnknown.
+Before the first call on a connection, the client identifies the node (Describe) and waits until it has caught up with
+the session (WaitFor). Both are reads, so a write that fails at this stage was never sent and may go to the next node. A
+write that was sent but not acknowledged may only be resent to the same node, which deduplicates it by request id. If
+that node stays down, the call raises OutcomeUnknown.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from contextvars import ContextVar
 from typing import Any, NamedTuple
 
 from crdtsync.client.core.decode import M, read
-from crdtsync.client.core.effects import Ask, Collect, Look, Pause, Steps
+from crdtsync.client.core.effects import Diagnose, Sleep, Steps, StreamingCall, UnaryCall
 from crdtsync.client.core.failures import CallFailed, Counters
 from crdtsync.client.core.nodes import Instance, Node, Nodes
 from crdtsync.client.core.session import Session
@@ -42,36 +42,36 @@ from crdtsync.errors import (
 )
 from crdtsync.transport.pb import data_pb2 as pb
 
-TLS_TROUBLES = (
+TLS_PROBLEMS = (
     "needs_tls", "plaintext", "wrong_ca", "expired", "wrong_name", "wrong_role", "no_certificate", "refused_ours",
 )  # fmt: skip
 DEADLINE: ContextVar[float | None] = ContextVar("crdtsync_deadline", default=None)  # on the clock of Caller.now
-WAIT_MARGIN = 0.1  # s between the end of a wait at the node and the end of the call, so that the node can say so
+WAIT_MARGIN = 0.1  # seconds by which a wait on the node ends before the call's deadline, so that its error arrives
 
 
 class Call(NamedTuple):
-    """What is to be called."""
+    """A request, and the properties that decide how it is retried."""
 
     method: str
     request: bytes
     writes: bool = False
     bucket: str = ""  # of a write
     request_id: str = ""  # of a write
-    anywhere: bool = False  # a write that may be carried out at several nodes
-    pages: bool = False  # its answers are a stream
-    patient: bool = False  # one try may take all the time
+    anywhere: bool = False  # a write that is safe to apply at several nodes
+    pages: bool = False  # the response is a stream
+    patient: bool = False  # one attempt may use the call's entire timeout
 
 
-class Answered(NamedTuple):
-    """What came back, and from whom."""
+class Reply(NamedTuple):
+    """The responses to a call, and the node that sent them."""
 
-    there: Instance
+    instance: Instance
     answers: list[bytes]
-    complete: bool = True  # False: the stream of answers was cut short
+    complete: bool = True  # False: the response stream was cut short
 
 
 class Caller:
-    """Makes calls for one client.  Its generators run in any thread, or in any task of one loop."""
+    """Makes the calls of one client. Its generators may run in any thread, or in any task of one loop."""
 
     def __init__(self, nodes: Nodes, config: ConnectConfig, rng: random.Random) -> None:
         self.nodes, self.config, self._rng = nodes, config, rng
@@ -79,31 +79,31 @@ class Caller:
         self.now = time.monotonic
         self.described: pb.DescribeResponse = pb.DescribeResponse()
         self.cluster = 0
-        self.unsettled = Unsettled()
+        self.unsettled = UnsettledWrites()
         self.closed = False
         self._ids, self._numbers = secrets.token_hex(12), itertools.count(1)
 
     def check(self) -> None:
-        """Raise Closed after the end."""
+        """Raise Closed if the client has been closed."""
         if self.closed:
             raise self.counters.refused(Closed("The client has been closed.", hint="Connect again."))
 
     def next_id(self) -> str:
-        """A request id that nobody else makes."""
+        """Return a globally unique request id."""
         return f"{self._ids}-{next(self._numbers):x}"
 
     @property
     def message_bytes_max(self) -> int:
-        """Bytes that one request may have."""
+        """The size limit of one request, in bytes."""
         return min(self.config.message_bytes_max, self.described.message_bytes_max or self.config.message_bytes_max)
 
     def status(self) -> dict[str, Any]:
-        """Client.status."""
+        """Implement Client.status."""
         return {
-            "node": self.nodes.now.name,
-            "address": self.nodes.now.address,
+            "node": self.nodes.current.name,
+            "address": self.nodes.current.address,
             "nodes": [
-                {"address": node.address, "node": node.name, "connected": node.greeted, "trouble": node.trouble}
+                {"address": node.address, "node": node.name, "connected": node.identified, "trouble": node.trouble}
                 for node in self.nodes.all
             ],
             "unsettled": len(self.unsettled),
@@ -111,14 +111,14 @@ class Caller:
         }
 
     def check_token(self, token: str) -> None:
-        """Raise InvalidToken unless it is a token, of whatever cluster."""
+        """Raise InvalidToken if the token is malformed. Its cluster is not checked."""
         try:
             open_token(token)
         except InvalidToken as error:
             raise self.counters.refused(error) from None
 
     def read(self, kind: type[M], answer: bytes) -> M:
-        """An answer, decoded.  Raises BadFrame."""
+        """Parse a response. Raises BadFrame."""
         try:
             return read(kind, answer)
         except BadFrame as error:
@@ -126,53 +126,53 @@ class Caller:
 
     # -- one call
 
-    def make(self, call: Call, timeout: float | None = None) -> Steps[Answered]:
-        """Carry a call out.  Raises what the node raises, and Unreachable, DeadlineExceeded, Denied ..."""
+    def make(self, call: Call, timeout: float | None = None) -> Steps[Reply]:
+        """Make a call with retries. Raises the node's error, or Unreachable, DeadlineExceeded, Denied and the like."""
         self.check()
-        tries = Tries(call, 0.0)
+        attempts = Attempts(call, 0.0)
         if call.request_id:
-            tries.sent = self.unsettled.find(call.request_id)
+            attempts.sent = self.unsettled.find(call.request_id)
         try:
-            tries.deadline = self._deadline(self.config.timeout if timeout is None else timeout)
+            attempts.deadline = self._deadline(self.config.timeout if timeout is None else timeout)
         except DeadlineExceeded as error:
-            if tries.sent is None:
+            if attempts.sent is None:
                 raise
-            raise self.counters.refused(self._unknown(tries, "the time of the deadline() is up")) from error
+            raise self.counters.refused(self._outcome_unknown(attempts, "the deadline() has expired")) from error
         try:
             while True:
-                node = tries.sent.node if tries.sent is not None else self.nodes.now
+                node = attempts.sent.node if attempts.sent is not None else self.nodes.current
                 try:
-                    answered = yield from self._once(tries, node)
+                    answered = yield from self._attempt(attempts, node)
                 except CallFailed as failure:
-                    yield from self._after(tries, node, failure)
+                    yield from self._after_failure(attempts, node, failure)
                 else:
                     self.unsettled.settle(call.request_id)
                     return answered
         except CrdtsyncError as error:
             raise self.counters.refused(error) from error.__cause__
 
-    def patience(self) -> float:
-        """Seconds that what begins now may take.  Raises DeadlineExceeded."""
+    def time_left(self) -> float:
+        """Return the seconds available to a call that starts now. Raises DeadlineExceeded."""
         return self._deadline(self.config.timeout) - self.now()
 
-    def attempt(self) -> float:
-        """Seconds that an answer of a stream may take, within the time of a deadline()."""
+    def response_timeout(self) -> float:
+        """Return the seconds to wait for one response of a stream, within any enclosing deadline()."""
         most, outer = self.config.attempt_timeout, DEADLINE.get()
         return most if outer is None else min(most, max(0.001, outer - self.now()))
 
     def _deadline(self, limit: float) -> float:
-        """When a call that begins now has to end.  Raises DeadlineExceeded when that is past."""
+        """Return the deadline of a call that starts now. Raises DeadlineExceeded if it has passed."""
         now, outer = self.now(), DEADLINE.get()
         if outer is None:
             return now + limit
         if outer <= now:
-            text = "The time of the deadline() around this call is up; it has not been sent."
+            text = "The enclosing deadline() has expired; the call was not sent."
             raise self.counters.refused(DeadlineExceeded(text))
         return min(now + limit, outer)
 
     @contextmanager
     def deadline(self, seconds: float) -> Iterator[None]:
-        """Client.deadline."""
+        """Implement Client.deadline."""
         end, outer = self.now() + seconds, DEADLINE.get()
         token = DEADLINE.set(end if outer is None else min(end, outer))
         try:
@@ -180,153 +180,159 @@ class Caller:
         finally:
             DEADLINE.reset(token)
 
-    def _once(self, tries: Tries, node: Node) -> Steps[Answered]:
-        call = tries.call
+    def _attempt(self, attempts: Attempts, node: Node) -> Steps[Reply]:
+        call = attempts.call
         try:
-            there = node.there
-            if not node.known or tries.sent is not None:  # who it was before is not good enough for a second try
-                there = yield from self._greet(node, tries)
-            if tries.sent is None and not self.session.held_by(there):  # what was sent before has waited for it then
-                yield from self._catch_up(there, min(tries.left(self.now()), self.config.attempt_timeout))
+            instance = node.instance
+            if not node.known or attempts.sent is not None:  # a resend must check again who the node is
+                instance = yield from self._identify(node, attempts)
+            if attempts.sent is None and not self.session.held_by(
+                instance
+            ):  # a resend has already waited for the session
+                yield from self._catch_up(instance, min(attempts.left(self.now()), self.config.attempt_timeout))
         except CallFailed as failure:
-            failure.taken = False
+            failure.maybe_applied = False
             raise
-        if tries.sent is not None and not there.remembers(tries.sent):  # it does not know the request id
-            raise self._unknown(tries, f"node {there.name} answers there now, and does not know what that one did")
-        tries.there = there
-        request = call.request if call.method.startswith("/") else call.request + there.stamp
-        left = tries.left(self.now())
+        if attempts.sent is not None and not instance.same_store(attempts.sent):  # it does not know the request id
+            raise self._outcome_unknown(
+                attempts, f"that address now leads to node {instance.name}, with a different store"
+            )
+        attempts.instance = instance
+        request = call.request if call.method.startswith("/") else call.request + instance.stamp
+        left = attempts.left(self.now())
         if not call.patient:
             left = min(left, self.config.attempt_timeout)
         if call.pages:
-            answers, complete = yield Collect(node, call.method, request, left, self.config.page_bytes)
-            return Answered(there, answers, complete)
+            answers, complete = yield StreamingCall(node, call.method, request, left, self.config.page_bytes)
+            return Reply(instance, answers, complete)
         try:
-            answer: bytes = yield Ask(node, call.method, request, left)
-        except GeneratorExit:  # whoever waited has been interrupted or cancelled
-            self._leave_open(tries, there)
+            answer: bytes = yield UnaryCall(node, call.method, request, left)
+        except GeneratorExit:  # the caller was interrupted or cancelled
+            self._pin(attempts, instance)
             raise
-        return Answered(there, [answer])
+        return Reply(instance, [answer])
 
-    # -- before the first call
+    # -- before the first call on a connection
 
-    def _greet(self, node: Node, tries: Tries) -> Steps[Instance]:
-        """Have the node say who it is."""
-        left = min(tries.left(self.now()), self.config.connect_timeout)
-        answer: bytes = yield Ask(node, "Describe", b"", left)
+    def _identify(self, node: Node, attempts: Attempts) -> Steps[Instance]:
+        """Identify the node with a Describe call."""
+        left = min(attempts.left(self.now()), self.config.connect_timeout)
+        answer: bytes = yield UnaryCall(node, "Describe", b"", left)
         described = self.read(pb.DescribeResponse, answer)
         if described.cluster and self.cluster and described.cluster != self.cluster:
-            text = f"{described.node} at {node.address} belongs to another cluster than the nodes spoken to before."
-            raise CallFailed(text, ClusterMismatch(text, hint="Name nodes of one cluster."))
+            text = f"{described.node} at {node.address} belongs to another cluster than the nodes used so far."
+            raise CallFailed(text, ClusterMismatch(text, hint="List only nodes of one cluster."))
         self.cluster = described.cluster or self.cluster
         self.described = described
-        node.there, node.greeted = Instance(node, described.node, described.instance, described.store), True
+        node.instance, node.identified = Instance(node, described.node, described.instance, described.store), True
         self.counters.count("connects")
-        return node.there
+        return node.instance
 
-    def _catch_up(self, there: Instance, left: float) -> Steps[None]:
-        """Wait until the node holds what the session has."""
+    def _catch_up(self, instance: Instance, left: float) -> Steps[None]:
+        """Wait until the node has everything in the session."""
         if self.session.lost:
-            text = "What this session wrote at a node before that had its first peer cannot be named any more."
-            raise CallFailed(text, TokenLost(text, hint="forget() begins a new session."), final=True)
+            text = "The session's token is lost: it covers writes made before their node had its first peer."
+            raise CallFailed(text, TokenLost(text, hint="Call forget() to start a new session."), final=True)
         token, version = self.session.token()
         if token:
             wait = pb.WaitForRequest(token=token, timeout_ms=milliseconds(left - WAIT_MARGIN))
             try:
-                yield Ask(there.node, "WaitFor", wait.SerializeToString() + there.stamp, left)
+                yield UnaryCall(instance.node, "WaitFor", wait.SerializeToString() + instance.stamp, left)
             except CallFailed as failure:
-                raise self._lacking(there.node, failure) from None
-        there.holds = version
+                raise self._catch_up_failure(instance.node, failure) from None
+        instance.session_version = version
 
-    def _lacking(self, node: Node, failure: CallFailed) -> CallFailed:
-        """The failure of a wait for the session; another node may do better."""
-        if isinstance(failure.error, WaitTimeout) or failure.late:
-            text = f"{node} does not hold yet what this session has written or read."
-            return CallFailed(text, WaitTimeout(text, hint="Is it in reach of the other nodes?"))
+    def _catch_up_failure(self, node: Node, failure: CallFailed) -> CallFailed:
+        """Explain a failed wait for the session. It is not final, since another node may succeed."""
+        if isinstance(failure.error, WaitTimeout) or failure.timed_out:
+            text = f"{node} has not yet caught up with this session's writes and reads."
+            return CallFailed(text, WaitTimeout(text, hint="Check that it can reach the other nodes."))
         if isinstance(failure.error, InvalidToken | TokenLost):
-            text = f"{node} cannot have what this session has written or read: {failure.error.message}"
-            return CallFailed(text, type(failure.error)(text, hint="forget() begins a new session."))
+            text = f"{node} cannot catch up with this session: {failure.error.message}"
+            return CallFailed(text, type(failure.error)(text, hint="Call forget() to start a new session."))
         return failure
 
     # -- after a failure
 
-    def _after(self, tries: Tries, node: Node, failure: CallFailed) -> Steps[None]:
-        """Make ready for the next try, or raise."""
+    def _after_failure(self, attempts: Attempts, node: Node, failure: CallFailed) -> Steps[None]:
+        """Prepare the next attempt, or raise."""
         self.lost(node, failure)
-        tries.told[node] = failure.error
-        self._settle(tries, failure)
+        attempts.errors[node] = failure.error
+        self._settle(attempts, failure)
         if self.closed:
-            yield from self._give_up(tries, node, failure)
+            yield from self._give_up(attempts, node, failure)
         if isinstance(failure.error, MembershipMisuse):
-            tries.outside.add(node)
-        moved = isinstance(failure.error, OtherInstance)  # somebody is there
-        nowhere = tries.sent is None and len(tries.outside) == len(self.nodes.all)
-        stays = nowhere or tries.sent is not None or (moved and tries.count == 0)
-        if not stays and self.nodes.pass_on(node):
+            attempts.non_members.add(node)
+        moved = isinstance(failure.error, OtherInstance)  # the address is reachable
+        nowhere = attempts.sent is None and len(attempts.non_members) == len(self.nodes.all)
+        stays = nowhere or attempts.sent is not None or (moved and attempts.count == 0)
+        if not stays and self.nodes.fail_over(node):
             self.counters.count("failovers")
-        tries.count += 1
-        if nowhere or tries.count >= self.config.attempts or self.now() >= tries.deadline:
-            yield from self._give_up(tries, node, failure)
+        attempts.count += 1
+        if nowhere or attempts.count >= self.config.attempts or self.now() >= attempts.deadline:
+            yield from self._give_up(attempts, node, failure)
         self.counters.count("retries")
-        rounds, turn = divmod(tries.count, 1 if tries.sent is not None else len(self.nodes.all))
+        rounds, turn = divmod(attempts.count, 1 if attempts.sent is not None else len(self.nodes.all))
         if turn == 0:
-            yield Pause(min(self.backoff(rounds), tries.left(self.now())))
-            if self.now() >= tries.deadline:  # a try without time would leave open what the node has refused
-                yield from self._give_up(tries, node, failure)
+            yield Sleep(min(self.backoff(rounds), attempts.left(self.now())))
+            if (
+                self.now() >= attempts.deadline
+            ):  # an attempt without time would turn a rejection into an unknown outcome
+                yield from self._give_up(attempts, node, failure)
 
     def backoff(self, rounds: int) -> float:
-        """Seconds to wait when so many rounds have failed: a random part of a bound that doubles."""
+        """Return the seconds to wait after `rounds` failed rounds: exponential backoff with full jitter."""
         bound = min(self.config.backoff_max, self.config.backoff_min * 2 ** min(rounds - 1, 32))
         return float(bound * self._rng.random())
 
     def lost(self, node: Node, failure: CallFailed) -> None:
-        """A stream on this node has failed: the next call finds out whether it is still there."""
+        """Record a failure of a node. After a connection failure, the next call identifies it again."""
         node.trouble = failure.text
         moved = isinstance(failure.error, OtherInstance)
         if moved:
             self.counters.count("silent_reconnects")
         if moved or failure.error is None:
-            node.greeted = False
+            node.identified = False
 
-    def _settle(self, tries: Tries, failure: CallFailed) -> None:
-        """Raise what is final; note down a write that may have been carried out."""
+    def _settle(self, attempts: Attempts, failure: CallFailed) -> None:
+        """Raise a final error, or pin a write that may have been applied."""
         error = failure.error
-        # With an earlier try unanswered, only an error that comes of the operations themselves tells what became of it.
-        if error is not None and failure.final and (tries.sent is None or isinstance(error, Misuse | KeyError)):
-            self.unsettled.settle(tries.call.request_id)
+        # After an unacknowledged attempt, only an error caused by the operations themselves settles the outcome.
+        if error is not None and failure.final and (attempts.sent is None or isinstance(error, Misuse | KeyError)):
+            self.unsettled.settle(attempts.call.request_id)
             raise self.counters.of(error)
-        if failure.taken and tries.there is not None:
-            self._leave_open(tries, tries.there)
+        if failure.maybe_applied and attempts.instance is not None:
+            self._pin(attempts, attempts.instance)
 
-    def _leave_open(self, tries: Tries, there: Instance) -> None:
-        """The node may have taken it: a write must not go to another one any more."""
-        if tries.sent is None and tries.call.writes and not tries.call.anywhere:
-            tries.sent = there
-            self.unsettled.note(tries.call.request_id, there)
+    def _pin(self, attempts: Attempts, instance: Instance) -> None:
+        """Pin a write to the node that may have applied it, so that it never goes to another."""
+        if attempts.sent is None and attempts.call.writes and not attempts.call.anywhere:
+            attempts.sent = instance
+            self.unsettled.note(attempts.call.request_id, instance)
 
-    def _give_up(self, tries: Tries, node: Node, failure: CallFailed) -> Steps[None]:
-        if tries.sent is not None:
-            raise self._unknown(tries, failure.text) from failure
+    def _give_up(self, attempts: Attempts, node: Node, failure: CallFailed) -> Steps[None]:
+        if attempts.sent is not None:
+            raise self._outcome_unknown(attempts, failure.text) from failure
         self.check()
-        error = failure.error or next(filter(None, tries.told.values()), None)  # says more than that one is away
+        error = failure.error or next(filter(None, attempts.errors.values()), None)  # more useful than "unreachable"
         if error is not None:
             raise self.counters.of(error)
-        if failure.late:
-            raise DeadlineExceeded(f"{node} has not answered {tries.call.method} in time.") from failure
+        if failure.timed_out:
+            raise DeadlineExceeded(f"{node} has not answered {attempts.call.method} in time.") from failure
         raise (yield from self.unreachable(node)) from failure
 
     def unreachable(self, node: Node) -> Steps[CrdtsyncError]:
-        """The error of a client that reaches nobody, with the reason where it can be found."""
-        diagnosis = yield Look(node)
-        if diagnosis is not None and diagnosis.code in TLS_TROUBLES:
+        """Return the error for a client that cannot reach any node, with the cause if a probe finds it."""
+        diagnosis = yield Diagnose(node)
+        if diagnosis is not None and diagnosis.code in TLS_PROBLEMS:
             return Denied(diagnosis.text, hint=diagnosis.hint)
         if diagnosis is not None and diagnosis.code == "odd":
             return Unreachable(diagnosis.text, hint=diagnosis.hint or None)
         return Unreachable(f"No node can be reached: {self.nodes.troubles().rstrip('.')}.")
 
-    def _unknown(self, tries: Tries, why: str) -> OutcomeUnknown:
-        call, sent = tries.call, tries.sent
-        assert sent is not None  # it has been sent somewhere
+    def _outcome_unknown(self, attempts: Attempts, why: str) -> OutcomeUnknown:
+        call, sent = attempts.call, attempts.sent
+        assert sent is not None  # only a write that was sent has an unknown outcome
         return OutcomeUnknown(
             f"Node {sent.name} at {sent.node.address} was sent a write and has not answered: {why.rstrip('.')}.",
             node=sent.name, address=sent.node.address, bucket=call.bucket, request_id=call.request_id,
@@ -334,66 +340,66 @@ class Caller:
 
     # -- the session
 
-    def note(self, token: str, there: Instance) -> Steps[None]:
-        """Take the token of an answer into the session."""
-        self.session.note(token, there)
+    def note(self, token: str, instance: Instance) -> Steps[None]:
+        """Merge the token of a response into the session."""
+        self.session.note(token, instance)
         buckets = self.session.renewal()
-        if buckets:  # the store has had its first peer: its older tokens mean nothing to others
+        if buckets:  # the store has joined a cluster, so its older tokens mean nothing to other nodes
             request = pb.PositionRequest(buckets=buckets).SerializeToString()
             try:
                 again, [answer], _ = yield from self.make(Call("Position", request))
-            except CrdtsyncError:  # what the token is about has been done all the same
+            except CrdtsyncError:  # the call that returned the token has still succeeded
                 self.session.lose()
                 return
-            if not again.remembers(there):  # where another node stands says nothing of that one
+            if not again.same_store(instance):  # another node's position cannot replace them
                 self.session.lose()
                 return
             self.session.note(self.read(pb.PositionResponse, answer).token, again)
 
-    # -- the beginning
+    # -- connecting
 
     def connect(self) -> Steps[None]:
-        """Reach one node.  Raises Unreachable, Denied, ClusterMismatch ...
+        """Connect to one node. Raises Unreachable, Denied, ClusterMismatch and the like.
 
-        Each has one try; those that are there, but whose answer was cut off, have more until the time is up.
+        Each node is tried once. If a node was reached but cancelled the call, the round is repeated until the timeout.
         """
         deadline, rounds, failure = self.now() + self.config.timeout, 0, CallFailed("")
         cut_off = True
         while cut_off and self.now() < deadline and rounds < self.config.attempts:
             if rounds:
-                yield Pause(min(self.backoff(rounds), max(deadline - self.now(), 0.0)))
+                yield Sleep(min(self.backoff(rounds), max(deadline - self.now(), 0.0)))
             cut_off, rounds = False, rounds + 1
             for node in self.nodes.all:
                 try:
-                    yield from self._greet(node, Tries(Call("Describe", b""), deadline))
+                    yield from self._identify(node, Attempts(Call("Describe", b""), deadline))
                     return
                 except CallFailed as error:
                     node.trouble, failure = error.text, error
                     cut_off = cut_off or error.cut_off
-                    self.nodes.pass_on(node)
+                    self.nodes.fail_over(node)
         if failure.error is not None:
             raise self.counters.of(failure.error)
-        raise self.counters.refused((yield from self.unreachable(self.nodes.now))) from failure
+        raise self.counters.refused((yield from self.unreachable(self.nodes.current))) from failure
 
 
-class Tries:
-    """How far a call has come."""
+class Attempts:
+    """The retry state of one call."""
 
     def __init__(self, call: Call, deadline: float) -> None:
         self.call, self.deadline = call, deadline
         self.count = 0
-        self.there: Instance | None = None  # whom the last try was meant for
-        self.sent: Instance | None = None  # only that node may be tried: it may have taken the write already
-        self.told: dict[Node, Exception | None] = {}  # the last error of each node, None: it did not answer
-        self.outside: set[Node] = set()  # have left their cluster, or never had one: waiting for them is of no use
+        self.instance: Instance | None = None  # the target of the last attempt
+        self.sent: Instance | None = None  # the node that may have applied the write; no other may be tried
+        self.errors: dict[Node, Exception | None] = {}  # the last error of each node; None: no response
+        self.non_members: set[Node] = set()  # nodes that are not in a cluster, so waiting for them is pointless
 
     def left(self, now: float) -> float:
-        """Seconds until the deadline; never so few that gRPC takes them for none."""
+        """Return the seconds until the deadline, but never so few that gRPC would treat them as zero."""
         return max(0.001, self.deadline - now)
 
 
-class Unsettled:
-    """Request ids of writes whose outcome is unknown: sent again, they go to the node that may have taken them."""
+class UnsettledWrites:
+    """The request ids of writes with an unknown outcome, each pinned to the node that may have applied it."""
 
     KEPT_MAX = 10_000
 
@@ -401,17 +407,17 @@ class Unsettled:
         self._sent: dict[str, Instance] = {}
 
     def note(self, request_id: str, sent: Instance) -> None:
-        """This may have been taken there."""
+        """Pin a request id to a node."""
         while len(self._sent) >= self.KEPT_MAX:
             self._sent.pop(next(iter(self._sent)), None)
         self._sent[request_id] = sent
 
     def find(self, request_id: str) -> Instance | None:
-        """Where it has to go."""
+        """Return the node that a request id is pinned to, or None."""
         return self._sent.get(request_id)
 
     def settle(self, request_id: str | None) -> None:
-        """It has been answered."""
+        """Forget a request id whose outcome is now known."""
         if self._sent and request_id is not None:
             self._sent.pop(request_id, None)
 

@@ -1,4 +1,4 @@
-"""What handles, buckets and clients ask of a node, as generators of steps: written once, run blocking or on asyncio."""
+"""The Data RPCs as generators of effects, shared by the blocking and asyncio clients."""
 
 from __future__ import annotations
 
@@ -16,33 +16,33 @@ from crdtsync.handles.batches import Operation
 from crdtsync.rows.keys import Place
 from crdtsync.transport.pb import data_pb2 as pb
 
-# Verbs that leave the same when they are carried out at two nodes, if nobody else writes between the two.
+# Operations that give the same state when applied at two nodes, provided that no other write comes in between.
 IDEMPOTENT = frozenset(
     ("gset.add", "gset.update", "orset.add", "orset.update", "orset.discard", "lwwregister.set", "lwwregister.clear",
      "mvregister.set", "mvregister.resolve", "mvregister.clear", "flag.enable", "flag.disable", "lwwregister.assign",
      "map.ensure", "map.retain", "rankedregister.set", "maxregister.set", "minregister.set", "fwwregister.set",
      "ledger.post", "expire")
 )  # fmt: skip
-QUERIES_MAX = 1000  # values that one call asks for
-WAIT_CHUNK = 30.0  # s of one wait at a node, after which a caller who is patient asks anew
-WAIT_SPARE = 1.0  # s beyond a wait's own time in which the node may still say that it is up
+QUERIES_MAX = 1000  # queries per call
+WAIT_CHUNK = 30.0  # seconds of one WaitFor call; a longer wait is split into several
+WAIT_SPARE = 1.0  # extra seconds for the node to report that a wait timed out
 
 
-class Answer(NamedTuple):
-    """What became of a batch."""
+class WriteResult(NamedTuple):
+    """The outcome of a batch."""
 
-    repeated: bool  # it had been carried out before, under its request id
-    token: str  # names it
-    result: Any = None  # what its last operation returned
+    repeated: bool  # the node had already applied this request id
+    token: str  # covers the batch
+    result: Any = None  # the result of its last operation
 
 
 def write(
     caller: Caller, bucket: str, operations: list[Operation], request_id: str | None, sync: bool
-) -> Steps[Answer]:
-    """Carry operations out, all or none.  Under an id that somebody chose they are never sent to a second node.
+) -> Steps[WriteResult]:
+    """Apply operations atomically. With an explicit `request_id` they are never sent to a second node.
 
-    Such an id counts as unsettled until the caller has the answer, and says `settle`: one that is interrupted before
-    may repeat the write, which must then go to the same node.
+    An explicit id stays in `caller.unsettled` until the code that receives the result calls `settle`. If that code is
+    interrupted first, it may repeat the write, which must then go to the same node.
     """
     encoded = [encode.operation(*operation) for operation in operations]
     anywhere = (
@@ -53,52 +53,54 @@ def write(
     chosen = request_id or caller.next_id()
     request = encode.apply(bucket, encoded, chosen, sync)
     if len(request) + encode.STAMP_BYTES > caller.message_bytes_max:
-        size, most = len(request), caller.message_bytes_max
+        size, limit = len(request), caller.message_bytes_max
         raise caller.counters.refused(
             BatchTooLarge.fitting(
-                f"A batch takes {size:,} bytes; one message may have {most:,}.", len(operations) * most / size
+                f"A batch takes {size:,} bytes; one message may have {limit:,}.", len(operations) * limit / size
             )
         )
     try:
-        there, [answer], _ = yield from caller.make(Call("Apply", request, True, bucket, chosen, anywhere))
+        instance, [answer], _ = yield from caller.make(Call("Apply", request, True, bucket, chosen, anywhere))
     except GeneratorExit:
-        if request_id is None:  # interrupted, or cancelled: nobody has heard of the id, so nobody can repeat it
+        if request_id is None:  # interrupted or cancelled; a generated id is never repeated, so forget it
             caller.unsettled.settle(chosen)
         raise
     if request_id is not None:
-        caller.unsettled.note(request_id, there)
+        caller.unsettled.note(request_id, instance)
     try:
         response = caller.read(pb.ApplyResponse, answer)
-        yield from caller.note(response.token, there)
+        yield from caller.note(response.token, instance)
     except (BadFrame, InvalidToken) as error:
         caller.unsettled.settle(chosen)
-        error.changed = "The node says that it has carried the write out."
+        error.changed = "The node reported that it applied the write."
         raise
-    return Answer(response.repeated, response.token, plain(response.result) if response.HasField("result") else None)
+    return WriteResult(
+        response.repeated, response.token, plain(response.result) if response.HasField("result") else None
+    )
 
 
-def query(caller: Caller, bucket: str, asked: pb.Query) -> Steps[pb.Result]:
-    """One question about one object."""
-    [result] = yield from queries(caller, bucket, [asked])
+def query(caller: Caller, bucket: str, wanted: pb.Query) -> Steps[pb.Result]:
+    """Run one query."""
+    [result] = yield from queries(caller, bucket, [wanted])
     return result
 
 
-def queries(caller: Caller, bucket: str, asked: list[pb.Query]) -> Steps[list[pb.Result]]:
-    """Some questions, answered in their order."""
+def queries(caller: Caller, bucket: str, wanted: list[pb.Query]) -> Steps[list[pb.Result]]:
+    """Run several queries in one call and return their results in order."""
     remember = caller.session.mode == "reads"
-    there, [answer], _ = yield from caller.make(Call("Read", encode.read(bucket, asked, remember)))
+    instance, [answer], _ = yield from caller.make(Call("Read", encode.read(bucket, wanted, remember)))
     response = caller.read(pb.ReadResponse, answer)
-    if len(response.results) != len(asked):
+    if len(response.results) != len(wanted):
         raise caller.counters.refused(
-            BadFrame(f"A node answers {len(asked)} queries with {len(response.results)} results.")
+            BadFrame(f"The node returned {len(response.results)} results for {len(wanted)} queries.")
         )
     if remember:
-        yield from caller.note(response.token, there)
+        yield from caller.note(response.token, instance)
     return list(response.results)
 
 
 def value(caller: Caller, bucket: str, place: Place) -> Steps[Any]:
-    """The value of an object."""
+    """Return the value of an object."""
     result = yield from query(caller, bucket, pb.Query(place=encode.place_of(place), value=True))
     try:
         return value_of(result.value)
@@ -107,21 +109,21 @@ def value(caller: Caller, bucket: str, place: Place) -> Steps[Any]:
 
 
 def view(caller: Caller, bucket: str, place: Place, name: str) -> Steps[Any]:
-    """One of the views of an object's type, or "ttl"."""
+    """Return a named view of an object, or its "ttl"."""
     return plain((yield from query(caller, bucket, pb.Query(place=encode.place_of(place), view=name))).value)
 
 
 def values(caller: Caller, bucket: str, places: list[Place]) -> Steps[list[Any]]:
-    """The values of some objects, each as it is inside a map; of a place without a type, {type name: value}."""
+    """Return the plain values of several objects. A place without a type gives {type name: value}."""
     if len(places) > QUERIES_MAX:
         found: list[Any] = []
         for start in range(0, len(places), QUERIES_MAX):
             found += yield from values(caller, bucket, places[start : start + QUERIES_MAX])
         return found
-    asked = [pb.Query(place=encode.place_of(place), value=True) for place in places]
+    wanted = [pb.Query(place=encode.place_of(place), value=True) for place in places]
     try:
-        results = yield from queries(caller, bucket, asked)
-    except ValueTooLarge:  # for one answer
+        results = yield from queries(caller, bucket, wanted)
+    except ValueTooLarge:  # too much for one response: split the request
         if len(places) == 1:
             raise
         half = len(places) // 2
@@ -137,72 +139,72 @@ def values(caller: Caller, bucket: str, places: list[Place]) -> Steps[list[Any]]
 
 
 def exists(caller: Caller, bucket: str, place: Place) -> Steps[bool]:
-    """Whether anything of an object is stored."""
+    """Return whether an object is stored."""
     return (yield from query(caller, bucket, pb.Query(place=encode.place_of(place), exists=True))).truth
 
 
 def contains(caller: Caller, bucket: str, place: Place, element: bytes) -> Steps[bool]:
-    """Whether an element, in canonical bytes, is in a set."""
-    asked = pb.Query(place=encode.place_of(place), contains=pb.Value(packed=element))
-    return (yield from query(caller, bucket, asked)).truth
+    """Return whether a set contains an element, given in canonical bytes."""
+    wanted = pb.Query(place=encode.place_of(place), contains=pb.Value(packed=element))
+    return (yield from query(caller, bucket, wanted)).truth
 
 
 def count(caller: Caller, bucket: str, place: Place) -> Steps[int]:
-    """Number of a set's elements."""
+    """Return the number of elements of a set."""
     return (yield from query(caller, bucket, pb.Query(place=encode.place_of(place), count=True))).count
 
 
 def elements(caller: Caller, bucket: str, place: Place, after: bytes, limit: int) -> Steps[list[bytes]]:
-    """Elements of a set beyond one, in canonical bytes and in their order; fewer than `limit` only at the end."""
+    """Return a set's elements after `after`, as sorted canonical bytes. Fewer than `limit` means the end."""
     found: list[bytes] = []
     where = encode.place_of(place)
     while True:
         page = pb.Page(after=after, limit=limit - len(found))
-        told = (yield from query(caller, bucket, pb.Query(place=where, elements=page))).elements
-        found += [element.packed for element in told.elements]
-        after = told.cursor
+        received = (yield from query(caller, bucket, pb.Query(place=where, elements=page))).elements
+        found += [element.packed for element in received.elements]
+        after = received.cursor
         if not after or len(found) >= limit:
             return found
-        if not told.elements:
-            raise caller.counters.refused(BadFrame("A node answers with a page without elements that is not the last."))
+        if not received.elements:
+            raise caller.counters.refused(BadFrame("The node returned an empty page of elements before the end."))
 
 
 def fields(caller: Caller, bucket: str, place: Place) -> Steps[list[str]]:
-    """Names of a map's fields."""
+    """Return the field names of a map."""
     names: list[str] = []
     where, after = encode.place_of(place), b""
     while True:
-        told = (yield from query(caller, bucket, pb.Query(place=where, elements=pb.Page(after=after)))).elements
-        names += [name.text for name in told.elements]
-        after = told.cursor
+        received = (yield from query(caller, bucket, pb.Query(place=where, elements=pb.Page(after=after)))).elements
+        names += [name.text for name in received.elements]
+        after = received.cursor
         if not after:
             return names
-        if not told.elements:
-            raise caller.counters.refused(BadFrame("A node answers with a page without fields that is not the last."))
+        if not received.elements:
+            raise caller.counters.refused(BadFrame("The node returned an empty page of fields before the end."))
 
 
 class Listing(NamedTuple):
     """One page of keys or objects."""
 
     items: list[Any]
-    cursor: bytes  # where the next one begins; empty: this was the last
+    cursor: bytes  # the start of the next page; empty after the last
 
 
 def page(caller: Caller, bucket: str, prefix: str, cursor: bytes, keys_only: bool) -> Steps[Listing]:
-    """The next keys, or objects, of a bucket."""
+    """Return the next page of a bucket's keys or objects."""
     limit = caller.config.page_items
     request = pb.ScanRequest(
         bucket=bucket, prefix=prefix, cursor=cursor, limit=limit, keys_only=keys_only, packed=True
     ).SerializeToString()
     _, answers, complete = yield from caller.make(Call("Scan", request, pages=True))
     responses = [caller.read(pb.ScanResponse, answer) for answer in answers]
-    told = [item for response in responses for item in response.items]
-    made: Callable[[pb.Item], str | Item] = _key_of if keys_only else item_of
+    received = [item for response in responses for item in response.items]
+    decode: Callable[[pb.Item], str | Item] = _key_of if keys_only else item_of
     if caller.session.mode == "reads":
         yield from _remember(caller, bucket)
-    more = not complete or len(told) >= limit
+    more = not complete or len(received) >= limit
     try:
-        items = list(map(made, told))
+        items = list(map(decode, received))
     except CrdtsyncError as error:
         raise caller.counters.refused(error) from None
     return Listing(items, responses[-1].cursor if responses and more else b"")
@@ -213,28 +215,28 @@ def _key_of(item: pb.Item) -> str:
 
 
 def _remember(caller: Caller, bucket: str) -> Steps[None]:
-    """What a listing has told is part of the session: a token that is taken after it covers it."""
+    """Add a scan to the session. A token taken after the scan covers everything that it returned."""
     yield from position(caller, [bucket])
 
 
 def position(caller: Caller, buckets: Iterable[str] = (), sync: bool = False) -> Steps[pb.PositionResponse]:
-    """Where the node stands, in some buckets or in all."""
+    """Return the node's token, version vectors and digests, for some buckets or for all."""
     request = pb.PositionRequest(buckets=buckets, sync=sync).SerializeToString()
-    there, [answer], _ = yield from caller.make(Call("Position", request))
+    instance, [answer], _ = yield from caller.make(Call("Position", request))
     response = caller.read(pb.PositionResponse, answer)
     if caller.session.mode == "reads":
-        yield from caller.note(response.token, there)
+        yield from caller.note(response.token, instance)
     return response
 
 
 def bucket_position(caller: Caller, bucket: str) -> Steps[pb.BucketPosition]:
-    """The same of one bucket; an empty one for a bucket that nobody has written to."""
+    """Return the position of one bucket, which is empty if it was never written to."""
     response = yield from position(caller, [bucket])
     return next((found for found in response.buckets if found.bucket == bucket), pb.BucketPosition())
 
 
 def wait_for(caller: Caller, token: str, timeout: float | None) -> Steps[None]:
-    """Return once the node holds all that a token names; the session then asks that of the next node, too."""
+    """Wait until the node has everything that a token covers, and add the token to the session."""
     caller.check_token(token)
     deadline = None if timeout is None else caller.now() + timeout
     while True:
@@ -244,16 +246,16 @@ def wait_for(caller: Caller, token: str, timeout: float | None) -> Steps[None]:
         if deadline is not None:
             limit = min(limit, max(0.0, deadline - caller.now()) + WAIT_SPARE)
         try:
-            there, _, _ = yield from caller.make(Call("WaitFor", request, patient=True), limit)
+            instance, _, _ = yield from caller.make(Call("WaitFor", request, patient=True), limit)
         except WaitTimeout:
             if deadline is not None and caller.now() >= deadline:
                 raise
             continue
-        yield from caller.note(token, there)
+        yield from caller.note(token, instance)
         return
 
 
 def buckets(caller: Caller) -> Steps[list[str]]:
-    """Names of the buckets that have been written to."""
+    """Return the names of the buckets that have been written to."""
     _, [answer], _ = yield from caller.make(Call("Describe", b""))
     return list(caller.read(pb.DescribeResponse, answer).buckets)

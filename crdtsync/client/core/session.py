@@ -1,8 +1,8 @@
-"""What this client has written, and read if asked to: a node must hold it before the client goes on there.
+"""The client's session: what it has written, and optionally read. A node must have all of it before it is used.
 
-The clocks of all answers are joined.  A store that has never had a peer signs its tokens with its own name and calls
-its own writer 0; they mean nothing elsewhere.  When it has had its first peer it signs with the cluster's, and
-`renewal` names the buckets for which a token has to be had anew from that same node.
+The session is the join of the version vectors in all response tokens. A store that has never had a peer issues tokens
+under its own name and calls its own actor 0, so they mean nothing elsewhere. After its first peer it issues them under
+the cluster id, and `renewal` lists the buckets that need a new token from that same node.
 """
 
 from __future__ import annotations
@@ -14,25 +14,25 @@ from crdtsync.clocks.tokens import Clocks, make_token, open_token
 
 
 class Session:
-    """Joined tokens.  Any thread may call."""
+    """The join of all tokens that the client has received. Thread-safe."""
 
     def __init__(self, mode: str) -> None:
         self.mode = mode  # none | writes | reads
         self._lock = threading.Lock()
         self._origin: int | str | None = None
         self._clocks: Clocks = {}
-        self._version = 0  # grows with every change
-        self._last = self._token = ""  # the token that came last; the joined one, made once
+        self._version = 0  # incremented on every change
+        self._last = self._token = ""  # the last token received; the cached joined token
         self._renewal: list[str] = []
-        self.lost = False  # some of it cannot be named any more, so that no node is known to hold all of it
+        self.lost = False  # a renewal failed, so no node can be shown to have the entire session
 
-    def note(self, token: str, there: Instance) -> None:
-        """Join one more token, which this node gave and so holds.  Raises InvalidToken."""
+    def note(self, token: str, instance: Instance) -> None:
+        """Join a token that `instance` returned and therefore has. Raises InvalidToken."""
         if not token or token == self._last or self.mode == "none":
             return
         origin, clocks = open_token(token)
         with self._lock:
-            held = there.holds == self._version
+            held = instance.session_version == self._version
             self._last = token
             if origin != self._origin:
                 self._renewal += self._clocks
@@ -41,7 +41,7 @@ class Session:
             for name, clock in clocks.items():
                 self._join(name, clock)
             if held:
-                there.holds = self._version
+                instance.session_version = self._version
 
     def _join(self, name: str, clock: dict[int, int]) -> None:
         mine = self._clocks.setdefault(name, {})
@@ -51,19 +51,19 @@ class Session:
             self._token = ""
             self._version += 1
 
-    def held_by(self, there: Instance) -> bool:
-        """Whether the node is known to hold all of it."""
-        return there.holds == self._version
+    def held_by(self, instance: Instance) -> bool:
+        """Return whether the node is known to have the entire session."""
+        return instance.session_version == self._version
 
     def token(self) -> tuple[str, int]:
-        """Everything so far, as one token, empty when there is nothing; and its version."""
+        """Return the session as one token ("" if it is empty), and its version."""
         with self._lock:
             if not self._token and self._clocks and self._origin is not None:
                 self._token = make_token(self._origin, self._clocks)
             return self._token, self._version
 
     def renewal(self) -> list[str]:
-        """Buckets that need a token from the node that gave the last one, told once."""
+        """Return and clear the buckets that need a new token from the node that issued the last one."""
         if not self._renewal:
             return []
         with self._lock:
@@ -71,13 +71,13 @@ class Session:
             return list(dict.fromkeys(buckets))
 
     def lose(self) -> None:
-        """A renewal was not to be had."""
+        """Record that a renewal failed."""
         with self._lock:
             self.lost = True
             self._version += 1
 
     def forget(self) -> None:
-        """Begin anew, with nothing."""
+        """Reset to an empty session."""
         with self._lock:
             self.lost = False
             self._origin, self._clocks, self._last, self._token, self._renewal = None, {}, "", "", []

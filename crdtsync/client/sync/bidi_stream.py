@@ -1,4 +1,4 @@
-"""One gRPC stream of requests and their answers, for a thread that sends and waits."""
+"""A bidirectional gRPC stream with a blocking interface."""
 
 from __future__ import annotations
 
@@ -14,35 +14,38 @@ from crdtsync.errors import CrdtsyncError
 
 
 def cancel(stream: Any) -> None:
-    """End a gRPC stream.  Another thread does it: ^C, which strikes the main one, could leave gRPC's locks held."""
+    """Cancel a gRPC stream from another thread. Ctrl-C on the main thread could leave gRPC's locks held."""
     try:
         threading.Thread(target=stream.cancel, name="crdtsync-cancel", daemon=True).start()
-    except RuntimeError:  # the interpreter is on its way out
+    except RuntimeError:  # the interpreter is shutting down
         stream.cancel()
 
 
-class Flow:
-    """Requests go out of a queue, a thread begins the call and takes the answers in: ^C strikes neither."""
+class BidiStream:
+    """A stream that a background thread opens and reads, so that Ctrl-C never interrupts gRPC's own code."""
 
     def __init__(
-        self, open: Callable[[Iterator[bytes]], Any], idle: float | None = None, rests: Callable[[], bool] | None = None
+        self,
+        open: Callable[[Iterator[bytes]], Any],
+        idle: float | None = None,
+        may_end: Callable[[], bool] | None = None,
     ) -> None:
-        """`open` begins the call.  After every `idle` s of silence `rests` is asked whether no more requests come."""
-        self.ended = False  # no answers come any more
-        self._idle, self._rests = idle, rests
+        """`open` starts the call. After each `idle` seconds without a request, the stream ends if `may_end()`."""
+        self.ended = False  # no more responses will come
+        self._idle, self._may_end = idle, may_end
         self._requests: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
         self._answers: queue.SimpleQueue[bytes | CallFailed] = queue.SimpleQueue()
         self._open, self._cancelled = open, False
         self._stream: Any = None
-        self._thread = threading.Thread(target=self._take_in, name="crdtsync-stream", daemon=True)
+        self._thread = threading.Thread(target=self._receive, name="crdtsync-stream", daemon=True)
         try:
             self._thread.start()
-        except BaseException:  # also ^C: nobody else has this stream
+        except BaseException:  # including Ctrl-C: no other code could cancel this stream
             self.cancel()
             raise
 
     def send(self, request: bytes) -> None:
-        """Hand a request over; it leaves when gRPC has room for it."""
+        """Queue a request. It is sent when flow control allows."""
         self._requests.put(request)
 
     def _outgoing(self) -> Iterator[bytes]:
@@ -50,14 +53,14 @@ class Flow:
             try:
                 request = self._requests.get(timeout=self._idle)
             except queue.Empty:
-                if self._rests is None or self._rests():
+                if self._may_end is None or self._may_end():
                     return
             else:
                 if request is None:
                     return
                 yield request
 
-    def _take_in(self) -> None:
+    def _receive(self) -> None:
         try:
             self._stream = stream = self._open(self._outgoing())
             if self._cancelled:
@@ -67,40 +70,40 @@ class Flow:
             failure = CallFailed("the node has ended the stream")
         except grpc.RpcError as error:
             failure = failed(error)
-        except (CrdtsyncError, ValueError) as error:  # the client, or its channel, was closed in between
-            failure = CallFailed(str(error), taken=False)
+        except (CrdtsyncError, ValueError) as error:  # the client or its channel was closed concurrently
+            failure = CallFailed(str(error), maybe_applied=False)
         self.ended = True
         self._answers.put(failure)
 
     def next(self, timeout: float) -> bytes:
-        """The next answer.  Raises CallFailed."""
+        """Return the next response. Raises CallFailed."""
         try:
             answer = self._answers.get(timeout=timeout)
         except queue.Empty:
             failure = CallFailed("no answer in time")
-            failure.late = True
+            failure.timed_out = True
             raise failure from None
         if isinstance(answer, CallFailed):
             raise answer
         return answer
 
-    def ask(self, request: bytes, timeout: float) -> bytes:
-        """Send a request while none is on the way; its answer.  Raises CallFailed."""
+    def exchange(self, request: bytes, timeout: float) -> bytes:
+        """Send a request and return its response. No other request may be in flight. Raises CallFailed."""
         self.send(request)
         return self.next(timeout)
 
     def end(self) -> None:
-        """No more requests come; the stream ends once the node has answered those that have been sent."""
+        """Half-close the stream. It ends once the node has answered the requests already sent."""
         self._requests.put(None)
 
     def cancel(self) -> None:
-        """End the stream, whatever is on the way."""
+        """Cancel the stream, discarding messages in flight."""
         self._cancelled = True
         self._requests.put(None)
         if self._stream is not None:
             cancel(self._stream)
 
     def close(self) -> None:
-        """As `cancel`; returns when it has ended."""
+        """Cancel the stream and wait for its thread."""
         self.cancel()
         self._thread.join()

@@ -1,4 +1,4 @@
-"""One bucket of the nodes that a client talks to: the backend of its handles, and the listing of its keys."""
+"""One bucket of a blocking client: the backend of its handles, and its key listings."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.client.core import rpcs
-from crdtsync.client.sync.connection import Line
+from crdtsync.client.sync.connection import Connection
 from crdtsync.client.sync.consumer import RemoteConsumer
 from crdtsync.client.sync.watcher import RemoteWatcher
 from crdtsync.datatypes.registry import DELETE, everything_under
@@ -26,15 +26,15 @@ if TYPE_CHECKING:
 
 
 class RemoteBucket(Objects, BulkCalls):
-    """A named group of keys: all handles, in this bucket.  It comes into being with its first write."""
+    """A named group of keys, with handles for all types. The first write creates it."""
 
     __slots__ = ("_line", "depth_max", "key_bytes_max", "name", "value_bytes_max")
     writer = None
 
-    def __init__(self, line: Line, name: str) -> None:
+    def __init__(self, conn: Connection, name: str) -> None:
         self.name = name
-        self._line = line
-        described = line.caller.described
+        self._line = conn
+        described = conn.caller.described
         self.depth_max: int = described.depth_max
         self.key_bytes_max: int = described.key_bytes_max
         self.value_bytes_max: int = described.value_bytes_max
@@ -46,32 +46,32 @@ class RemoteBucket(Objects, BulkCalls):
             raise self.refused(error) from None
 
     def refused(self, error: CrdtsyncError) -> CrdtsyncError:
-        """Count a refusal."""
+        """Count an error and return it for the caller to raise."""
         return self._line.refused(error)
 
     # -- writing
 
     def write(self, verb: Verb, place: Place, argument: Any) -> None:
-        """Do it now, or, inside a batch, note it down for the batch's end."""
-        line = self._line
+        """Send an operation now, or add it to the open batch."""
+        conn = self._line
         batch = CURRENT.get()
-        if batch is not None and (batch := batch.of(line)) is not None:
+        if batch is not None and (batch := batch.of(conn)) is not None:
             try:
                 batch.add(self.name, verb, place, argument)
             except CrdtsyncError as error:
                 raise self.refused(error) from None
             return
         try:
-            line.run(rpcs.write(line.caller, self.name, [(verb, place, argument)], None, False))
+            conn.run(rpcs.write(conn.caller, self.name, [(verb, place, argument)], None, False))
         except BatchTooLarge as error:
             remove_in_steps(self, error, (verb, place, argument))
 
     def write_all(self, operations: list[Operation]) -> None:
-        """As `write`, for operations that take effect together."""
+        """Like `write`, for operations that must be applied atomically."""
         write_each(self, operations)
 
     def call(self, verb: Verb, place: Place, argument: Any) -> Any:
-        """Run a verb and return its result.  See Backend.call."""
+        """Run an operation and return its result. See Backend.call."""
         if is_batched(self._line, verb):
             self.write(verb, place, argument)
             return None
@@ -82,19 +82,19 @@ class RemoteBucket(Objects, BulkCalls):
         return self
 
     def write_columns(self, verb: Verb, code: bytes, keys: Texts, arguments: Arguments) -> None:
-        """One operation for each key, in one batch."""
+        """Write one operation per key, in one batch."""
         write_each(self, operations_of(verb, code, keys, arguments))
 
     def batch(self, *, sync: bool = False, request_id: str | None = None) -> BatchScope:
-        """A context manager: all writes in it take effect together at its end, or none.  See Client.batch."""
+        """Return a context manager whose writes are applied atomically when it exits. See Client.batch."""
         self._line.caller.check()
         return BatchScope(self._line, self.name, sync, request_id)
 
     def delete(self, key: str, type: str | None = None) -> None:
-        """Remove every object under a key that the node knows, or only that of one type; nothing happens if absent.
+        """Delete the objects that the node has under a key, or only the one of `type`. A missing key is ignored.
 
-        It is one batch, or several for more rows than a batch may have.  Raises InvalidKey, and InvalidValue for an
-        unknown type.
+        The deletion is one batch, or several if it exceeds the batch size limit. Raises InvalidKey, or InvalidValue for
+        an unknown type.
         """
         try:
             place = everything_under(key, type)
@@ -105,41 +105,41 @@ class RemoteBucket(Objects, BulkCalls):
     # -- reading one object
 
     def value(self, place: Place) -> Any:
-        """The object's value, of one state."""
+        """Return a consistent read of the object's value."""
         return self._line.run(rpcs.value(self._line.caller, self.name, place))
 
     def lookup(self, places: list[Place]) -> list[dict[str, Any]]:
-        """{type name: value} of what lives at each of these places without a type."""
+        """Return {type name: value} for each of these untyped places."""
         return self._line.run(rpcs.values(self._line.caller, self.name, places)) if places else []
 
     def view(self, place: Place, name: str) -> Any:
-        """One of the views of the object's type, or "ttl"."""
+        """Return a named view of the object, or its "ttl"."""
         return self._line.run(rpcs.view(self._line.caller, self.name, place, name))
 
     def exists(self, place: Place) -> bool:
-        """Whether anything of the object is stored."""
+        """Return whether the object is stored."""
         return self._line.run(rpcs.exists(self._line.caller, self.name, place))
 
     def contains(self, place: Place, element: bytes) -> bool:
-        """Whether a set element is present."""
+        """Return whether a set contains an element."""
         return self._line.run(rpcs.contains(self._line.caller, self.name, place, element))
 
     def count(self, place: Place) -> int:
-        """Number of a set's elements."""
+        """Return the number of elements of a set."""
         return self._line.run(rpcs.count(self._line.caller, self.name, place))
 
     def elements(self, place: Place, after: bytes, limit: int) -> list[bytes]:
-        """At most `limit` elements beyond `after`, in byte order; fewer only at the end."""
+        """Return up to `limit` elements after `after`, in byte order. Fewer means the end."""
         return self._line.run(rpcs.elements(self._line.caller, self.name, place, after, limit))
 
     def fields(self, place: Place) -> list[str]:
-        """Names of a map's visible fields, in byte order."""
+        """Return the names of a map's visible fields, in byte order."""
         return self._line.run(rpcs.fields(self._line.caller, self.name, place))
 
     # -- reading many
 
     def read_columns(self, code: bytes, keys: Texts) -> Array:
-        """Values of objects of one type."""
+        """Return the values of objects of one type as a column."""
         found = list(self.values_of(code, keys))
         try:
             return column_of(code, found, keys)
@@ -147,22 +147,22 @@ class RemoteBucket(Objects, BulkCalls):
             raise self.refused(error) from None
 
     def values_of(self, code: bytes, names: Texts) -> Iterator[Any]:
-        """The same one by one; many are asked for in one call."""
+        """Iterate over the values of objects of one type, fetching many per call."""
         places = [keys.top(name, code, self.key_bytes_max) for name in names.tolist()]
         return iter(self.lookup(places))
 
     def scan_columns(self, prefix: str, code: bytes, rows: int) -> Iterator[Columns]:
-        """All objects of one type, in the order of their keys, so many at a time."""
+        """Iterate over all objects of one type in key order, `rows` at a time."""
         return scan_items(self, self._prefix(prefix), code, rows)
 
     # -- listing
 
     def keys(self, prefix: str = "") -> Iterator[str]:
-        """Names that start with `prefix` and hold something, each once, in the order of their UTF-8 bytes."""
+        """Iterate over the non-empty keys that start with `prefix`, once each, in UTF-8 byte order."""
         return self._pages(self._prefix(prefix), True)
 
     def items(self, prefix: str = "") -> Iterator[Item]:
-        """(key, type, value) of every object whose key starts with `prefix`, in the order of keys, then of types."""
+        """Iterate over (key, type, value) of the objects whose key starts with `prefix`, by key and then type."""
         return self._pages(self._prefix(prefix), False)
 
     def _pages(self, prefix: str, keys_only: bool) -> Iterator[Any]:
@@ -180,30 +180,30 @@ class RemoteBucket(Objects, BulkCalls):
             raise self.refused(error) from None
         return prefix
 
-    # -- where the node stands
+    # -- position and changes
 
     def clock(self) -> dict[int, int]:
-        """{actor id: number of its events} that the node holds of the bucket."""
+        """Return the node's version vector for this bucket: {actor id: number of events}."""
         found = self._line.run(rpcs.bucket_position(self._line.caller, self.name))
         return dict(zip(found.actors, found.seqs, strict=True))
 
     def digest(self) -> str:
-        """32 hex digits: equal for equal contents, whoever wrote them in whatever order."""
+        """Return a hash of the contents as 32 hex digits. It does not depend on who wrote them, or in what order."""
         return self._line.run(rpcs.bucket_position(self._line.caller, self.name)).digest.hex().rjust(32, "0")
 
     def token(self) -> str:
-        """Where the node stands in this bucket, for `wait_for` and `watch` on any node."""
+        """Return a token for the node's current state of this bucket, for `wait_for` and `watch` on any node."""
         return self._line.run(rpcs.position(self._line.caller, [self.name])).token
 
     def watch(
         self, prefix: str = "", *, after: str | None = None, values: bool = True, records: bool = False
     ) -> RemoteWatcher:
-        """Changes in this bucket.  See Client.watch."""
+        """Watch changes in this bucket. See Client.watch."""
         return RemoteWatcher(self._line, self.name, prefix, after, values, records)
 
     def consumer(self, name: str, prefix: str = "", **options: Any) -> RemoteConsumer:
-        """A durable cursor over this bucket's changes.  See Client.consumer."""
+        """Return a durable cursor over this bucket's changes. See Client.consumer."""
         return RemoteConsumer(self._line, self, ConsumerOptions(self.name, name, prefix, **options))
 
     def __repr__(self) -> str:
-        return f"<bucket {self.name!r} of {self._line.caller.nodes.now}>"
+        return f"<bucket {self.name!r} of {self._line.caller.nodes.current}>"

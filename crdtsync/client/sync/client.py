@@ -1,4 +1,4 @@
-"""Client: the data of nodes elsewhere, through the same handles as in a node of one's own."""
+"""`Client`: the blocking client, with the same handles as an embedded node."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from crdtsync.client.core import feed, rpcs
 from crdtsync.client.core.nodes import Nodes
 from crdtsync.client.core.retry import Caller
 from crdtsync.client.sync.bucket import RemoteBucket
-from crdtsync.client.sync.connection import Line
+from crdtsync.client.sync.connection import Connection
 from crdtsync.client.sync.consumer import RemoteConsumer
 from crdtsync.client.sync.watcher import RemoteWatcher
 from crdtsync.client.sync.write_stream import WriteStream
@@ -27,25 +27,25 @@ from crdtsync.rows import keys
 
 
 def connect(addresses: str | Iterable[str], **settings: Unpack[ConnectSettings]) -> Client:
-    """A client of the node that serves data at "host:port" or "unix:path", or of one of several.
+    """Connect to a node's data address, "host:port" or "unix:path", or to the first reachable one of several.
 
-    `settings` are the fields of crdtsync.ConnectConfig.  Each address has one try of `connect_timeout` seconds.  Raises
-    ConfigError, InsecureAddress, Unreachable, Denied.
+    `settings` are the fields of crdtsync.ConnectConfig. Each address gets one attempt of `connect_timeout` seconds.
+    Raises ConfigError, InsecureAddress, Unreachable or Denied.
     """
     return Client(addresses, make_connect_config(settings))
 
 
 class Client(Objects, BulkCalls):
-    """A connection to one of several nodes.  Any thread may call; a context manager that closes it.
+    """A thread-safe connection to one of several nodes. As a context manager, it closes on exit.
 
-    The handles and listings of a client are those of the default bucket; `bucket(name)` has the same in another.
+    Its handles and listings use the default bucket; `bucket(name)` offers the same methods for another bucket.
     """
 
     def __init__(self, addresses: str | Iterable[str], config: ConnectConfig) -> None:
         rng = random.Random()
         self.config = config
         self._caller = Caller(Nodes(addresses, config, rng), config, rng)
-        self._line = Line(self._caller)
+        self._line = Connection(self._caller)
         try:
             self._line.run(self._caller.connect())
         except BaseException:
@@ -54,17 +54,17 @@ class Client(Objects, BulkCalls):
         self._buckets: dict[str, RemoteBucket] = {}
         self._default = self.bucket(DEFAULT_BUCKET)
 
-    # -- who and where
+    # -- the current node
 
     @property
     def name(self) -> str:
-        """Name of the node that calls go to."""
-        return self._caller.nodes.now.name
+        """The name of the current node."""
+        return self._caller.nodes.current.name
 
     @property
     def address(self) -> str:
-        """The address that calls go to: one of those given."""
-        return self._caller.nodes.now.address
+        """The address of the current node."""
+        return self._caller.nodes.current.address
 
     @property
     def closed(self) -> bool:
@@ -72,12 +72,12 @@ class Client(Objects, BulkCalls):
         return self._caller.closed
 
     def __repr__(self) -> str:
-        return f"<crdtsync client of {self._caller.nodes.now}{' closed' if self.closed else ''}>"
+        return f"<crdtsync client of {self._caller.nodes.current}{' closed' if self.closed else ''}>"
 
     # -- data
 
     def bucket(self, name: str) -> RemoteBucket:
-        """The bucket `name`: a group of keys with all the same methods.  Raises InvalidKey."""
+        """Return the bucket `name`, a group of keys with the same data methods as the client. Raises InvalidKey."""
         bucket = self._buckets.get(name)
         if bucket is None:
             try:
@@ -88,7 +88,7 @@ class Client(Objects, BulkCalls):
         return bucket
 
     def buckets(self) -> list[str]:
-        """Names of the buckets that have been written to, in order."""
+        """Return the sorted names of the buckets that have been written to."""
         return self._line.run(rpcs.buckets(self._caller))
 
     def _object(self, kind: type[H], name: str, /) -> H:
@@ -99,71 +99,72 @@ class Client(Objects, BulkCalls):
         return self._default
 
     def keys(self, prefix: str = "") -> Iterator[str]:
-        """Names that start with `prefix` and hold something, each once, in the order of their UTF-8 bytes.
+        """Iterate over the non-empty keys that start with `prefix`, once each, in UTF-8 byte order.
 
-        They are fetched in pages; what others change meanwhile may be told or not.
+        Keys are fetched in pages, so concurrent changes may or may not be seen.
         """
         return self._default.keys(prefix)
 
     def items(self, prefix: str = "") -> Iterator[Item]:
-        """(key, type, value) of every object whose key starts with `prefix`, in the order of keys, then of types.
+        """Iterate over (key, type, value) of the objects whose key starts with `prefix`, by key and then type.
 
-        Raises ValueTooLarge at an object that is larger than one answer may be.
+        Raises ValueTooLarge at an object that is too large for one response.
         """
         return self._default.items(prefix)
 
     def delete(self, key: str, type: str | None = None) -> None:
-        """Remove every object under a key that the node knows, or only that of one type ("orset", ...)."""
+        """Delete the objects that the node has under a key, or only the one of `type` (such as "orset")."""
         self._default.delete(key, type)
 
     def batch(self, *, sync: bool = False, request_id: str | None = None) -> BatchScope:
-        """A context manager: all writes in it take effect together at its end, there and on every peer, or none do.
+        """Return a context manager whose writes are applied atomically, on the node and its peers, when it exits.
 
-        The rules are those of Node.batch.  Nothing is sent before the end.  `request_id` makes it harmless to send the
-        batch again to the same node, from another program, too; without one it gets one that only this client knows.
+        The rules of Node.batch apply, and nothing is sent before the exit. `sync` waits for the node's disk.
+        `request_id` is an idempotency key: any program can safely resend the batch to the same node with it. By default
+        the client generates one.
         """
         self._caller.check()
         return BatchScope(self._line, None, sync, request_id)
 
     def stream(self, bucket: str = DEFAULT_BUCKET) -> WriteStream:
-        """A context manager to write much: handles of it send operations in batches, without waiting for each.
+        """Return a context manager for bulk writes. Its handles batch operations and do not wait for each response.
 
-        See docs/guide/client.md, "Writing much".
+        See `WriteStream` and docs/guide/client.md.
         """
         self._caller.check()
         return WriteStream(self._line, self.bucket(bucket).name)
 
     def deadline(self, seconds: float) -> AbstractContextManager[None]:
-        """A context manager: all calls made in it end within so many seconds in all, or sooner by their own timeout.
+        """Return a context manager that limits the total time of the calls inside it to `seconds`.
 
-        It holds for this thread, or task and the tasks that it starts.  Calls that begin after it raise
-        DeadlineExceeded and are not sent.
+        It applies to this thread, or to this task and the tasks that it starts. Each call's own timeout still applies.
+        A call that starts after the deadline raises DeadlineExceeded and is not sent.
         """
         return self._caller.deadline(seconds)
 
-    # -- where the node stands
+    # -- position and changes
 
     def clock(self) -> dict[int, int]:
-        """{actor id: number of its events} that the node holds of the default bucket."""
+        """Return the node's version vector for the default bucket: {actor id: number of events}."""
         return self._default.clock()
 
     def digest(self) -> str:
-        """32 hex digits over all buckets of the node: equal replicas have equal digests."""
+        """Return a hash of all of the node's buckets as 32 hex digits. Equal replicas have equal digests."""
         return self._line.run(rpcs.position(self._caller)).digest.hex().rjust(32, "0")
 
     def sync(self) -> None:
-        """Return once everything that the node took so far is on its disk.  Raises JournalFailed."""
+        """Wait until all writes that the node has accepted are on its disk. Raises JournalFailed."""
         self._line.run(rpcs.position(self._caller, sync=True))
 
     def token(self) -> str:
-        """Where the node stands, in all buckets: a string for `wait_for` and `watch` on any member."""
+        """Return a token for the node's current state of all buckets, for `wait_for` and `watch` on any member."""
         return self._line.run(rpcs.position(self._caller)).token
 
     def wait_for(self, token: str, timeout: float | None = None) -> None:
-        """Return once the node holds all that `token` names; `timeout` in seconds, None waits for ever.
+        """Wait until the node has everything that `token` covers. `timeout` is in seconds; None waits forever.
 
-        The session then has it, too: a node that the client goes to later is waited for in the same way.  Raises
-        WaitTimeout, InvalidToken, and TokenLost when it is known that nobody holds it any more.
+        The token joins the session, so after a failover the client waits for it again. Raises WaitTimeout,
+        InvalidToken, or TokenLost if it is known that no node has those writes any more.
         """
         self._line.run(rpcs.wait_for(self._caller, token, timeout))
 
@@ -176,10 +177,11 @@ class Client(Objects, BulkCalls):
         values: bool = True,
         records: bool = False,
     ) -> RemoteWatcher:
-        """An iterator over changes of objects whose key starts with `prefix`, as Change(bucket, key, type, path, ...).
+        """Iterate over the changes of objects whose key starts with `prefix`, as Change(bucket, key, type, path, ...).
 
-        As Node.watch.  When its node goes away it goes on at the next one, from the last token: everything is told at
-        least once.  Raises TokenTooOld, InvalidToken; a reader that falls too far behind gets SlowConsumer.
+        The arguments are those of Node.watch. If the node fails, the watch resumes at the next node from the last
+        token, so delivery is at least once. Raises TokenTooOld or InvalidToken; a reader that falls too far behind gets
+        SlowConsumer.
         """
         return RemoteWatcher(self._line, bucket, prefix, after, values, records)
 
@@ -194,12 +196,12 @@ class Client(Objects, BulkCalls):
         snapshot: bool = True,
         batch_size: int = BATCH_SIZE,
     ) -> RemoteConsumer:
-        """As Node.consumer.  When its node goes away it goes on at the next one, from where it stands."""
+        """As Node.consumer. If the node fails, the consumer resumes at the next node from its current position."""
         options = ConsumerOptions(bucket, name, prefix, records, values, snapshot, batch_size)
         return RemoteConsumer(self._line, self.bucket(bucket), options)
 
     def consumers(self, *, bucket: str | None = None) -> list[ConsumerInfo]:
-        """The consumers of one bucket, or of all, with their lag as the node sees it."""
+        """List the consumers of one bucket or of all buckets, with their lag on the current node."""
         return self._line.run(feed.consumers(self._caller, None if bucket is None else self.bucket(bucket).name))
 
     def delete_consumer(self, name: str, *, bucket: str = DEFAULT_BUCKET) -> None:
@@ -209,19 +211,19 @@ class Client(Objects, BulkCalls):
     # -- the session
 
     def session(self) -> str:
-        """Token of what this client has written, and read with session="reads"; empty when that is nothing."""
+        """Return a token that covers this client's writes, and its reads with session="reads"; "" if there are none."""
         return self._caller.session.token()[0]
 
     def forget(self) -> None:
-        """Begin a new session: nodes need not hold any more what this client has written and read so far."""
+        """Start a new session: nodes no longer need to have this client's earlier writes and reads."""
         self._caller.session.forget()
 
     def status(self) -> dict[str, Any]:
-        """One snapshot of plain values: `node`, `address`, `nodes`, `unsettled` and `counters`."""
+        """Return a snapshot as plain values: `node`, `address`, `nodes`, `unsettled` and `counters`."""
         return self._caller.status()
 
     def close(self) -> None:
-        """End all connections.  Calls that wait, and iterators of `watch`, end; calls after it raise Closed."""
+        """Close all connections, ending pending calls and watchers. Later calls raise Closed."""
         self._line.close()
 
     def __enter__(self) -> Client:

@@ -1,7 +1,7 @@
-"""What the handles of one client speak through: its connections, its session, and its ways to carry calls out.
+"""The connection that the buckets and handles of a blocking client share.
 
-Programs use handles.  The command line asks what no handle does, pages of a scan or the Admin service, and finds the
-line of a client or a bucket here.
+Programs only need handles. The command line uses `line_of` to make calls that handles do not offer, such as paged scans
+and Admin calls.
 """
 
 from __future__ import annotations
@@ -9,46 +9,46 @@ from __future__ import annotations
 from typing import Protocol
 
 from crdtsync.client.core import rpcs
-from crdtsync.client.core.rpcs import Answer
-from crdtsync.client.sync.driver import Blocking
+from crdtsync.client.core.rpcs import WriteResult
+from crdtsync.client.sync.driver import SyncDriver
 from crdtsync.errors import CrdtsyncError
 from crdtsync.handles.batches import Operation
 
 
-class HasLine(Protocol):
+class HasConnection(Protocol):
     """A `Client` or a `RemoteBucket`."""
 
-    _line: Line
+    _line: Connection
 
 
-def line_of(speaker: HasLine) -> Line:
-    """The line that a client, or a bucket of it, speaks through; it ends with the client."""
-    return speaker._line
+def line_of(owner: HasConnection) -> Connection:
+    """Return the connection of a client or of one of its buckets. It closes with the client."""
+    return owner._line
 
 
-class Line(Blocking):
-    """What the buckets of one client share; carries its batches out."""
+class Connection(SyncDriver):
+    """The driver that a client's buckets share, acting as the `Writer` of their batches."""
 
     @property
     def batch_bytes_max(self) -> int:
-        """ClusterSettings.batch_bytes_max of the node."""
+        """The node's `ClusterSettings.batch_bytes_max`."""
         return int(self.caller.described.batch_bytes_max)
 
     def refused(self, error: CrdtsyncError) -> CrdtsyncError:
-        """Count a refusal; gives it back, to be raised."""
+        """Count an error and return it for the caller to raise."""
         return self.caller.counters.refused(error)
 
     def carry_out(
         self, bucket: str, operations: list[Operation], request_id: str | None = None, *, sync: bool = False
-    ) -> Answer:
-        """The operations of a batch, all or none."""
+    ) -> WriteResult:
+        """Apply the operations of a batch atomically."""
         answer = self.run(rpcs.write(self.caller, bucket, operations, request_id, sync))
         self.caller.unsettled.settle(request_id)
         return answer
 
-    def token_after(self, bucket: str, answer: Answer) -> str:
-        """A token of a batch; of where the bucket stands now when it changed nothing."""
+    def token_after(self, bucket: str, answer: WriteResult) -> str:
+        """Return the token of a batch, or of the bucket's current state if the batch changed nothing."""
         return answer.token or self.run(rpcs.position(self.caller, [bucket])).token
 
     def wait_durable(self) -> None:
-        """The node has waited: `carry_out` asked it to."""
+        """Do nothing: `carry_out` has already made the node sync."""

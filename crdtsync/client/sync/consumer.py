@@ -3,21 +3,21 @@
 from __future__ import annotations
 
 from crdtsync.client.core.feed import RemoteFeed
-from crdtsync.client.sync.connection import Line
+from crdtsync.client.sync.connection import Connection
 from crdtsync.handles import Backend
 from crdtsync.handles.feed import ChangeBatch, ConsumerOptions
 
 
 class RemoteConsumer:
-    """An iterator over batches of changes, with the methods of crdtsync.Consumer; made by `consumer`."""
+    """An iterator over batches of changes, with the methods of crdtsync.Consumer. Created by `consumer`."""
 
-    def __init__(self, line: Line, bucket: Backend, options: ConsumerOptions) -> None:
-        self._line, self._bucket, self._feed = line, bucket, RemoteFeed(line.caller, options)
+    def __init__(self, conn: Connection, bucket: Backend, options: ConsumerOptions) -> None:
+        self._line, self._bucket, self._feed = conn, bucket, RemoteFeed(conn.caller, options)
         self.bucket, self.name, self.prefix = options[:3]
         self.rewind()
 
     def next(self, timeout: float | None = None) -> ChangeBatch | None:
-        """The next batch; None when `timeout` seconds bring none, and at the end.  An error loses no change."""
+        """Return the next batch, or None after `timeout` seconds or at the end. An error loses no change."""
         return None if self.closed else self._line.run(self._feed.next(timeout))
 
     def commit(self, batch: ChangeBatch | None = None) -> None:
@@ -29,16 +29,16 @@ class RemoteConsumer:
         self._line.run(self._feed.open())
 
     def lag(self) -> int:
-        """The number of objects that changed after the last commit."""
+        """Return the number of objects that changed after the last commit."""
         return self._line.run(self._feed.lag())
 
     @property
     def closed(self) -> bool:
-        """Whether it or its client has been closed."""
+        """Whether the consumer or its client has been closed."""
         return self._feed.closed
 
     def close(self) -> None:
-        """End it without committing; a reader that waits returns within a second."""
+        """Close without committing. A waiting reader returns within a second."""
         self._feed.close()
 
     def __iter__(self) -> RemoteConsumer:

@@ -1,9 +1,9 @@
-"""A gRPC stream that the thread that waits deals with itself: one request at a time, and its answer.
+"""A low-latency request-response stream, driven by the calling thread through gRPC's Cython layer.
 
-grpc's streams hand every request and every answer from thread to thread, four times in all, which costs more than the
-message.  This one is made of what its blocking single calls are made of: operations on a call with a completion queue
-of its own (`grpc._channel` has the pattern).  That layer is not public: where it is not as expected, `begin` gives
-None, and grpc's own stream does as well.
+grpc's own streams pass each request and response between threads four times in total, which costs more than the
+message. This stream is built like grpc's blocking unary calls instead: operations on a call with its own completion
+queue (see `grpc._channel`). That layer is private. If it is not as expected, `begin` returns None and the caller falls
+back to a regular stream.
 """
 
 from __future__ import annotations
@@ -17,12 +17,14 @@ import grpc
 
 from crdtsync.client.core.failures import CallFailed, failed
 
-LOOK = 0.05  # s between two looks whether an answer is late, or the stream idle
+POLL_INTERVAL = 0.05  # seconds between checks for a timed-out request or an idle stream
 Metadata = tuple[tuple[str, str], ...]
 
 
-def begin(channel: Any, method: str, metadata: Metadata, idle: float, rests: Callable[[], bool]) -> Direct | None:
-    """A stream on a synchronous channel.  Raises ValueError when that is closed."""
+def begin(
+    channel: Any, method: str, metadata: Metadata, idle: float, may_end: Callable[[], bool]
+) -> CygrpcStream | None:
+    """Open a stream on a synchronous channel, or return None if unsupported. Raises ValueError if it is closed."""
     try:
         from grpc._cython import cygrpc
 
@@ -30,40 +32,40 @@ def begin(channel: Any, method: str, metadata: Metadata, idle: float, rests: Cal
         last = (cygrpc.ReceiveStatusOnClientOperation(0),)
         operations = ((first, "first"), (last, "last"))
         call = channel._channel.segregated_call(0, method.encode(), None, None, None, None, operations, None)
-        return Direct(cygrpc, call, idle, rests)
+        return CygrpcStream(cygrpc, call, idle, may_end)
     except (ImportError, AttributeError, TypeError):
         return None
 
 
-class Direct:
-    """One such stream; one thread at a time may ask.  Another one ends what is late, and what nobody uses."""
+class CygrpcStream:
+    """A stream for one caller at a time. A monitor thread cancels it on a timeout or when it is idle."""
 
-    ended = False  # is seen when the next request fails
+    ended = False  # an ended stream is only noticed when the next request fails
 
-    def __init__(self, cygrpc: Any, call: Any, idle: float, rests: Callable[[], bool]) -> None:
-        """After `idle` s without a request `rests` is asked whether no more come."""
-        self._call, self._idle, self._rests = call, idle, rests
+    def __init__(self, cygrpc: Any, call: Any, idle: float, may_end: Callable[[], bool]) -> None:
+        """After `idle` seconds without a request, the stream is cancelled if `may_end()` is true."""
+        self._call, self._idle, self._may_end = call, idle, may_end
         self._send, self._receive = cygrpc.SendMessageOperation, cygrpc.ReceiveMessageOperation(0)
         self._message = cygrpc.OperationType.receive_message
         self._status = cygrpc.OperationType.receive_status_on_client
-        self._due = 2  # operations that have not ended: the first and the last
-        # ^C can come between a step of gRPC and its being counted.  To wait for one event more than there are is to
-        # read a queue that gRPC has freed; a few KB that are not given back are the lesser evil.
+        self._due = 2  # outstanding completions, initially the metadata and the status
+        # False while `_due` may be wrong, because Ctrl-C can arrive between a gRPC step and its update. Waiting for one
+        # event too many would read a queue that gRPC has freed, so it is better to leak a few KB.
         self._counted = True
-        self._until: float | None = None  # when the answer that is awaited is late
+        self._until: float | None = None  # the deadline of the request in flight
         self._used = time.monotonic()
-        self._late = False
-        self._over = threading.Event()
-        threading.Thread(target=self._mind, name="crdtsync-lane", daemon=True).start()
+        self._timed_out = False
+        self._cancelled = threading.Event()
+        threading.Thread(target=self._monitor, name="crdtsync-lane", daemon=True).start()
 
-    def ask(self, request: bytes, timeout: float) -> bytes:
-        """Send a request; its answer.  Raises CallFailed, and is of no use from then on."""
+    def exchange(self, request: bytes, timeout: float) -> bytes:
+        """Send a request and return its response. Raises CallFailed, after which the stream is unusable."""
         self._counted = False
         begun = self._call.operate((self._send(request, 0), self._receive), "message")
         self._due += begun
         self._counted = True
         if not begun:
-            raise CallFailed("the stream has ended", taken=False)
+            raise CallFailed("the stream has ended", maybe_applied=False)
         self._until = time.monotonic() + timeout
         return self._answered()
 
@@ -81,37 +83,37 @@ class Direct:
                         self._until, self._used = None, time.monotonic()
                         return answer
                 elif kind == self._status:
-                    failure = CallFailed("no answer in time") if self._late else failed(_Status(operation))
-                    failure.late = failure.late or self._late
+                    failure = CallFailed("no answer in time") if self._timed_out else failed(_Status(operation))
+                    failure.timed_out = failure.timed_out or self._timed_out
                     raise failure
 
     def end(self) -> None:
-        """No more requests come: nothing is on the way."""
+        """End the stream. No request is in flight, so cancelling is enough."""
         self.cancel()
 
     def cancel(self) -> None:
-        """End the stream, whatever is on the way."""
+        """Cancel the stream, discarding messages in flight."""
         self._call.cancel(grpc.StatusCode.CANCELLED.value[0], "the client has ended the stream")
-        self._over.set()
+        self._cancelled.set()
 
-    def _mind(self) -> None:
-        wait = LOOK
-        while not self._over.wait(wait):
+    def _monitor(self) -> None:
+        wait = POLL_INTERVAL
+        while not self._cancelled.wait(wait):
             now, until = time.monotonic(), self._until
-            wait = LOOK if until is None else max(0.0, min(LOOK, until - now))
+            wait = POLL_INTERVAL if until is None else max(0.0, min(POLL_INTERVAL, until - now))
             if until is not None and now >= until:
-                self._late, wait = True, LOOK
+                self._timed_out, wait = True, POLL_INTERVAL
                 self._call.cancel(grpc.StatusCode.CANCELLED.value[0], "no answer in time")
-            elif until is None and now - self._used >= self._idle and self._rests():
+            elif until is None and now - self._used >= self._idle and self._may_end():
                 self.cancel()
-        # Nobody asks any more; what has been cancelled ends at once, and gRPC forgets the call.
+        # Drain the remaining completions, which arrive at once after a cancel, so that gRPC frees the call.
         while self._counted and self._due:
             self._call.next_event()
             self._due -= 1
 
 
 class _Status:
-    """How a call has ended, as `failed` asks for it."""
+    """The final status of a call, with the interface that `failed` expects."""
 
     def __init__(self, operation: Any) -> None:
         self._operation = operation

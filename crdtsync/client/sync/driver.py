@@ -1,4 +1,4 @@
-"""Steps taken by threads that wait: gRPC's synchronous channels."""
+"""The blocking driver: runs the effects of `core` on gRPC's synchronous channels."""
 
 from __future__ import annotations
 
@@ -12,25 +12,25 @@ from typing import Any, TypeVar
 
 import grpc
 
-from crdtsync.client.core.channels import Dialing, connected, method
-from crdtsync.client.core.effects import Ask, Collect, Look, Pause, Step, Steps
+from crdtsync.client.core.channels import ChannelFactory, connected, method
+from crdtsync.client.core.effects import Diagnose, Sleep, Step, Steps, StreamingCall, UnaryCall
 from crdtsync.client.core.failures import CallFailed, failed
 from crdtsync.client.core.nodes import Node
 from crdtsync.client.core.retry import Caller
-from crdtsync.client.sync.bidi_stream import Flow
-from crdtsync.client.sync.cygrpc_stream import Direct, begin
-from crdtsync.client.sync.sticky_stream import METADATA, Lane
+from crdtsync.client.sync.bidi_stream import BidiStream
+from crdtsync.client.sync.cygrpc_stream import CygrpcStream, begin
+from crdtsync.client.sync.sticky_stream import METADATA, StickyStream
 from crdtsync.errors import Closed, CrdtsyncError, Forked
 
 T = TypeVar("T")
 
 
 class Interruptible:
-    """Around calls by synchronous channels: one that is cut off, by ^C or whatever a signal raises, locks nobody out.
+    """A context manager that releases channel locks after Ctrl-C, or any exception raised by a signal handler.
 
-    gRPC takes a channel's lock by `with` on a `threading.Condition`, whose `__enter__` is Python: ^C that strikes once
-    the lock is taken leaves it held (https://github.com/python/cpython/issues/74174).  Whoever needs it next would wait
-    for ever: another thread's call, or the garbage collector on whatever thread it comes to clear the channel away.
+    gRPC takes a channel's lock using `with` on a `threading.Condition`, whose `__enter__` is Python code. An exception
+    just after the acquire leaves the lock held (https://github.com/python/cpython/issues/74174). The next user would
+    deadlock: a call on another thread, or the garbage collector when it finalizes the channel.
     """
 
     def __init__(self, channels: Callable[[], list[Any]]) -> None:
@@ -46,33 +46,33 @@ class Interruptible:
 
 
 def _unlock(channel: Any) -> None:
-    """Release the channel's lock if this thread, which is in no call any more, still owns it."""
+    """Release the channel's lock if this thread still owns it. The thread must not be inside a call."""
     for state in gc.get_referents(channel._channel):
         for lock in gc.get_referents(state):
             while isinstance(lock, threading.Condition) and lock._is_owned():  # type: ignore[attr-defined]
                 lock.release()
 
 
-class Blocking:
-    """The connections of one client, and who takes its steps.  Any thread may call."""
+class SyncDriver:
+    """Owns the channels of one blocking client and runs its effects. Thread-safe."""
 
     def __init__(self, caller: Caller) -> None:
         self.caller = caller
-        self._dialing = Dialing(caller.config)
-        self._retired: list[Any] = []  # channels with certificates that have been replaced
+        self._factory = ChannelFactory(caller.config)
+        self._retired: list[Any] = []  # channels whose certificates have been replaced
         self._channels: dict[Node, Any] = {}
         self._calls: dict[tuple[Node, str], Any] = {}
-        self._lanes: dict[Node, Lane] = {}
+        self._lanes: dict[Node, StickyStream] = {}
         self._lock = threading.Lock()
         self._interruptible = Interruptible(self.channels)
         self._pid = os.getpid()
 
     def run(self, steps: Steps[T]) -> T:
-        """Take all steps; what the generator returns or raises."""
+        """Run a generator of effects to its end and return its result."""
         if os.getpid() != self._pid:
             error = Forked("This process was forked after the client was connected; only the parent may use it.")
             raise self.caller.counters.refused(error)
-        with self._interruptible:  # around the steps' own code, too: it asks channels whether they are connected
+        with self._interruptible:  # also covers the generator, which checks whether channels are connected
             return self._run(steps)
 
     def _run(self, steps: Steps[T]) -> T:
@@ -88,32 +88,32 @@ class Blocking:
         except StopIteration as end:
             return end.value  # type: ignore[no-any-return]
         finally:
-            steps.close()  # after an interruption they note down what may have been taken
+            steps.close()  # lets an interrupted generator record a write that may have been applied
 
     def _take(self, step: Step) -> Any:
-        if type(step) is Ask:
-            return self._ask(step)
-        if type(step) is Collect:
+        if type(step) is UnaryCall:
+            return self._unary(step)
+        if type(step) is StreamingCall:
             return self._collect(step)
-        if type(step) is Pause:
+        if type(step) is Sleep:
             return time.sleep(step.seconds)
-        assert type(step) is Look
-        return self._dialing.look(step.node)
+        assert type(step) is Diagnose
+        return self._factory.diagnose(step.node)
 
-    def _ask(self, step: Ask) -> bytes:
-        if step.method == "Describe" and self._dialing.renewed():
+    def _unary(self, step: UnaryCall) -> bytes:
+        if step.method == "Describe" and self._factory.renewed():
             self._retire()
         try:
-            if step.method == "Apply" and (told := self._lane(step.node).ask(step)) is not None:
-                return told
+            if step.method == "Apply" and (response := self._lane(step.node).exchange(step)) is not None:
+                return response
             answer: bytes = self._call(step.node, step.method, "unary_unary")(step.request, timeout=step.timeout)
             return answer
         except grpc.RpcError as error:
             raise failed(error) from None
-        except (ValueError, Closed) as error:  # the channel, or the client, was closed in between
-            raise CallFailed(str(error), taken=False) from None
+        except (ValueError, Closed) as error:  # the channel or the client was closed concurrently
+            raise CallFailed(str(error), maybe_applied=False) from None
 
-    def _collect(self, step: Collect) -> tuple[list[bytes], bool]:
+    def _collect(self, step: StreamingCall) -> tuple[list[bytes], bool]:
         answers: list[bytes] = []
         try:
             stream = self._call(step.node, step.method, "unary_stream")(step.request, timeout=step.timeout)
@@ -121,17 +121,17 @@ class Blocking:
             for answer in stream:
                 answers.append(answer)
                 size += len(answer)
-                if size >= step.most:
+                if size >= step.bytes_max:
                     stream.cancel()
                     return answers, False
         except grpc.RpcError as error:
             raise failed(error) from None
         except (ValueError, Closed) as error:
-            raise CallFailed(str(error), taken=False) from None
+            raise CallFailed(str(error), maybe_applied=False) from None
         return answers, True
 
     def answers(self, node: Node, name: str, request: bytes) -> Iterator[bytes]:
-        """All answers of a call that streams them, however long it takes.  Raises CallFailed."""
+        """Yield the responses of a server-streaming call, without a timeout. Raises CallFailed."""
         try:
             with self._interruptible:
                 yield from self._call(node, name, "unary_stream")(request)
@@ -139,7 +139,7 @@ class Blocking:
             raise failed(error) from None
 
     def answer(self, node: Node, name: str, requests: Iterator[bytes]) -> bytes:
-        """The answer of a call that requests are streamed to, however long it takes.  Raises CallFailed."""
+        """Return the response of a client-streaming call, without a timeout. Raises CallFailed."""
         try:
             with self._interruptible:
                 found: bytes = self._call(node, name, "stream_unary")(requests)
@@ -148,26 +148,26 @@ class Blocking:
             raise failed(error) from None
 
     def open(self, node: Node, name: str, kind: str, *arguments: Any, **options: Any) -> Any:
-        """Begin a stream; the gRPC call.  Raises Closed."""
+        """Open a stream and return the gRPC call. Raises Closed."""
         try:
             return self._call(node, name, kind)(*arguments, **options)
-        except ValueError:  # the channel was closed in between
+        except ValueError:  # the channel was closed concurrently
             self.caller.check()
             raise
 
-    def _lane(self, node: Node) -> Lane:
+    def _lane(self, node: Node) -> StickyStream:
         lane = self._lanes.get(node)
         if lane is None:
-            lane = self._lanes.setdefault(node, Lane(partial(self._begin, node), self.caller.config.lane_idle))
+            lane = self._lanes.setdefault(node, StickyStream(partial(self._begin, node), self.caller.config.lane_idle))
         return lane
 
-    def _begin(self, node: Node, rests: Callable[[], bool]) -> Direct | Flow:
-        """A stream for a lane.  Raises Closed, ValueError when the channel was closed in between."""
+    def _begin(self, node: Node, may_end: Callable[[], bool]) -> CygrpcStream | BidiStream:
+        """Open the call behind a sticky stream. Raises Closed, or ValueError if the channel has just been closed."""
         idle = self.caller.config.lane_idle
-        direct = begin(self._channel(node), method("ApplyStream"), METADATA, idle, rests)
+        direct = begin(self._channel(node), method("ApplyStream"), METADATA, idle, may_end)
         if direct is not None:
             return direct
-        return Flow(partial(self.open, node, "ApplyStream", "stream_stream", metadata=METADATA), idle, rests)
+        return BidiStream(partial(self.open, node, "ApplyStream", "stream_stream", metadata=METADATA), idle, may_end)
 
     def _call(self, node: Node, name: str, kind: str) -> Callable[..., Any]:
         call = self._calls.get((node, name))
@@ -180,26 +180,26 @@ class Blocking:
             self.caller.check()
             channel = self._channels.get(node)
             if channel is None:
-                channel = self._channels[node] = self._dialing.channel(grpc, node)
+                channel = self._channels[node] = self._factory.channel(grpc, node)
                 node.connected = partial(connected, channel)
             return channel
 
     def channels(self) -> list[Any]:
-        """All that are open."""
+        """Return all open channels."""
         return [*self._channels.values(), *self._retired]
 
     def _retire(self) -> None:
-        """Make all channels anew; calls on the old ones go on."""
+        """Replace all channels. Calls on the old ones continue."""
         with self._lock:
             self._retired += self._channels.values()
             for node in self._channels:
-                node.greeted = False
+                node.identified = False
             self._channels.clear()
             self._calls.clear()
-            self._lanes.clear()  # they end when they have been idle
+            self._lanes.clear()  # they close themselves when idle
 
     def close(self) -> None:
-        """End all connections; calls that wait are ended, too."""
+        """Close all channels, ending pending calls."""
         with self._lock:
             self.caller.closed = True
             channels, lanes = self.channels(), list(self._lanes.values())

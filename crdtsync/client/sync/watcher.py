@@ -1,7 +1,7 @@
-"""Watchers of remote nodes for threads: a thread takes responses in, the reader takes changes out.
+"""The blocking watcher: a background thread receives responses and queues their changes for the reader.
 
-When the connection is lost it goes on from the last token, at the same node or the next one, for as long as the watcher
-is open; `status()["counters"]["watch_reconnects"]` counts.
+After a lost connection it resumes from the last token, at the same node or the next, for as long as it is open.
+`status()["counters"]["watch_reconnects"]` counts the reconnects.
 """
 
 from __future__ import annotations
@@ -17,17 +17,17 @@ import grpc
 
 from crdtsync.client.core.failures import failed
 from crdtsync.client.core.retry import Call
-from crdtsync.client.core.watch import Telling
+from crdtsync.client.core.watch import WatchState
 from crdtsync.client.sync.bidi_stream import cancel
-from crdtsync.client.sync.connection import Line
+from crdtsync.client.sync.connection import Connection
 from crdtsync.errors import Closed, CrdtsyncError, Forked
 from crdtsync.handles import Change
 
-PUT_INTERVAL = 0.1  # s between two looks whether a reader that is behind has closed its watcher
+PUT_INTERVAL = 0.1  # seconds between checks whether the watcher was closed, while the thread is blocked
 
 
-class Told:
-    """Changes of one response, and where to resume when all of them have been told."""
+class Received:
+    """The changes of one response, and the resume token that follows them."""
 
     __slots__ = ("changes", "token")
 
@@ -36,118 +36,119 @@ class Told:
 
 
 class RemoteWatcher:
-    """An iterator over changes; made by `watch`."""
+    """An iterator over changes, created by `watch`."""
 
     def __init__(
-        self, line: Line, bucket: str | None, prefix: str, after: str | None, values: bool, records: bool = False
+        self, conn: Connection, bucket: str | None, prefix: str, after: str | None, values: bool, records: bool = False
     ) -> None:
-        self.bucket = bucket  # None: all
-        self._line = line
-        self._telling = Telling(line.caller, bucket, prefix, after, values, records)
-        self._queue: queue.Queue[Told | None] = queue.Queue(line.caller.config.watch_ahead)  # None only wakes
-        self._current: deque[Change] = deque()  # being told
-        self._token = self._aim = after or ""  # told; told after the current ones
+        self.bucket = bucket  # None: all buckets
+        self._line = conn
+        self._state = WatchState(conn.caller, bucket, prefix, after, values, records)
+        # None only wakes the reader
+        self._queue: queue.Queue[Received | None] = queue.Queue(conn.caller.config.watch_ahead)
+        self._current: deque[Change] = deque()  # the rest of the response that is being returned
+        self._token = self._next_token = after or ""  # resume tokens: now, and once `_current` is drained
         self._stream: Any = None
         self._started = threading.Event()
         self._closed = False
-        self._process = os.getpid()  # in a forked child nobody takes anything in, and locks may never be released
-        self._over = False  # nothing more is taken in
-        self._error: Exception | None = None  # why
-        self._thread = threading.Thread(target=self._take_in, name="crdtsync-watch", daemon=True)
-        patience = line.caller.patience()
+        self._process = os.getpid()  # a forked child has no background thread, and its locks may be held forever
+        self._finished = False  # the background thread has ended
+        self._error: Exception | None = None  # why it ended
+        self._thread = threading.Thread(target=self._receive, name="crdtsync-watch", daemon=True)
+        time_left = conn.caller.time_left()
         try:
             self._thread.start()
-            self._await_start(patience)
-        except BaseException:  # also ^C: nobody else has this watcher
+            self._await_start(time_left)
+        except BaseException:  # including Ctrl-C: no other code could close this watcher
             self.close()
             raise
 
-    def _await_start(self, patience: float) -> None:
-        """Return when the node tells from where on it tells everything.  Raises what keeps it from doing so."""
-        if not self._started.wait(patience):
-            raise self._telling.late()
+    def _await_start(self, time_left: float) -> None:
+        """Wait until the node has started the watch; no later change is missed. Raises what prevents the start."""
+        if not self._started.wait(time_left):
+            raise self._state.start_timeout()
         first = self._queue.get()
         if first is None:
             raise self._error or self._line.refused(Closed("The client has been closed.", hint="Connect again."))
-        self._begin(first)
+        self._load(first)
 
-    # -- the thread that takes in
+    # -- background thread
 
-    def _take_in(self) -> None:
+    def _receive(self) -> None:
         try:
             while not (self._closed or self._line.caller.closed):
                 self._pause(self._follow())
         except Exception as error:
-            if not self._line.caller.closed:  # else that is what it ends of
+            if not self._line.caller.closed:  # otherwise closing the client caused the error
                 self._error = error
-        self._over = True
+        self._finished = True
         self._wake()
 
     def _wake(self) -> None:
         try:
             self._queue.put_nowait(None)
         except queue.Full:
-            pass  # then nobody waits
+            pass  # the reader cannot be waiting on a full queue
         self._started.set()
 
     def _follow(self) -> float:
-        """One stream, until it fails; seconds to wait before the next."""
+        """Read one stream until it ends. Return the seconds to wait before reconnecting."""
         caller = self._line.caller
         try:
-            there, _, _ = self._line.run(caller.make(Call("Describe", b"")))
+            instance, _, _ = self._line.run(caller.make(Call("Describe", b"")))
         except CrdtsyncError as error:
-            return self._telling.outlast(error)
+            return self._state.delay_after_error(error)
         try:
-            self._stream = self._line.open(there.node, "Watch", "unary_stream", self._telling.request(there))
+            self._stream = self._line.open(instance.node, "Watch", "unary_stream", self._state.request(instance))
             if self._closed:
                 self._stream.cancel()
             for response in self._stream:
-                self._put(Told(self._telling.take_in(response, there), self._telling.token))
+                self._put(Received(self._state.decode(response, instance), self._state.token))
         except grpc.RpcError as error:
             if self._closed or caller.closed:
                 return 0.0
             failure = failed(error)
-            caller.lost(there.node, failure)
-            return self._telling.pause(failure, there.node)
-        return 0.0 if self._closed else caller.backoff(1)  # the node has ended it in good order: it is stopping
+            caller.lost(instance.node, failure)
+            return self._state.delay_after_failure(failure, instance.node)
+        return 0.0 if self._closed else caller.backoff(1)  # a graceful end: the node is stopping
 
     def _pause(self, seconds: float) -> None:
         until = time.monotonic() + seconds
         while not self._closed and (left := until - time.monotonic()) > 0:
             time.sleep(min(left, PUT_INTERVAL))
 
-    def _put(self, told: Told) -> None:
-        if not told.changes and self._started.is_set() and not self._queue.empty():
-            return  # a heartbeat that nobody waits for
+    def _put(self, received: Received) -> None:
+        if not received.changes and self._started.is_set() and not self._queue.empty():
+            return  # drop a heartbeat if the reader is behind
         while not (self._closed or self._line.caller.closed):
             try:
-                self._queue.put(told, timeout=PUT_INTERVAL)
+                self._queue.put(received, timeout=PUT_INTERVAL)
                 break
             except queue.Full:
                 continue
         self._started.set()
 
-    # -- the reader's side
+    # -- reader
 
     def next(self, timeout: float | None = None) -> Change | None:
-        """The next change; None when `timeout` seconds bring none, and at the end.  Raises SlowConsumer, Forked."""
+        """Return the next change, or None after `timeout` seconds or at the end. Raises SlowConsumer or Forked."""
         if os.getpid() != self._process and not self._closed:
             text = "This process was forked after the watcher was made; only the parent may use it."
             raise self._line.refused(Forked(text))
         deadline = None if timeout is None else time.monotonic() + timeout
         while not self._current:
-            if self._closed or (self._over and self._queue.empty()):
+            if self._closed or (self._finished and self._queue.empty()):
                 self._finish()
                 return None
             try:
-                told = self._queue.get(timeout=None if deadline is None else max(0.0, deadline - time.monotonic()))
+                received = self._queue.get(timeout=None if deadline is None else max(0.0, deadline - time.monotonic()))
             except queue.Empty:
                 return None
-            if told is not None:
-                self._begin(told)
+            if received is not None:
+                self._load(received)
         change = self._current.popleft()
         if not self._current:
-            self._token = self._aim
+            self._token = self._next_token
         return change
 
     def _finish(self) -> None:
@@ -156,29 +157,29 @@ class RemoteWatcher:
         if error is not None:
             raise error
 
-    def _begin(self, told: Told) -> None:
-        self._current.extend(told.changes)
-        self._aim = told.token
+    def _load(self, received: Received) -> None:
+        self._current.extend(received.changes)
+        self._next_token = received.token
         if not self._current:
-            self._token = self._aim
+            self._token = self._next_token
 
     @property
     def token(self) -> str:
-        """Everything up to here has been told: where to resume when this watcher is lost."""
+        """A token that covers all changes returned so far. Pass it as `after` to resume."""
         return self._token
 
     @property
     def pending(self) -> int:
-        """Responses that have been taken in and wait to be told."""
+        """The number of responses that have been received and are waiting to be read."""
         return self._queue.qsize()
 
     @property
     def closed(self) -> bool:
-        """Whether it has ended."""
+        """Whether the watcher has been closed."""
         return self._closed
 
     def close(self) -> None:
-        """End it; a reader that waits is woken."""
+        """Close the watcher and wake a waiting reader."""
         if self._closed:
             return
         self._closed = True

@@ -1,10 +1,9 @@
-"""Writing much: operations leave in batches of a stream, a window of them on the way, without a wait for each.
+"""Pipelined writes: operations are sent in batches on one stream, with a window of batches in flight.
 
-Every batch has a request id.  When the stream is lost, the batches without an answer are sent again one by one, in
-their order, as single calls to the same node, which then tells those apart that it had carried out; after that a new
-stream goes on.  So it is after a node has said that it cannot take a batch now, which holds for all later ones of the
-stream: none overtakes another.  When the node stays away, OutcomeUnknown is raised, and `unanswered` lists what may or
-may not have been carried out.
+Every batch has a request id. If the stream breaks, the unacknowledged batches are resent in order, as unary calls to
+the same node, which deduplicates them; then a new stream is opened. The same happens after a transient rejection, which
+also rejects all later batches of the stream, so batches are never reordered. If the node stays down, OutcomeUnknown is
+raised and `unanswered` lists the batches that may or may not have been applied.
 """
 
 from __future__ import annotations
@@ -12,13 +11,13 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from crdtsync.client.core.batching import Batching, RefusedBatch
+from crdtsync.client.core.batching import RefusedBatch, WriteStreamState
 from crdtsync.client.core.failures import CallFailed
 from crdtsync.client.core.nodes import Instance
 from crdtsync.client.core.retry import Call
-from crdtsync.client.sync.bidi_stream import Flow
+from crdtsync.client.sync.bidi_stream import BidiStream
 from crdtsync.client.sync.bucket import RemoteBucket
-from crdtsync.client.sync.connection import Line
+from crdtsync.client.sync.connection import Connection
 from crdtsync.errors import BatchMisuse
 from crdtsync.handles.batches import BatchScope, Operation
 from crdtsync.handles.bulk import operations_of
@@ -30,141 +29,141 @@ if TYPE_CHECKING:
 
 
 class WriteStream(RemoteBucket):
-    """Handles that write through a stream; made by `Client.stream`, for one thread.
+    """A bucket whose writes are batched and pipelined. Created by `Client.stream`, for one thread.
 
-    Writes return before they have left.  `flush`, and the end of `with`, return when all have been answered.
+    Writes return before they are sent. `flush` and the end of the `with` block wait for all responses.
     """
 
-    __slots__ = ("_add", "_batching", "_flow", "_there", "_torn")
+    __slots__ = ("_add", "_bidi", "_instance", "_mid_transfer", "_state")
 
-    def __init__(self, line: Line, name: str) -> None:
-        super().__init__(line, name)
-        self._batching = Batching(line.caller, name)
-        self._add = self._batching.add
-        self._flow: Flow | None = None
-        self._there: Instance  # whom the flow goes to
-        self._torn = False  # something is being sent or taken in; at the next call: it was interrupted, as by ^C
+    def __init__(self, conn: Connection, name: str) -> None:
+        super().__init__(conn, name)
+        self._state = WriteStreamState(conn.caller, name)
+        self._add = self._state.add
+        self._bidi: BidiStream | None = None
+        self._instance: Instance  # the incarnation that the stream goes to
+        self._mid_transfer = False  # set during a send or receive; if still set at the next call, that was interrupted
 
     def write(self, verb: Verb, place: Place, argument: Any) -> None:
-        """Put one operation into the current batch; every so many, it leaves."""
+        """Add an operation to the current batch, and send the batch if it is full."""
         if self._add(verb, place, argument):
             self.cut()
 
     def write_all(self, operations: list[Operation]) -> None:
-        """As `write`; they stay in one batch."""
+        """Like `write`, keeping the operations in one batch."""
         if sum(self._add(*operation) for operation in operations):
             self.cut()
 
     def call(self, verb: Verb, place: Place, argument: Any) -> Any:
-        """As `write`; raises BatchMisuse if the verb is called for its result, since a stream does not wait."""
+        """Like `write`. Raises BatchMisuse if the operation returns a result, since a stream does not wait."""
         if verb.returns:
             raise self.refused(BatchMisuse(f"{verb.name} returns a result; a stream cannot.", hint="Use the client."))
         self.write(verb, place, argument)
 
     def write_columns(self, verb: Verb, code: bytes, keys: Texts, arguments: Arguments) -> None:
-        """One operation for each key, in the stream's own batches."""
+        """Write one operation per key, in the stream's own batches."""
         for operation in operations_of(verb, code, keys, arguments):
             self.write(*operation)
 
     def batch(self, *, sync: bool = False, request_id: str | None = None) -> BatchScope:
-        """Raises BatchMisuse: a stream makes its own batches, see `cut`."""
+        """Raise BatchMisuse: a stream makes its own batches. See `cut`."""
         raise self.refused(BatchMisuse("A stream makes its own batches.", hint="Use client.batch(), or stream.cut()."))
 
     def cut(self) -> None:
-        """End the current batch here: what is in it takes effect together.  It leaves at once.
+        """End the current batch and send it now. Its operations are applied atomically.
 
-        Raises OutcomeUnknown, Unreachable when the node is gone.
+        Raises OutcomeUnknown or Unreachable if the node is down.
         """
-        self._mend()
-        self._torn = True
-        batch = self._batching.cut()
+        self._recover()
+        self._mid_transfer = True
+        batch = self._state.cut()
         if batch is None:
-            self._torn = False
+            self._mid_transfer = False
             return
-        if self._flow is not None:
-            self._flow.send(batch.request + self._there.stamp)
+        if self._bidi is not None:
+            self._bidi.send(batch.request + self._instance.stamp)
         else:
             self._begin()
-        self._torn = False
-        while len(self._batching.waiting) >= self._batching.window:
+        self._mid_transfer = False
+        while len(self._state.waiting) >= self._state.window:
             self._await_one()
 
     def flush(self) -> None:
-        """Return when everything written so far has been answered; then raises the error of the first refused batch.
+        """Wait for the responses to all writes so far, then raise the error of the first newly rejected batch.
 
-        `refused_batches` has all of them.  Raises OutcomeUnknown, Unreachable when the node is gone.
+        `refused_batches` lists the rejections. Raises OutcomeUnknown or Unreachable if the node is down.
         """
         self.cut()
-        while self._batching.waiting:
+        while self._state.waiting:
             self._await_one()
-        self._batching.check()
+        self._state.check()
 
     @property
     def refused_batches(self) -> list[RefusedBatch]:
-        """Batches that the node refused: the first thousand."""
-        return self._batching.refused
+        """The first 1,000 batches that the node rejected."""
+        return self._state.refused
 
     @property
     def unanswered(self) -> list[tuple[str, int]]:
-        """(request id, number of operations) of the batches that have left and have no answer, in their order."""
-        return self._batching.unanswered()
+        """(request id, number of operations) of the batches that were sent and not yet acknowledged, in order."""
+        return self._state.unanswered()
 
     @property
     def answered(self) -> int:
-        """Operations that have been answered: carried out, or refused."""
-        return self._batching.answered
+        """The number of operations that the node has applied or rejected."""
+        return self._state.answered
 
-    def _mend(self) -> None:
-        """After an interruption a batch may not have left, or an answer be lost: the next would pass for it."""
-        if self._torn and self._flow is not None:
-            self._batching.lost(self._there, CallFailed("the stream was interrupted"))
+    def _recover(self) -> None:
+        """Drop the stream after an interruption: a lost request or response would mismatch all later responses."""
+        if self._mid_transfer and self._bidi is not None:
+            self._state.lost(self._instance, CallFailed("the stream was interrupted"))
             self._end()
-        self._torn = False
+        self._mid_transfer = False
 
     def _begin(self) -> None:
-        """Open a stream to the node that calls go to, and send what has not been sent."""
-        line = self._line
-        line.run(self._batching.resume())
-        self._there, _, _ = line.run(line.caller.make(Call("Describe", b"")))
-        self._flow = Flow(partial(line.open, self._there.node, "ApplyStream", "stream_stream"))
-        for batch in self._batching.waiting:
-            self._flow.send(batch.request + self._there.stamp)
+        """Open a stream to the current node and send the pending batches."""
+        conn = self._line
+        conn.run(self._state.resume())
+        self._instance, _, _ = conn.run(conn.caller.make(Call("Describe", b"")))
+        self._bidi = BidiStream(partial(conn.open, self._instance.node, "ApplyStream", "stream_stream"))
+        for batch in self._state.waiting:
+            self._bidi.send(batch.request + self._instance.stamp)
 
     def _await_one(self) -> None:
-        """Take in one answer, or begin a stream, which may settle several batches."""
-        flow = self._flow
-        if flow is None:
+        """Process one response, or open a stream, which may settle several batches."""
+        bidi = self._bidi
+        if bidi is None:
             self._begin()
             return
         try:
-            self._torn = True
-            answer = flow.next(self._line.caller.attempt())
-            self._line.run(self._batching.take(self._there, answer))
-            self._torn = False
+            self._mid_transfer = True
+            answer = bidi.next(self._line.caller.response_timeout())
+            self._line.run(self._state.take(self._instance, answer))
+            self._mid_transfer = False
         except CallFailed as failure:
-            self._batching.lost(self._there, failure)
+            self._state.lost(self._instance, failure)
             self._end()
-            self._line.run(self._batching.settle())
+            self._line.run(self._state.settle())
 
     def close(self) -> None:
-        """Flush, and end the stream."""
+        """Flush and close the stream."""
         try:
             self.flush()
         finally:
             self._end()
 
     def _end(self) -> None:
-        if self._flow is not None:
-            self._flow.close()
-            self._flow = None
+        if self._bidi is not None:
+            self._bidi.close()
+            self._bidi = None
 
     def __enter__(self) -> WriteStream:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        """After an exception, what has not left is dropped; what has left may be carried out."""
+        """After an exception, unsent operations are dropped. Those already sent may still be applied."""
         if kind is None:
             self.close()
         else:
-            self._batching.drop()
+            self._state.drop()
             self._end()
