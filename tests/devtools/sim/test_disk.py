@@ -134,7 +134,7 @@ def test_a_failed_sync_says_so_and_leaves_the_bytes_in_doubt() -> None:
     segment = disk.create("a", 10)
     segment.write(0, b"1")
     disk.fail_next_sync = True
-    with pytest.raises(OSError, match="refused"):
+    with pytest.raises(OSError, match="sync failed"):
         segment.sync()
     assert disk.files["a"].pending
 
