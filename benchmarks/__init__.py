@@ -1,1 +1,1 @@
-"""Measurements: run from the top of the repository, as `python -m benchmarks.micro.kernels`."""
+"""Benchmarks. Run them from the repository root, for example `python -m benchmarks.micro.kernels`."""

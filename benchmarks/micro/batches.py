@@ -1,11 +1,11 @@
-"""Operations a second of batches of every type, and of single writes, through handles, journal and memory layer.
+"""Throughput of batches and of single writes of every type, through the handles, the WAL and the memtable.
 
     python -m benchmarks.micro.batches [--repetitions N] [--other TREE] [DIRECTORY]
 
-It stands for a service that notes several things down at once: counters, set elements, registers and map fields of a
-few hundred objects, half of them in the table already.  Figures are operations per second of CPU time of the writing
-thread, the best of the repetitions, since a busy machine only takes away.  `--other` measures the same with the
-crdtsync of another source tree, turn by turn with this one, and prints the ratio.
+It models a service that writes several things at once: counters, set elements, registers and map fields of a few
+hundred objects, after half of the operations have been checkpointed. Figures are operations per CPU second of the
+writing thread. The best repetition is reported, since a busy machine can only slow a run down. `--other` alternates
+with the crdtsync of another source tree and prints the ratio.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ from typing import Any
 
 import crdtsync
 
-SIZE = 100  # operations of a batch
+SIZE = 100  # operations per batch
 BATCHES = 300
 OBJECTS = 60  # of each type
 Operation = Callable[[], None]
 
 
 def operations(node: Any, rng: random.Random, count: int) -> list[Operation]:
-    """Operations on objects of every type, in random order; one in fifty takes many rows."""
+    """Return random operations on objects of every type. One in fifty clears a set, which writes many rows."""
     handles = {
         kind: [getattr(node, kind)(f"{kind}:{n}") for n in range(OBJECTS)]
         for kind in ("gcounter", "pncounter", "gset", "orset", "lwwregister", "mvregister", "flag", "map")
@@ -56,7 +56,7 @@ def operations(node: Any, rng: random.Random, count: int) -> list[Operation]:
 
 
 def measure(directory: str) -> tuple[float, float]:
-    """(operations a second in batches, one by one)."""
+    """Return the operations per second (in batches, one by one)."""
     with tempfile.TemporaryDirectory(dir=directory) as place:
         node = crdtsync.open(Path(place, "store"), checkpoint_interval=60.0)
         todo = operations(node, random.Random(1), SIZE * BATCHES)
@@ -76,8 +76,8 @@ def measure(directory: str) -> tuple[float, float]:
     return len(todo) / batched, len(todo) / alone
 
 
-def elsewhere(tree: str, directory: str) -> tuple[float, float]:
-    """`measure`, by a process of its own with the crdtsync of a source tree."""
+def measure_tree(tree: str, directory: str) -> tuple[float, float]:
+    """Run `measure` in a separate process with the crdtsync of a source tree."""
     environment = {**os.environ, "PYTHONPATH": tree}
     code = [sys.executable, __file__, "--one", directory]
     done = subprocess.run(code, env=environment, capture_output=True, text=True, check=True, cwd=tree)
@@ -87,7 +87,7 @@ def elsewhere(tree: str, directory: str) -> tuple[float, float]:
 
 def main(argv: Sequence[str] | None = None) -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("directory", nargs="?", default=tempfile.gettempdir(), help="where the stores lie")
+    parser.add_argument("directory", nargs="?", default=tempfile.gettempdir(), help="where to put the stores")
     parser.add_argument("--repetitions", type=int, default=5, help="default 5")
     parser.add_argument("--other", metavar="TREE", help="another source tree to compare with")
     parser.add_argument("--one", action="store_true", help=argparse.SUPPRESS)
@@ -100,7 +100,7 @@ def main(argv: Sequence[str] | None = None) -> None:
     found: dict[str, list[tuple[float, float]]] = {tree: [] for tree in trees}
     for _ in range(options.repetitions):
         for tree in trees:
-            found[tree].append(elsewhere(tree, options.directory))
+            found[tree].append(measure_tree(tree, options.directory))
     for at, what in enumerate(("in batches", "one by one")):
         rates = [max(pair[at] for pair in found[tree]) for tree in trees]
         ratio = f"{rates[0] / rates[1]:6.2f}x" if len(rates) > 1 else ""

@@ -1,9 +1,9 @@
-"""What the client costs: calls and streamed operations a second, and the processor time of both sides for each.
+"""Client overhead: calls and streamed operations per second, and the CPU time per operation on both sides.
 
     python -m benchmarks.micro.client [--operations 200000]
 
-Client and node are two processes on one machine.  `bound` is what they would reach if each had a core for itself: on a
-busy machine it is the figure to compare.
+The client and the node are two processes on one machine. `bound` is the rate that they would reach with a core each.
+Use it for comparisons on a busy machine.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ CALLS = 2000
 
 
 def served(pipe: Connection) -> None:
-    """The node's process: tells its processor time when asked."""
+    """Serve a node and report its CPU time on request. This runs in the child process."""
     with crdtsync.open(None) as node, crdtsync.serve(node) as server:
         pipe.send(server.address)
         while pipe.recv():
@@ -107,7 +107,7 @@ def main() -> None:
     mine, theirs = multiprocessing.Pipe()
     node = multiprocessing.get_context("spawn").Process(target=served, args=(theirs,))
     node.start()
-    print(f"{'':34} {'a second':>10} {'client':>8} {'node':>8} {'bound':>10}   (microseconds of processor time each)")
+    print(f"{'':34} {'per second':>10} {'client':>8} {'node':>8} {'bound':>10}   (CPU microseconds per operation)")
     with crdtsync.connect(mine.recv()) as client:
         for line in measure(client, Meter(mine), arguments.operations):
             print(line, flush=True)

@@ -1,9 +1,9 @@
-"""Nanoseconds per call (per row for whole columns) of each kernel, compiled and plain, on rows of a shop's stock.
+"""Nanoseconds per call of each kernel (per row for column kernels), compiled and in pure Python.
 
     python -m benchmarks.micro.kernels [--repetitions N] [KERNEL ...]
 
-Times are medians of the repetitions, in CPU time of the thread, so that a busy machine disturbs them less; both kernels
-run on the same arguments and must give the same results.
+Times are medians of the repetitions, in thread CPU time, which a busy machine disturbs less. Both implementations get
+the same arguments and must return the same results.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ Args = tuple[Any, ...]
 
 
 def pure_kernel(name: str) -> Callable[..., Any]:
-    """A kernel of crdtsync.kernels.pure by its name."""
+    """Return a kernel of crdtsync.kernels.pure by name."""
     for part in PURE_PARTS:
         module = importlib.import_module(f"crdtsync.kernels.pure.{part}")
         if hasattr(module, name):
@@ -33,7 +33,7 @@ def pure_kernel(name: str) -> Callable[..., Any]:
 
 
 def single_cases(k: Any) -> dict[str, Args]:
-    """Kernels on one row: a hot cell, an element with two writers, a register with 40 bytes of value."""
+    """Return arguments for single-row kernels: a hot cell, an element with two writers, a 40-byte register."""
     cell = k.cell_add(None, 0, 1, 5, 0)
     for seq in range(2, 1000):
         cell = k.cell_add(cell, 0, seq, 3, 0)
@@ -71,7 +71,7 @@ def single_cases(k: Any) -> dict[str, Args]:
 
 
 def column_cases(k: Any) -> dict[str, Args]:
-    """Kernels on a thousand elements of sets, each with two writers."""
+    """Return arguments for column kernels: a thousand set elements, each with two writers."""
     old = [(b"product:%06d:tags\0o\xa4sale" % n, k.presence_add(None, 0, n + 1)) for n in range(ROWS)]
     rows = [(key, k.presence_add(image, 1, n + 1)) for n, (key, image) in enumerate(old)]
     positions, mapping = {0: 1, 1: 0}, [1, 0]
@@ -100,7 +100,7 @@ def column_cases(k: Any) -> dict[str, Args]:
 
 
 def per_call(call: Callable[..., Any], args: Args, repetitions: int) -> float:
-    """Median nanoseconds of one call, with the loop around it."""
+    """Return the median nanoseconds per call, including loop overhead."""
     begin = time.thread_time_ns()
     call(*args)
     calls = max(1, int(NATIVE_NS / max(time.thread_time_ns() - begin, 100)))
@@ -108,7 +108,7 @@ def per_call(call: Callable[..., Any], args: Args, repetitions: int) -> float:
 
 
 def loop(call: Callable[..., Any], args: Args, calls: int) -> float:
-    """Mean nanoseconds of one call in a loop."""
+    """Return the mean nanoseconds per call in one loop."""
     begin = time.thread_time_ns()
     for _ in range(calls):
         call(*args)
@@ -117,7 +117,7 @@ def loop(call: Callable[..., Any], args: Args, calls: int) -> float:
 
 def main(argv: Sequence[str] | None = None) -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("kernels", nargs="*", help="names to measure; all of them without")
+    parser.add_argument("kernels", nargs="*", help="kernels to measure (default: all)")
     parser.add_argument("--repetitions", type=int, default=7, help="default 7")
     options = parser.parse_args(argv)
     native = importlib.import_module("crdtsync._native")
@@ -133,7 +133,7 @@ def main(argv: Sequence[str] | None = None) -> None:
             raise SystemExit(f"{label}: the two kernels differ")
         share = 1 if label in singles else ROWS
         fast, slow = (per_call(call, args, options.repetitions) / share for call in (compiled, plain))
-        unit = "" if label in singles else "  a row"
+        unit = "" if label in singles else "  per row"
         print(f"{label:<22} {fast:>10.0f} {slow:>10.0f} {slow / fast:>6.0f}x{unit}")
 
 

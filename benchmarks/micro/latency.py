@@ -1,9 +1,9 @@
-"""How long a write takes from one node to be told by a watcher of another, in two processes over loopback.
+"""Latency from a write on one node to a watcher on another, in two processes over loopback.
 
-    python -m benchmarks.micro.latency [--seconds S] [--rate WRITES_A_SECOND]
+    python -m benchmarks.micro.latency [--seconds S] [--rate WRITES_PER_SECOND]
 
-One process writes the time into a register, at a steady rate; the other watches it.  Both read the machine's one
-monotonic clock.  Writes that came together are told as one: only the last of them is counted.
+One process writes the current time to a register at a steady rate, and the other watches it. Both read the same
+monotonic clock. Writes that arrive together are coalesced into one change, so only the last of them is counted.
 """
 
 from __future__ import annotations
@@ -17,29 +17,29 @@ from collections.abc import Sequence
 
 import crdtsync
 
-WARM = 1.0  # s at the beginning that do not count: links are made, caches filled
+WARM = 1.0  # initial seconds that are not counted, while links open and caches fill
 
 
 def quantile(numbers: Sequence[float], share: float) -> float:
-    """The number below which `share` of them lie."""
+    """Return the value below which `share` of the numbers lie."""
     return sorted(numbers)[min(int(share * len(numbers)), len(numbers) - 1)]
 
 
 def watch(address: str) -> None:
-    """The second process: tell, as JSON, how late each change was, in seconds."""
-    late: list[float] = []
+    """Print the latency of each change in seconds, as JSON. This runs in the child process."""
+    latencies: list[float] = []
     with crdtsync.open(None, name="watcher", listen="127.0.0.1:0", join=[address]) as node:
         print("ready", flush=True)
         with node.watch("at") as changes:
             for change in changes:
                 if change.value == 0:
                     break
-                late.append((time.monotonic_ns() - change.value) / 1e9)
-    print(json.dumps(late))
+                latencies.append((time.monotonic_ns() - change.value) / 1e9)
+    print(json.dumps(latencies))
 
 
 def write(seconds: float, rate: float) -> list[float]:
-    """The first process: write for a while; how late the changes were told in the other one."""
+    """Write for `seconds`, and return the latencies that the watching process measured."""
     with crdtsync.open(None, name="writer", listen="127.0.0.1:0") as node:
         command = [sys.executable, "-m", "benchmarks.micro.latency", "--watch", node.address]
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
@@ -52,8 +52,8 @@ def write(seconds: float, rate: float) -> list[float]:
                 number += 1
                 time.sleep(max(0.0, begun + number / rate - now))
             register.set(0)
-            late = json.loads(process.stdout.readline())
-    return late[int(len(late) * WARM / (WARM + seconds)) :]
+            latencies = json.loads(process.stdout.readline())
+    return latencies[int(len(latencies) * WARM / (WARM + seconds)) :]
 
 
 def main() -> None:
@@ -65,9 +65,9 @@ def main() -> None:
     if options.watch:
         watch(options.watch)
         return
-    late = write(options.seconds, options.rate)
-    shown = {f"p{share * 100:g}": f"{quantile(late, share) * 1e3:.2f} ms" for share in (0.5, 0.9, 0.99)}
-    print(f"{len(late)} changes told, {options.rate:g} writes/s:", ", ".join(f"{k} {v}" for k, v in shown.items()))
+    latencies = write(options.seconds, options.rate)
+    shown = {f"p{share * 100:g}": f"{quantile(latencies, share) * 1e3:.2f} ms" for share in (0.5, 0.9, 0.99)}
+    print(f"{len(latencies)} changes seen, {options.rate:g} writes/s:", ", ".join(f"{k} {v}" for k, v in shown.items()))
 
 
 if __name__ == "__main__":

@@ -1,9 +1,9 @@
-"""What serving over gRPC costs: calls against empty calls of the same server, and streamed operations a second.
+"""gRPC service overhead: call rates relative to an empty call, and streamed operations per second.
 
     python -m benchmarks.micro.service [--seconds 2]
 
-Caller and server are two processes on one machine.  The empty call is a handler of grpc.aio that does nothing, in the
-server's process and on the same event loop: what it reaches is what gRPC leaves to share out.
+The caller and the server are two processes on one machine. The empty call is a grpc.aio handler that does nothing, in
+the server's process and on the same event loop. Its rate is the upper bound that gRPC allows.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ KEYS = 1000
 
 
 def served(pipe: Connection) -> None:
-    """The server's process: a node in memory, served, and an empty call."""
+    """Serve an in-memory node and the empty call. This runs in the child process."""
     import asyncio
 
     import grpc.aio
@@ -70,7 +70,7 @@ def add_to_set(key: int) -> pb.Operation:
 
 
 def interleaved(calls: dict[str, Callable[[], Any]], seconds: float) -> dict[str, float]:
-    """Calls a second of each, one after the other and in turns, by the median: neighbours in time are comparable."""
+    """Return each call's rate from its median time. The calls alternate, so that load affects them equally."""
     taken: dict[str, list[float]] = {name: [] for name in calls}
     end = time.perf_counter() + WARM_UP + seconds
     while (now := time.perf_counter()) < end:
@@ -83,7 +83,7 @@ def interleaved(calls: dict[str, Callable[[], Any]], seconds: float) -> dict[str
 
 
 def streamed(channel: grpc.Channel, request: bytes, operations: int, seconds: float) -> float:
-    """Operations a second of one ApplyStream with requests of so many operations."""
+    """Return the operations per second of one ApplyStream with `operations` operations per request."""
     end = time.perf_counter() + seconds
 
     def requests() -> Iterator[bytes]:
@@ -98,7 +98,7 @@ def streamed(channel: grpc.Channel, request: bytes, operations: int, seconds: fl
 
 
 def measure(address: str, empty: str, seconds: float) -> Iterator[tuple[str, float, float]]:
-    """(what, rate, share of the empty call's rate or 0)."""
+    """Yield (description, rate, share of the empty call's rate or 0)."""
     options = [("grpc.max_send_message_length", -1)]
     with grpc.insecure_channel(address, options) as channel, grpc.insecure_channel(empty) as bare:
         nothing = bare.unary_unary("/bench/Nothing")
@@ -107,7 +107,7 @@ def measure(address: str, empty: str, seconds: float) -> Iterator[tuple[str, flo
         ten = pb.ApplyRequest(operations=map(add, range(10))).SerializeToString()
         query = pb.Query(place=pb.Place(key="key:1", type="pncounter"), value=True)
         asked = pb.ReadRequest(queries=[query]).SerializeToString()
-        # Reads apart from writes: what a write leaves to the flusher falls into the calls behind it.
+        # Time reads separately, because the flush after a write slows down the calls that follow it.
         for calls in (
             {"Read, 1 counter": lambda: read(asked)},
             {"Apply, 1 operation": lambda: apply(one), "Apply, 10 operations": lambda: apply(ten)},
@@ -115,15 +115,15 @@ def measure(address: str, empty: str, seconds: float) -> Iterator[tuple[str, flo
             rates = interleaved({"empty call": lambda: nothing(b""), **calls}, 2 * seconds)
             for name, found in rates.items():
                 yield name, found, found / rates["empty call"]
-        for what, make in (("counter steps", add), ("set elements", add_to_set)):
+        for what, make in (("increments", add), ("set elements", add_to_set)):
             for count in (10, 100, 1000):
                 request = pb.ApplyRequest(operations=map(make, range(count))).SerializeToString()
-                yield f"stream of {what}, {count} a request", streamed(channel, request, count, seconds), 0.0
+                yield f"stream of {what}, {count} per request", streamed(channel, request, count, seconds), 0.0
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("--seconds", type=float, default=2.0, help="s for each figure")
+    parser.add_argument("--seconds", type=float, default=2.0, help="seconds per figure")
     seconds = parser.parse_args().seconds
     spawn = multiprocessing.get_context("spawn")
     mine, theirs = spawn.Pipe()

@@ -1,10 +1,10 @@
-"""How long a local writer is held up while a long transfer is finished, and while many tiny rows are served.
+"""How long a local writer stalls while a snapshot transfer is committed, and while many tiny rows are served.
 
     python -m benchmarks.micro.stalls [--finished ROWS] [--served ROWS] [DIRECTORY]
 
-A thread increments one counter in a loop; its longest step during the work is set against the length of the work (what
-it would wait if the work were one hold of the lock), and against its longest step while nothing else goes on.  The
-reader of the long transfer holds half of the rows before, so that both are joined; all stores lie on a real disk.
+A thread increments one counter in a loop. Its slowest write during the work is compared with the duration of the work
+(the stall if the work held the lock throughout) and with its slowest write on an idle store. The receiver of the
+transfer already holds half of the rows, so that rows are joined. All stores are on a real disk.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from crdtsync.storage.background import Background
 from crdtsync.storage.store import Store
 from crdtsync.storage.txn import Txn
 
-BATCH = 5_000  # rows of one transaction while a store is filled
+BATCH = 5_000  # rows per transaction while filling a store
 NO_BOUND = 1 << 40
-IDLE = 1.0  # s for which the writer is alone
+IDLE = 1.0  # seconds for which the writer runs on an idle store
 CLUSTER = 7
 
 
@@ -36,7 +36,7 @@ def open_store(path: Path, name: str) -> Store:
 
 
 def fill(store: Store, first: int, last: int) -> None:
-    """Elements `first` to `last` of one set."""
+    """Add elements `first` to `last` (exclusive) to one set."""
 
     def add(txn: Txn, numbers: range) -> None:
         for number in numbers:
@@ -50,7 +50,7 @@ def fill(store: Store, first: int, last: int) -> None:
 
 
 def increment(store: Store) -> None:
-    """One write, the smallest there is."""
+    """Make the smallest possible write."""
 
     def once(txn: Txn) -> None:
         key = b"visits\0g" + txn.actor.to_bytes(4, "big")
@@ -62,7 +62,7 @@ def increment(store: Store) -> None:
 
 
 def longest_step(store: Store, work: Callable[[], object]) -> tuple[float, float, int]:
-    """(seconds of the longest step of a writer while `work` runs, seconds that it runs, steps)."""
+    """Write while `work` runs. Return (seconds of the slowest write, seconds of the work, number of writes)."""
     stop, steps = threading.Event(), [0.0]
 
     def write() -> None:
@@ -84,7 +84,7 @@ def longest_step(store: Store, work: Callable[[], object]) -> tuple[float, float
 
 
 def finishing(directory: Path, rows: int) -> tuple[Store, Callable[[], object]]:
-    """A store with all parts of a long transfer staged, and what finishes it."""
+    """Return a store with a fully staged snapshot transfer, and a function that commits it."""
     directory.mkdir()
     server, reader = open_store(directory / "server", "server"), open_store(directory / "reader", "reader")
     fill(server, 0, rows)
@@ -100,7 +100,7 @@ def finishing(directory: Path, rows: int) -> tuple[Store, Callable[[], object]]:
 
 
 def serving(directory: Path, rows: int) -> tuple[Store, Callable[[], object]]:
-    """A store with many tiny rows, half of them not in the table yet, and what serves them."""
+    """Return a store with many tiny rows, and a function that reads them as a delta."""
     directory.mkdir()
     store = open_store(directory / "sender", "sender")
     fill(store, 0, rows // 2)
@@ -123,9 +123,9 @@ def measure(what: str, store: Store, work: Callable[[], object]) -> None:
 
 def main(argv: Sequence[str] | None = None) -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--finished", type=int, default=200_000, help="rows of the long transfer; default 200000")
+    parser.add_argument("--finished", type=int, default=200_000, help="rows in the snapshot; default 200000")
     parser.add_argument("--served", type=int, default=500_000, help="tiny rows that are served; default 500000")
-    parser.add_argument("directory", nargs="?", help="where the stores lie for the time of this run")
+    parser.add_argument("directory", nargs="?", help="where to put the temporary stores")
     options = parser.parse_args(argv)
     print(
         f"{'work':<28} {'seconds':>8} {'stall ms':>10} {'of work':>9} {'alone ms':>10} {'to alone':>9} {'writes/s':>9}"

@@ -1,5 +1,13 @@
-"""Benchmarks that can be repeated: workloads in small files, systems behind adapters, one JSON a run.
+"""Repeatable benchmarks: workloads in TOML files, systems behind adapters, and one JSON file per run.
 
-A **workload** names a **driver** (what is measured), **systems** (what it is measured on) and the targets that it
-judges.  Each sample of a system is taken in a process of its own, in turns with the other systems.
+A *workload* names a *driver* (what is measured), the *systems* to measure it on, and its *targets* (bounds on the
+results). Each sample runs in its own process, alternating between the systems, and ends with correctness checks.
+
+Main modules:
+
+- `workload`, `drivers`, `adapters`: what to measure, how, and on what.
+- `runner`, `sample`, `sample_process`: running the samples.
+- `results`, `stats`, `targets`, `compare`, `report`: storing and evaluating them.
+
+Stored results refer to workloads, systems, parameters and figures by name, so those names must not change.
 """

@@ -1,4 +1,4 @@
-"""Two runs of one workload, figure by figure, with the band within which a difference may be noise."""
+"""Figure-by-figure comparison of two runs of one workload, with a noise band."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class Compared(msgspec.Struct, frozen=True):
 
 
 def compare(before: Run, after: Run) -> Iterator[Compared]:
-    """Every figure that both have, of systems that count in both.  Raises ConfigError for runs of different things."""
+    """Yield each figure that both runs have, for systems valid in both. Raises ConfigError if not comparable."""
     check_comparable(before, after)
     for name, old in before.systems.items():
         new = after.systems.get(name)
@@ -34,9 +34,9 @@ def compare(before: Run, after: Run) -> Iterator[Compared]:
 
 
 def check_comparable(before: Run, after: Run) -> None:
-    """Refuse runs of different things."""
+    """Raise ConfigError unless both runs have the same workload and parameters."""
     if before.workload.name != after.workload.name:
-        raise ConfigError(f"One run is of {before.workload.name}, the other of {after.workload.name}.")
+        raise ConfigError(f"The runs are of different workloads: {before.workload.name} and {after.workload.name}.")
     for name in sorted(before.params.keys() | after.params.keys()):
         if before.params.get(name) != after.params.get(name):
             text = f"{name} is {before.params.get(name)} in one run and {after.params.get(name)} in the other."
@@ -44,8 +44,8 @@ def check_comparable(before: Run, after: Run) -> None:
 
 
 def uncounted(run: Run) -> Iterator[str]:
-    """Systems whose figures do not count, and why."""
+    """Yield a message for each system whose figures are invalid, with the reason."""
     for name, measured in run.systems.items():
         if not measured.counts:
-            why = measured.faults[0] if measured.faults else "its results were wrong"
-            yield f"{run.workload.name}: {name} does not count: {why}"
+            reason = measured.faults[0] if measured.faults else "its results were wrong"
+            yield f"{run.workload.name}: {name} does not count: {reason}"

@@ -14,25 +14,25 @@ THETA = 0.99  # the skew of YCSB's zipfian distribution
 
 
 def key_of(number: int) -> str:
-    """The key of a record."""
+    """Return the key of a record."""
     return f"{PREFIX}{number:09}"
 
 
-def keys(chance: random.Random, count: int) -> list[str]:
-    """Distinct keys in random order."""
-    return [key_of(number) for number in chance.sample(range(count), count)]
+def keys(rng: random.Random, count: int) -> list[str]:
+    """Return distinct keys in random order."""
+    return [key_of(number) for number in rng.sample(range(count), count)]
 
 
-def value(chance: random.Random) -> str:
-    """Random text, so that no system can skip a write as unchanged."""
-    return chance.randbytes(VALUE_BYTES // 2).hex()
+def value(rng: random.Random) -> str:
+    """Return random text, so that no system can skip a write as unchanged."""
+    return rng.randbytes(VALUE_BYTES // 2).hex()
 
 
-def records(chance: random.Random, count: int) -> dict[str, Record]:
-    """YCSB's records by key, in random key order: ten fields of 100 bytes."""
-    return {key: {field: value(chance) for field in FIELDS} for key in keys(chance, count)}
+def records(rng: random.Random, count: int) -> dict[str, Record]:
+    """Return YCSB records by key, in random key order. Each has ten fields of 100 bytes."""
+    return {key: {field: value(rng) for field in FIELDS} for key in keys(rng, count)}
 
 
 def zipfian(count: int) -> list[float]:
-    """Cumulative weights of `count` ranks, for `random.choices`."""
+    """Return the cumulative weights of `count` ranks, for `random.choices`."""
     return list(accumulate(1 / (rank + 1) ** THETA for rank in range(count)))

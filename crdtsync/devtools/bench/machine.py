@@ -1,4 +1,4 @@
-"""Where a run was made: processor, memory, kernel, file system, versions, commit, and how busy the machine was."""
+"""The environment of a run: processor, memory, kernel, file system, versions, commit and load."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ ROOT = Path(crdtsync.__file__).parent.parent
 
 
 def describe(directory: Path) -> dict[str, Any]:
-    """Plain values about this machine and the file system of `directory`.  Raises ExtraMissing."""
+    """Describe this machine and the file system of `directory`. Raises ExtraMissing."""
     try:
         import psutil
     except ImportError as missing:
@@ -34,7 +34,7 @@ def describe(directory: Path) -> dict[str, Any]:
 
 
 def processor() -> str:
-    """The processor's name as the system tells it."""
+    """Return the processor's model name."""
     try:
         lines = Path("/proc/cpuinfo").read_text().splitlines()
     except OSError:
@@ -43,14 +43,14 @@ def processor() -> str:
 
 
 def file_system(directory: Path, partitions: Any) -> str:
-    """Kind of the file system that a directory lies on."""
+    """Return the type of the file system that holds a directory."""
     place = directory.resolve()
     mounts = [part for part in partitions if place.is_relative_to(part.mountpoint)]
     return max(mounts, key=lambda part: len(part.mountpoint)).fstype if mounts else "unknown"
 
 
 def versions() -> dict[str, str]:
-    """Of Python, the kernels, and the packages below us."""
+    """Return the versions of Python and the dependencies, and the kernel implementation in use."""
     found = {"python": platform.python_version(), "kernels": kernels.IMPLEMENTATION}
     for name in PACKAGES:
         try:
@@ -61,7 +61,7 @@ def versions() -> dict[str, str]:
 
 
 def commit() -> str:
-    """The git commit of this tree, with "+" when something in it is changed; "" outside of a repository."""
+    """Return this tree's git commit, with "+" if it has uncommitted changes, or "" outside a repository."""
     head = _git("rev-parse", "HEAD")
     return f"{head}+" if head and _git("status", "--porcelain", "--untracked-files=no") else head
 

@@ -1,7 +1,7 @@
-"""Open loop: operations begin when they are due, not when the one before has ended.
+"""Open-loop load: operations start on a schedule, not when the previous one ends.
 
-Both times are kept: service time from the real beginning, and response time from when the operation was due, which
-also has what waiting behind slow ones cost.  A closed loop hides that (coordinated omission).
+Two latencies are recorded. Service time runs from the actual start. Response time runs from the scheduled start, so it
+includes queueing behind slow operations, which a closed loop hides (coordinated omission).
 """
 
 from __future__ import annotations
@@ -13,30 +13,30 @@ from typing import Any
 
 from crdtsync.devtools.bench import histograms
 
-BEHIND_SHARE = 0.05  # of a run's length that its last operation may begin late
-BEHIND_LEAST = 0.05  # s of lateness that never makes a run invalid: a pause of the machine
+BEHIND_SHARE = 0.05  # how late the last operation may start, as a share of the run's length
+BEHIND_MIN = 0.05  # seconds of lateness that are always allowed, for a pause of the machine
 
 
 def arrivals(rate: float, seconds: float, seed: int) -> Iterator[float]:
-    """Seconds from the start at which operations are due: a Poisson process, the same for a seed."""
-    chance = random.Random(seed)
-    due = chance.expovariate(rate)
+    """Yield scheduled start times in seconds: a Poisson process that is the same for the same seed."""
+    rng = random.Random(seed)
+    due = rng.expovariate(rate)
     while due < seconds:
         yield due
-        due += chance.expovariate(rate)
+        due += rng.expovariate(rate)
 
 
-class Paced:
+class OpenLoop:
     """One open-loop run of a call."""
 
     def __init__(self, rate: float, seconds: float, seed: int) -> None:
         self.rate, self.seconds, self.seed = rate, seconds, seed
         self.service, self.response = histograms.empty(), histograms.empty()
         self.done = 0
-        self.behind = 0.0  # s: how late the last operation began
+        self.behind = 0.0  # seconds by which the last operation started late
 
     def run(self, call: Callable[[], Any]) -> None:
-        """Call it at each arrival."""
+        """Call `call` at each arrival time."""
         begin = time.perf_counter()
         for due in arrivals(self.rate, self.seconds, self.seed):
             late = time.perf_counter() - begin - due
@@ -51,11 +51,11 @@ class Paced:
             self.behind = started - begin - due
 
     def faults(self) -> list[str]:
-        """Why the run does not count; nothing when it kept to its schedule."""
+        """Return the reasons why the run is invalid, or an empty list if it kept to its schedule."""
         return behind_schedule(self.behind, self.seconds)
 
     def figures(self) -> dict[str, float]:
-        """Both latencies in ms, and how far the schedule slipped in s."""
+        """Return the percentiles of both latencies in ms, and the final lateness in seconds."""
         return {
             **histograms.percentiles(self.service, "service"),
             **histograms.percentiles(self.response, "response"),
@@ -63,13 +63,13 @@ class Paced:
         }
 
     def histograms(self) -> dict[str, str]:
-        """Both, as texts."""
+        """Return both histograms as text."""
         return {"service": histograms.packed(self.service), "response": histograms.packed(self.response)}
 
 
 def behind_schedule(behind: float, seconds: float) -> list[str]:
-    """The fault of a generator whose last operation began `behind` s late, if that is too much."""
-    bound = max(BEHIND_LEAST, BEHIND_SHARE * seconds)
+    """Return a fault if starting the last operation `behind` seconds late invalidates a run of `seconds`."""
+    bound = max(BEHIND_MIN, BEHIND_SHARE * seconds)
     if behind <= bound:
         return []
     return [f"the load fell behind its schedule by more than {bound:.2f} s"]

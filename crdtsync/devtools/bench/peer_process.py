@@ -1,4 +1,4 @@
-"""A node in a process of its own that does what a benchmark asks of it."""
+"""A node in a child process, controlled by a benchmark."""
 
 from __future__ import annotations
 
@@ -11,20 +11,20 @@ from typing import Any
 
 import crdtsync
 from crdtsync.devtools.bench.adapters.embedded import put
-from crdtsync.devtools.bench.processes import Other, answer_all
+from crdtsync.devtools.bench.processes import ChildProcess, serve_requests
 from crdtsync.node import Node
 
 LISTEN = "127.0.0.1:0"
-BATCH = 1000  # registers of a batch
+BATCH = 1000  # registers per batch
 VALUE_BYTES = 20
-VALUES: dict[str, Callable[[Random], str | bytes]] = {  # no two alike, each of VALUE_BYTES
-    "digits": lambda rng: f"{rng.randrange(10**VALUE_BYTES):0{VALUE_BYTES}}",  # as of prices, times and ids
-    "bytes": lambda rng: rng.randbytes(VALUE_BYTES),  # nothing makes them shorter
+VALUES: dict[str, Callable[[Random], str | bytes]] = {  # generators of distinct values of VALUE_BYTES
+    "digits": lambda rng: f"{rng.randrange(10**VALUE_BYTES):0{VALUE_BYTES}}",  # like prices, times and ids
+    "bytes": lambda rng: rng.randbytes(VALUE_BYTES),  # incompressible
 }
 
 
-class Hosted:
-    """What the process can be asked."""
+class NodeRequests:
+    """The requests that the child process accepts."""
 
     def __init__(self, node: Node) -> None:
         self.node = node
@@ -33,7 +33,7 @@ class Hosted:
         return self.node.address
 
     def fill(self, first: int, last: int, kind: str, seed: int) -> None:
-        """Registers `first` to `last` with random values of one kind of VALUES, in batches."""
+        """Set registers `first` to `last` (exclusive) in batches, to random values of one kind from VALUES."""
         rng = Random(seed)
         fill_each(self.node, first, (VALUES[kind](rng) for _ in range(first, last)))
 
@@ -47,36 +47,36 @@ class Hosted:
         return self.node.digest()
 
     def counters(self) -> dict[str, int]:
-        """Traffic and refusals."""
+        """Return the node's counters."""
         counters: dict[str, int] = self.node.status()["counters"]
         return counters
 
 
 def host(pipe: Connection, directory: str, settings: dict[str, Any]) -> None:
-    """The process."""
+    """Open a node and serve requests. This runs in the child process."""
     with crdtsync.open(directory, **settings) as node:
-        hosted = Hosted(node)
-        names = [name for name in vars(Hosted) if not name.startswith("_")]
-        answer_all(pipe, {name: getattr(hosted, name) for name in names})
+        hosted = NodeRequests(node)
+        names = [name for name in vars(NodeRequests) if not name.startswith("_")]
+        serve_requests(pipe, {name: getattr(hosted, name) for name in names})
 
 
-def hosted(directory: Path, **settings: Any) -> Other:
-    """Start one; it listens on loopback."""
-    return Other(host, str(directory), {"listen": LISTEN, **settings})
+def hosted(directory: Path, **settings: Any) -> ChildProcess:
+    """Start a node in a child process, listening on loopback."""
+    return ChildProcess(host, str(directory), {"listen": LISTEN, **settings})
 
 
 def key_of(number: int) -> str:
-    """The key of a register."""
+    """Return the key of a register."""
     return f"object:{number:09}"
 
 
 def fill(node: Node, first: int, last: int, value: str) -> None:
-    """Set registers `first` to `last`, in batches."""
+    """Set registers `first` to `last` (exclusive) to one value, in batches."""
     fill_each(node, first, repeat(value, last - first))
 
 
 def fill_each(node: Node, first: int, values: Iterable[str | bytes]) -> None:
-    """Set registers `first` and on, each to a value of its own, in batches."""
+    """Set consecutive registers from `first` to `values`, in batches."""
     numbered = enumerate(values, first)
-    while some := list(islice(numbered, BATCH)):
-        put(node, [key_of(number) for number, _ in some], [value for _, value in some])
+    while batch := list(islice(numbered, BATCH)):
+        put(node, [key_of(number) for number, _ in batch], [value for _, value in batch])

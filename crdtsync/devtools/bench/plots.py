@@ -1,4 +1,4 @@
-"""Plots as SVG by hand: bars of medians with their range, and latency by percentile."""
+"""SVG plots without a plotting library: bars of medians with their range, and latency by percentile."""
 
 from __future__ import annotations
 
@@ -8,22 +8,22 @@ from collections.abc import Mapping, Sequence
 
 from crdtsync.devtools.bench.stats import Summary
 
-WIDTH, LEFT, RIGHT = 940, 400, 110  # px: whole, for names, for figures
+WIDTH, LEFT, RIGHT = 940, 400, 110  # px: total width, margin for names, margin for values
 BAR, GAP = 22, 10  # px
-HEIGHT, BOTTOM = 260, 40  # px of a curve
-DASHES = ("", "6 3", "2 3")  # of what was timed, where a system has several
+HEIGHT, BOTTOM = 260, 40  # px of a line chart
+DASHES = ("", "6 3", "2 3")  # one pattern per timed quantity of a system
 COLOURS = ("#0b6e99", "#c2571a", "#3d7a3d", "#7a3d78", "#8a7a1f", "#555555", "#b03a48", "#2f4b7c")
 
 
 def number(value: float) -> str:
-    """A figure as people read it: three digits."""
+    """Format a figure for display, with at least three significant digits."""
     if value == 0 or 0.01 <= abs(value) < 100:
         return f"{value:.3g}"
     return f"{value:,.0f}" if abs(value) >= 100 else f"{value:.2e}"
 
 
 def bars(figures: Mapping[str, Summary], unit: str) -> str:
-    """Horizontal bars of medians; the line over each goes from the lowest to the highest repetition."""
+    """Draw horizontal bars of medians, each with a line from the lowest to the highest repetition."""
     most = max((each.high for each in figures.values()), default=0.0) or 1.0
     height = len(figures) * (BAR + GAP) + GAP
     parts = [_begin(height)]
@@ -40,9 +40,9 @@ def bars(figures: Mapping[str, Summary], unit: str) -> str:
 
 
 def curves(latencies: Mapping[tuple[str, str], Sequence[tuple[float, float]]]) -> str:
-    """A line of (percentile, ms) for each (system, what was timed).
+    """Draw a line of (percentile, ms) for each (system, timed quantity).
 
-    Nines to the right, a logarithmic scale of time upwards.
+    The x axis counts nines, and the time axis is logarithmic.
     """
     points = [ms for line in latencies.values() for _, ms in line if ms > 0]
     if not points:
@@ -69,7 +69,7 @@ def curves(latencies: Mapping[tuple[str, str], Sequence[tuple[float, float]]]) -
 
 
 def sweeps(lines: Mapping[str, Sequence[tuple[float, Summary]]], unit: str) -> str:
-    """Lines of medians over a size, both scales logarithmic; the bar at each point goes from lowest to highest."""
+    """Draw medians against a size on log-log axes, with a bar from lowest to highest at each point."""
     points = [(at, value) for line in lines.values() for at, each in line for value in (each.low, each.high)]
     values = [math.log10(value) for _, value in points if value > 0]
     if not values:
@@ -93,7 +93,7 @@ def sweeps(lines: Mapping[str, Sequence[tuple[float, Summary]]], unit: str) -> s
 
 
 def _decades(logs: Sequence[float]) -> tuple[int, int]:
-    """(lowest power of ten, powers from it to the highest) that hold all."""
+    """Return the lowest power of ten and the number of decades of an axis that holds all values."""
     low = math.floor(min(logs))
     return low, max(1, math.ceil(max(logs) - 1e-9) - low)
 
@@ -123,7 +123,7 @@ def _grid(low: int, span: int) -> list[str]:
 
 
 def _nines(percentile: float) -> float:
-    """0 for 0 %, 1 for 90 %, 2 for 99 %; at most 4."""
+    """Return 0 for 0 %, 1 for 90 %, 2 for 99 %, and so on up to 4."""
     return min(4.0, -math.log10(max(1e-4, 1 - percentile / 100)))
 
 

@@ -1,4 +1,4 @@
-"""Processes that stand for other machines: they do what they are asked, over a pipe."""
+"""Child processes that stand in for other machines and serve requests over a pipe."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from typing import Any
 
 from crdtsync.errors import EnvironmentFault
 
-ANSWER_TIMEOUT = 1800.0  # s for one request; the timeout of a workload is mostly shorter
-STOP_TIMEOUT = 20.0  # s for a process to end in good order
+ANSWER_TIMEOUT = 1800.0  # seconds per request; a workload's own timeout is usually shorter
+STOP_TIMEOUT = 20.0  # seconds for a process to exit gracefully
 STOP = "stop"
 
 
-class Other:
-    """One process, started afresh (not forked: gRPC does not survive that), that runs `target(pipe, *arguments)`."""
+class ChildProcess:
+    """A child process that runs `target(pipe, *arguments)`. It is spawned, because gRPC does not survive a fork."""
 
     def __init__(self, target: Callable[..., None], *arguments: Any) -> None:
         spawn = multiprocessing.get_context("spawn")
@@ -25,36 +25,36 @@ class Other:
         self.process.start()
         theirs.close()
 
-    def ask(self, what: str, *arguments: Any) -> Any:
-        """Have it do something, and wait for what comes of it.  Raises EnvironmentFault with its traceback."""
-        self.tell(what, *arguments)
-        return self.answer()
+    def call(self, what: str, *arguments: Any) -> Any:
+        """Send a request and return its result. Raises EnvironmentFault with the child's traceback."""
+        self.send(what, *arguments)
+        return self.result()
 
-    def tell(self, what: str, *arguments: Any) -> None:
-        """Have it do something; `answer` has what comes of it."""
+    def send(self, what: str, *arguments: Any) -> None:
+        """Send a request without waiting. `result` returns its result."""
         self.pipe.send((what, arguments))
 
-    def answered(self) -> bool:
-        """Whether `answer` would return at once."""
+    def has_result(self) -> bool:
+        """Return whether `result` would return at once."""
         return self.pipe.poll()
 
-    def answer(self) -> Any:
-        """What came of the request before."""
+    def result(self) -> Any:
+        """Wait for the result of the last request and return it. Raises EnvironmentFault."""
         try:
             if not self.pipe.poll(ANSWER_TIMEOUT):
-                raise EnvironmentFault("A process of the benchmark does not answer.", changed="")
-            good, found = self.pipe.recv()
-        except EOFError as gone:
-            raise EnvironmentFault("A process of the benchmark has ended.", changed="") from gone
-        if not good:
-            raise EnvironmentFault(f"A process of the benchmark failed:\n{found}", changed="")
-        return found
+                raise EnvironmentFault("A benchmark child process did not respond in time.", changed="")
+            ok, result = self.pipe.recv()
+        except EOFError as error:
+            raise EnvironmentFault("A benchmark child process exited unexpectedly.", changed="") from error
+        if not ok:
+            raise EnvironmentFault(f"A benchmark child process failed:\n{result}", changed="")
+        return result
 
     def stop(self) -> None:
-        """End it; the hard way when it takes too long."""
+        """Stop the process, and kill it if it does not exit in time."""
         try:
             self.pipe.send((STOP, ()))
-        except OSError:  # it has ended already
+        except OSError:  # it has already exited
             pass
         self.process.join(STOP_TIMEOUT)
         if self.process.is_alive():
@@ -63,8 +63,8 @@ class Other:
         self.pipe.close()
 
 
-def answer_all(pipe: Connection, methods: Mapping[str, Callable[..., Any]]) -> None:
-    """The other end: do what is asked until told to stop, or until nobody asks any more."""
+def serve_requests(pipe: Connection, methods: Mapping[str, Callable[..., Any]]) -> None:
+    """Serve requests in the child process until it gets STOP or the pipe closes."""
     while True:
         try:
             what, arguments = pipe.recv()
@@ -73,7 +73,7 @@ def answer_all(pipe: Connection, methods: Mapping[str, Callable[..., Any]]) -> N
         if what == STOP:
             return
         try:
-            answer = (True, methods[what](*arguments))
-        except Exception:  # whatever it is, the other side waits for an answer
-            answer = (False, traceback.format_exc())
-        pipe.send(answer)
+            result = (True, methods[what](*arguments))
+        except Exception:  # the parent needs a response whatever the error is
+            result = (False, traceback.format_exc())
+        pipe.send(result)

@@ -1,4 +1,4 @@
-"""Runs as a page that needs nothing else, and as Markdown: targets first, then every workload with its systems."""
+"""Reports as Markdown or a self-contained HTML page: the targets first, then each workload with its systems."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from crdtsync.devtools.bench import histograms
 from crdtsync.devtools.bench.plots import bars, curves, number, sweeps
 from crdtsync.devtools.bench.results import Measured, Run, load
 from crdtsync.devtools.bench.stats import Summary, summary
-from crdtsync.devtools.bench.targets import ENOUGH, Verdict, complete, verdicts
+from crdtsync.devtools.bench.targets import REPETITIONS_MIN, Verdict, complete, verdicts
 from crdtsync.devtools.bench.workload import FULL
 from crdtsync.errors import ConfigError
 
 LOOPS = {
-    "closed": "Closed loop: each operation begins when the one before has ended, to find the peak.",
-    "open": "Open loop: operations begin when they are due; response times count from then.",
+    "closed": "Closed loop: each operation starts when the previous one ends, to find the peak throughput.",
+    "open": "Open loop: operations start on a schedule, and response times run from the scheduled start.",
     "both": "Throughput in a closed loop, then response times in an open loop at the given rate.",
     "fixed": "A fixed amount of work.",
 }
@@ -27,28 +27,28 @@ table{border-collapse:collapse;margin:1em 0}td,th{border:1px solid #ccc;padding:
 vertical-align:top}td.n{text-align:right}.no,.wrong{color:#b00020}.yes{color:#1b6e1b}pre{white-space:pre-wrap}"""
 TARGETS = ("id", "target", "wanted", "figure", "writes", "peer in the same run", "its writes", "ratio", "met")
 WRITES = ("writes", "its writes")  # columns of the table of targets
-KEPT = {"memory": "in memory", "process": "survives kill -9", "disk": "synced"}  # what stands beside a bar
+DURABILITY_LABELS = {"memory": "in memory", "process": "survives kill -9", "disk": "synced"}  # bar labels
 BEGIN, END = "<!-- crdtsync bench report: begin -->", "<!-- crdtsync bench report: end -->"
 Row = Sequence[str]
 
 
 def latest(place: Path) -> list[Run]:
-    """The last run of each workload among the JSON files of a directory, or the run in a file.  Raises ConfigError.
+    """Load the latest run of each workload from a directory of JSON files, or the run in one file.
 
-    One that ended early is taken only where there is no other.  Runs of size full stand beside the others: what they
-    are about cannot be had otherwise.
+    A run that ended early is used only if there is no other. Full-size runs are returned in addition, because some
+    targets need them. Raises ConfigError.
     """
     paths = sorted(place.glob("*.json")) if place.is_dir() else [place]
     found: dict[tuple[str, bool], Run] = {}
     for run in sorted(map(load, paths), key=lambda run: (not run.ended, run.started)):
         found[run.workload.name, run.size == FULL] = run
     if not found:
-        raise ConfigError(f"There is no result in {place}.", hint="`crdtsync bench run` makes some.")
+        raise ConfigError(f"There is no result in {place}.", hint="Run `crdtsync bench run` first.")
     return [found[key] for key in sorted(found)]
 
 
 def notes(runs: Sequence[Run]) -> list[str]:
-    """What must be known before the figures are read."""
+    """Return the notes that precede the figures: machine, load and caveats."""
     machine = runs[-1].machine
     commits = sorted({run.commit.removesuffix("+")[:12] + "+" * run.commit.endswith("+") for run in runs})
     usual, large = [run for run in runs if run.size != FULL], [run for run in runs if run.size == FULL]
@@ -59,24 +59,24 @@ def notes(runs: Sequence[Run]) -> list[str]:
     ]
     if usual:
         lines.append(_load(usual))
-    few = [run.workload.name for run in usual if run.fewest < ENOUGH]
+    few = [run.workload.name for run in usual if run.fewest < REPETITIONS_MIN]
     if few:
-        lines.append(f"Fewer than {ENOUGH} repetitions, a look and no claim: {', '.join(few)}.")
-    if large:  # made by a command of their own, at another time
+        lines.append(f"Fewer than {REPETITIONS_MIN} repetitions, so indicative only: {', '.join(few)}.")
+    if large:  # these come from a separate command, run at another time
         each = ", ".join(f"{run.workload.name} ({run.repetitions})" for run in large)
         lines.append(
-            f"Measured at size full, with so many samples, and no median where it is one: {each}. {_load(large)}"
+            f"Measured at size full (number of samples in parentheses): {each}. {_load(large)}"
         )
     return lines
 
 
 def _load(runs: Sequence[Run]) -> str:
-    """How busy the machine was during runs that were made together."""
-    first = min(runs, key=lambda run: run.started).machine  # its load is of others: no run had begun
+    """Describe the machine's load during runs that were made together."""
+    first = min(runs, key=lambda run: run.started).machine  # no run had started, so its load is from other work
     most = max(value for run in runs for value in (run.machine["load_before"], run.machine["load_after"]))
     text = (
         f"Load average of the machine before the first run: {first['load_before']:.1f}; "
-        f"later, with what the runs do: up to {most:.1f}."
+        f"during the runs: up to {most:.1f}."
     )
     if first["load_before"] > first["cores"] / 2:
         text += " **The machine was busy with other things: trust ratios within one run, not absolute figures.**"
@@ -84,7 +84,7 @@ def _load(runs: Sequence[Run]) -> str:
 
 
 def target_rows(rows: Iterable[Verdict]) -> list[Row]:
-    """Cells of the table of targets."""
+    """Return the cells of the table of targets."""
     return [
         (
             row.id, f"{row.what} (`{row.workload}`{_size(row)})", row.wanted, _with_unit(row.figure, row.unit),
@@ -97,18 +97,19 @@ def target_rows(rows: Iterable[Verdict]) -> list[Row]:
 
 
 def system_rows(run: Run) -> tuple[Row, list[Row]]:
-    """(head, cells) of a workload's table: a system a row, its figures as median [lowest, highest]."""
+    """Return the header and rows of a workload's table: one row per system, with median [lowest, highest]."""
     figures = run.figures
     head = ("system", "version", "semantics", "durability", *map(_plain, figures), "checks")
     rows: list[Row] = []
     for measured in run.systems.values():
         cells = [_cell(measured.values(name), run.unit(name).unit) for name in figures]
-        rows.append((measured.title, measured.version, measured.semantics, measured.durability, *cells, told(measured)))
+        labels = measured.title, measured.version, measured.semantics, measured.durability
+        rows.append((*labels, *cells, check_summary(measured)))
     return head, rows
 
 
-def told(measured: Measured) -> str:
-    """Whether the checks held, and whether the figures count."""
+def check_summary(measured: Measured) -> str:
+    """Summarize a system's checks: the failed ones, else why its figures are invalid, else the passed ones."""
     wrong = sorted({check.what for sample in measured.samples for check in sample.checks if not check.ok})
     if wrong:
         return f"WRONG: {'; '.join(wrong)}"
@@ -118,11 +119,11 @@ def told(measured: Measured) -> str:
 
 
 def markdown(runs: Sequence[Run]) -> str:
-    """All of it as Markdown."""
+    """Render the full report as Markdown."""
     parts = [*notes(runs), "\n".join(_markdown_table(TARGETS, target_rows(verdicts(runs))))]
     for run in runs:
         head, rows = system_rows(run)
-        skipped = [f"{name} was skipped: {why}." for name, why in run.skipped.items()]
+        skipped = [f"{name} was skipped: {reason}." for name, reason in run.skipped.items()]
         parts += [f"### {_heading(run)} (`{run.workload.name}`)", _about(run), *skipped]
         parts.append("\n".join(_markdown_table(head, rows)))
         parts.append(f"`{_command(run)}`")
@@ -130,36 +131,36 @@ def markdown(runs: Sequence[Run]) -> str:
 
 
 def block(runs: Sequence[Run]) -> str:
-    """The table of all targets between its marks, as it stands in documents."""
-    said = notes(runs) if runs else ["Nothing was measured."]
+    """Render the table of all targets between its markers, for embedding in a document."""
+    preamble = notes(runs) if runs else ["Nothing was measured."]
     rows, legend = _lettered(target_rows(complete(runs)), [TARGETS.index(column) for column in WRITES])
-    return "\n\n".join([BEGIN, *said, "\n".join(_markdown_table(TARGETS, rows)), *legend, END])
+    return "\n\n".join([BEGIN, *preamble, "\n".join(_markdown_table(TARGETS, rows)), *legend, END])
 
 
 def _lettered(rows: Iterable[Row], columns: Sequence[int]) -> tuple[list[Row], list[str]]:
-    """Rows with a letter in place of each text of some columns, and lines that say which is which, if there are any."""
+    """Replace the texts in some columns with letters. Return the rows and the lines of a legend."""
     letters = {"": ""}
     short: list[Row] = [
         [letters.setdefault(cell, chr(ord("a") + len(letters) - 1)) if at in columns else cell
          for at, cell in enumerate(row)]
         for row in rows
     ]  # fmt: skip
-    told = [f"- **{letter}**: {text}" for text, letter in letters.items() if text]
-    return short, ["Writes:", "\n".join(told)] if told else []
+    legend = [f"- **{letter}**: {text}" for text, letter in letters.items() if text]
+    return short, ["Writes:", "\n".join(legend)] if legend else []
 
 
 def put_block(document: Path, runs: Sequence[Run]) -> None:
-    """Write the table into a document, in place of the one between the marks.  Raises ConfigError without them."""
+    """Replace the table between a document's markers. Raises ConfigError if they are missing."""
     text = document.read_text()
     before, begin, rest = text.partition(BEGIN)
     _, end, after = rest.partition(END)
     if not (begin and end):
-        raise ConfigError(f"{document} has no place for the table.", hint=f"Put {BEGIN} and {END} where it belongs.")
+        raise ConfigError(f"{document} has no markers for the table.", hint=f"Put {BEGIN} and {END} where it belongs.")
     document.write_text(f"{before}{block(runs)}{after}")
 
 
 def page(runs: Sequence[Run]) -> str:
-    """All of it as one HTML page with its plots inside."""
+    """Render the full report as one HTML page with inline plots."""
     body = ["<h1>crdtsync benchmarks</h1>"]
     body += [f"<p>{html.escape(line.replace('**', ''))}</p>" for line in notes(runs)]
     body.append("<h2>Targets</h2>" + _html_table(TARGETS, target_rows(verdicts(runs))))
@@ -171,14 +172,14 @@ def page(runs: Sequence[Run]) -> str:
 
 def _section(run: Run) -> Iterator[str]:
     yield f"<h2>{html.escape(_heading(run))}</h2><p>{html.escape(_about(run))}</p>"
-    for name, why in run.skipped.items():
-        yield f"<p>{html.escape(name)} was skipped: {html.escape(why)}.</p>"
+    for name, reason in run.skipped.items():
+        yield f"<p>{html.escape(name)} was skipped: {html.escape(reason)}.</p>"
     for figure in (name for name in run.figures if "@" not in name):
         unit = run.unit(figure)
         there = [each for each in run.systems.values() if each.values(figure)]
-        values = {f"{each.title} ({KEPT[each.keeps]})": summary(each.values(figure)) for each in there}
+        values = {f"{each.title} ({DURABILITY_LABELS[each.keeps]})": summary(each.values(figure)) for each in there}
         if values and _plotted(figure):
-            better = "more" if unit.higher else "less"
+            better = "higher" if unit.higher else "lower"
             yield f"<h4>{html.escape(unit.what or figure)} ({better} is better)</h4>{bars(values, unit.unit)}"
     for figure, unit in run.units.items():
         swept = sweep(run, figure)
@@ -191,7 +192,7 @@ def _section(run: Run) -> Iterator[str]:
 
 
 def sweep(run: Run, figure: str) -> dict[str, list[tuple[float, Summary]]]:
-    """{system: [(point, figure there)]} of a figure that was measured at several points."""
+    """Return {system: [(point, summary)]} for a figure that was measured at several points."""
     found: dict[str, list[tuple[float, Summary]]] = {}
     for measured in run.systems.values():
         names = [name for name in run.figures if name.startswith(f"{figure}@") and measured.values(name)]
@@ -202,7 +203,7 @@ def sweep(run: Run, figure: str) -> dict[str, list[tuple[float, Summary]]]:
 
 
 def latencies(run: Run) -> dict[tuple[str, str], list[tuple[float, float]]]:
-    """{(system, what was timed): [(percentile, ms)]} of all histograms, those of the repetitions added."""
+    """Return {(system, timed quantity): [(percentile, ms)]}, with the histograms of all repetitions merged."""
     found = {}
     for measured in run.systems.values():
         for what in sorted({name for sample in measured.samples for name in sample.histograms}):
@@ -210,14 +211,14 @@ def latencies(run: Run) -> dict[tuple[str, str], list[tuple[float, float]]]:
             for sample in measured.samples:
                 if what in sample.histograms:
                     total.add(histograms.unpacked(sample.histograms[what]))
-            told = [at for at in CURVE if histograms.enough(total, at)]
-            line = [(at, total.get_value_at_percentile(at) / 1e6) for at in told]
+            reliable = [at for at in CURVE if histograms.enough(total, at)]
+            line = [(at, total.get_value_at_percentile(at) / 1e6) for at in reliable]
             found[measured.title, what] = line
     return found
 
 
 def _plotted(figure: str) -> bool:
-    """Percentiles have a plot of their own."""
+    """Return whether a figure gets a bar chart. Percentiles have their own plot."""
     return not any(part in figure for part in ("_p9", "_p5", "_max"))
 
 

@@ -1,4 +1,4 @@
-"""What a run leaves behind: one JSON with every sample, and everything that one needs to judge or repeat it."""
+"""The result of a run: one JSON file with every sample and all that is needed to evaluate or repeat it."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from crdtsync.errors import ConfigError
 from crdtsync.storage.util.atomic_file import write_whole
 
 FORMAT = 1
-FAILED = "it failed: "  # beginning of why a system was skipped
+FAILED = "it failed: "  # prefix of the skip reason of a system whose sample failed
 
 
 class Check(msgspec.Struct, frozen=True):
-    """Something that must be true after a sample, or its figures mean nothing."""
+    """A correctness condition of a sample. If it fails, the sample's figures are meaningless."""
 
     what: str
     ok: bool
@@ -28,12 +28,12 @@ class Sample(msgspec.Struct):
 
     figures: dict[str, float]
     checks: list[Check]
-    histograms: dict[str, str] = {}  # HdrHistogram V2, base64, in nanoseconds, by what was timed
-    faults: list[str] = []  # why the sample does not count: the generator fell behind its schedule, say
+    histograms: dict[str, str] = {}  # by timed quantity: HdrHistogram V2, base64, in nanoseconds
+    faults: list[str] = []  # why the sample is invalid, for example that the load fell behind schedule
     expected: dict[str, Any] | None = None  # what a fresh process must find in the directory after kill -9
-    seconds: float = 0.0  # of the whole sample
+    seconds: float = 0.0  # wall time of the sample
     cpu_seconds: float = 0.0  # of the load generator's process
-    load: float = 0.0  # the machine's load average over 1 min before it
+    load: float = 0.0  # the machine's one-minute load average before the sample
 
     @property
     def right(self) -> bool:
@@ -42,14 +42,14 @@ class Sample(msgspec.Struct):
 
 
 class Measured(msgspec.Struct):
-    """All samples of one system, with what stands beside its figures."""
+    """All samples of one system, and its description."""
 
     title: str
     version: str
     semantics: str
     durability: str
     samples: list[Sample] = []
-    keeps: str = "memory"  # memory | process | disk: what a write survives when its call has returned
+    keeps: str = "memory"  # memory | process | disk: durability of a write once its call has returned
 
     @property
     def right(self) -> bool:
@@ -58,26 +58,26 @@ class Measured(msgspec.Struct):
 
     @property
     def faults(self) -> list[str]:
-        """Why the figures do not count, each reason once."""
+        """The distinct reasons why the figures are invalid."""
         return sorted({fault for sample in self.samples for fault in sample.faults})
 
     @property
     def counts(self) -> bool:
-        """Whether the figures may be compared: right, and on schedule."""
+        """Whether the figures are valid: correct and on schedule."""
         return bool(self.samples) and self.right and not self.faults
 
     def values(self, figure: str) -> list[float]:
-        """The figure of every sample that has it."""
+        """Return a figure's value in every sample that has it."""
         return [sample.figures[figure] for sample in self.samples if figure in sample.figures]
 
 
 class Unit(msgspec.Struct, frozen=True):
-    """What a figure is measured in, and which way is better."""
+    """A figure's unit and description, and which direction is better."""
 
     unit: str
-    higher: bool = False  # whether more is better
+    higher: bool = False  # whether higher is better
     what: str = ""
-    synced: bool = False  # whether it counts only what the disk has, whatever the system does otherwise
+    synced: bool = False  # whether it counts only synced writes, whatever the system's usual durability
 
 
 class Run(msgspec.Struct):
@@ -88,7 +88,7 @@ class Run(msgspec.Struct):
     params: Params
     seed: int
     repetitions: int
-    warm_up: int  # samples taken first and thrown away
+    warm_up: int  # number of initial samples that were discarded
     started: str  # UTC, ISO 8601
     seconds: float
     command: list[str]
@@ -98,7 +98,7 @@ class Run(msgspec.Struct):
     units: dict[str, Unit]
     systems: dict[str, Measured]
     skipped: dict[str, str]  # system -> why it was not measured
-    ended: str = ""  # why it ended before all repetitions; "" when it did not
+    ended: str = ""  # why the run ended early; "" if it did not
     format: int = FORMAT
 
     @property
@@ -108,35 +108,35 @@ class Run(msgspec.Struct):
 
     @property
     def fewest(self) -> int:
-        """Samples of the system that has fewest."""
+        """The smallest number of samples of any system."""
         return min((len(measured.samples) for measured in self.systems.values()), default=0)
 
     @property
     def figures(self) -> list[str]:
-        """Names of all figures, in the order of the driver; those of a sweep are called NAME@POINT."""
+        """The names of all figures, in the driver's order. Those of a sweep are called NAME@POINT."""
         order = list(self.units)
         found = {name: None for each in self.systems.values() for sample in each.samples for name in sample.figures}
         return sorted(found, key=lambda name: order.index(name.partition("@")[0]))
 
     def unit(self, figure: str) -> Unit:
-        """What a figure is measured in."""
+        """Return the unit of a figure."""
         return self.units[figure.partition("@")[0]]
 
     @property
     def failed(self) -> bool:
-        """Whether a sample of some system came to nothing."""
+        """Whether a sample of any system failed to run."""
         return any(reason.startswith(FAILED) for reason in self.skipped.values())
 
 
 def save(run: Run, path: Path) -> None:
-    """Write the JSON, readable."""
+    """Write a run as indented JSON."""
     path.parent.mkdir(parents=True, exist_ok=True)
     text = msgspec.json.format(msgspec.json.encode(run), indent=1) + b"\n"
     write_whole(path, True, lambda file: file.write(text), rights=0o644)
 
 
 def load(path: Path) -> Run:
-    """Read one JSON.  Raises ConfigError when it is none of ours."""
+    """Read a run from a JSON file. Raises ConfigError if it is not a result in a supported format."""
     try:
         run = msgspec.json.decode(path.read_bytes(), type=Run)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:

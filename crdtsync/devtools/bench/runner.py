@@ -1,4 +1,4 @@
-"""Runs a workload: systems in turns, a process for each sample, checks after each, one Run at the end."""
+"""The workload runner. It alternates between the systems and takes each sample in its own process."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ from crdtsync.errors import ConfigError, EnvironmentFault
 
 SEED = 20_130_101
 INTERRUPTED = "it was interrupted"
-TIME_IS_UP = "the time for all workloads was up"
-LOG_LINES = 15  # of a process that failed
-Tell = Callable[[str], None]
+TIME_IS_UP = "the overall time limit was reached"
+LOG_LINES = 15  # lines of output shown for a failed process
+Progress = Callable[[str], None]
 
 
 class Plan(msgspec.Struct, kw_only=True):
@@ -37,31 +37,32 @@ class Plan(msgspec.Struct, kw_only=True):
 
     size: str = "default"
     params: Params
-    systems: tuple[str, ...] = ()  # empty: all of the workload
+    systems: tuple[str, ...] = ()  # empty: all of the workload's systems
     repetitions: int = 5
     warm_up: int = 1
     seed: int = SEED
-    directory: Path | None = None  # where stores lie; None: the directory for temporary files
+    directory: Path | None = None  # where to put the stores; None: the temporary directory
     command: list[str] = []
     until: float | None = None  # time.monotonic() after which no sample begins
 
 
-def run(workload: Workload, plan: Plan, tell: Tell) -> Run:
-    """Run it.  Raises ConfigError, ExtraMissing.  A system of which a sample fails is skipped from there on.
+def run(workload: Workload, plan: Plan, progress: Progress) -> Run:
+    """Run a workload, passing progress messages to `progress`. Raises ConfigError or ExtraMissing.
 
-    When it is interrupted, or its time is up, what was measured until then is the result, and `ended` says why.
+    Once a system's sample fails, that system is skipped. If the run is interrupted or out of time, the result holds the
+    samples so far, and its `ended` field gives the reason.
     """
     units = driver(workload.driver).UNITS
     params_of(driver(workload.driver), plan.params)
-    begun, started = time.perf_counter(), datetime.now(UTC)
+    begin, started = time.perf_counter(), datetime.now(UTC)
     if plan.directory is not None:
         plan.directory.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix="crdtsync-bench-", dir=plan.directory) as place:
         described = machine.describe(Path(place))
-        systems, skipped = _systems(workload, plan, tell)
+        systems, skipped = _systems(workload, plan, progress)
         ended = ""
         try:
-            _turns(workload, plan, Path(place, "sample"), systems, skipped, tell)
+            _take_samples(workload, plan, Path(place, "sample"), systems, skipped, progress)
         except KeyboardInterrupt:
             ended = INTERRUPTED
         except TimeoutError as late:
@@ -72,16 +73,17 @@ def run(workload: Workload, plan: Plan, tell: Tell) -> Run:
         described["load_after"] = os.getloadavg()[0]
     return Run(
         workload=workload, size=plan.size, params=plan.params, seed=plan.seed, repetitions=plan.repetitions,
-        warm_up=plan.warm_up, started=started.isoformat(timespec="seconds"), seconds=time.perf_counter() - begun,
+        warm_up=plan.warm_up, started=started.isoformat(timespec="seconds"), seconds=time.perf_counter() - begin,
         command=plan.command, machine=described, versions=machine.versions(), commit=machine.commit(), units=units,
         systems=systems, skipped=skipped, ended=ended,
     )  # fmt: skip
 
 
-def _turns(
-    workload: Workload, plan: Plan, place: Path, systems: dict[str, Measured], skipped: dict[str, str], tell: Tell
+def _take_samples(
+    workload: Workload, plan: Plan, place: Path, systems: dict[str, Measured], skipped: dict[str, str],
+    progress: Progress,
 ) -> None:
-    """A sample of each system, as often as planned.  Raises TimeoutError when there is no time for another."""
+    """Sample each system once per repetition. Raises TimeoutError when the plan's deadline has passed."""
     for turn in range(-plan.warm_up, plan.repetitions):
         for name, measured in systems.items():
             if name in skipped:
@@ -90,22 +92,22 @@ def _turns(
                 raise TimeoutError(TIME_IS_UP)
             try:
                 sample = _sample(workload, plan, name, place, plan.seed + turn)
-            except EnvironmentFault as fault:  # the others go on
+            except EnvironmentFault as fault:  # continue with the other systems
                 skipped[name] = f"{FAILED}{fault.message}"
-                tell(f"{workload.name}: {name}: {fault.message} {fault.hint}")
+                progress(f"{workload.name}: {name}: {fault.message} {fault.hint}")
                 continue
             if turn >= 0:
                 measured.samples.append(sample)
-            tell(_line(workload, name, turn, plan, sample))
+            progress(_line(workload, name, turn, plan, sample))
 
 
-def _systems(workload: Workload, plan: Plan, tell: Tell) -> tuple[dict[str, Measured], dict[str, str]]:
-    """Systems that can be measured here, and why others cannot."""
+def _systems(workload: Workload, plan: Plan, progress: Progress) -> tuple[dict[str, Measured], dict[str, str]]:
+    """Return the systems that can be measured here, and the reason for skipping each of the others."""
     wanted = plan.systems or workload.systems
     for name in wanted:
         if name not in workload.systems:
             known = ", ".join(workload.systems)
-            raise ConfigError(f"Workload {workload.name} does not know the system {name!r}; it knows {known}.")
+            raise ConfigError(f"Workload {workload.name} has no system {name!r}; choose from {known}.")
     systems: dict[str, Measured] = {}
     skipped: dict[str, str] = {}
     for name in wanted:
@@ -113,7 +115,7 @@ def _systems(workload: Workload, plan: Plan, tell: Tell) -> tuple[dict[str, Meas
         reason = kind.missing()
         if reason:
             skipped[name] = reason
-            tell(f"{workload.name}: {name} is skipped: {reason}")
+            progress(f"{workload.name}: {name} is skipped: {reason}")
         else:
             systems[name] = Measured(
                 kind.title, kind.version(), kind.semantics, kind.durability, keeps=kind.keeps
@@ -122,7 +124,7 @@ def _systems(workload: Workload, plan: Plan, tell: Tell) -> tuple[dict[str, Meas
 
 
 def _sample(workload: Workload, plan: Plan, system: str, place: Path, seed: int) -> Sample:
-    """One sample, and what a fresh process finds after its kill."""
+    """Take one sample and, if it asks for that, verify its data in a fresh process after the kill."""
     task = Task(workload.driver, system, plan.params, str(place), seed)
     try:
         sample = process(task, workload.timeout)
@@ -135,24 +137,25 @@ def _sample(workload: Workload, plan: Plan, system: str, place: Path, seed: int)
 
 
 def process(task: Task, timeout: float) -> Sample:
-    """Run the process of one task, in a session of its own: whatever it has started ends with it."""
+    """Run one task in a process with its own session, so that all its children can be killed with it."""
     here = os.pathsep.join(filter(None, [str(Path(crdtsync.__file__).parent.parent), os.environ.get("PYTHONPATH", "")]))
-    command = [sys.executable, "-P", "-m", "crdtsync.devtools.bench.sample_process"]  # not what lies where it is called
+    # -P keeps the current directory off the import path.
+    command = [sys.executable, "-P", "-m", "crdtsync.devtools.bench.sample_process"]
     pipe, environment = subprocess.PIPE, {**os.environ, "PYTHONPATH": here, "PYTHONHASHSEED": "0"}
     with subprocess.Popen(
         command, stdin=pipe, stdout=pipe, stderr=pipe, env=environment, start_new_session=True
     ) as running:
         try:
-            out, told = running.communicate(msgspec.json.encode(task), timeout)
+            out, stderr = running.communicate(msgspec.json.encode(task), timeout)
         except subprocess.TimeoutExpired as late:
             text = f"{task.driver} on {task.system} took more than {timeout:g} s."
             raise EnvironmentFault(text, changed="") from late
         finally:
-            with suppress(ProcessLookupError):  # nobody is left
+            with suppress(ProcessLookupError):  # all have exited
                 os.killpg(running.pid, signal.SIGKILL)
     lines = out.splitlines()
     if not lines:
-        log = told.decode(errors="replace").splitlines()[-LOG_LINES:]
+        log = stderr.decode(errors="replace").splitlines()[-LOG_LINES:]
         print(*log, sep="\n", file=sys.stderr)
         text = f"{task.driver} on {task.system} ended with status {running.returncode}."
         raise EnvironmentFault(text, hint=log[-1] if log else "", changed="")
@@ -168,5 +171,5 @@ def _line(workload: Workload, system: str, turn: int, plan: Plan, sample: Sample
 
 
 def failed(check: Check) -> str:
-    """What a check says that does not hold."""
+    """Describe a failed check."""
     return f"{check.what} ({check.detail})" if check.detail else check.what

@@ -1,4 +1,4 @@
-"""One sample as a process takes it: which system, what size, where; and what a driver is."""
+"""The task of one sample, and the interface of a driver."""
 
 from __future__ import annotations
 
@@ -13,37 +13,37 @@ from crdtsync.errors import ConfigError
 
 
 class Task(msgspec.Struct, frozen=True):
-    """What the process of one sample is told, as JSON on standard input."""
+    """The input of a sample's process, passed as JSON on standard input."""
 
     driver: str
     system: str
     params: Params
     directory: str
     seed: int
-    expected: dict[str, Any] | None = None  # set: do not measure, but verify what a killed process has left
+    expected: dict[str, Any] | None = None  # if set, verify a killed process's data instead of measuring
 
     @property
     def place(self) -> Path:
-        """Where the sample may write."""
+        """The directory that the sample may write to."""
         return Path(self.directory)
 
 
 class Driver(Protocol):
-    """A module of `drivers`: what is measured, whatever the system."""
+    """A module in `drivers`. It defines a measurement independently of the system."""
 
     Params: type[msgspec.Struct]
     UNITS: dict[str, Unit]
 
     def measure(self, task: Task, params: Any) -> Sample:
-        """Take one sample.  With `expected` set in it the process is killed with SIGKILL afterwards, as it stands."""
+        """Take one sample. If its `expected` is set, the process is then killed with SIGKILL, without cleanup."""
 
     def verify(self, task: Task, params: Any) -> list[Check]:
-        """In a fresh process, after the kill: what of `task.expected` is true of the directory."""
+        """Check the directory against `task.expected`, in a fresh process after the kill."""
 
 
 def params_of(driver: Driver, params: Params) -> Any:
-    """The driver's parameters, checked.  Raises ConfigError."""
+    """Convert and validate a driver's parameters. Raises ConfigError."""
     try:
         return msgspec.convert(params, driver.Params)
     except msgspec.ValidationError as error:
-        raise ConfigError(f"The parameters do not fit the driver: {error}.") from error
+        raise ConfigError(f"Invalid parameters for the driver: {error}.") from error

@@ -1,6 +1,6 @@
-"""The process of one sample: reads a Task from standard input and writes the Sample as its last line.
+"""The process of one sample. It reads a Task from standard input and writes the Sample as its last line.
 
-So no sample inherits memory, caches or threads from the one before, and what the harness does is not measured.
+A separate process inherits no memory, caches or threads from earlier samples, and excludes the harness's own work.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ from crdtsync.devtools.bench.sample import Task, params_of
 
 
 def main() -> None:
-    """Take one sample, or verify what one has left."""
+    """Take one sample, or verify the data that one left."""
     out = os.fdopen(os.dup(1), "wb")
-    os.dup2(2, 1)  # whatever prints does not end up in the result
+    os.dup2(2, 1)  # keep stray output out of the result
     task = msgspec.json.decode(sys.stdin.buffer.read(), type=Task)
     Path(task.directory).mkdir(parents=True, exist_ok=True)
     module = driver(task.driver)

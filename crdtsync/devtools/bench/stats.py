@@ -1,4 +1,4 @@
-"""Medians and their spread, and the noise band within which two runs say the same."""
+"""Medians, their spread, and the noise band within which two runs count as equal."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-BAND_LEAST = 0.05  # share of a figure that never counts as a difference: what medians of one machine differ by anyway
+BAND_MIN = 0.05  # relative change that always counts as noise: medians on one machine vary this much
 
 
 class Summary(msgspec.Struct, frozen=True):
@@ -22,12 +22,12 @@ class Summary(msgspec.Struct, frozen=True):
 
     @property
     def spread(self) -> float:
-        """Half of the distance between the quartiles, as a share of the median."""
+        """Half the interquartile range, relative to the median."""
         return (self.third_quartile - self.first_quartile) / 2 / abs(self.median) if self.median else 0.0
 
 
 def summary(values: Sequence[float]) -> Summary:
-    """Of at least one value."""
+    """Summarize one or more values."""
     ordered = sorted(values)
     if len(ordered) == 1:
         (only,) = ordered
@@ -41,15 +41,15 @@ class Difference(msgspec.Struct, frozen=True):
 
     before: Summary
     after: Summary
-    ratio: float  # after to before; 0 when there is none
-    band: float  # change, as a share, that may be noise
+    ratio: float  # after / before; 0 if undefined
+    band: float  # relative change that may be noise
     verdict: str  # better | worse | same
 
 
 def difference(before: Sequence[float], after: Sequence[float], higher: bool) -> Difference:
-    """Whether the medians differ by more than the noise of both runs: half of their ranges, added."""
+    """Compare two medians. The noise band is the sum of half of each run's range."""
     old, new = summary(before), summary(after)
-    band = max(BAND_LEAST, _half_range(old) + _half_range(new))
+    band = max(BAND_MIN, _half_range(old) + _half_range(new))
     ratio = new.median / old.median if old.median else 0.0
     if not old.median or abs(ratio - 1) <= band:
         verdict = "same" if old.median or not new.median else "worse" if not higher else "better"

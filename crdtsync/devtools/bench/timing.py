@@ -14,7 +14,7 @@ CHECKED_READS = 1000  # a timed loop keeps only its last results: keeping all wo
 
 
 def timed(loop: Callable[[], T]) -> tuple[T, float]:
-    """(result, seconds) of a loop whose inputs are already prepared."""
+    """Run a loop whose inputs are already prepared, and return (result, seconds)."""
     gc.collect()
     gc.freeze()  # the collector stays on, but does not traverse the prepared inputs
     try:
@@ -26,7 +26,7 @@ def timed(loop: Callable[[], T]) -> tuple[T, float]:
 
 
 def same(what: str, found: Sequence[object], expected: Sequence[object]) -> Check:
-    """A check that two sequences are equal."""
+    """Return a check that two sequences are equal."""
     if len(found) != len(expected):
         return Check(what, False, f"{len(found)} results instead of {len(expected)}")
     wrong = sum(one != other for one, other in zip(found, expected, strict=True))

@@ -17,7 +17,7 @@ from crdtsync.cli.main import main
 from crdtsync.devtools.bench import histograms, runner, stats, workload
 from crdtsync.devtools.bench.adapters.embedded import Embedded
 from crdtsync.devtools.bench.compare import compare, uncounted
-from crdtsync.devtools.bench.open_loop import Paced, arrivals, behind_schedule
+from crdtsync.devtools.bench.open_loop import OpenLoop, arrivals, behind_schedule
 from crdtsync.devtools.bench.report import BEGIN, END, block, latest, markdown, page, put_block, sweep
 from crdtsync.devtools.bench.results import load, save
 from crdtsync.devtools.bench.sample import Task
@@ -75,7 +75,7 @@ class Clock:
 def test_waiting_behind_a_slow_operation_counts_as_response_time(monkeypatch: pytest.MonkeyPatch) -> None:
     clock = Clock(monkeypatch)
     slow = itertools.chain([1.0], itertools.repeat(0.0001))
-    paced = Paced(rate=100, seconds=10, seed=1)
+    paced = OpenLoop(rate=100, seconds=10, seed=1)
     paced.run(lambda: clock.sleep(next(slow)))
     figures = paced.figures()
     assert figures["service_p95"] == pytest.approx(0.1, rel=0.01)  # nine hundred quick ones
@@ -85,7 +85,7 @@ def test_waiting_behind_a_slow_operation_counts_as_response_time(monkeypatch: py
 
 def test_a_load_that_falls_behind_is_invalid(monkeypatch: pytest.MonkeyPatch) -> None:
     clock = Clock(monkeypatch)
-    paced = Paced(rate=100, seconds=5, seed=1)
+    paced = OpenLoop(rate=100, seconds=5, seed=1)
     paced.run(lambda: clock.sleep(0.02))  # twice of what fits
     assert paced.faults() and "behind its schedule" in paced.faults()[0]
     assert behind_schedule(0.04, 0.1) == [] != behind_schedule(0.06, 0.1)
@@ -129,7 +129,7 @@ def test_targets_are_judged_on_medians() -> None:
         (made.measured(FIVE, right=False), made.measured(FIVE), "wrong results"),
         (made.measured(FIVE), made.measured(FIVE, right=False), "wrong results"),
         (made.measured(FIVE, faults=["the load fell behind"]), made.measured(FIVE), "fell behind"),
-        (made.measured(FIVE[:3]), made.measured(FIVE[:3]), "3 repetitions"),
+        (made.measured(FIVE[:3]), made.measured(FIVE[:3]), "3 of 5 required repetitions"),
     ],
 )
 def test_what_does_not_count_is_not_judged(ours: Any, peer: Any, reason: str) -> None:
@@ -141,7 +141,7 @@ def test_what_does_not_count_is_not_judged(ours: Any, peer: Any, reason: str) ->
 def test_targets_of_a_size_are_judged_at_that_size() -> None:
     target = msgspec.structs.replace(made.TARGETS[1], size="full")
     run = made.run({"crdtsync": made.measured(FIVE)}, (target,))
-    assert [row.met for row in verdicts([run])] == ["not judged: it is about size full, this is quick"]
+    assert [row.met for row in verdicts([run])] == ["not judged: needs size full, but the run has size quick"]
     run.size = "full"
     assert [row.met for row in verdicts([run])] == ["yes"]
 
@@ -162,8 +162,8 @@ def test_a_large_sample_stands_beside_the_default_runs_and_judges_what_is_about_
     ]  # fmt: skip
     text = markdown(runs)
     assert "(`made`, size full, one sample)" in text and "### Made up, size full (`made`)" in text
-    assert "made (1)" in text and "no claim" not in text
-    assert {row.met for row in verdicts([once]) if row.id == "P1"} == {"not judged: 1 repetitions are no claim"}
+    assert "made (1)" in text and "indicative only" not in text
+    assert {row.met for row in verdicts([once]) if row.id == "P1"} == {"not judged: 1 of 5 required repetitions"}
     once.repetitions, once.systems["crdtsync"] = 5, made.measured([7.0] * 5)  # as often as the usual run, and longer
     assert {row.figure for row in verdicts([usual, once])} == {7.0}
 
@@ -266,7 +266,7 @@ def test_unknown_names_are_refused(tmp_path: Path, capsys: pytest.CaptureFixture
     assert main(["bench", "run", "nothing"]) == 2
     assert "There is no workload 'nothing'" in capsys.readouterr().err
     assert main(["bench", "run", "hot-counters", "--system", "oracle", "--out", str(tmp_path)]) == 2
-    assert "does not know the system 'oracle'" in capsys.readouterr().err
+    assert "has no system 'oracle'" in capsys.readouterr().err
     assert main(["bench", "run", "hot-counters", "--param", "seconds"]) == 2
     assert "NAME=VALUE" in capsys.readouterr().err
     assert not list(tmp_path.iterdir())
@@ -286,7 +286,7 @@ def test_unsynced_is_not_judged_against_synced() -> None:
     peer = made.measured(FIVE)
     peer.keeps = "disk"
     run = made.run({"crdtsync": made.measured(FIVE), "peer": peer})
-    assert [row.met for row in verdicts([run]) if row.id == "P2"] == ["not judged: peer keeps more when a call returns"]
+    assert [row.met for row in verdicts([run]) if row.id == "P2"] == ["not judged: peer has stronger durability"]
     run.systems["crdtsync"].keeps = "disk"
     assert [row.met for row in verdicts([run]) if row.id == "P2"] == ["yes"]
 
@@ -364,5 +364,5 @@ def test_table_is_put_between_its_marks(tmp_path: Path) -> None:
     put_block(document, [])
     assert document.read_text() == text
     document.write_text("nothing")
-    with pytest.raises(ConfigError, match="no place for the table"):
+    with pytest.raises(ConfigError, match="no markers for the table"):
         put_block(document, [])

@@ -99,8 +99,8 @@ def test_killed_process_is_verified_and_the_command_writes_it_down(
 
 
 def test_lost_increment_is_seen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    real = Embedded.count_up
-    monkeypatch.setattr(Embedded, "count_up", lambda self, rounds: real(self, rounds) + 1)
+    real = Embedded.run_increments
+    monkeypatch.setattr(Embedded, "run_increments", lambda self, rounds: real(self, rounds) + 1)
     found = workload.find("hot-counters")
     task = Task(found.driver, "crdtsync", found.at("quick"), str(tmp_path), seed=1)
     module = driver(found.driver)

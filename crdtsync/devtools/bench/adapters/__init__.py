@@ -1,4 +1,4 @@
-"""Systems behind one interface each: crdtsync itself, and its peers, which are skipped where they are not installed."""
+"""Adapters for the measured systems: crdtsync and its peers. A peer that is not installed is skipped."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ ADAPTERS = {
     "crdtsync-columns": ("crdtsync.devtools.bench.adapters.embedded", "EmbeddedColumns"),
     "crdtsync-elements": ("crdtsync.devtools.bench.adapters.embedded", "EmbeddedElements"),
     "crdtsync-each": ("crdtsync.devtools.bench.adapters.embedded", "EmbeddedEach"),
-    "crdtsync-turns": ("crdtsync.devtools.bench.adapters.embedded", "EmbeddedTurns"),
+    "crdtsync-turns": ("crdtsync.devtools.bench.adapters.embedded", "EmbeddedRoundRobin"),
     "crdtsync-cold": ("crdtsync.devtools.bench.adapters.embedded", "EmbeddedCold"),
     "crdtsync-remote": ("crdtsync.devtools.bench.adapters.remote", "RemoteNode"),
     "grpc-empty": ("crdtsync.devtools.bench.adapters.remote", "EmptyCall"),
-    "crdtsync-store": ("crdtsync.devtools.bench.adapters.delta_apply", "StoreParts"),
+    "crdtsync-store": ("crdtsync.devtools.bench.adapters.delta_apply", "StoreDeltas"),
     "crdtsync-pair": ("crdtsync.devtools.bench.adapters.pairs", "NodePair"),
     "redis-pair": ("crdtsync.devtools.bench.adapters.pairs", "RedisPair"),
     "crdtsync-joined": ("crdtsync.devtools.bench.adapters.catch_up", "NodeJoined"),
@@ -57,13 +57,13 @@ ADAPTERS = {
 
 
 def adapter(name: str) -> type[Adapter]:
-    """An adapter's class by the system's name.  Raises ConfigError."""
+    """Return a system's adapter class. Raises ConfigError for an unknown name."""
     if name not in ADAPTERS:
-        raise ConfigError(f"There is no system {name!r}; there are {', '.join(ADAPTERS)}.")
+        raise ConfigError(f"There is no system {name!r}; choose from {', '.join(ADAPTERS)}.")
     module, kind = ADAPTERS[name]
     return cast("type[Adapter]", getattr(import_module(module), kind))
 
 
 def open_adapter(name: str, directory: Any) -> Any:
-    """Open a system on a directory of its own; which capabilities it has, its class says."""
+    """Open a system in its own directory. Its class determines which protocols of `base` it implements."""
     return adapter(name)(directory)

@@ -1,4 +1,4 @@
-"""What every system tells about itself, and the few things that drivers ask of one."""
+"""The base class of all adapters, and the protocols through which drivers use them."""
 
 from __future__ import annotations
 
@@ -13,80 +13,80 @@ from typing import Any, Protocol
 
 
 class Adapter:
-    """One system, opened on a directory.  Which of the capabilities below it has, its class says."""
+    """One system, opened in a directory. A subclass implements some of the protocols below."""
 
     title = ""
-    semantics = ""  # what a write means to others
-    durability = ""  # what survives what
-    keeps = "memory"  # memory | process | disk: what a write survives when its call has returned
-    survives_kill = False  # whether what has returned must be there after kill -9
-    package = ""  # what must be installed
-    at_once = 1  # keys that a call takes, for those who write many
-    aside = 0.0  # s so far on what an application has at hand, such as sorted bytes: no time of the system's
+    semantics = ""  # its consistency model, for reports
+    durability = ""  # its durability guarantee, for reports
+    keeps = "memory"  # memory | process | disk: durability of a write once its call has returned
+    survives_kill = False  # whether to verify acknowledged writes after kill -9
+    package = ""  # the Python package that it needs
+    at_once = 1  # keys per call in bulk writes
+    preparation_seconds = 0.0  # seconds spent preparing inputs, such as sorting keys; not charged to the system
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        self.holder = os.getpid()  # the process in whose memory the data is
+        self.data_pid = os.getpid()  # id of the process that holds the data in memory
 
     @classmethod
     def missing(cls) -> str:
-        """Why it cannot be measured here; "" when it can."""
+        """Return why the system cannot be measured here, or "" if it can."""
         if cls.package and importlib.util.find_spec(cls.package) is None:
             return f"the package {cls.package} is not installed"
         return ""
 
     @classmethod
     def version(cls) -> str:
-        """The version that is measured."""
+        """Return the version of the system."""
         return metadata.version(cls.package)
 
-    def meanwhile(self) -> dict[str, int]:
-        """See `Sustaining`."""
+    def background_work(self) -> dict[str, int]:
+        """See `SustainedWriteSystem`."""
         return {}
 
     def clock(self) -> float:
-        """Seconds that count for the system: what is spent `aside` does not."""
-        return time.perf_counter() - self.aside
+        """Return a time in seconds that excludes `preparation_seconds`."""
+        return time.perf_counter() - self.preparation_seconds
 
     def settle(self) -> None:
-        """Wait until nothing of what was written is still to be put where it stays."""
+        """Wait until background work has moved all writes to their final storage."""
 
     def close(self) -> None:
-        """Let go of everything, processes among it."""
+        """Release all resources, including child processes."""
 
 
-class Counting(Protocol):
-    """Counts."""
+class CounterSystem(Protocol):
+    """A system with counters."""
 
-    def count_up(self, rounds: int) -> int:
-        """So many rounds of increments in the tightest loop that the interface allows; how many there were."""
+    def run_increments(self, rounds: int) -> int:
+        """Run `rounds` rounds of increments in the tightest possible loop. Return the number of increments."""
 
     def total(self) -> int:
-        """What the counters add up to."""
+        """Return the sum of the counters."""
 
     def close(self) -> None: ...
 
 
-class Bulk(Protocol):
-    """Counts and reads many counters in one call."""
+class ColumnSystem(Protocol):
+    """A system that increments and reads many counters per call."""
 
     def column(self, keys: list[str]) -> object:
-        """Keys of one call, as it takes them."""
+        """Convert the keys of one call to the form that the system takes."""
 
-    def count_column(self, column: object) -> None:
-        """A step of each counter."""
+    def increment_column(self, column: object) -> None:
+        """Increment each counter of a column."""
 
     def sum_column(self, column: object) -> int:
-        """The sum of what their values are."""
+        """Return the sum of a column's counters."""
 
     def sum_scanned(self) -> int:
-        """The sum of the values of all counters, read in order."""
+        """Return the sum of all counters, read by an ordered scan."""
 
     def close(self) -> None: ...
 
 
-class Filling(Protocol):
-    """Holds many objects."""
+class KeyValueSystem(Protocol):
+    """A system that stores many keys."""
 
     def clock(self) -> float: ...
 
@@ -94,26 +94,26 @@ class Filling(Protocol):
         """Write every key, in this order."""
 
     def make_durable(self) -> bool:
-        """Wait until the disk has everything; False for what has no disk."""
+        """Wait until all writes are on disk. Return False if the system cannot do that."""
 
     def holds(self, keys: Sequence[str]) -> dict[str, object]:
-        """What is under these keys."""
+        """Return the values of these keys."""
 
     def close(self) -> None: ...
 
 
-class Sustaining(Filling, Protocol):
-    """Goes on writing, and tells what it does besides."""
+class SustainedWriteSystem(KeyValueSystem, Protocol):
+    """A system under sustained writes, which also reports its background work."""
 
-    at_once: int  # keys of a `put_all`; 1: `put_record` is called for each
+    at_once: int  # keys per `put_all`; with 1, the driver calls `put_record` instead
 
     def settle(self) -> None: ...
 
     def put_record(self, key: str, value: str) -> None:
         """Write one key."""
 
-    def meanwhile(self) -> dict[str, int]:
-        """`checkpoints` and `journal_bytes` written so far; nothing where there is no such thing."""
+    def background_work(self) -> dict[str, int]:
+        """Return the `checkpoints` and `journal_bytes` written so far, or {} if the system has neither."""
 
 
 class Elements(Protocol):
@@ -126,57 +126,57 @@ class Elements(Protocol):
     def __len__(self) -> int: ...
 
 
-class Sets(Protocol):
-    """Holds sets."""
+class SetSystem(Protocol):
+    """A system that stores sets."""
 
     def set_of(self, key: str) -> Elements:
-        """The set under a key."""
+        """Return the set under a key."""
 
     def make_durable(self) -> bool: ...
 
     def close(self) -> None: ...
 
 
-class Joined(Protocol):
-    """Stays while replicas come and go."""
+class ReplicatedSystem(Protocol):
+    """A primary that keeps running while replicas connect and disconnect."""
 
     def fill(self, rows: int, kind: str, seed: int) -> None:
-        """Write the first so many keys, with random values of one kind of `peering.VALUES`."""
+        """Write the first `rows` keys, with random values of one kind from `peer_process.VALUES`."""
 
     def sent(self) -> int:
-        """Bytes that it has sent to replicas so far."""
+        """Return the bytes sent to replicas so far."""
 
     def replica(self, name: str) -> AbstractContextManager[Any]:
-        """A replica that runs within; one that has had the name before begins with what it held then."""
+        """Run a replica for the duration of a `with` block. A name that was used before keeps its data."""
 
     def wait_for(self, replica: Any) -> None:
-        """Return once a replica has all that was written."""
+        """Wait until a replica has all writes."""
 
     def equal(self, replica: Any) -> bool:
-        """Whether it holds the same."""
+        """Return whether a replica holds the same data as the primary."""
 
     def close(self) -> None: ...
 
 
-class Driven(Protocol):
-    """Comes with a load generator of its own, which is faster than clients in Python."""
+class SelfDrivenSystem(Protocol):
+    """A system with its own load generator, which is faster than Python clients."""
 
     def drive(self, clients: int, batch: int, seconds: float) -> tuple[int, float]:
-        """(writes, s) of so many clients that each have a batch of acknowledged writes on the way."""
+        """Run `clients` clients, each with `batch` acknowledged writes in flight. Return (writes, seconds)."""
 
     def committed(self) -> int:
-        """How many writes it holds."""
+        """Return the number of writes stored."""
 
     def close(self) -> None: ...
 
 
-class Committing(Protocol):
-    """Acknowledges writes when the disk has them."""
+class SyncedWriteSystem(Protocol):
+    """A system that acknowledges writes once they are on disk."""
 
     def committer(self, thread: int) -> Callable[[int], None]:
-        """For one thread: a call that makes so many writes, and returns when the disk has them."""
+        """Return a function for one thread that makes a given number of writes and waits until they are synced."""
 
     def committed(self) -> int:
-        """How many writes it holds."""
+        """Return the number of writes stored."""
 
     def close(self) -> None: ...

@@ -15,11 +15,11 @@ class EmbeddedCounters(Embedded):
     title = "crdtsync, embedded, counters"
 
     def counters(self, keys: Sequence[str]) -> list[Any]:
-        """A handle for each key."""
+        """Return a handle for each key."""
         return [self.node.pncounter(key) for key in keys]
 
     def end_round(self) -> None:
-        """Nothing is left to do: each increment was committed by itself."""
+        """Do nothing: each increment has already been committed."""
 
 
 class LoroCounters(Loro):
@@ -28,7 +28,7 @@ class LoroCounters(Loro):
     title = "Loro, a commit per round"
 
     def counters(self, keys: Sequence[str]) -> list[Any]:
-        """A handle for each key."""
+        """Return a handle for each key."""
         return [self.document.get_counter(key) for key in keys]
 
     def end_round(self) -> None:

@@ -9,14 +9,14 @@ from typing import Any
 
 from crdtsync.devtools.bench.adapters.base import Adapter
 
-BATCH = 1000  # steps between two looks at the clock
+BATCH = 1000  # increments between two reads of the clock
 
 
 class Crdts(Adapter):
     """A PNCounter and an LWWMap."""
 
     title = "crdts"
-    semantics = "CRDT objects in memory; the program moves updates"
+    semantics = "CRDT objects in memory; the application exchanges updates"
     durability = "none: in memory"
     package = "crdts"
 
@@ -26,28 +26,28 @@ class Crdts(Adapter):
         self.counter: Any = crdts.PNCounter()
         self.map: Any = crdts.LWWMap()
 
-    def count_up(self, rounds: int) -> int:
-        """Increments of one counter."""
+    def run_increments(self, rounds: int) -> int:
+        """Increment one counter."""
         step = self.counter.increase
         for _ in range(rounds * BATCH):
             step(1)
         return rounds * BATCH
 
     def total(self) -> int:
-        """The counter."""
+        """Return the counter's value."""
         return int(self.counter.read())
 
     def put_all(self, keys: Sequence[str], value: str) -> None:
-        """Entries of the map."""
+        """Set entries of the map."""
         put = self.map.set
         for key in keys:
             put(key, value, b"writer")
 
     def make_durable(self) -> bool:
-        """There is no disk."""
+        """Return False: nothing is stored on disk."""
         return False
 
     def holds(self, keys: Sequence[str]) -> dict[str, object]:
-        """The entries."""
+        """Return the map's entries."""
         found = self.map.read()
         return {key: found.get(key) for key in keys}

@@ -24,7 +24,7 @@ from crdtsync.errors import EnvironmentFault
 PYTHON = "DEBEZIUM_PYTHON"
 VERSION = "from importlib.metadata import version; print(version('pydbzengine'))"
 
-# For each batch it prints the number of events so far, and the last one.  The others stay in the JVM.
+# For each batch it prints the number of events so far, and the last one. The others stay in the JVM.
 READER = """
 import json, os, sys
 from pydbzengine import BasePythonChangeHandler, DebeziumJsonEngine
@@ -66,7 +66,7 @@ def _python() -> str:
 
 
 class Debezium(Adapter):
-    """Has the methods of `PostgresToRedis`."""
+    """Debezium reading PostgreSQL changes, with the same methods as `PostgresToRedis`."""
 
     title = "Debezium engine (pydbzengine)"
     semantics = "decoded to JSON and counted; nothing is stored or delivered"
@@ -92,7 +92,7 @@ class Debezium(Adapter):
             return ""
 
     def start(self) -> None:
-        """Returns once the engine follows the changes."""
+        """Start the engine and wait until it streams changes."""
         properties = json.dumps({**PROPERTIES, "database.port": self.source.port})
         command = [os.path.abspath(_python()), "-c", READER, properties]
         engine = subprocess.Popen(command, cwd=self.directory, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)

@@ -1,4 +1,4 @@
-"""The store of a replica by itself: what a node does with a part that it has received, without a network."""
+"""A replica's store on its own: the work of applying a received delta, without the network."""
 
 from __future__ import annotations
 
@@ -13,38 +13,38 @@ from crdtsync.storage.store import Store
 
 CLUSTER = 7
 NO_BOUND = 1 << 60
-BATCH = 1000  # registers of a batch
+BATCH = 1000  # registers per batch
 BUCKET = "default"
 
 
-class StoreParts(Adapter):
-    """Registers are written through a node; then the store is opened alone, to give parts or to take them."""
+class StoreDeltas(Adapter):
+    """A store that is filled through a node, then opened directly to produce or apply a delta."""
 
     title = "crdtsync, the store alone"
-    semantics = "replicated CRDT: rows and claim joined at once, checked byte by byte"
-    durability = "survives kill -9 when the merge returns; durable_rate: the disk has it"
+    semantics = "replicated CRDT: rows and version vector joined atomically, every byte validated"
+    durability = "survives kill -9 when the merge returns; durable_rate includes the sync"
     keeps = "process"
     package = "crdtsync"
 
     def __init__(self, directory: Path) -> None:
         super().__init__(directory)
-        self.opened: Store | None = None
+        self._store: Store | None = None
 
     @classmethod
     def version(cls) -> str:
-        """Of the code that runs."""
+        """Return the version of the imported crdtsync."""
         return crdtsync.__version__
 
     @property
     def store(self) -> Store:
-        """The store, opened when it is first needed, in a cluster that both sides belong to."""
-        if self.opened is None:
-            self.opened = Store.open(self.directory / "node", Config())
-            self.opened.publish(CLUSTER)
-        return self.opened
+        """The store, opened on first use with the cluster id that both sides share."""
+        if self._store is None:
+            self._store = Store.open(self.directory / "node", Config())
+            self._store.publish(CLUSTER)
+        return self._store
 
     def put_all(self, keys: Sequence[str], value: str) -> None:
-        """Set registers, through a node that is closed then."""
+        """Set registers through a node, then close the node."""
         with crdtsync.open(self.directory / "node") as node:
             for first in range(0, len(keys), BATCH):
                 with node.batch():
@@ -52,26 +52,26 @@ class StoreParts(Adapter):
                         node.lwwregister(key).set(value)
 
     def update(self) -> Answer:
-        """All rows as parts, with their claim."""
+        """Return a delta of all rows, with its version vector."""
         answer = self.store.answer(BUCKET, {}, self.store.config.part_bytes, NO_BOUND)
         assert answer is not None
         return answer
 
     def merge(self, update: Answer) -> None:
-        """Take parts in: decode and check, join, journal."""
+        """Apply a delta: decode and validate its chunks, join the rows, and write the WAL."""
         staged = [self.store.stage(BUCKET, part) for part in update.parts]
         self.store.apply(BUCKET, staged, update.target, update.floor, update.stamp_floor)
 
     def make_durable(self) -> bool:
-        """Wait for the disk."""
+        """Sync the WAL."""
         self.store.flush()
         return True
 
     def fingerprint(self) -> object:
-        """The digest: equal for equal replicas."""
+        """Return the digest, which is equal for equal replicas."""
         return self.store.digest()
 
     def close(self) -> None:
         """Close the store."""
-        if self.opened is not None:
-            self.opened.close()
+        if self._store is not None:
+            self._store.close()

@@ -12,35 +12,35 @@ import crdtsync
 from crdtsync.devtools.bench.adapters.base import Adapter, Elements
 from crdtsync.errors import Overloaded
 
-HOT = 16  # counters that are hot at the same time
-BATCH = 1000  # operations of a batch, for those who batch
-COLUMN = 50_000  # keys of a column, for those who write columns
-LOOK = 0.01  # s between looks at whether a checkpoint is done
-SHARDS = 64  # counters that commits are counted in
+HOT = 16  # number of hot counters
+BATCH = 1000  # operations per batch
+COLUMN = 50_000  # keys per columnar call
+POLL_SECONDS = 0.01  # seconds between polls for a finished checkpoint
+SHARDS = 64  # counters that committed writes are spread over
 
 
 def put(node: Any, keys: Sequence[str], values: Sequence[str | bytes]) -> None:
-    """Set registers in one call; while the disk is behind, again.  The sample's timeout bounds it."""
+    """Set registers in one call, retrying under backpressure. Only the sample's timeout limits the retries."""
     while True:
         try:
             node.set_many(keys, values)
             return
-        except Overloaded:  # after a wait, and nothing was changed
+        except Overloaded:  # the call has already waited, and changed nothing
             continue
 
 
 def settle(node: Any) -> None:
-    """Wait until checkpoints have brought everything to the row table.  The sample's timeout bounds it."""
+    """Wait until checkpoints have moved all writes to the row table. Only the sample's timeout limits the wait."""
     while node.status()["storage"]["dirty_bytes"]:
-        time.sleep(LOOK)
+        time.sleep(POLL_SECONDS)
 
 
 class Embedded(Adapter):
-    """A node on a directory, through the public handles, one call an operation."""
+    """An embedded node, used through the public handles with one call per operation."""
 
     title = "crdtsync, embedded"
     semantics = "replicated CRDT, no coordination"
-    durability = "survives kill -9 when a call returns; the disk has it within milliseconds (group)"
+    durability = "survives kill -9 when a call returns; synced within milliseconds (group)"
     survives_kill = True
     keeps = "process"
     package = "crdtsync"
@@ -52,18 +52,18 @@ class Embedded(Adapter):
 
     @classmethod
     def version(cls) -> str:
-        """Of the code that runs, wherever it was imported from."""
+        """Return the version of the imported crdtsync."""
         return crdtsync.__version__
 
-    def count_up(self, rounds: int) -> int:
-        """Increments of one hot counter, as the peers count."""
+    def run_increments(self, rounds: int) -> int:
+        """Increment one hot counter, as the peers do."""
         step = self.node.pncounter("hot:0").increment
         for _ in range(rounds * HOT):
             step()
         return rounds * HOT
 
     def total(self) -> int:
-        """The sum of the hot counters."""
+        """Return the sum of the hot counters."""
         return sum(self.node.pncounter(f"hot:{at}").value for at in range(HOT))
 
     def put_all(self, keys: Sequence[str], value: str) -> None:
@@ -77,19 +77,19 @@ class Embedded(Adapter):
         self.node.lwwregister(key).set(value)
 
     def get_record(self, key: str) -> object:
-        """A register's value."""
+        """Return a register's value."""
         return self.node.lwwregister(key).value
 
     def scan_records(self, key: str, count: int) -> int:
-        """So many objects of the key's prefix; how many there were."""
+        """Read up to `count` objects with the prefix `key`, and return how many there were."""
         return sum(1 for _ in islice(self.node.items(key), count))
 
     def set_of(self, key: str) -> Elements:
-        """An observed-remove set."""
+        """Return an observed-remove set."""
         return self.node.orset(key)
 
     def make_durable(self) -> bool:
-        """Wait for the journal's fdatasync."""
+        """Wait for the WAL's fdatasync."""
         self.node.sync()
         return True
 
@@ -102,17 +102,17 @@ class Embedded(Adapter):
         self.node.close()
         self.node = crdtsync.open(self.directory / "node", **self.settings)
 
-    def meanwhile(self) -> dict[str, int]:
-        """What the node has written to its disk besides."""
-        told = self.node.status()["storage"]
-        return {"checkpoints": told["checkpoints"], "journal_bytes": told["journal_written"]}
+    def background_work(self) -> dict[str, int]:
+        """Return the number of checkpoints and the WAL bytes written so far."""
+        storage = self.node.status()["storage"]
+        return {"checkpoints": storage["checkpoints"], "journal_bytes": storage["journal_written"]}
 
     def holds(self, keys: Sequence[str]) -> dict[str, object]:
-        """The registers' values."""
+        """Return the registers' values."""
         return {key: self.node.lwwregister(key).value for key in keys}
 
     def committer(self, thread: int) -> Callable[[int], None]:
-        """Batches that wait for the disk."""
+        """Return a function that writes one synced batch."""
         node, counter = self.node, self.node.gcounter(f"committed:{thread % SHARDS}")
         step = counter.increment
 
@@ -124,7 +124,7 @@ class Embedded(Adapter):
         return commit
 
     def committed(self) -> int:
-        """The sum of what was committed."""
+        """Return the number of committed increments."""
         return sum(self.node.gcounter(f"committed:{at}").value for at in range(SHARDS))
 
     def close(self) -> None:
@@ -133,17 +133,17 @@ class Embedded(Adapter):
 
 
 class EmbeddedEach(Embedded):
-    """A node whose every write waits for the disk by itself."""
+    """An embedded node that syncs every write."""
 
     title = "crdtsync, embedded, durability each"
-    durability = "the disk has it when a call returns (each)"
+    durability = "synced before a call returns (each)"
     keeps = "disk"
 
     def __init__(self, directory: Path) -> None:
         super().__init__(directory, durability="each")
 
     def committer(self, thread: int) -> Callable[[int], None]:
-        """A write, or a batch of several."""
+        """Return a function that makes a single write or one batch."""
         node, step = self.node, self.node.gcounter(f"committed:{thread % SHARDS}").increment
 
         def commit(writes: int) -> None:
@@ -158,7 +158,7 @@ class EmbeddedEach(Embedded):
 
 
 class EmbeddedBatches(Embedded):
-    """The same, a thousand operations a batch."""
+    """An embedded node with 1,000 operations per batch."""
 
     title = "crdtsync, embedded, batches of 1,000"
 
@@ -171,11 +171,11 @@ class EmbeddedBatches(Embedded):
                     register(key).set(value)
 
     def column(self, keys: list[str]) -> Any:
-        """Keys of one call, made beforehand."""
+        """Return the keys unchanged."""
         return keys
 
-    def count_column(self, column: Any) -> None:
-        """A step of each counter, a thousand in a batch."""
+    def increment_column(self, column: Any) -> None:
+        """Increment each counter, 1,000 per batch."""
         counter = self.node.pncounter
         for first in range(0, len(column), BATCH):
             with self.node.batch():
@@ -183,16 +183,16 @@ class EmbeddedBatches(Embedded):
                     counter(key).increment()
 
     def sum_column(self, column: Any) -> int:
-        """The sum of the counters' values, each read by its handle."""
+        """Return the sum of the counters, each read through its handle."""
         return sum(self.node.pncounter(key).value for key in column)
 
     def sum_scanned(self) -> int:
-        """The sum of all counters."""
+        """Return the sum of all counters."""
         return sum(item.value for item in self.node.items())
 
 
 class EmbeddedElements(Embedded):
-    """A set under each key."""
+    """An embedded node with a set under each key."""
 
     title = "crdtsync, embedded, sets"
 
@@ -203,47 +203,47 @@ class EmbeddedElements(Embedded):
             elements(key).add(value)
 
     def holds(self, keys: Sequence[str]) -> dict[str, object]:
-        """The element that came last by its name."""
+        """Return the greatest element of each set."""
         return {key: max(self.node.orset(key), default=None) for key in keys}
 
 
 class EmbeddedColumns(Embedded):
-    """The same, a call for each column of keys."""
+    """An embedded node with one call per column of keys."""
 
     title = "crdtsync, embedded, columns"
 
     def column(self, keys: list[str]) -> Any:
-        """Keys of one call, as offsets and bytes."""
-        from crdtsync.rows.columns import keys_of  # loads numpy, which is not in the footprint of the others
+        """Pack the keys of one call as offsets and bytes."""
+        from crdtsync.rows.columns import keys_of  # imports numpy, which must not count in other systems' memory
 
         return keys_of(keys)
 
     def put_all(self, keys: Sequence[str], value: str) -> None:
-        """Set a register under each key, so many in a call."""
+        """Set a register under each key, COLUMN per call."""
         for first in range(0, len(keys), COLUMN):
             column = keys[first : first + COLUMN]
             put(self.node, column, [value] * len(column))
 
-    def count_column(self, column: Any) -> None:
-        """A step of each counter, in one call."""
+    def increment_column(self, column: Any) -> None:
+        """Increment each counter, in one call."""
         self.node.increment_many(column)
 
     def sum_column(self, column: Any) -> int:
-        """The sum of the counters' values, read in one call."""
+        """Return the sum of the counters, read in one call."""
         return int(self.node.read_many(column).sum())
 
     def sum_scanned(self) -> int:
-        """The sum of all counters."""
+        """Return the sum of all counters."""
         return sum(int(page.values.sum()) for page in self.node.columns())
 
 
-class EmbeddedTurns(Embedded):
-    """The same, but no two steps in a row are of one counter."""
+class EmbeddedRoundRobin(Embedded):
+    """An embedded node in which consecutive increments go to different counters."""
 
     title = f"crdtsync, embedded, {HOT} counters in turn"
 
-    def count_up(self, rounds: int) -> int:
-        """Increments of all of them, one after the other."""
+    def run_increments(self, rounds: int) -> int:
+        """Increment the hot counters round-robin."""
         steps = [self.node.pncounter(f"hot:{at}").increment for at in range(HOT)]
         for _ in range(rounds):
             for step in steps:
@@ -252,7 +252,7 @@ class EmbeddedTurns(Embedded):
 
 
 class EmbeddedCold(Embedded):
-    """The same on so many counters that a step seldom meets one that was stepped lately."""
+    """An embedded node with so many counters that an increment rarely hits a recently used one."""
 
     title = "crdtsync, embedded, 1,000,000 counters"
     cold = 1_000_000
@@ -261,8 +261,8 @@ class EmbeddedCold(Embedded):
         super().__init__(directory)
         self.at = 0
 
-    def count_up(self, rounds: int) -> int:
-        """A step of each of so many counters, in an order that jumps about; the handle is made for each."""
+    def run_increments(self, rounds: int) -> int:
+        """Increment `rounds` counters in a scattered order, creating a handle for each."""
         counter = self.node.pncounter
         for number in range(self.at, self.at + rounds):
             counter(f"cold:{number * 618_033 % self.cold:06}").increment()
@@ -270,5 +270,5 @@ class EmbeddedCold(Embedded):
         return rounds
 
     def total(self) -> int:
-        """The sum of all of them."""
+        """Return the sum of all counters."""
         return sum(item.value for item in self.node.items("cold:"))

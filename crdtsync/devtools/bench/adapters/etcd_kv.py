@@ -1,4 +1,4 @@
-"""etcd: one member of its own on loopback, and its gRPC interface (put and range) without a client library."""
+"""etcd: a single member on loopback, used through its gRPC API (put and range) without a client library."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from pathlib import Path
 from typing import Any
 
 from crdtsync.devtools.bench.adapters.base import Adapter
-from crdtsync.devtools.bench.adapters.servers import LOOPBACK, Running, free_port, program, version_of
+from crdtsync.devtools.bench.adapters.servers import LOOPBACK, ServerProcess, free_port, program, version_of
 
-IN_FLIGHT = 64  # puts on their way when many are made
+IN_FLIGHT = 64  # concurrent puts in bulk writes
 TIMEOUT = 60.0  # s for one request
-# Fields that are used, as etcd's rpc.proto and kv.proto number them: (name, number, kind).
+# The fields used here, as numbered in etcd's rpc.proto and kv.proto: (name, number, type).
 BYTES, INT64 = 12, 3
 MESSAGES = {
     "PutRequest": (("key", 1, BYTES), ("value", 2, BYTES)),
@@ -22,7 +22,7 @@ MESSAGES = {
 
 
 def message_types() -> dict[str, Any]:
-    """Classes of the messages."""
+    """Build the protobuf message classes."""
     from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
     file = descriptor_pb2.FileDescriptorProto(name="crdtsync_bench_etcd.proto", package="bench_etcd", syntax="proto3")
@@ -42,11 +42,11 @@ def message_types() -> dict[str, Any]:
 
 
 class Etcd(Adapter):
-    """One member."""
+    """An etcd cluster of one member."""
 
     title = "etcd, one member"
-    semantics = "consensus: linearizable; one member here, so no trip to another"
-    durability = "synced before an answer leaves"
+    semantics = "consensus: linearizable; one member here, so no replication round trip"
+    durability = "synced before the response"
     keeps = "disk"
     package = "grpc"
 
@@ -69,20 +69,20 @@ class Etcd(Adapter):
             )
             for name in ("Put", "Range")
         )  # fmt: skip
-        self.server = Running("etcd", arguments, self.answers)
+        self.server = ServerProcess("etcd", arguments, self.answers)
 
     @classmethod
     def missing(cls) -> str:
-        """The server is needed."""
+        """Also require the etcd server."""
         return super().missing() or ("" if program("etcd") else "etcd is not installed (apt: etcd-server)")
 
     @classmethod
     def version(cls) -> str:
-        """The server's."""
+        """Return the server's version."""
         return version_of("etcd", "etcd Version: ", "--version")
 
     def answers(self) -> bool:
-        """Whether it has a leader and takes requests."""
+        """Return whether the server has a leader and accepts requests."""
         import grpc
 
         try:
@@ -92,24 +92,24 @@ class Etcd(Adapter):
         return True
 
     def put_record(self, key: str, value: str) -> None:
-        """One put, waiting for its answer."""
+        """Put one key and wait for the response."""
         self.put(self.types["PutRequest"](key=key.encode(), value=value.encode()), timeout=TIMEOUT)
 
     def get_record(self, key: str) -> object:
-        """One value."""
-        return self.found(key.encode(), b"", 1).get(key)
+        """Get one value."""
+        return self.read_range(key.encode(), b"", 1).get(key)
 
     def scan_records(self, key: str, count: int) -> int:
-        """So many values from a key on; how many there were."""
-        return len(self.found(key.encode(), b"\0", count))
+        """Read up to `count` values starting at `key`, and return how many there were."""
+        return len(self.read_range(key.encode(), b"\0", count))
 
-    def found(self, first: bytes, end: bytes, limit: int) -> dict[str, str]:
-        """{key: value} of a range."""
+    def read_range(self, first: bytes, end: bytes, limit: int) -> dict[str, str]:
+        """Return {key: value} for a range."""
         request = self.types["RangeRequest"](key=first, range_end=end, limit=limit)
         return {row.key.decode(): row.value.decode() for row in self.range(request, timeout=TIMEOUT).kvs}
 
     def put_all(self, keys: Sequence[str], value: str) -> None:
-        """Puts, many on their way."""
+        """Put all keys, IN_FLIGHT at a time."""
         kind, image = self.types["PutRequest"], value.encode()
         for first in range(0, len(keys), IN_FLIGHT):
             calls = [
@@ -120,14 +120,14 @@ class Etcd(Adapter):
                 call.result()
 
     def make_durable(self) -> bool:
-        """Every answer says so."""
+        """Return True: every put is synced before its response."""
         return True
 
     def holds(self, keys: Sequence[str]) -> dict[str, object]:
-        """The values."""
+        """Return the values."""
         return {key: self.get_record(key) for key in keys}
 
     def close(self) -> None:
-        """End the channel and the server."""
+        """Close the channel and stop the server."""
         self.channel.close()
         self.server.stop()

@@ -27,13 +27,13 @@ CHECKED_IN_STORE = 1000  # records, spread evenly: each one takes a round trip
 
 
 def hub_missing() -> str:
-    """Why the hub cannot run here; "" when it can."""
+    """Return why the hub cannot run here, or "" if it can."""
     absent = [name for name in ("jmespath", "msgpack", "uvicorn") if importlib.util.find_spec(name) is None]
     return f"the package {absent[0]} is not installed (pip install 'crdtsync[hub]')" if absent else ""
 
 
 class HubProcess:
-    """A node with a hub.  `client` is connected to it."""
+    """A node with a hub. `client` is connected to it."""
 
     def __init__(self, directory: Path, hub_file: str) -> None:
         (directory / "hub.toml").write_text(hub_file)
@@ -58,7 +58,7 @@ class HubProcess:
         return True
 
     def wait_for(self, done: Callable[[], object], seconds: float = WAIT_SECONDS) -> None:
-        """Raises EnvironmentFault."""
+        """Wait until `done` is true. Raises EnvironmentFault if the hub exits or the wait times out."""
         wait_until(done, "The hub has ended, or makes no progress.", self.process, seconds)
 
     def check_store(self, ids: Sequence[int], expected: Callable[[int], Record]) -> Check:
@@ -68,18 +68,18 @@ class HubProcess:
         return same("the store has the records", found, list(map(expected, some)))
 
     def count(self) -> int:
-        """Of the records in the store."""
+        """Return the number of records in the store."""
         return sum(1 for _ in self.client.keys(f"{ENTITY}:"))
 
     def close(self) -> None:
-        """With SIGKILL."""
+        """Kill the process with SIGKILL."""
         self.process.kill()
         self.process.wait()
         self.client.close()
 
 
 class PostgresToStore(Adapter):
-    """Fill `source`, then call `start`."""
+    """A hub that reads PostgreSQL into its store. Fill `source`, then call `start`."""
 
     title = "crdtsync hub, PostgreSQL to the store"
     semantics = "mapped, merged per field and stored with its sync state"
@@ -116,7 +116,7 @@ class PostgresToStore(Adapter):
         self.process = self.hub.process
 
     def backfill(self) -> dict[str, Any]:
-        """The hub's record of its backfill; empty before that begins."""
+        """Return the hub's record of its backfill, which is empty before the backfill begins."""
         from crdtsync.hub import state
 
         return dict(state.State(self.hub.client).rows.get(state.BACKFILLS + "source", {}))
@@ -150,7 +150,7 @@ class PostgresToRedis(PostgresToStore):
         return super().hub_file() + target
 
     def start(self) -> None:
-        """Returns once the hub follows the changes, and has finished its backfill."""
+        """Start Redis and the hub, and wait until the hub has finished its backfill and streams changes."""
         self._redis = redis_server.Server(self.directory / "redis")
         self._resources.callback(self._redis.stop)
         self.cache = self._resources.enter_context(closing(self._redis.client()))

@@ -1,4 +1,4 @@
-"""LMDB without anything above it: what the row table would cost alone."""
+"""Raw LMDB: a baseline for the cost of the row table alone."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ import lmdb
 
 from crdtsync.devtools.bench.adapters.base import Adapter
 
-BATCH = 50_000  # rows of a transaction
+BATCH = 50_000  # rows per transaction
 MAP_BYTES = 64 << 30
 
 
 class Lmdb(Adapter):
-    """py-lmdb, `putmulti` of sorted batches, each transaction synced.
+    """py-lmdb with `putmulti` of sorted batches and a sync per transaction.
 
-    Every row has one entry in a log, under the number of its last write, as ours have: writing over it moves the entry.
+    As in crdtsync, each row has one log entry keyed by the number of its last write, and an overwrite moves the entry.
     """
 
     title = "py-lmdb"
@@ -28,7 +28,7 @@ class Lmdb(Adapter):
     keeps = "disk"
     package = "lmdb"
     at_once = BATCH
-    context = bytes(12)  # in every row, as ours have one
+    context = bytes(12)  # stands in for the causal context in each crdtsync row
     logs = True
 
     def __init__(self, directory: Path) -> None:
@@ -37,10 +37,10 @@ class Lmdb(Adapter):
         self.rows = self.environment.open_db(b"rows")
         self.log = self.environment.open_db(b"log")
         self.numbers = count(1)
-        self.logged: dict[bytes, bytes] = {}  # row -> where its log entry is
+        self.logged: dict[bytes, bytes] = {}  # row key -> key of its log entry
 
     def put_all(self, keys: Sequence[str], value: str) -> None:
-        """Rows of the same content as ours, and the same log."""
+        """Write rows and log entries equivalent to crdtsync's."""
         image = self.context + value.encode()
         for first in range(0, len(keys), BATCH):
             begin = time.perf_counter()
@@ -49,7 +49,7 @@ class Lmdb(Adapter):
             outdated = sorted(self.logged[row] for row in rows if row in self.logged) if self.logs else []
             entries = [(struct.pack(">IQ", 0, next(self.numbers)), row) for row in rows] if self.logs else []
             self.logged.update((row, entry) for entry, row in entries)
-            self.aside += time.perf_counter() - begin
+            self.preparation_seconds += time.perf_counter() - begin
             with self.environment.begin(write=True) as txn:
                 txn.cursor(self.rows).putmulti(pairs)
                 for entry in outdated:
@@ -57,17 +57,17 @@ class Lmdb(Adapter):
                 txn.cursor(self.log).putmulti(entries, append=True)
 
     def make_durable(self) -> bool:
-        """Every transaction has done it."""
+        """Return True: every transaction is synced."""
         return True
 
     def holds(self, keys: Sequence[str]) -> dict[str, object]:
-        """The values, without what stands for our contexts."""
+        """Return the values without the stand-in context."""
         with self.environment.begin(db=self.rows) as txn:
             found = {key: txn.get(key.encode()) for key in keys}
         return {key: image[len(self.context) :].decode() if image is not None else None for key, image in found.items()}
 
     def committer(self, thread: int) -> Callable[[int], None]:
-        """A transaction, under LMDB's one lock for writers."""
+        """Return a function that commits one transaction, under LMDB's single writer lock."""
         numbers = count()
 
         def commit(writes: int) -> None:
@@ -78,7 +78,7 @@ class Lmdb(Adapter):
         return commit
 
     def committed(self) -> int:
-        """Rows."""
+        """Return the number of rows."""
         with self.environment.begin(db=self.rows) as txn:
             return int(txn.stat(self.rows)["entries"])
 
@@ -88,7 +88,7 @@ class Lmdb(Adapter):
 
 
 class LmdbRows(Lmdb):
-    """The keys and values alone: what they take in a file of LMDB."""
+    """LMDB with only the keys and values, as a baseline for file size."""
 
     title = "py-lmdb, rows alone"
     context = b""

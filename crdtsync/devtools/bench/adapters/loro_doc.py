@@ -9,14 +9,14 @@ from typing import Any
 
 from crdtsync.devtools.bench.adapters.base import Adapter
 
-BATCH = 1000  # operations of a commit
+BATCH = 1000  # operations per commit
 
 
 class Loro(Adapter):
-    """A map and a counter in one document, a thousand operations a commit."""
+    """A map and a counter in one document, with 1,000 operations per commit."""
 
     title = "Loro, commits of 1,000"
-    semantics = "CRDT document in memory; the program moves updates"
+    semantics = "CRDT document in memory; the application exchanges updates"
     durability = "none: in memory"
     package = "loro"
 
@@ -27,8 +27,8 @@ class Loro(Adapter):
         self.map: Any = self.document.get_map("rows")
         self.counter: Any = self.document.get_counter("hot")
 
-    def count_up(self, rounds: int) -> int:
-        """Increments of one counter."""
+    def run_increments(self, rounds: int) -> int:
+        """Increment one counter."""
         step = self.counter.increment
         for _ in range(rounds):
             for _ in range(BATCH):
@@ -37,11 +37,11 @@ class Loro(Adapter):
         return rounds * BATCH
 
     def total(self) -> int:
-        """The counter."""
+        """Return the counter's value."""
         return int(self.counter.value)
 
     def put_all(self, keys: Sequence[str], value: str) -> None:
-        """Entries of the map."""
+        """Set entries of the map."""
         put = self.map.insert
         for first in range(0, len(keys), BATCH):
             for key in keys[first : first + BATCH]:
@@ -49,23 +49,23 @@ class Loro(Adapter):
             self.document.commit()
 
     def make_durable(self) -> bool:
-        """There is no disk."""
+        """Return False: nothing is stored on disk."""
         return False
 
     def holds(self, keys: Sequence[str]) -> dict[str, object]:
-        """The entries."""
+        """Return the map's entries."""
         found = self.map.get_value()
         return {key: found.get(key) for key in keys}
 
     def update(self) -> bytes:
-        """Everything as one update, with its history, as replicas exchange it."""
+        """Export the document and its history as one update, as replicas exchange it."""
         mode = self.loro.ExportMode.Updates(self.loro.VersionVector())
         return bytes(self.document.export(mode))
 
     def merge(self, update: bytes) -> None:
-        """Take an update in."""
+        """Import an update."""
         self.document.import_(update)
 
     def fingerprint(self) -> object:
-        """All entries."""
+        """Return all entries."""
         return dict(self.map.get_value())

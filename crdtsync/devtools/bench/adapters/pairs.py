@@ -1,7 +1,7 @@
-"""Two places that hold the same: one writes in a process of its own, what it wrote becomes visible at the other.
+"""Pairs of replicas for measuring visibility: a child process writes to one, and this process observes the other.
 
-A **load** is made of ticks: every millisecond so many counter steps, and now and then a **probe**, a key that nobody
-had, whose way is timed.  Both processes read the same monotonic clock.
+A *load* consists of ticks, one per millisecond. Each tick increments some counters, and some ticks also write a
+*probe*: a new key whose propagation is timed. Both processes read the same monotonic clock.
 """
 
 from __future__ import annotations
@@ -17,18 +17,18 @@ import crdtsync
 from crdtsync.devtools.bench.adapters.base import Adapter
 from crdtsync.devtools.bench.adapters.redis_server import Redis, Server
 from crdtsync.devtools.bench.peer_process import fill, hosted
-from crdtsync.devtools.bench.processes import Other, answer_all
+from crdtsync.devtools.bench.processes import ChildProcess, serve_requests
 
 TICK = 0.001  # s
-COUNTERS = 1000  # that the steps of a load go to, in turn
+COUNTERS = 1000  # a load increments these round-robin
 LISTEN = "127.0.0.1:0"
 PROBE = "probe:"
-VALUE = "a value of twenty ch."  # of a bulk transfer's rows
-READY_TIMEOUT = 60.0  # s until both places are one
+VALUE = "a value of twenty ch."  # value of the rows in a bulk transfer
+READY_TIMEOUT = 60.0  # seconds for the replicas to converge
 
 
 class Load(NamedTuple):
-    """`rate` steps a second for `seconds`, and a probe every `probe_every` ticks, from number `first` on."""
+    """`rate` increments per second for `seconds`, with a probe every `probe_every` ticks, numbered from `first`."""
 
     rate: float
     seconds: float
@@ -37,23 +37,23 @@ class Load(NamedTuple):
 
 
 class Written(NamedTuple):
-    """What the writer tells afterwards; times in ns of the monotonic clock."""
+    """The writer's report of a load. Probe times are in ns of the monotonic clock."""
 
-    probes: dict[str, tuple[int, int]]  # key -> (when it was due, when its write began)
+    probes: dict[str, tuple[int, int]]  # key -> (scheduled start, actual start) of its write
     steps: int
-    behind: float  # s: how late the last tick began
+    behind: float  # seconds by which the last tick started late
     cpu_seconds: float
 
 
 class Writes(Protocol):
-    """How a place is written to."""
+    """The writing side of a pair."""
 
     def tick(self, steps: int, probe: str) -> None:
-        """Step counters, and write the probe when there is one."""
+        """Make `steps` increments, and write the probe unless it is empty."""
 
 
 def run_load(writes: Writes, load: Load) -> Written:
-    """Make a load, open loop."""
+    """Generate a load in an open loop."""
     probes: dict[str, tuple[int, int]] = {}
     ticks, made = round(load.seconds / TICK), 0
     begin, used = time.monotonic_ns(), time.process_time()
@@ -75,7 +75,7 @@ def run_load(writes: Writes, load: Load) -> Written:
 
 
 class NodeWrites:
-    """A node that is written to through its handles."""
+    """Writes to a node through its handles."""
 
     def __init__(self, node: Any) -> None:
         self.node = node
@@ -83,7 +83,7 @@ class NodeWrites:
         self.at = 0
 
     def tick(self, steps: int, probe: str) -> None:
-        """Each step a write of its own."""
+        """Make each increment as a separate write."""
         counters, at = self.counters, self.at
         for number in range(at, at + steps):
             counters[number % COUNTERS]()
@@ -93,10 +93,10 @@ class NodeWrites:
 
 
 def write_node(pipe: Connection, directory: str) -> None:
-    """The writer's process."""
+    """Open the writing node and serve requests. This runs in the child process."""
     with crdtsync.open(directory, listen=LISTEN) as node:
         writes = NodeWrites(node)
-        answer_all(
+        serve_requests(
             pipe,
             {
                 "address": lambda: node.address, "digest": node.digest, "token": node.token,
@@ -106,73 +106,73 @@ def write_node(pipe: Connection, directory: str) -> None:
 
 
 class NodePair(Adapter):
-    """The reader's node is in this process, and watched."""
+    """Two crdtsync nodes. The reading node is in this process and has a watcher."""
 
     title = "crdtsync, two nodes"
     semantics = "asynchronous, every node takes writes; seen by watch() on the other node"
-    durability = "survives kill -9 when a call returns; the disk has it within milliseconds (group)"
+    durability = "survives kill -9 when a call returns; synced within milliseconds (group)"
     keeps = "process"
     package = "crdtsync"
 
     def __init__(self, directory: Path) -> None:
         super().__init__(directory)
-        self.writer = Other(write_node, str(directory / "writer"))
-        self.node = crdtsync.open(directory / "reader", listen=LISTEN, join=[self.writer.ask("address")])
+        self.writer = ChildProcess(write_node, str(directory / "writer"))
+        self.node = crdtsync.open(directory / "reader", listen=LISTEN, join=[self.writer.call("address")])
         self.watcher = self.node.watch(PROBE)
-        self.node.wait_for(self.writer.ask("token"), READY_TIMEOUT)
+        self.node.wait_for(self.writer.call("token"), READY_TIMEOUT)
 
     @classmethod
     def version(cls) -> str:
-        """Of the code that runs."""
+        """Return the version of the imported crdtsync."""
         return crdtsync.__version__
 
-    def begin_bulk(self, directory: Path, rows: int) -> Other:
-        """Give both so many rows; then a third node, new, that is sent them from now on, and answers when it has."""
-        self.writer.ask("fill", rows)
-        token = self.writer.ask("token")
+    def begin_bulk(self, directory: Path, rows: int) -> ChildProcess:
+        """Give both nodes `rows` rows, then start a third node that responds once it has received them."""
+        self.writer.call("fill", rows)
+        token = self.writer.call("token")
         self.node.wait_for(token, READY_TIMEOUT)
-        third = hosted(directory, join=[self.writer.ask("address")])
-        third.tell("wait_for", token, READY_TIMEOUT)
+        third = hosted(directory, join=[self.writer.call("address")])
+        third.send("wait_for", token, READY_TIMEOUT)
         return third
 
-    def bulk_arrived(self, third: Other) -> bool:
-        """Whether the third node has come to hold the same."""
-        third.answer()
-        third.ask("wait_for", self.writer.ask("token"), READY_TIMEOUT)
-        same = third.ask("digest") == self.writer.ask("digest")
+    def bulk_arrived(self, third: ChildProcess) -> bool:
+        """Wait for the third node, stop it, and return whether it held the same data."""
+        third.result()
+        third.call("wait_for", self.writer.call("token"), READY_TIMEOUT)
+        same = third.call("digest") == self.writer.call("digest")
         third.stop()
         return bool(same)
 
     def seen(self, timeout: float) -> Iterator[str]:
-        """Probes as they become visible, until none comes for so many seconds."""
+        """Yield probes as they become visible, until none arrives for `timeout` seconds."""
         while (change := self.watcher.next(timeout)) is not None:
             yield change.key
 
     def settled(self) -> bool:
-        """Whether both hold the same, once this one has all."""
-        self.node.wait_for(self.writer.ask("token"), READY_TIMEOUT)
-        return self.node.digest() == str(self.writer.ask("digest"))
+        """Wait for the reader to catch up, and return whether both nodes hold the same data."""
+        self.node.wait_for(self.writer.call("token"), READY_TIMEOUT)
+        return self.node.digest() == str(self.writer.call("digest"))
 
     def total(self) -> int:
-        """Steps that this side has counted."""
+        """Return the sum of the counters at the reader."""
         return sum(self.node.pncounter(f"load:{at:04}").value for at in range(COUNTERS))
 
     def close(self) -> None:
-        """Both."""
+        """Close both nodes."""
         self.watcher.close()
         self.node.close()
         self.writer.stop()
 
 
 class RedisWrites:
-    """A Redis server that is written to, a pipeline for each tick."""
+    """Writes to a Redis server, with one pipeline per tick."""
 
     def __init__(self, client: Any) -> None:
         self.client = client
         self.at = 0
 
     def tick(self, steps: int, probe: str) -> None:
-        """One trip."""
+        """Send the tick's commands in one round trip."""
         with self.client.pipeline(transaction=False) as pipe:
             for number in range(self.at, self.at + steps):
                 pipe.incr(f"load:{number % COUNTERS:04}")
@@ -183,21 +183,21 @@ class RedisWrites:
 
 
 def write_redis(pipe: Connection, port: int) -> None:
-    """The writer's process."""
+    """Connect to Redis and serve requests. This runs in the child process."""
     redis: Any = import_module("redis")
     writes = RedisWrites(redis.Redis(port=port))
-    answer_all(pipe, {"load": lambda *load: run_load(writes, Load(*load))})
+    serve_requests(pipe, {"load": lambda *load: run_load(writes, Load(*load))})
 
 
 class RedisPair(Redis):
-    """A server and its replica; the replica tells of new keys by keyspace notifications."""
+    """A Redis server and its replica, which reports new keys by keyspace notifications."""
 
     title = "Redis, a replica"
     semantics = "asynchronous, one server takes writes; seen by keyspace notification at the replica"
 
     def __init__(self, directory: Path) -> None:
         super().__init__(directory)
-        self.client.config_set("repl-diskless-sync-delay", 0)  # a replica is let in at once
+        self.client.config_set("repl-diskless-sync-delay", 0)  # start the replica's sync at once
         settings = ("--replicaof", "127.0.0.1", str(self.server.port), "--notify-keyspace-events", "K$")
         self.replica = Server(directory / "replica", *self.settings, *settings)
         self.reader = self.replica.client()
@@ -207,25 +207,25 @@ class RedisPair(Redis):
         self.events = self.reader.pubsub(ignore_subscribe_messages=True)
         self.events.psubscribe(f"__keyspace@0__:{PROBE}*")
         self.events.get_message(timeout=READY_TIMEOUT)
-        self.writer = Other(write_redis, self.server.port)
+        self.writer = ChildProcess(write_redis, self.server.port)
 
     def seen(self, timeout: float) -> Iterator[str]:
-        """Probes as they become visible, until none comes for so many seconds."""
+        """Yield probes as they become visible, until none arrives for `timeout` seconds."""
         while (message := self.events.get_message(timeout=timeout)) is not None:
             yield message["channel"].decode().split(":", 1)[1]
 
     def settled(self) -> bool:
-        """Whether both hold the same, once the replica has all."""
+        """Wait for the replica to catch up, and return whether both servers hold the same data."""
         self.client.wait(1, int(READY_TIMEOUT * 1000))
         names = [f"load:{at:04}" for at in range(COUNTERS)]
         return bool(self.client.dbsize() == self.reader.dbsize() and self.client.mget(names) == self.reader.mget(names))
 
     def total(self) -> int:
-        """Steps that the replica has counted."""
+        """Return the sum of the counters at the replica."""
         return sum(int(value or 0) for value in self.reader.mget([f"load:{at:04}" for at in range(COUNTERS)]))
 
     def close(self) -> None:
-        """All processes."""
+        """Stop all processes."""
         self.writer.stop()
         self.events.close()
         self.reader.close()

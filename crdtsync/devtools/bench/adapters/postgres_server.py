@@ -30,21 +30,21 @@ SETTINGS = {
 
 
 def binaries() -> Path | None:
-    """The folder of the server's programs.  Debian keeps them off the PATH."""
+    """Return the folder of the server's programs. Debian keeps them off the PATH."""
     debian = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"), key=lambda path: float(path.parts[-3]))
     found = debian[-1] if debian else program("initdb")
     return Path(found).resolve().parent if found else None
 
 
 def missing() -> str:
-    """Why PostgreSQL cannot be used here; "" when it can."""
+    """Return why PostgreSQL cannot be used here, or "" if it can."""
     if importlib.util.find_spec("psycopg2") is None:
         return "the package psycopg2 is not installed"
     return "" if binaries() else "PostgreSQL is not installed (apt-get install postgresql)"
 
 
 def record(number: int, *, updated: bool = False) -> Record:
-    """The row that `Postgres.insert` writes, computed independently of the server."""
+    """Return the row that `Postgres.insert` writes, computed independently of the server."""
     salts = {field: "new" if updated and field == UPDATED else field for field in FIELDS}
     return {
         field: hashlib.sha512(f"{salt}{number}".encode()).hexdigest()[:VALUE_BYTES] for field, salt in salts.items()
@@ -56,7 +56,7 @@ def _value(salt: str) -> str:
 
 
 class Postgres:
-    """A running server.  Its rows have the ids 0, 1, 2 and so on, and ten columns of 100 bytes."""
+    """A running server. Its rows have the ids 0, 1, 2 and so on, and ten columns of 100 bytes."""
 
     def __init__(self, directory: Path) -> None:
         self._driver: Any = import_module("psycopg2")
@@ -102,7 +102,7 @@ class Postgres:
         self._in_transactions(statement, ids, at_once)
 
     def update_one(self, id: int) -> None:
-        """The same for one row, in one round trip."""
+        """Change one column of one row, in one round trip."""
         self._cursor.execute(f"UPDATE {TABLE} SET {UPDATED} = {_value('new')} WHERE id = %s", (id,))
 
     def _in_transactions(self, statement: str, ids: range, at_once: int) -> None:
@@ -117,7 +117,7 @@ class Postgres:
         """)
 
     def streaming(self) -> bool:
-        """Whether a reader follows a replication slot."""
+        """Return whether a reader is streaming from a replication slot."""
         self._cursor.execute("SELECT 1 FROM pg_stat_replication WHERE state = 'streaming'")
         return bool(self._cursor.fetchall())
 

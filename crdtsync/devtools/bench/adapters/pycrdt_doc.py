@@ -9,14 +9,14 @@ from typing import Any
 
 from crdtsync.devtools.bench.adapters.base import Adapter
 
-BATCH = 1000  # entries of a transaction
+BATCH = 1000  # entries per transaction
 
 
 class Pycrdt(Adapter):
-    """A map in one document, a thousand entries a transaction."""
+    """A map in one document, with 1,000 entries per transaction."""
 
     title = "pycrdt, map, transactions of 1,000"
-    semantics = "CRDT document in memory; the program moves updates"
+    semantics = "CRDT document in memory; the application exchanges updates"
     durability = "none: in memory"
     package = "pycrdt"
 
@@ -27,7 +27,7 @@ class Pycrdt(Adapter):
         self.map: Any = self.document.get("rows", type=pycrdt.Map)
 
     def put_all(self, keys: Sequence[str], value: str) -> None:
-        """Entries of the map."""
+        """Set entries of the map."""
         entries = self.map
         for first in range(0, len(keys), BATCH):
             with self.document.transaction():
@@ -35,21 +35,21 @@ class Pycrdt(Adapter):
                     entries[key] = value
 
     def make_durable(self) -> bool:
-        """There is no disk."""
+        """Return False: nothing is stored on disk."""
         return False
 
     def holds(self, keys: Sequence[str]) -> dict[str, object]:
-        """The entries."""
+        """Return the map's entries."""
         return {key: self.map.get(key) for key in keys}
 
     def update(self) -> bytes:
-        """Everything as one update."""
+        """Export the document as one update."""
         return bytes(self.document.get_update())
 
     def merge(self, update: bytes) -> None:
-        """Take an update in."""
+        """Apply an update."""
         self.document.apply_update(update)
 
     def fingerprint(self) -> object:
-        """All entries."""
+        """Return all entries."""
         return dict(self.map.to_py())

@@ -1,4 +1,4 @@
-"""The disk alone: what no system that syncs every write can beat."""
+"""The bare disk: an upper bound for any system that syncs every write."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from pathlib import Path
 from crdtsync.devtools.bench.adapters.base import Adapter
 
 BLOCK = 4096  # bytes
-BLOCKS = 4096  # of the file, taken before
+BLOCKS = 4096  # blocks preallocated in the file
 
 
 class Fdatasync(Adapter):
-    """Writes 4 KiB into a file whose space is taken, and fdatasync."""
+    """A 4 KiB write to a preallocated file, followed by fdatasync."""
 
     title = "bare fdatasync of 4 KiB"
     semantics = "none: bytes in a file"
@@ -30,11 +30,11 @@ class Fdatasync(Adapter):
 
     @classmethod
     def version(cls) -> str:
-        """The kernel's."""
+        """Return the kernel's version."""
         return platform.release()
 
     def committer(self, thread: int) -> Callable[[int], None]:
-        """One block at a time, whatever it stands for."""
+        """Return a function that writes and syncs one block, whatever the number of writes."""
         block = bytes(range(256)) * (BLOCK // 256)
 
         def commit(writes: int) -> None:
@@ -45,7 +45,7 @@ class Fdatasync(Adapter):
         return commit
 
     def committed(self) -> int:
-        """What was counted; the file keeps no sum."""
+        """Return the number of writes as counted in memory. The file holds no count."""
         return self.count
 
     def close(self) -> None:

@@ -42,7 +42,7 @@ class EmbeddedRecords(Embedded):
         self.reopen()
 
     def writer(self, records: Mapping[str, Record]) -> Callable[[], None]:
-        """A loop that writes each record with one call."""
+        """Return a loop that writes each record with one call."""
         node, pairs = self.node, list(records.items())
 
         def loop() -> None:
@@ -52,7 +52,7 @@ class EmbeddedRecords(Embedded):
         return loop
 
     def mixer(self, operations: Sequence[Operation]) -> Callable[[], Iterable[Any]]:
-        """A loop that runs the operations and returns the last records that it read."""
+        """Return a loop that runs the operations and returns the last records that it read."""
         node = self.node
 
         def loop() -> Iterable[Any]:
@@ -68,7 +68,7 @@ class EmbeddedRecords(Embedded):
         return loop
 
     def backlog_reader(self, records: Mapping[str, Record]) -> Callable[[], list[Change]]:
-        """Store the records while a consumer is away; returns a loop in which it catches up and commits each batch."""
+        """Store the records while a consumer is away. Return a loop in which it catches up, committing each batch."""
         self.node.consumer(CONSUMER, records=True, snapshot=False).close()
         self.load(records)
 
@@ -83,7 +83,7 @@ class EmbeddedRecords(Embedded):
         return loop
 
     def stored(self, keys: Iterable[str]) -> list[Record | None]:
-        """The records under these keys."""
+        """Return the records under these keys."""
         return [self.node.get(key) for key in keys]
 
 
@@ -107,7 +107,7 @@ class SqliteRecords(SqliteNormal):
         self.make_durable()
 
     def writer(self, records: Mapping[str, Record]) -> Callable[[], None]:
-        """A loop that upserts each record."""
+        """Return a loop that upserts each record."""
         execute, rows = self.execute, [(key, *record.values()) for key, record in records.items()]
 
         def loop() -> None:
@@ -117,7 +117,7 @@ class SqliteRecords(SqliteNormal):
         return loop
 
     def mixer(self, operations: Sequence[Operation]) -> Callable[[], Iterable[Any]]:
-        """A loop that runs the operations and returns the last records that it read."""
+        """Return a loop that runs the operations and returns the last records that it read."""
         execute = self.execute
         bound = [(None, (key,)) if field is None else (UPDATE[field], (value, key)) for key, field, value in operations]
 
@@ -134,6 +134,6 @@ class SqliteRecords(SqliteNormal):
         return loop
 
     def stored(self, keys: Iterable[str]) -> list[Record | None]:
-        """The records under these keys."""
+        """Return the records under these keys."""
         rows = (self.execute(SELECT, (key,)).fetchone() for key in keys)
         return [None if row is None else dict(row) for row in rows]

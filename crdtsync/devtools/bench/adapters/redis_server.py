@@ -1,4 +1,4 @@
-"""Redis: a server of its own on loopback for each sample, and redis-py in the process that writes."""
+"""Redis: a dedicated server on loopback for each sample, and redis-py in the writing process."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from pathlib import Path
 from typing import Any
 
 from crdtsync.devtools.bench.adapters.base import Adapter, Elements
-from crdtsync.devtools.bench.adapters.servers import LOOPBACK, Running, free_port, program, version_of
+from crdtsync.devtools.bench.adapters.servers import LOOPBACK, ServerProcess, free_port, program, version_of
 
-PIPELINE = 64  # commands that travel together, for those who pipeline
-AT_ONCE = 1000  # keys of an MSET
-FIRST_LOOK = 200_000  # commands after which redis-benchmark says how many fill a time
+PIPELINE = 64  # commands per pipeline
+AT_ONCE = 1000  # keys per MSET
+TRIAL_COMMANDS = 200_000  # commands in the trial run that estimates redis-benchmark's rate
 
 
 class Server:
@@ -24,15 +24,15 @@ class Server:
         directory.mkdir(parents=True, exist_ok=True)
         self.port = free_port()
         arguments = ("--port", str(self.port), "--bind", LOOPBACK, "--save", "", "--dir", str(directory), *settings)
-        self.running = Running("redis-server", arguments, self.answers)
+        self.running = ServerProcess("redis-server", arguments, self.answers)
 
     def client(self) -> Any:
-        """A connection pool of redis-py.  SAVE of millions of keys takes long: the sample's timeout bounds it."""
+        """Return a redis-py client. It has no socket timeout, because SAVE of millions of keys takes long."""
         redis: Any = import_module("redis")
         return redis.Redis(port=self.port, socket_timeout=None)
 
     def answers(self) -> bool:
-        """Whether it takes commands, or is loading its data, which may take long."""
+        """Return whether the server accepts commands or is loading its data, which may take long."""
         redis: Any = import_module("redis")
         try:
             self.client().ping()
@@ -41,22 +41,22 @@ class Server:
         return True
 
     def stop(self) -> None:
-        """End it."""
+        """Kill the server."""
         self.running.stop()
 
 
 class RedisSet:
-    """A set of a server, one command a trip."""
+    """A Redis set, with one command per round trip."""
 
     def __init__(self, client: Any, key: str) -> None:
         self.client, self.key = client, key
 
     def add(self, element: str) -> None:
-        """SADD."""
+        """Add one element with SADD."""
         self.client.sadd(self.key, element)
 
     def update(self, elements: Sequence[str]) -> None:
-        """One SADD of all."""
+        """Add all elements with one SADD."""
         self.client.sadd(self.key, *elements)
 
     def __len__(self) -> int:
@@ -64,9 +64,9 @@ class RedisSet:
 
 
 class Redis(Adapter):
-    """One command a trip; where many keys are written, that is an MSET of a thousand."""
+    """Redis with one command per round trip. Bulk writes use MSET with 1,000 keys."""
 
-    title = "Redis, one command a trip"
+    title = "Redis, one command per round trip"
     semantics = "one server, linearizable there; replicas asynchronous"
     durability = "none: no append-only file"
     package = "redis"
@@ -76,53 +76,53 @@ class Redis(Adapter):
         super().__init__(directory)
         self.server = Server(directory / "redis", *self.settings)
         self.client = self.server.client()
-        self.holder = self.server.running.process.pid
+        self.data_pid = self.server.running.process.pid
 
     @classmethod
     def missing(cls) -> str:
-        """Both the server and its client are needed."""
+        """Also require the Redis server."""
         return super().missing() or ("" if program("redis-server") else "redis-server is not installed (apt)")
 
     @classmethod
     def version(cls) -> str:
-        """The server's."""
+        """Return the server's version."""
         return version_of("redis-server", "v=", "--version")
 
-    def count_up(self, rounds: int) -> int:
-        """INCR, waiting for each answer."""
+    def run_increments(self, rounds: int) -> int:
+        """Send INCR commands, waiting for each response."""
         for _ in range(rounds):
             self.client.incr("hot")
         return rounds
 
     def total(self) -> int:
-        """The counter."""
+        """Return the counter's value."""
         return int(self.client.get("hot") or 0)
 
     def put_all(self, keys: Sequence[str], value: str) -> None:
-        """MSET: a pipeline of SET would measure redis-py."""
+        """Write with MSET. A pipeline of SET commands would measure redis-py instead."""
         for first in range(0, len(keys), AT_ONCE):
             self.client.mset(dict.fromkeys(keys[first : first + AT_ONCE], value))
 
     def make_durable(self) -> bool:
-        """Without a disk there is nothing to wait for."""
+        """Return False: there is no sync to wait for."""
         return False
 
     def holds(self, keys: Sequence[str]) -> dict[str, object]:
-        """The values."""
+        """Return the values."""
         found = dict(zip(keys, self.client.mget(keys), strict=True))
         return {key: None if value is None else value.decode() for key, value in found.items()}
 
     def put_record(self, key: str, value: str) -> None:
-        """SET, waiting for its answer."""
+        """Send one SET and wait for the response."""
         self.client.set(key, value)
 
     def get_record(self, key: str) -> object:
-        """GET."""
+        """Send one GET."""
         value = self.client.get(key)
         return None if value is None else value.decode()
 
     def set_of(self, key: str) -> Elements:
-        """A set."""
+        """Return the set under a key."""
         return RedisSet(self.client, key)
 
     def close(self) -> None:
@@ -132,12 +132,12 @@ class Redis(Adapter):
 
 
 class RedisPipelined(Redis):
-    """64 commands a trip."""
+    """Redis with 64 commands per round trip."""
 
     title = "Redis, pipelines of 64"
 
-    def count_up(self, rounds: int) -> int:
-        """INCR, 64 on the way."""
+    def run_increments(self, rounds: int) -> int:
+        """Send INCR commands in pipelines of 64."""
         for _ in range(rounds):
             with self.client.pipeline(transaction=False) as pipe:
                 for _ in range(PIPELINE):
@@ -147,24 +147,24 @@ class RedisPipelined(Redis):
 
 
 class RedisEverysec(Redis):
-    """An append-only file that is synced once a second."""
+    """Redis with an append-only file that is synced once a second."""
 
     title = "Redis, appendfsync everysec"
-    durability = "survives kill -9 of the server when a call returns; the disk has it within a second"
+    durability = "survives kill -9 of the server when a call returns; synced within a second"
     keeps = "process"
     settings = ("--appendonly", "yes", "--appendfsync", "everysec")
 
 
 class RedisAlways(Redis):
-    """An append-only file that is synced before an answer leaves."""
+    """Redis with an append-only file that is synced before each response."""
 
     title = "Redis, appendfsync always"
-    durability = "synced before an answer leaves"
+    durability = "synced before the response"
     keeps = "disk"
     settings = ("--appendonly", "yes", "--appendfsync", "always")
 
     def committer(self, thread: int) -> Callable[[int], None]:
-        """A pipeline on a connection of its own."""
+        """Return a function that sends one pipeline on a dedicated connection."""
         client = self.server.client()
 
         def commit(writes: int) -> None:
@@ -176,30 +176,30 @@ class RedisAlways(Redis):
         return commit
 
     def committed(self) -> int:
-        """The counter."""
+        """Return the counter's value."""
         return int(self.client.get("committed") or 0)
 
 
 class RedisDriven(RedisAlways):
-    """The same under its own load generator: fifty clients of redis-py in one process would measure Python."""
+    """`RedisAlways` driven by redis-benchmark. Fifty redis-py clients in one process would measure Python."""
 
     title = "Redis, appendfsync always, driven by redis-benchmark"
 
     @classmethod
     def missing(cls) -> str:
-        """The generator is needed, too."""
+        """Also require redis-benchmark."""
         return super().missing() or ("" if program("redis-benchmark") else "redis-benchmark is not installed (apt)")
 
     def drive(self, clients: int, batch: int, seconds: float) -> tuple[int, float]:
-        """Pipelines of INCR; it takes a number of commands, not a time."""
-        rate = self._drive(clients, batch, FIRST_LOOK)
-        count = max(FIRST_LOOK, int(rate * seconds))
+        """Send pipelines of INCR. redis-benchmark takes a count, not a duration, so a trial run finds the rate."""
+        rate = self._drive(clients, batch, TRIAL_COMMANDS)
+        count = max(TRIAL_COMMANDS, int(rate * seconds))
         return count, count / self._drive(clients, batch, count)
 
     def _drive(self, clients: int, batch: int, count: int) -> float:
-        """Commands a second."""
+        """Run redis-benchmark and return the commands per second."""
         numbers = ("-p", self.server.port, "-c", clients, "-P", batch, "-n", count)
         command = ["redis-benchmark", "-h", LOOPBACK, *map(str, numbers), "--csv", "incr", "committed"]
-        told = subprocess.run(command, check=True, capture_output=True, text=True).stdout
-        (row,) = csv.DictReader(told.splitlines())
+        output = subprocess.run(command, check=True, capture_output=True, text=True).stdout
+        (row,) = csv.DictReader(output.splitlines())
         return float(row["rps"])

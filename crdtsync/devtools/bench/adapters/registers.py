@@ -19,7 +19,7 @@ NOTIFY_TIMEOUT = 10.0  # s
 
 
 class EmbeddedRegisters(Embedded):
-    """A register for each key.  Every call makes its handle."""
+    """A register for each key. Every call creates its handle."""
 
     title = "crdtsync, embedded, registers"
 
@@ -29,7 +29,7 @@ class EmbeddedRegisters(Embedded):
         self.reopen()
 
     def writer(self, pairs: Sequence[tuple[str, str]]) -> Callable[[], None]:
-        """A loop that sets a register for each (key, value)."""
+        """Return a loop that sets a register for each (key, value)."""
         node = self.node
 
         def loop() -> None:
@@ -39,7 +39,7 @@ class EmbeddedRegisters(Embedded):
         return loop
 
     def reader(self, keys: Sequence[str]) -> Callable[[], Iterable[object]]:
-        """A loop that reads each key and returns the last values."""
+        """Return a loop that reads each key and returns the last values."""
         node = self.node
 
         def loop() -> Iterable[object]:
@@ -53,7 +53,7 @@ class EmbeddedRegisters(Embedded):
 
 
 class EmbeddedWatched(EmbeddedRegisters):
-    """The same with open watchers, each of a prefix that the workload does not write."""
+    """Registers with open watchers, each of a prefix that the workload does not write."""
 
     title = f"crdtsync, embedded, registers, {WATCHERS:,} watchers"
 
@@ -62,7 +62,7 @@ class EmbeddedWatched(EmbeddedRegisters):
         self.watchers = {prefix: self.node.watch(prefix) for prefix in map("watched:{}:".format, range(WATCHERS))}
 
     def first_changes(self) -> tuple[list[str | None], list[str]]:
-        """Write a key under each watched prefix: (the key that each watcher reports first, the keys written)."""
+        """Write a key under each watched prefix. Return each watcher's first key, and the keys written."""
         written = [f"{prefix}probe" for prefix in self.watchers]
         self.put_all(written, "probe")
         changes = [watcher.next(NOTIFY_TIMEOUT) for watcher in self.watchers.values()]
@@ -70,7 +70,7 @@ class EmbeddedWatched(EmbeddedRegisters):
 
 
 class LmdbValues(Adapter):
-    """py-lmdb and msgspec.  Each read has its own transaction, so it sees the latest write, as a register's does."""
+    """py-lmdb and msgspec. Each read has its own transaction, so it sees the latest write, as a register's does."""
 
     title = "py-lmdb get and msgspec decode"
     semantics = "one machine, a transaction per read"
@@ -89,7 +89,7 @@ class LmdbValues(Adapter):
                 txn.put(key.encode(), msgspec.msgpack.encode(value))
 
     def reader(self, keys: Sequence[str]) -> Callable[[], Iterable[object]]:
-        """A loop that reads each key and returns the last values."""
+        """Return a loop that reads each key and returns the last values."""
         begin, decode = self.environment.begin, msgspec.msgpack.Decoder().decode
         encoded = {key: key.encode() for key in keys}
         raw_keys = [encoded[key] for key in keys]

@@ -1,4 +1,4 @@
-"""crdtsync over gRPC: a node served by a process of its own, and a client of it; and an empty call beside it."""
+"""crdtsync over gRPC, with the node in a child process, and an empty gRPC call as the baseline."""
 
 from __future__ import annotations
 
@@ -11,56 +11,56 @@ from typing import Any
 
 import crdtsync
 from crdtsync.devtools.bench.adapters.base import Adapter
-from crdtsync.devtools.bench.processes import Other, answer_all
+from crdtsync.devtools.bench.processes import ChildProcess, serve_requests
 
 EMPTY = "/bench/Nothing"
 
 
 def serve_node(pipe: Connection, directory: str) -> None:
-    """The server's process."""
+    """Serve a node. This runs in the child process."""
     with crdtsync.open(directory) as node, crdtsync.serve(node) as server:
-        answer_all(pipe, {"address": lambda: server.address, "digest": node.digest})
+        serve_requests(pipe, {"address": lambda: server.address, "digest": node.digest})
 
 
 class RemoteNode(Adapter):
-    """One client, through the public handles."""
+    """One client, used through the public handles."""
 
     title = "crdtsync, served over gRPC"
     semantics = "replicated CRDT, no coordination; every write carries a request id"
-    durability = "survives kill -9 of the node when a call returns; the disk has it within milliseconds (group)"
+    durability = "survives kill -9 of the node when a call returns; synced within milliseconds (group)"
     keeps = "process"
     package = "grpc_health"
 
     def __init__(self, directory: Path) -> None:
         super().__init__(directory)
-        self.server = Other(serve_node, str(directory / "node"))
-        self.client = crdtsync.connect(self.server.ask("address"))
+        self.server = ChildProcess(serve_node, str(directory / "node"))
+        self.client = crdtsync.connect(self.server.call("address"))
         self.step = self.client.pncounter("called").increment
 
     @classmethod
     def version(cls) -> str:
-        """Of the code that runs."""
+        """Return the version of the imported crdtsync."""
         return crdtsync.__version__
 
     def call(self) -> None:
-        """One write, answered."""
+        """Make one write and wait for the response."""
         self.step()
 
     def stream(self, operations: int) -> None:
-        """So many writes in one stream, all answered at the end."""
+        """Send `operations` writes in one stream, and wait for all responses at the end."""
         with self.client.stream() as stream:
             step = stream.pncounter("called").increment
             for _ in range(operations):
                 step()
 
     def put_all(self, keys: Sequence[str], value: str) -> None:
-        """Registers, in one stream."""
+        """Set registers in one stream."""
         with self.client.stream() as stream:
             for key in keys:
                 stream.lwwregister(key).set(value)
 
     def holds(self, keys: Sequence[str]) -> dict[str, object]:
-        """The registers' values."""
+        """Return the registers' values."""
         return {key: self.client.lwwregister(key).value for key in keys}
 
     def put_record(self, key: str, value: str) -> None:
@@ -68,30 +68,30 @@ class RemoteNode(Adapter):
         self.client.lwwregister(key).set(value)
 
     def get_record(self, key: str) -> object:
-        """A register's value."""
+        """Return a register's value."""
         return self.client.lwwregister(key).value
 
     def scan_records(self, key: str, count: int) -> int:
-        """So many objects of the key's prefix; how many there were."""
+        """Read up to `count` objects with the prefix `key`, and return how many there were."""
         return sum(1 for _ in islice(self.client.items(key), count))
 
     def total(self) -> int:
-        """What the node has counted."""
+        """Return the counter's value."""
         return self.client.pncounter("called").value
 
     def close(self) -> None:
-        """Close the client, end the server."""
+        """Close the client and stop the server."""
         self.client.close()
         self.server.stop()
 
 
-def serve_nothing(pipe: Connection) -> None:
-    """The process of an empty call: what gRPC leaves to share out."""
-    asyncio.run(offer_nothing(pipe))
+def serve_empty(pipe: Connection) -> None:
+    """Serve the empty call, which measures gRPC's own overhead. This runs in the child process."""
+    asyncio.run(run_empty_server(pipe))
 
 
-async def offer_nothing(pipe: Connection) -> None:
-    """A server on grpc.aio, as crdtsync's is, whose one method counts and answers nothing."""
+async def run_empty_server(pipe: Connection) -> None:
+    """Run a grpc.aio server, like crdtsync's, whose only method counts its calls and returns no bytes."""
     import grpc
     import grpc.aio
 
@@ -108,15 +108,15 @@ async def offer_nothing(pipe: Connection) -> None:
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
     methods = {"address": lambda: f"127.0.0.1:{port}", "calls": lambda: calls}
-    await asyncio.get_running_loop().run_in_executor(None, answer_all, pipe, methods)
+    await asyncio.get_running_loop().run_in_executor(None, serve_requests, pipe, methods)
     await server.stop(0)
 
 
 class EmptyCall(Adapter):
-    """A blocking channel of grpcio, and a method that does nothing."""
+    """A blocking grpcio channel and a method that does nothing."""
 
     title = "empty gRPC call"
-    semantics = "none: a trip to another process and back"
+    semantics = "none: a round trip to another process"
     durability = "none: nothing is kept"
     package = "grpc"
 
@@ -124,26 +124,26 @@ class EmptyCall(Adapter):
         import grpc
 
         super().__init__(directory)
-        self.server = Other(serve_nothing)
-        self.channel = grpc.insecure_channel(self.server.ask("address"))
+        self.server = ChildProcess(serve_empty)
+        self.channel = grpc.insecure_channel(self.server.call("address"))
         self.nothing = self.channel.unary_unary(EMPTY)
 
     @classmethod
     def version(cls) -> str:
-        """Of grpcio."""
+        """Return the version of grpcio."""
         import grpc
 
         return str(grpc.__version__)
 
     def call(self) -> None:
-        """There and back."""
+        """Make one round trip."""
         self.nothing(b"")
 
     def total(self) -> int:
-        """How often it was called."""
-        return int(self.server.ask("calls"))
+        """Return the number of calls that the server received."""
+        return int(self.server.call("calls"))
 
     def close(self) -> None:
-        """Close the channel, end the server."""
+        """Close the channel and stop the server."""
         self.channel.close()
         self.server.stop()

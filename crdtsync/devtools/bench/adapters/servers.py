@@ -1,4 +1,4 @@
-"""Servers of peers: each started for a sample on loopback, awaited, and ended with it."""
+"""Helpers that start a peer's server on loopback for one sample, wait for it, and stop it."""
 
 from __future__ import annotations
 
@@ -14,34 +14,34 @@ from typing import Any
 from crdtsync.errors import EnvironmentFault
 
 START_TIMEOUT = 20.0  # s
-GLANCE = 0.05  # s between two looks whether it answers
-POLL_SECONDS = 0.01  # of `wait_until`, which also ends timed phases
+START_POLL_SECONDS = 0.05  # seconds between readiness checks
+POLL_SECONDS = 0.01  # interval of `wait_until`, which also ends timed phases
 LOOPBACK = "127.0.0.1"
 
 
 def free_port() -> int:
-    """A port of loopback that was free a moment ago."""
+    """Return a loopback port that was free a moment ago."""
     with socket.socket() as probe:
         probe.bind((LOOPBACK, 0))
         return int(probe.getsockname()[1])
 
 
 def program(name: str) -> str:
-    """The path of a program: beside this Python (a wheel may bring it), or on the path; "" without it."""
+    """Find a program next to this Python, where a wheel may install it, or on the PATH. Return "" if absent."""
     beside = Path(sys.executable).parent / name
     return str(beside) if beside.is_file() else which(name) or ""
 
 
 def version_of(name: str, prefix: str, *arguments: str) -> str:
-    """What a program says after a prefix when it is asked for its version."""
-    told = subprocess.run([program(name), *arguments], capture_output=True, text=True).stdout
-    return told.partition(prefix)[2].split()[0] if prefix in told else "unknown"
+    """Run a program and return the word that follows `prefix` in its output."""
+    output = subprocess.run([program(name), *arguments], capture_output=True, text=True).stdout
+    return output.partition(prefix)[2].split()[0] if prefix in output else "unknown"
 
 
 def wait_until(
     done: Callable[[], object], failure: str, process: subprocess.Popen[Any], seconds: float = START_TIMEOUT
 ) -> None:
-    """Wait for something that a process brings about.  Raises EnvironmentFault if it ends or takes too long."""
+    """Poll until `done` is true. Raises EnvironmentFault with `failure` if the process exits or time runs out."""
     deadline = time.monotonic() + seconds
     while not done():
         if process.poll() is not None or time.monotonic() > deadline:
@@ -49,7 +49,7 @@ def wait_until(
         time.sleep(POLL_SECONDS)
 
 
-class Running:
+class ServerProcess:
     """One server process."""
 
     def __init__(self, name: str, arguments: Sequence[str], answers: Callable[[], bool]) -> None:
@@ -59,10 +59,10 @@ class Running:
         while not answers():
             if time.monotonic() > deadline or self.process.poll() is not None:
                 self.stop()
-                raise EnvironmentFault(f"{name} does not answer.", changed="")
-            time.sleep(GLANCE)
+                raise EnvironmentFault(f"{name} did not start.", changed="")
+            time.sleep(START_POLL_SECONDS)
 
     def stop(self) -> None:
-        """End it."""
+        """Kill the process."""
         self.process.kill()
         self.process.wait()

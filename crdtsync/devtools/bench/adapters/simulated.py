@@ -7,7 +7,7 @@ from crdtsync.devtools.bench.adapters.base import Adapter
 
 
 class Simulated(Adapter):
-    """Nodes of the simulator; what takes time is virtual."""
+    """Simulated nodes. All times are virtual."""
 
     title = "crdtsync, simulated nodes"
     semantics = "replicated CRDT, no coordination; production code on a simulated network"
@@ -16,5 +16,5 @@ class Simulated(Adapter):
 
     @classmethod
     def version(cls) -> str:
-        """Of the code that runs."""
+        """Return the version of the imported crdtsync."""
         return crdtsync.__version__

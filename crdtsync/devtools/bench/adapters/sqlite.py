@@ -1,4 +1,4 @@
-"""SQLite with a write-ahead log, as an embedded store that everybody knows."""
+"""SQLite in WAL mode, as a well-known embedded store."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 
 from crdtsync.devtools.bench.adapters.base import Adapter
 
-BUSY = 60.0  # s that a writer waits for another
+BUSY = 60.0  # seconds that a writer waits for the database lock
 TABLE = "CREATE TABLE IF NOT EXISTS rows (key TEXT PRIMARY KEY, value TEXT) WITHOUT ROWID"
 PUT = "INSERT INTO rows VALUES (?, ?) ON CONFLICT (key) DO UPDATE SET value = excluded.value"
 
@@ -32,51 +32,51 @@ class Sqlite(Adapter):
 
     @classmethod
     def version(cls) -> str:
-        """Of the library in this Python."""
+        """Return the version of this Python's SQLite library."""
         return sqlite3.sqlite_version
 
     def connect(self) -> sqlite3.Connection:
-        """A connection with the settings that are measured."""
-        made = sqlite3.connect(self.file, timeout=BUSY, isolation_level=None, check_same_thread=False)
-        self.connections.append(made)
-        made.execute("PRAGMA journal_mode=WAL")
-        made.execute(f"PRAGMA synchronous={self.synchronous}")
-        return made
+        """Open a connection with the measured settings."""
+        connection = sqlite3.connect(self.file, timeout=BUSY, isolation_level=None, check_same_thread=False)
+        self.connections.append(connection)
+        connection.execute("PRAGMA journal_mode=WAL")
+        connection.execute(f"PRAGMA synchronous={self.synchronous}")
+        return connection
 
     def put_all(self, keys: Sequence[str], value: str) -> None:
-        """All keys in one transaction."""
+        """Write all keys in one transaction."""
         self.connection.execute("BEGIN IMMEDIATE")
         self.connection.executemany(PUT, ((key, value) for key in keys))
         self.connection.execute("COMMIT")
 
     def put_record(self, key: str, value: str) -> None:
-        """One transaction."""
+        """Write one key in its own transaction."""
         self.connection.execute(PUT, (key, value))
 
     def get_record(self, key: str) -> object:
-        """One value."""
+        """Read one value."""
         row = self.connection.execute("SELECT value FROM rows WHERE key = ?", (key,)).fetchone()
         return row[0] if row else None
 
     def scan_records(self, key: str, count: int) -> int:
-        """So many values from a key on; how many there were."""
-        ask = "SELECT key, value FROM rows WHERE key >= ? ORDER BY key LIMIT ?"
-        return len(self.connection.execute(ask, (key, count)).fetchall())
+        """Read up to `count` values starting at `key`, and return how many there were."""
+        query = "SELECT key, value FROM rows WHERE key >= ? ORDER BY key LIMIT ?"
+        return len(self.connection.execute(query, (key, count)).fetchall())
 
     def make_durable(self) -> bool:
-        """Every transaction has done it, or a checkpoint does."""
+        """Run a checkpoint, unless every transaction is already synced."""
         if self.keeps != "disk":
             self.connection.execute("PRAGMA wal_checkpoint(FULL)")
         return True
 
     def holds(self, keys: Sequence[str]) -> dict[str, object]:
-        """The values."""
-        ask = "SELECT value FROM rows WHERE key = ?"
-        found = {key: self.connection.execute(ask, (key,)).fetchone() for key in keys}
+        """Return the values."""
+        query = "SELECT value FROM rows WHERE key = ?"
+        found = {key: self.connection.execute(query, (key,)).fetchone() for key in keys}
         return {key: row[0] if row else None for key, row in found.items()}
 
     def committer(self, thread: int) -> Callable[[int], None]:
-        """A transaction on a connection of its own."""
+        """Return a function that commits one transaction on a dedicated connection."""
         connection, numbers = self.connect(), count()
 
         def commit(writes: int) -> None:
@@ -88,7 +88,7 @@ class Sqlite(Adapter):
         return commit
 
     def committed(self) -> int:
-        """Rows."""
+        """Return the number of rows."""
         return int(self.connection.execute("SELECT count(*) FROM rows").fetchone()[0])
 
     def close(self) -> None:
@@ -98,9 +98,9 @@ class Sqlite(Adapter):
 
 
 class SqliteNormal(Sqlite):
-    """The same without a sync for each transaction."""
+    """SQLite without a sync per transaction."""
 
     title = "SQLite, WAL, synchronous=NORMAL"
-    durability = "survives kill -9 when a call returns; the disk has it after the next checkpoint"
+    durability = "survives kill -9 when a call returns; synced by the next checkpoint"
     keeps = "process"
     synchronous = "NORMAL"

@@ -16,7 +16,7 @@ from crdtsync.devtools.bench.adapters.base import Adapter
 from crdtsync.devtools.bench.adapters.hubs import ENTITY, HubProcess, hub_missing
 from crdtsync.devtools.bench.adapters.servers import LOOPBACK, free_port
 from crdtsync.devtools.bench.datasets import Record
-from crdtsync.devtools.bench.processes import Other, answer_all
+from crdtsync.devtools.bench.processes import ChildProcess, serve_requests
 from crdtsync.devtools.bench.results import Check
 from crdtsync.errors import EnvironmentFault
 
@@ -65,7 +65,7 @@ class HubWebhooks(Receiver):
         return HubProcess(self.directory, text)
 
     def checks(self, ids: range, expected: Callable[[int], Record]) -> list[Check]:
-        """Kill the hub at once, and look at what a new one makes of the acknowledged webhooks."""
+        """Kill the hub at once, restart it, and check that it processes every acknowledged webhook."""
         from crdtsync.hub import queues, state
 
         self._hub.close()
@@ -87,15 +87,15 @@ class EmptyAnswers(Receiver):
 
     def __init__(self, directory: Path) -> None:
         super().__init__(directory)
-        self._server = Other(_serve_empty, self.port)
-        self._server.ask("received")
+        self._server = ChildProcess(_serve_empty, self.port)
+        self._server.call("received")
 
     @classmethod
     def version(cls) -> str:
         return f"uvicorn {metadata.version('uvicorn')}"
 
     def checks(self, ids: range, expected: Callable[[int], Record]) -> list[Check]:
-        found = self._server.ask("received")
+        found = self._server.call("received")
         return [Check("every request is received", found == len(ids), f"{found} of {len(ids)}")]
 
     def close(self) -> None:
@@ -116,4 +116,4 @@ def _serve_empty(pipe: Connection, port: int) -> None:
         await send({"type": "http.response.body", "body": b""})
 
     with closing(HttpServer(app, f"{LOOPBACK}:{port}")):
-        answer_all(pipe, {"received": lambda: received})
+        serve_requests(pipe, {"received": lambda: received})

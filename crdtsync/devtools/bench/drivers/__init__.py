@@ -1,4 +1,4 @@
-"""Drivers: what is measured, each a module with `Params`, `UNITS`, `measure` and `verify`; see devtools/bench/sample.py."""
+"""Drivers: one module per measurement, each with `Params`, `UNITS`, `measure` and `verify`. See `sample.Driver`."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ DRIVERS = {
 
 
 def driver(name: str) -> Driver:
-    """A driver by its name.  Raises ConfigError."""
+    """Import a driver by name. Raises ConfigError for an unknown name."""
     if name not in DRIVERS:
-        raise ConfigError(f"There is no driver {name!r}; there are {', '.join(sorted(DRIVERS))}.")
+        raise ConfigError(f"There is no driver {name!r}; choose from {', '.join(sorted(DRIVERS))}.")
     return cast("Driver", import_module(DRIVERS[name]))

@@ -1,4 +1,4 @@
-"""Many counters in one call: columns written to new keys and to hot ones, read back by their keys, and scanned."""
+"""Columnar counter operations: increments of new and of hot keys, reads by key, and scans."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ from crdtsync.devtools.bench.results import Check, Sample, Unit
 from crdtsync.devtools.bench.sample import Task
 
 UNITS = {
-    "rate": Unit("rows/s", higher=True, what="rows of new counters a second, as calls return"),
-    "hot_rate": Unit("rows/s", higher=True, what="rows of counters that are in memory, as calls return"),
-    "read_rate": Unit("rows/s", higher=True, what="values read by their keys, out of memory"),
-    "scan_rate": Unit("rows/s", higher=True, what="counters read in the order of their keys, out of memory"),
+    "rate": Unit("rows/s", higher=True, what="increments of new counters per second, until the calls return"),
+    "hot_rate": Unit("rows/s", higher=True, what="increments of in-memory counters per second, until the calls return"),
+    "read_rate": Unit("rows/s", higher=True, what="values read by key from memory"),
+    "scan_rate": Unit("rows/s", higher=True, what="counters scanned in key order from memory"),
 }
 
 
 class Params(msgspec.Struct, forbid_unknown_fields=True):
-    """`keys` counters in calls of `rows` each; all of them are written again, and read, `rounds` times."""
+    """`keys` counters in calls of `rows` each. All are incremented again, and read, `rounds` times."""
 
     keys: int
     rows: int
@@ -29,7 +29,7 @@ class Params(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def measure(task: Task, params: Params) -> Sample:
-    """One sample."""
+    """Take one sample."""
     keys = [f"object:{number:09}" for number in range(params.keys)]
     random.Random(task.seed).shuffle(keys)
     system = open_adapter(task.system, task.place)
@@ -37,7 +37,7 @@ def measure(task: Task, params: Params) -> Sample:
 
     def write() -> int:
         for column in columns:
-            system.count_column(column)
+            system.increment_column(column)
         return 0
 
     def rate(call: Callable[[], int], rounds: int) -> tuple[float, list[int]]:
@@ -51,14 +51,14 @@ def measure(task: Task, params: Params) -> Sample:
     figures["read_rate"], read = rate(lambda: sum(map(system.sum_column, columns)), params.rounds)
     figures["scan_rate"], scanned = rate(system.sum_scanned, params.rounds)
     checks = [
-        Check("what is read adds up", set(read) == {total}, f"{read} of {total}"),
-        Check("what is scanned adds up", set(scanned) == {total}, f"{scanned} of {total}"),
+        Check("the values read add up", set(read) == {total}, f"{read} of {total}"),
+        Check("the values scanned add up", set(scanned) == {total}, f"{scanned} of {total}"),
     ]
     return Sample(figures, checks, expected={"total": total})
 
 
 def verify(task: Task, params: Params) -> list[Check]:
-    """The counters still add up after kill -9."""
+    """Check that the counters still add up after kill -9."""
     system = open_adapter(task.system, task.place)
     found, wanted = system.sum_scanned(), (task.expected or {})["total"]
     system.close()

@@ -1,4 +1,4 @@
-"""Coming back after an absence, and coming new: time, and bytes against the difference."""
+"""Catch-up after an absence, and a new node's join: the time taken, and bytes sent relative to the missed data."""
 
 from __future__ import annotations
 
@@ -7,25 +7,25 @@ import time
 import msgspec
 
 from crdtsync.devtools.bench.adapters import open_adapter
-from crdtsync.devtools.bench.adapters.base import Joined
+from crdtsync.devtools.bench.adapters.base import ReplicatedSystem
 from crdtsync.devtools.bench.peer_process import VALUE_BYTES, key_of
 from crdtsync.devtools.bench.results import Check, Sample, Unit
 from crdtsync.devtools.bench.sample import Task
 
 UNITS = {
-    "catch_up_rate": Unit("rows/s", higher=True, what="missed rows a second, from opening until all are there"),
-    "catch_up_seconds": Unit("s", what="time from opening until all that was missed is there"),
-    "bytes_ratio": Unit("", what="bytes sent to who was away, to keys and values of what it missed: random digits"),
-    "random_bytes_ratio": Unit("", what="the same, of values that are random bytes, which nothing makes shorter"),
-    "join_rate": Unit("rows/s", higher=True, what="rows a second of a new node, from opening until all are there"),
-    "join_seconds": Unit("s", what="time from opening a new node until all is there"),
+    "catch_up_rate": Unit("rows/s", higher=True, what="missed rows per second, from opening until caught up"),
+    "catch_up_seconds": Unit("s", what="time from opening until caught up"),
+    "bytes_ratio": Unit("", what="bytes sent per byte of missed keys and values (random digits)"),
+    "random_bytes_ratio": Unit("", what="the same with incompressible values (random bytes)"),
+    "join_rate": Unit("rows/s", higher=True, what="rows per second from opening a new node until caught up"),
+    "join_seconds": Unit("s", what="time from opening a new node until caught up"),
 }
 
 
 class Params(msgspec.Struct, forbid_unknown_fields=True):
-    """Of `rows` registers, `missed` are changed while one of two nodes is away, to random digits, then to random bytes.
+    """Of `rows` registers, `missed` change while one of two nodes is away: first to random digits, then to bytes.
 
-    A value takes 20 bytes, and no two are alike.
+    Values are 20 bytes long and all distinct.
     """
 
     rows: int
@@ -33,15 +33,15 @@ class Params(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def measure(task: Task, params: Params) -> Sample:
-    """One sample."""
-    system: Joined = open_adapter(task.system, task.place)
+    """Take one sample."""
+    system: ReplicatedSystem = open_adapter(task.system, task.place)
     try:
         with system.replica("away") as replica:
             system.fill(params.rows, "digits", task.seed)
             system.wait_for(replica)
         sent, seconds, check = missed(system, params.missed, "digits", task.seed + 1)
-        incompressible, _, again = missed(system, params.missed, "bytes", task.seed + 1)
-        joined, whole = arrive(system, "new")
+        incompressible, _, bytes_check = missed(system, params.missed, "bytes", task.seed + 1)
+        joined, join_check = catch_up(system, "new")
     finally:
         system.close()
     content = sum(len(key_of(number)) + VALUE_BYTES for number in range(params.missed))
@@ -50,26 +50,26 @@ def measure(task: Task, params: Params) -> Sample:
         "bytes_ratio": sent / content, "random_bytes_ratio": incompressible / content,
         "join_rate": params.rows / joined, "join_seconds": joined,
     }  # fmt: skip
-    return Sample(figures, [check, again, whole])
+    return Sample(figures, [check, bytes_check, join_check])
 
 
-def missed(system: Joined, rows: int, kind: str, seed: int) -> tuple[int, float, Check]:
-    """(bytes sent to who was away while values of one kind were written, seconds, whether it holds everything)."""
+def missed(system: ReplicatedSystem, rows: int, kind: str, seed: int) -> tuple[int, float, Check]:
+    """Write while the replica is away, then let it catch up. Return (bytes sent, seconds, equality check)."""
     system.fill(rows, kind, seed)
     before = system.sent()
-    seconds, check = arrive(system, "away")
+    seconds, check = catch_up(system, "away")
     return system.sent() - before, seconds, check
 
 
-def arrive(system: Joined, name: str) -> tuple[float, Check]:
-    """(seconds until a replica holds everything, whether it does)."""
+def catch_up(system: ReplicatedSystem, name: str) -> tuple[float, Check]:
+    """Start a replica and wait for it to catch up. Return (seconds, equality check)."""
     begin = time.perf_counter()
     with system.replica(name) as replica:
         system.wait_for(replica)
         seconds = time.perf_counter() - begin
-        return seconds, Check(f"both hold the same ({name})", system.equal(replica))
+        return seconds, Check(f"the replicas are equal ({name})", system.equal(replica))
 
 
 def verify(task: Task, params: Params) -> list[Check]:
-    """All were closed."""
+    """Not called: the system was closed."""
     return []

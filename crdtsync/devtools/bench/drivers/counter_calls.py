@@ -15,8 +15,8 @@ from crdtsync.devtools.bench.sample import Task
 from crdtsync.devtools.bench.timing import same, timed
 
 UNITS = {
-    "increments": Unit("1/s", higher=True, what="increments a second, each of the next counter"),
-    "reads": Unit("1/s", higher=True, what="reads a second of one counter"),
+    "increments": Unit("1/s", higher=True, what="increments per second, each of the next counter"),
+    "reads": Unit("1/s", higher=True, what="reads per second of one counter"),
 }
 
 
@@ -29,7 +29,7 @@ class Params(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def measure(task: Task, params: Params) -> Sample:
-    """One sample."""
+    """Take one sample."""
     system = open_adapter(task.system, task.place)
     counters = system.counters(keys(params))
     increment(counters, 1, system.end_round)
@@ -47,7 +47,7 @@ def measure(task: Task, params: Params) -> Sample:
 
 
 def keys(params: Params) -> list[str]:
-    """The keys of the counters."""
+    """Return the keys of the counters."""
     return [f"counter:{number:06}" for number in range(params.counters)]
 
 
@@ -68,11 +68,11 @@ def read(counter: Any, reads: int) -> object:
 
 
 def complete(what: str, counters: Sequence[Any], params: Params) -> Check:
-    """A check that each counter has counted every round."""
+    """Return a check that each counter has counted every round."""
     return same(what, [counter.value for counter in counters], [params.rounds + 1] * params.counters)
 
 
 def verify(task: Task, params: Params) -> list[Check]:
-    """Every increment is still there after kill -9."""
+    """Check that every increment survived kill -9."""
     with closing(open_adapter(task.system, task.place)) as system:
         return [complete("nothing is lost with kill -9", system.counters(keys(params)), params)]

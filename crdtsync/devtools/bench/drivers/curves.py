@@ -1,4 +1,4 @@
-"""Cost curves: what an operation costs as a set, a counter's actors, the keys, the threads or a value grow."""
+"""Cost curves: the cost of an operation by set size, counter actors, keys, threads or value size."""
 
 from __future__ import annotations
 
@@ -21,15 +21,15 @@ from crdtsync.errors import ConfigError
 UNITS = {
     "write_us": Unit("us", what="mean time of a write"),
     "read_us": Unit("us", what="mean time of a read"),
-    "rate": Unit("1/s", higher=True, what="writes a second of all threads, closed loop"),
+    "rate": Unit("1/s", higher=True, what="writes per second of all threads, closed loop"),
 }
 JOIN_TIMEOUT = 60.0  # s
-BATCH = 5000  # elements of a batch while something is filled
+BATCH = 5000  # elements per batch while filling
 Figures = dict[str, float]
 
 
 class Params(msgspec.Struct, forbid_unknown_fields=True):
-    """`over`: set, actors, keys, threads or bytes, at the `points` (with blanks between); `operations` at each."""
+    """`over` is set, actors, keys, threads or bytes. `operations` run at each of the space-separated `points`."""
 
     over: str
     points: str
@@ -37,19 +37,19 @@ class Params(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def measure(task: Task, params: Params) -> Sample:
-    """One sample: all points, each on a node or keys of its own."""
+    """Take one sample of all points, each on its own node."""
     if params.over not in CURVES:
-        raise ConfigError(f"There is no curve over {params.over!r}; there are {', '.join(CURVES)}.")
+        raise ConfigError(f"There is no curve over {params.over!r}; choose from {', '.join(CURVES)}.")
     figures: Figures = {}
     checks = []
     for point in map(int, params.points.split()):
         place = task.place / str(point)
         place.mkdir()
-        grown = params.over == "actors"
-        system = Embedded(place, listen=LISTEN) if grown else Embedded(place)
+        needs_peers = params.over == "actors"
+        system = Embedded(place, listen=LISTEN) if needs_peers else Embedded(place)
         try:
-            if grown:
-                stepped_by_others(system.node, place, point - 1)
+            if needs_peers:
+                add_actors(system.node, place, point - 1)
             found, right = CURVES[params.over](system.node, point, params.operations, task.seed)
         finally:
             system.close()
@@ -58,8 +58,8 @@ def measure(task: Task, params: Params) -> Sample:
     return Sample(figures, checks)
 
 
-def spent(call: Callable[[Any], Any], arguments: list[Any]) -> float:
-    """Mean time of a call in us."""
+def mean_us(call: Callable[[Any], Any], arguments: list[Any]) -> float:
+    """Return the mean time of a call in microseconds."""
     begin = time.perf_counter()
     for argument in arguments:
         call(argument)
@@ -67,28 +67,28 @@ def spent(call: Callable[[Any], Any], arguments: list[Any]) -> float:
 
 
 def over_set(node: Any, size: int, operations: int, seed: int) -> tuple[Figures, bool]:
-    """Additions to, and membership in, a set of so many elements."""
+    """Time additions and membership tests on a set of `size` elements."""
     members = node.orset("set")
     for first in range(0, size, BATCH):
         members.update([f"element {at:09}" for at in range(first, min(first + BATCH, size))])
     settle(node)
-    chance = random.Random(seed)
-    asked = [f"element {chance.randrange(size):09}" for _ in range(operations)]
-    news = [f"element {size + at:09}" for at in range(operations)]
-    figures = {"read_us": spent(members.__contains__, asked), "write_us": spent(members.add, news)}
-    return figures, len(members) == size + operations and asked[0] in members
+    rng = random.Random(seed)
+    lookups = [f"element {rng.randrange(size):09}" for _ in range(operations)]
+    new_elements = [f"element {size + at:09}" for at in range(operations)]
+    figures = {"read_us": mean_us(members.__contains__, lookups), "write_us": mean_us(members.add, new_elements)}
+    return figures, len(members) == size + operations and lookups[0] in members
 
 
 def over_actors(node: Any, actors: int, operations: int, seed: int) -> tuple[Figures, bool]:
-    """Steps and reads of a counter that so many actors have stepped."""
+    """Time increments and reads of a counter that `actors` actors have incremented."""
     counter = node.pncounter("counter")
-    figures = {"read_us": spent(lambda _: counter.value, [None] * operations)}
-    figures["write_us"] = spent(lambda _: counter.increment(), [None] * operations)
+    figures = {"read_us": mean_us(lambda _: counter.value, [None] * operations)}
+    figures["write_us"] = mean_us(lambda _: counter.increment(), [None] * operations)
     return figures, counter.value == actors - 1 + operations
 
 
-def stepped_by_others(node: Any, place: Path, others: int) -> None:
-    """One node after the other joins, steps the counter once and leaves: each is an actor of its own."""
+def add_actors(node: Any, place: Path, others: int) -> None:
+    """Add actors to the counter: `others` nodes in turn join, increment it once and leave."""
     for number in range(others):
         with crdtsync.open(place / f"other {number}", listen=LISTEN, join=[node.address]) as other:
             other.pncounter("counter").increment()
@@ -97,21 +97,21 @@ def stepped_by_others(node: Any, place: Path, others: int) -> None:
 
 
 def over_keys(node: Any, keys: int, operations: int, seed: int) -> tuple[Figures, bool]:
-    """Writes and reads of random ones of so many registers."""
+    """Time random writes and reads among `keys` registers."""
     for first in range(0, keys, BATCH):
         with node.batch():
             for at in range(first, min(first + BATCH, keys)):
                 node.lwwregister(f"object:{at:09}").set("a value of twenty ch.")
     settle(node)
-    chance = random.Random(seed)
-    asked = [f"object:{chance.randrange(keys):09}" for _ in range(operations)]
-    figures = {"read_us": spent(lambda key: node.lwwregister(key).value, asked)}
-    figures["write_us"] = spent(lambda key: node.lwwregister(key).set("another of twenty ch"), asked)
-    return figures, node.lwwregister(asked[-1]).value == "another of twenty ch"
+    rng = random.Random(seed)
+    lookups = [f"object:{rng.randrange(keys):09}" for _ in range(operations)]
+    figures = {"read_us": mean_us(lambda key: node.lwwregister(key).value, lookups)}
+    figures["write_us"] = mean_us(lambda key: node.lwwregister(key).set("another of twenty ch"), lookups)
+    return figures, node.lwwregister(lookups[-1]).value == "another of twenty ch"
 
 
 def over_threads(node: Any, threads: int, operations: int, seed: int) -> tuple[Figures, bool]:
-    """Steps of hot counters by so many threads, each with its own."""
+    """Time increments by `threads` threads, each with its own hot counter."""
     share = operations // threads
     ready = threading.Barrier(threads + 1)
 
@@ -133,11 +133,11 @@ def over_threads(node: Any, threads: int, operations: int, seed: int) -> tuple[F
 
 
 def over_bytes(node: Any, size: int, operations: int, seed: int) -> tuple[Figures, bool]:
-    """Writes and reads of registers with values of so many bytes."""
+    """Time writes and reads of registers with values of `size` bytes."""
     value = random.Random(seed).randbytes(size)
     handles = [node.lwwregister(f"object:{at:06}") for at in range(operations)]
-    figures = {"write_us": spent(lambda handle: handle.set(value), handles)}
-    figures["read_us"] = spent(lambda handle: handle.value, handles)
+    figures = {"write_us": mean_us(lambda handle: handle.set(value), handles)}
+    figures["read_us"] = mean_us(lambda handle: handle.value, handles)
     return figures, all(handle.value == value for handle in handles[-10:])
 
 
@@ -147,5 +147,5 @@ CURVES: dict[str, Callable[[Any, int, int, int], tuple[Figures, bool]]] = {
 
 
 def verify(task: Task, params: Params) -> list[Check]:
-    """All were closed."""
+    """Not called: the system was closed."""
     return []

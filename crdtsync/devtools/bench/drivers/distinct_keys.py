@@ -1,4 +1,4 @@
-"""Writes to distinct keys in random order, and writes over them: from call to return, and until the disk has it all."""
+"""Writes and overwrites of distinct keys in random order, timed until the calls return and until they are synced."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from crdtsync.devtools.bench.results import Check, Sample, Unit
 from crdtsync.devtools.bench.sample import Task
 
 UNITS = {
-    "rate": Unit("1/s", higher=True, what="writes of new keys a second, as calls return"),
-    "synced_rate": Unit("1/s", higher=True, what="writes of new keys a second, until the disk has all", synced=True),
-    "overwrite_rate": Unit("1/s", higher=True, what="writes over keys a second, as calls return"),
-    "overwrite_synced_rate": Unit("1/s", higher=True, what="overwrites a second, until the disk has all", synced=True),
+    "rate": Unit("1/s", higher=True, what="new keys per second, until the calls return"),
+    "synced_rate": Unit("1/s", higher=True, what="new keys per second, until all are synced", synced=True),
+    "overwrite_rate": Unit("1/s", higher=True, what="overwrites per second, until the calls return"),
+    "overwrite_synced_rate": Unit("1/s", higher=True, what="overwrites per second, until synced", synced=True),
 }
-LOOKED_AT = 1000  # keys that are read afterwards
+READ_BACK = 1000  # keys that are read back
 FIRST, SECOND = "first value of twenty", "other value of twenty"
 
 
@@ -29,21 +29,21 @@ class Params(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def measure(task: Task, params: Params) -> Sample:
-    """One sample."""
+    """Take one sample."""
     keys = [f"object:{number:09}" for number in range(params.keys)]
     random.Random(task.seed).shuffle(keys)
     system = open_adapter(task.system, task.place)
     figures = fill(system, keys, FIRST, "")
     figures |= fill(system, keys, SECOND, "overwrite_")
-    checks = [look(system, keys, "what was written last can be read")]
+    checks = [check_values(system, keys, "the latest values can be read")]
     if system.survives_kill:
-        return Sample(figures, checks, expected={"keys": keys[: LOOKED_AT // 2] + keys[-LOOKED_AT // 2 :]})
+        return Sample(figures, checks, expected={"keys": keys[: READ_BACK // 2] + keys[-READ_BACK // 2 :]})
     system.close()
     return Sample(figures, checks)
 
 
 def fill(system: Any, keys: Sequence[str], value: str, prefix: str) -> dict[str, float]:
-    """Write all keys; the rates."""
+    """Write all keys and return the rates."""
     begin = system.clock()
     system.put_all(keys, value)
     returned = system.clock()
@@ -53,16 +53,16 @@ def fill(system: Any, keys: Sequence[str], value: str, prefix: str) -> dict[str,
     return figures
 
 
-def look(system: Any, keys: Sequence[str], what: str) -> Check:
-    """Whether keys from both ends hold the second value."""
-    asked = {*keys[:LOOKED_AT], *keys[-LOOKED_AT:]}
+def check_values(system: Any, keys: Sequence[str], what: str) -> Check:
+    """Check that the first and last keys hold the second value."""
+    asked = {*keys[:READ_BACK], *keys[-READ_BACK:]}
     wrong = sum(value != SECOND for value in system.holds(sorted(asked)).values())
     return Check(what, wrong == 0, f"{wrong} of {len(asked)} keys are wrong" if wrong else "")
 
 
 def verify(task: Task, params: Params) -> list[Check]:
-    """The keys hold the same after kill -9."""
+    """Check that the values survived kill -9."""
     system = open_adapter(task.system, task.place)
-    check = look(system, (task.expected or {})["keys"], "nothing is lost with kill -9")
+    check = check_values(system, (task.expected or {})["keys"], "nothing is lost with kill -9")
     system.close()
     return [check]

@@ -1,4 +1,4 @@
-"""Writes that are acknowledged when the disk has them: threads that each wait for their own, closed loop."""
+"""Synced writes in a closed loop: each thread waits until its own writes are on disk."""
 
 from __future__ import annotations
 
@@ -10,20 +10,20 @@ from typing import Any
 import msgspec
 
 from crdtsync.devtools.bench.adapters import open_adapter
-from crdtsync.devtools.bench.drivers.stalls import Lasting, units
+from crdtsync.devtools.bench.drivers.stalls import StallMeter, units
 from crdtsync.devtools.bench.results import Check, Sample, Unit
 from crdtsync.devtools.bench.sample import Task
 
 UNITS = {
-    "rate": Unit("1/s", higher=True, what="acknowledged writes a second", synced=True),
-    "commits": Unit("1/s", higher=True, what="acknowledged batches a second", synced=True),
-    "fairness": Unit("", higher=True, what="batches of the thread that had fewest, to the mean of all threads"),
+    "rate": Unit("1/s", higher=True, what="acknowledged writes per second", synced=True),
+    "commits": Unit("1/s", higher=True, what="acknowledged batches per second", synced=True),
+    "fairness": Unit("", higher=True, what="batches of the slowest thread, relative to the mean"),
     **units("commit", "a batch"),
 }
 
 
 class Params(msgspec.Struct, forbid_unknown_fields=True):
-    """`threads` that commit `batch` writes at a time for `seconds`, after `warm_up` s that do not count."""
+    """`threads` commit `batch` writes at a time for `seconds`, after `warm_up` seconds that are not timed."""
 
     seconds: float
     warm_up: float
@@ -32,20 +32,20 @@ class Params(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def measure(task: Task, params: Params) -> Sample:
-    """One sample."""
+    """Take one sample."""
     system = open_adapter(task.system, task.place)
     if hasattr(system, "drive"):
         return driven(system, params)
     workers = [Worker(system, number, params.batch) for number in range(params.threads)]
     warmed, _ = commit_for(workers, params.warm_up)
-    lasting = Lasting(system)
+    meter = StallMeter(system)
     commits, took = commit_for(workers, params.seconds)
     times = [nanoseconds for each in commits for nanoseconds in each]
     written = (sum(map(len, warmed)) + len(times)) * params.batch
-    besides, packed = lasting.figures("commit", len(times) * params.batch, times)
+    stall_figures, packed = meter.figures("commit", len(times) * params.batch, times)
     figures = {"rate": len(times) * params.batch / took, "commits": len(times) / took}
     figures["fairness"] = min(map(len, commits)) * params.threads / len(times)
-    figures |= besides
+    figures |= stall_figures
     found = system.committed()
     checks = [Check("every acknowledged write is there", found == written, f"{found} of {written}")]
     if system.survives_kill:
@@ -55,11 +55,11 @@ def measure(task: Task, params: Params) -> Sample:
 
 
 def driven(system: Any, params: Params) -> Sample:
-    """One sample of a system that makes its own load."""
+    """Take one sample of a system that has its own load generator."""
     writes, took = system.drive(params.threads, params.batch, params.seconds)
     found = system.committed()
     system.close()
-    check = Check("every acknowledged write is there", found >= writes, f"{found} of {writes}, and those before")
+    check = Check("every acknowledged write is there", found >= writes, f"{found} of {writes}, plus the trial run")
     return Sample({"rate": writes / took, "commits": writes / params.batch / took}, [check])
 
 
@@ -73,17 +73,17 @@ class Worker:
         self.failure: BaseException | None = None
 
     def run(self, end: float) -> None:
-        """Commit until the end (perf_counter)."""
+        """Commit until `time.perf_counter()` reaches `end`."""
         try:
             while (begun := time.perf_counter()) < end:
                 self.commit(self.batch)
                 self.times.append(int((time.perf_counter() - begun) * 1e9))
-        except BaseException as failure:  # told by the thread that waits
+        except BaseException as failure:  # re-raised by the main thread
             self.failure = failure
 
 
 def commit_for(workers: list[Worker], seconds: float) -> tuple[list[list[int]], float]:
-    """(times of each worker's commits in ns, seconds that it took)."""
+    """Run the workers for `seconds`. Return each one's commit times in ns, and the elapsed seconds."""
     begin = time.perf_counter()
     threads = [threading.Thread(target=worker.run, args=(begin + seconds,)) for worker in workers]
     for thread in threads:
@@ -101,7 +101,7 @@ def commit_for(workers: list[Worker], seconds: float) -> tuple[list[list[int]], 
 
 
 def verify(task: Task, params: Params) -> list[Check]:
-    """Every acknowledged write is there after kill -9."""
+    """Check that every acknowledged write survived kill -9."""
     system = open_adapter(task.system, task.place)
     found, wanted = system.committed(), (task.expected or {})["written"]
     system.close()

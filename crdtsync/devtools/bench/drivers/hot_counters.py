@@ -1,4 +1,4 @@
-"""Increments of hot counters, one thread, closed loop: the peak, and for how long a turn of increments is held up."""
+"""Increments of hot counters by one thread in a closed loop: peak throughput and stalls."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from typing import Any
 import msgspec
 
 from crdtsync.devtools.bench.adapters import open_adapter
-from crdtsync.devtools.bench.drivers.stalls import Lasting, units
+from crdtsync.devtools.bench.drivers.stalls import StallMeter, units
 from crdtsync.devtools.bench.results import Check, Sample, Unit
 from crdtsync.devtools.bench.sample import Task
 
 UNITS = {
-    "rate": Unit("1/s", higher=True, what="increments a second"),
-    **units("turn", "a turn of some hundred increments (one where each waits for an answer)"),
+    "rate": Unit("1/s", higher=True, what="increments per second"),
+    **units("turn", "a turn of the increment loop (`rounds` rounds of the adapter)"),
 }
 
 
 class Params(msgspec.Struct, forbid_unknown_fields=True):
-    """`seconds` of counting, after `warm_up` s that do not count; a turn is so many `rounds` of the adapter."""
+    """`seconds` of increments after `warm_up` untimed seconds. A timed turn is `rounds` rounds of the adapter."""
 
     seconds: float
     warm_up: float
@@ -28,13 +28,13 @@ class Params(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def measure(task: Task, params: Params) -> Sample:
-    """One sample."""
+    """Take one sample."""
     system = open_adapter(task.system, task.place)
     counted, _ = count_for(system, params.warm_up, params.rounds)
-    lasting = Lasting(system)
+    meter = StallMeter(system)
     done, times = count_for(system, params.seconds, params.rounds)
-    besides, packed = lasting.figures("turn", done, times)
-    figures = {"rate": done / (sum(times) / 1e9), **besides}
+    stall_figures, packed = meter.figures("turn", done, times)
+    figures = {"rate": done / (sum(times) / 1e9), **stall_figures}
     counted += done
     found = system.total()
     checks = [Check("the counters add up", found == counted, f"{found} of {counted}")]
@@ -45,12 +45,12 @@ def measure(task: Task, params: Params) -> Sample:
 
 
 def count_for(system: Any, seconds: float, rounds: int) -> tuple[int, array[int]]:
-    """(increments, ns that each turn took, one right after the other)."""
+    """Increment for `seconds`. Return the number of increments and the duration of each turn in ns."""
     counted, times, clock = 0, array("Q"), time.perf_counter_ns
     begun = clock()
     end = begun + int(seconds * 1e9)
     while begun < end:
-        counted += system.count_up(rounds)
+        counted += system.run_increments(rounds)
         done = clock()
         times.append(done - begun)
         begun = done
@@ -58,7 +58,7 @@ def count_for(system: Any, seconds: float, rounds: int) -> tuple[int, array[int]
 
 
 def verify(task: Task, params: Params) -> list[Check]:
-    """The counters still add up after kill -9."""
+    """Check that the counters still add up after kill -9."""
     system = open_adapter(task.system, task.place)
     found, wanted = system.total(), (task.expected or {})["total"]
     system.close()

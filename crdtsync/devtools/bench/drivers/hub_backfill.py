@@ -18,8 +18,8 @@ UNITS = {
     "time_growth": Unit("", what="time per record of the large table, over that of the small one"),
     "memory_growth": Unit("", what="peak memory with the large table, over that with the small one"),
     "peak_mb": Unit("MB", what="peak anonymous memory of the hub's process"),
-    "small_rate": Unit("1/s", higher=True, what="records of the small table a second"),
-    "large_rate": Unit("1/s", higher=True, what="records of the large table a second"),
+    "small_rate": Unit("1/s", higher=True, what="records of the small table per second"),
+    "large_rate": Unit("1/s", higher=True, what="records of the large table per second"),
     "small_mb": Unit("MB", what="peak anonymous memory with the small table"),
 }
 SAMPLE_SECONDS = 0.1
@@ -39,7 +39,7 @@ class Backfill(NamedTuple):
 
 
 def measure(task: Task, params: Params) -> Sample:
-    """One sample."""
+    """Take one sample."""
     small, large = _backfill(task, "small", params.small), _backfill(task, "large", params.large)
     figures = {
         "time_growth": small.rate / large.rate,

@@ -1,6 +1,6 @@
 """A backlog of PostgreSQL changes, read as fast as possible: inserts, then updates of one column of the same rows.
 
-The reader is suspended while a backlog is written, so that writing is not timed.  Each change in a backlog is about
+The reader is suspended while a backlog is written, so that writing is not timed. Each change in a backlog is about
 another row, so none can be skipped in favour of a later one.
 """
 
@@ -20,9 +20,9 @@ from crdtsync.devtools.bench.results import Check, Sample, Unit
 from crdtsync.devtools.bench.sample import Task
 
 UNITS = {
-    "rate": Unit("1/s", higher=True, what="changes a second, half inserts and half updates"),
-    "inserts": Unit("1/s", higher=True, what="inserted rows a second"),
-    "updates": Unit("1/s", higher=True, what="updated rows a second"),
+    "rate": Unit("1/s", higher=True, what="changes per second, half inserts and half updates"),
+    "inserts": Unit("1/s", higher=True, what="inserted rows per second"),
+    "updates": Unit("1/s", higher=True, what="updated rows per second"),
 }
 
 
@@ -35,7 +35,7 @@ class Params(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def measure(task: Task, params: Params) -> Sample:
-    """One sample."""
+    """Take one sample."""
     warm, ids = range(params.warm_up), range(params.warm_up, params.warm_up + params.records)
     with closing(open_adapter(task.system, task.place)) as system:
         system.start()
@@ -48,7 +48,7 @@ def measure(task: Task, params: Params) -> Sample:
 
 
 def _both_backlogs(system: Any, ids: range, at_once: int) -> list[float]:
-    """The seconds for the inserts, and for the updates."""
+    """Return the seconds for the inserts and for the updates."""
     seconds, total = [], 2 * ids.start
     for write, updated in ((system.source.insert, False), (system.source.update, True)):
         system.process.send_signal(signal.SIGSTOP)

@@ -1,6 +1,6 @@
 """From a commit in PostgreSQL to the new value in Redis, at a steady rate of updates of one row each.
 
-Redis announces each write with a keyspace notification.  Every update is about another row, so each has its own.
+Redis announces each write with a keyspace notification. Every update is about another row, so each has its own.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ import msgspec
 from crdtsync.devtools.bench import histograms
 from crdtsync.devtools.bench.adapters import open_adapter
 from crdtsync.devtools.bench.adapters.postgres_server import record
-from crdtsync.devtools.bench.open_loop import Paced, arrivals
+from crdtsync.devtools.bench.open_loop import OpenLoop, arrivals
 from crdtsync.devtools.bench.results import Check, Sample, Unit
 from crdtsync.devtools.bench.sample import Task
 
@@ -35,9 +35,9 @@ class Params(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def measure(task: Task, params: Params) -> Sample:
-    """One sample."""
+    """Take one sample."""
     ids = range(max(1, sum(1 for _ in arrivals(params.rate, params.seconds, task.seed))))
-    load, numbers = Paced(params.rate, params.seconds, task.seed), itertools.count()
+    load, numbers = OpenLoop(params.rate, params.seconds, task.seed), itertools.count()
     sent: list[int] = []
     seen: dict[int, int] = {}
     with closing(open_adapter(task.system, task.place)) as system:

@@ -1,4 +1,4 @@
-"""Signed webhooks over many connections, closed loop.  Each one brings a new record, and is signed beforehand."""
+"""Signed webhooks over many connections, closed loop. Each one brings a new record, and is signed beforehand."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from crdtsync.devtools.bench.sample import Task
 from crdtsync.devtools.bench.timing import timed
 from crdtsync.errors import EnvironmentFault
 
-UNITS = {"rate": Unit("1/s", higher=True, what="acknowledged webhooks a second")}
+UNITS = {"rate": Unit("1/s", higher=True, what="acknowledged webhooks per second")}
 RESPONSE = re.compile(rb"HTTP/1\.1 (\d+).*?content-length: (\d+).*?\r\n\r\n", re.DOTALL | re.IGNORECASE)
 RESPONSE_SECONDS = 60.0
 
@@ -34,7 +34,7 @@ class Params(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def measure(task: Task, params: Params) -> Sample:
-    """One sample."""
+    """Take one sample."""
     ids = range(params.warm_up + params.requests)
     with closing(open_adapter(task.system, task.place)) as system, ExitStack() as stack:
         requests = [_request(system.secret, id) for id in ids]
@@ -60,7 +60,7 @@ def _request(secret: str, id: int) -> bytes:
 
 
 def _send(selector: selectors.BaseSelector, requests: list[bytes]) -> Counter[int]:
-    """Keep one request under way on each connection.  Returns the number of responses by status."""
+    """Keep one request under way on each connection. Return the number of responses by status."""
     statuses, unsent, waiting = Counter[int](), iter(requests), len(requests)
     for key, request in zip(selector.get_map().values(), unsent, strict=False):
         key.data[0].sendall(request)

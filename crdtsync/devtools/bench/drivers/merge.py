@@ -1,4 +1,4 @@
-"""Taking in, at once, what another replica has: from its bytes to what readers see, and until the disk has it."""
+"""A merge of another replica's entire state, timed from its bytes until it is visible and until it is synced."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from crdtsync.devtools.bench.results import Check, Sample, Unit
 from crdtsync.devtools.bench.sample import Task
 
 UNITS = {
-    "rate": Unit("rows/s", higher=True, what="rows merged a second, as the call returns"),
-    "durable_rate": Unit("rows/s", higher=True, what="rows merged a second, until the disk has them"),
+    "rate": Unit("rows/s", higher=True, what="rows merged per second, until the call returns"),
+    "durable_rate": Unit("rows/s", higher=True, what="rows merged per second, until they are synced"),
 }
 VALUE = "a value of twenty ch."
 
@@ -24,7 +24,7 @@ class Params(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def measure(task: Task, params: Params) -> Sample:
-    """One sample."""
+    """Take one sample."""
     sides = []
     for name in ("sender", "receiver"):
         place = task.place / name
@@ -34,7 +34,7 @@ def measure(task: Task, params: Params) -> Sample:
     try:
         sender.put_all([f"object:{number:09}" for number in range(params.rows)], VALUE)
         update = sender.update()
-        receiver.fingerprint()  # whatever is opened late is opened
+        receiver.fingerprint()  # triggers any lazy opening before the timing
         begin = time.perf_counter()
         receiver.merge(update)
         figures = {"rate": params.rows / (time.perf_counter() - begin)}
@@ -48,5 +48,5 @@ def measure(task: Task, params: Params) -> Sample:
 
 
 def verify(task: Task, params: Params) -> list[Check]:
-    """Both were closed."""
+    """Not called: the system was closed."""
     return []

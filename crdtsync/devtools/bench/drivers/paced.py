@@ -1,4 +1,4 @@
-"""Calls to another process at a fixed mean rate, open loop: latency as callers meet it."""
+"""Latency of remote calls at a fixed mean rate, in an open loop."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import msgspec
 
 from crdtsync.devtools.bench.adapters import open_adapter
 from crdtsync.devtools.bench.histograms import POINTS
-from crdtsync.devtools.bench.open_loop import Paced
+from crdtsync.devtools.bench.open_loop import OpenLoop
 from crdtsync.devtools.bench.results import Check, Sample, Unit
 from crdtsync.devtools.bench.sample import Task
 
@@ -18,7 +18,7 @@ UNITS = {
 
 
 class Params(msgspec.Struct, forbid_unknown_fields=True):
-    """`rate` calls a second in the mean, as a Poisson process, for `seconds` after `warm_up` s."""
+    """A Poisson process of `rate` calls per second, for `seconds` after `warm_up` seconds."""
 
     rate: float
     seconds: float
@@ -26,20 +26,20 @@ class Params(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def measure(task: Task, params: Params) -> Sample:
-    """One sample."""
+    """Take one sample."""
     system = open_adapter(task.system, task.place)
     try:
-        warming = Paced(params.rate, params.warm_up, task.seed + 1)
+        warming = OpenLoop(params.rate, params.warm_up, task.seed + 1)
         warming.run(system.call)
-        paced = Paced(params.rate, params.seconds, task.seed)
+        paced = OpenLoop(params.rate, params.seconds, task.seed)
         paced.run(system.call)
         found, made = system.total(), warming.done + paced.done
     finally:
         system.close()
-    checks = [Check("every answered call was carried out once", found == made, f"{found} of {made}")]
+    checks = [Check("every acknowledged call was applied once", found == made, f"{found} of {made}")]
     return Sample(paced.figures(), checks, paced.histograms(), paced.faults())
 
 
 def verify(task: Task, params: Params) -> list[Check]:
-    """Nothing is left: the server was ended in good order."""
+    """Not called: the system was closed."""
     return []

@@ -1,6 +1,6 @@
 """A consumer's backlog of new records, read as complete records.
 
-SQLite has no feed.  It reports how fast it writes the same records: a feed should keep ahead of such a writer.
+SQLite has no feed. It reports how fast it writes the same records: a feed should keep ahead of such a writer.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from crdtsync.devtools.bench.results import Check, Sample, Unit
 from crdtsync.devtools.bench.sample import Task
 from crdtsync.devtools.bench.timing import same, timed
 
-UNITS = {"backlog": Unit("1/s", higher=True, what="records read from the backlog a second"), **record_writes.UNITS}
+UNITS = {"backlog": Unit("1/s", higher=True, what="records read from the backlog per second"), **record_writes.UNITS}
 Params = record_writes.Params
 
 
 def measure(task: Task, params: Params) -> Sample:
-    """One sample."""
+    """Take one sample."""
     if not issubclass(adapter(task.system), EmbeddedRecords):
         return record_writes.measure(task, params)
     records = datasets.records(random.Random(task.seed), params.records)

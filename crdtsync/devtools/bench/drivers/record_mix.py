@@ -16,7 +16,7 @@ from crdtsync.devtools.bench.results import Check, Sample, Unit
 from crdtsync.devtools.bench.sample import Task
 from crdtsync.devtools.bench.timing import CHECKED_READS, same, timed
 
-UNITS = {"rate": Unit("1/s", higher=True, what="operations a second, one caller")}
+UNITS = {"rate": Unit("1/s", higher=True, what="operations per second, one caller")}
 
 
 class Params(msgspec.Struct, forbid_unknown_fields=True):
@@ -29,10 +29,10 @@ class Params(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def measure(task: Task, params: Params) -> Sample:
-    """One sample."""
-    chance = random.Random(task.seed)
-    records = datasets.records(chance, params.records)
-    operations = draw(chance, list(records), params)
+    """Take one sample."""
+    rng = random.Random(task.seed)
+    records = datasets.records(rng, params.records)
+    operations = draw(rng, list(records), params)
     with closing(open_adapter(task.system, task.place)) as system:
         system.load(records)
         system.mixer(operations[: params.warm_up])()
@@ -47,12 +47,12 @@ def measure(task: Task, params: Params) -> Sample:
     return Sample({"rate": params.operations / seconds}, checks)
 
 
-def draw(chance: random.Random, keys: Sequence[str], params: Params) -> list[Operation]:
-    """All operations of a sample, on zipfian keys."""
-    chosen = chance.choices(keys, cum_weights=datasets.zipfian(len(keys)), k=params.warm_up + params.operations)
+def draw(rng: random.Random, keys: Sequence[str], params: Params) -> list[Operation]:
+    """Draw all operations of a sample, on zipfian keys."""
+    chosen = rng.choices(keys, cum_weights=datasets.zipfian(len(keys)), k=params.warm_up + params.operations)
     return [
-        (key, chance.choice(datasets.FIELDS), datasets.value(chance))
-        if chance.random() < params.update
+        (key, rng.choice(datasets.FIELDS), datasets.value(rng))
+        if rng.random() < params.update
         else (key, None, "")
         for key in chosen
     ]

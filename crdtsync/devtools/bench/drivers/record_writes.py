@@ -13,7 +13,7 @@ from crdtsync.devtools.bench.results import Check, Sample, Unit
 from crdtsync.devtools.bench.sample import Task
 from crdtsync.devtools.bench.timing import same, timed
 
-UNITS = {"writes": Unit("1/s", higher=True, what="new records written a second")}
+UNITS = {"writes": Unit("1/s", higher=True, what="new records written per second")}
 
 
 class Params(msgspec.Struct, forbid_unknown_fields=True):
@@ -23,7 +23,7 @@ class Params(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def measure(task: Task, params: Params) -> Sample:
-    """One sample."""
+    """Take one sample."""
     records = datasets.records(random.Random(task.seed), params.records)
     system = open_adapter(task.system, task.place)
     _, seconds = timed(system.writer(records))
@@ -36,7 +36,7 @@ def measure(task: Task, params: Params) -> Sample:
 
 
 def verify(task: Task, params: Params) -> list[Check]:
-    """Every record is still there after kill -9."""
+    """Check that every record survived kill -9."""
     records = datasets.records(random.Random(task.seed), params.records)
     with closing(open_adapter(task.system, task.place)) as system:
         return [same("nothing is lost with kill -9", system.stored(records), list(records.values()))]

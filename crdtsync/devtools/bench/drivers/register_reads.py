@@ -14,8 +14,8 @@ from crdtsync.devtools.bench.sample import Task
 from crdtsync.devtools.bench.timing import CHECKED_READS, same, timed
 
 UNITS = {
-    "rate": Unit("1/s", higher=True, what="reads a second, after each key has been read once"),
-    "first_rate": Unit("1/s", higher=True, what="reads a second, each the first of its key"),
+    "rate": Unit("1/s", higher=True, what="reads per second, after each key has been read once"),
+    "first_rate": Unit("1/s", higher=True, what="reads per second, each the first of its key"),
 }
 
 
@@ -27,10 +27,10 @@ class Params(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def measure(task: Task, params: Params) -> Sample:
-    """One sample."""
-    chance = random.Random(task.seed)
-    values = {key: datasets.value(chance) for key in datasets.keys(chance, params.keys)}
-    passes = {"first_rate": list(values), "rate": chance.choices(list(values), k=params.reads)}
+    """Take one sample."""
+    rng = random.Random(task.seed)
+    values = {key: datasets.value(rng) for key in datasets.keys(rng, params.keys)}
+    passes = {"first_rate": list(values), "rate": rng.choices(list(values), k=params.reads)}
     figures, found, expected = {}, [], []
     with closing(open_adapter(task.system, task.place)) as system:
         system.load(values)

@@ -15,7 +15,7 @@ from crdtsync.devtools.bench.results import Check, Sample, Unit
 from crdtsync.devtools.bench.sample import Task
 from crdtsync.devtools.bench.timing import same, timed
 
-UNITS = {"rate": Unit("1/s", higher=True, what="register writes a second")}
+UNITS = {"rate": Unit("1/s", higher=True, what="register writes per second")}
 
 
 class Params(msgspec.Struct, forbid_unknown_fields=True):
@@ -26,10 +26,10 @@ class Params(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def measure(task: Task, params: Params) -> Sample:
-    """One sample."""
-    chance = random.Random(task.seed)
-    keys = datasets.keys(chance, params.keys)
-    pairs = [(key, datasets.value(chance)) for key in islice(cycle(keys), params.writes)]
+    """Take one sample."""
+    rng = random.Random(task.seed)
+    keys = datasets.keys(rng, params.keys)
+    pairs = [(key, datasets.value(rng)) for key in islice(cycle(keys), params.writes)]
     latest = dict(pairs)
     with closing(open_adapter(task.system, task.place)) as system:
         system.put_all(keys, "")

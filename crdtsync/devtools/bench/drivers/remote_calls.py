@@ -1,4 +1,4 @@
-"""Calls to another process by one caller, closed loop: the peak of single calls, and of streams."""
+"""Peak throughput of one remote caller in a closed loop, for single calls and for streams."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from crdtsync.devtools.bench.results import Check, Sample, Unit
 from crdtsync.devtools.bench.sample import Task
 
 UNITS = {
-    "rate": Unit("1/s", higher=True, what="single calls a second"),
-    "stream_rate": Unit("1/s", higher=True, what="operations a second in streams"),
+    "rate": Unit("1/s", higher=True, what="single calls per second"),
+    "stream_rate": Unit("1/s", higher=True, what="operations per second in streams"),
 }
 
 
 class Params(msgspec.Struct, forbid_unknown_fields=True):
-    """`seconds` for each figure after `warm_up` s that do not count; streams of `operations`."""
+    """`seconds` per figure after `warm_up` untimed seconds. Each stream has `operations` writes."""
 
     seconds: float
     warm_up: float
@@ -27,7 +27,7 @@ class Params(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def measure(task: Task, params: Params) -> Sample:
-    """One sample."""
+    """Take one sample."""
     system = open_adapter(task.system, task.place)
     try:
         warmed, _ = repeat(system.call, params.warm_up)
@@ -40,11 +40,11 @@ def measure(task: Task, params: Params) -> Sample:
         found = system.total()
     finally:
         system.close()
-    return Sample(figures, [Check("every answered call was carried out once", found == made, f"{found} of {made}")])
+    return Sample(figures, [Check("every acknowledged call was applied once", found == made, f"{found} of {made}")])
 
 
 def repeat(call: Callable[[], Any], seconds: float) -> tuple[int, float]:
-    """(calls, seconds), one call at the least."""
+    """Call repeatedly for `seconds`, at least once. Return (calls, elapsed seconds)."""
     count, begin = 0, time.perf_counter()
     while True:
         call()
@@ -54,5 +54,5 @@ def repeat(call: Callable[[], Any], seconds: float) -> tuple[int, float]:
 
 
 def verify(task: Task, params: Params) -> list[Check]:
-    """Nothing is left: the server was ended in good order."""
+    """Not called: the system was closed."""
     return []

@@ -1,4 +1,4 @@
-"""What an addition costs in small sets and in a large one: what a set holds already should not matter."""
+"""The cost of an addition to small sets and to a large one. It should not depend on the set's size."""
 
 from __future__ import annotations
 
@@ -7,20 +7,20 @@ import time
 import msgspec
 
 from crdtsync.devtools.bench.adapters import open_adapter
-from crdtsync.devtools.bench.adapters.base import Elements, Sets
+from crdtsync.devtools.bench.adapters.base import Elements, SetSystem
 from crdtsync.devtools.bench.results import Check, Sample, Unit
 from crdtsync.devtools.bench.sample import Task
 
 UNITS = {
-    "ratio": Unit("", what="time of an addition to the large set, to that of one to a small set"),
+    "ratio": Unit("", what="time of an addition to the large set, relative to a small set"),
     "small": Unit("us", what="time of an addition to a small set"),
     "large": Unit("us", what="time of an addition to the large set"),
 }
-BATCH = 5000  # elements of a batch while sets are filled
+BATCH = 5000  # elements per batch while filling
 
 
 class Params(msgspec.Struct, forbid_unknown_fields=True):
-    """Sets of `small` elements and one of `large`; `adds` timed additions to each size, so many `in_a_row`."""
+    """Sets of `small` elements and one of `large`. Each size gets `adds` timed additions, `in_a_row` at a time."""
 
     small: int
     large: int
@@ -29,7 +29,7 @@ class Params(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def measure(task: Task, params: Params) -> Sample:
-    """One sample."""
+    """Take one sample."""
     system = open_adapter(task.system, task.place)
     try:
         return timed(system, params)
@@ -37,8 +37,8 @@ def measure(task: Task, params: Params) -> Sample:
         system.close()
 
 
-def timed(system: Sets, params: Params) -> Sample:
-    """Fill, then add in turns: some additions to one of many small sets, as many to the large one."""
+def timed(system: SetSystem, params: Params) -> Sample:
+    """Fill the sets, then alternate between adding to one of the small sets and to the large one."""
     large = system.set_of("large")
     for first in range(0, params.large, BATCH):
         large.update([f"element {at:09}" for at in range(first, min(first + BATCH, params.large))])
@@ -49,9 +49,9 @@ def timed(system: Sets, params: Params) -> Sample:
     system.make_durable()
     spent = {"small": 0.0, "large": 0.0}
     for turn, small in enumerate(smalls):
-        news = [f"element {params.large + at:09}" for at in range(turn * in_a_row, (turn + 1) * in_a_row)]
-        spent["small"] += add_all(small, news)
-        spent["large"] += add_all(large, news)
+        new_elements = [f"element {params.large + at:09}" for at in range(turn * in_a_row, (turn + 1) * in_a_row)]
+        spent["small"] += add_all(small, new_elements)
+        spent["large"] += add_all(large, new_elements)
     added = len(smalls) * in_a_row
     sizes = {len(small) for small in smalls}
     checks = [
@@ -63,7 +63,7 @@ def timed(system: Sets, params: Params) -> Sample:
 
 
 def add_all(set_: Elements, elements: list[str]) -> float:
-    """Seconds for adding each, one by one."""
+    """Add the elements one by one, and return the seconds that it took."""
     begin = time.perf_counter()
     for element in elements:
         set_.add(element)
@@ -71,5 +71,5 @@ def add_all(set_: Elements, elements: list[str]) -> float:
 
 
 def verify(task: Task, params: Params) -> list[Check]:
-    """It was closed."""
+    """Not called: the system was closed."""
     return []

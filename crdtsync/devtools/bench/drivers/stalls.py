@@ -1,4 +1,4 @@
-"""What a closed loop meets when it lasts: calls that are held up, checkpoints, and what the journal takes."""
+"""Figures shared by the long closed-loop drivers: call stalls, checkpoints and WAL bytes per write."""
 
 from __future__ import annotations
 
@@ -10,24 +10,24 @@ from crdtsync.devtools.bench.results import Unit
 
 
 def units(prefix: str, call: str) -> dict[str, Unit]:
-    """Of the figures that `Lasting` tells; `call` says what is timed."""
+    """Return the units of the figures that `StallMeter` reports. `call` describes what is timed."""
     return {
-        "checkpoints": Unit("", higher=True, what="checkpoints meanwhile"),
-        "journal_bytes": Unit("B", what="bytes of the journal for each write"),
+        "checkpoints": Unit("", higher=True, what="checkpoints during the sample"),
+        "journal_bytes": Unit("B", what="WAL bytes per write"),
         **{f"{prefix}_{at}": Unit("ms", what=f"service time of {call}, {at}, closed loop") for at in histograms.POINTS},
     }
 
 
-class Lasting:
-    """From here until the figures are asked for."""
+class StallMeter:
+    """Measures a system's background work from its creation until `figures` is called."""
 
     def __init__(self, system: Any) -> None:
         self.system = system
-        self.before: dict[str, int] = system.meanwhile()
+        self.before: dict[str, int] = system.background_work()
 
     def figures(self, prefix: str, writes: int, times: Iterable[int]) -> tuple[dict[str, float], str]:
-        """(figures, the histogram packed) of so many writes, in calls that took so many ns each."""
-        after = self.system.meanwhile()
+        """Return the figures and the encoded histogram for `writes` writes, made in calls that took `times` ns."""
+        after = self.system.background_work()
         histogram = histograms.of(times)
         figures = histograms.percentiles(histogram, prefix)
         if after:

@@ -1,4 +1,4 @@
-"""From a write in one process to its being seen at another place, under a load of a fixed rate, open loop."""
+"""Time from a write in one process until it is visible at another replica, under a fixed open-loop load."""
 
 from __future__ import annotations
 
@@ -21,35 +21,35 @@ UNITS = {
     **{f"due_{at}": Unit("ms", what=f"from when a write was due until it was seen, {at}") for at in POINTS},
     **{f"begun_{at}": Unit("ms", what=f"from when a write began until it was seen, {at}") for at in POINTS},
 }
-GLANCE = 0.05  # s without anything new after which the writer is looked after
-QUIET = 10.0  # s without anything new, once the writer is done, after which no more is awaited
+POLL_SECONDS = 0.05  # seconds without a probe after which the writer is polled
+QUIET = 10.0  # seconds without a probe, once the writer is done, after which the wait ends
 
 
 class Params(msgspec.Struct, forbid_unknown_fields=True):
-    """`rate` writes a second for `seconds`, after `warm_up` s; every `probe_every` ms one is timed."""
+    """`rate` writes per second for `seconds`, after `warm_up` seconds, with a timed probe every `probe_every` ms."""
 
     rate: float
     seconds: float
     warm_up: float
     probe_every: int
-    bulk: int = 0  # rows that a third node, new, is sent meanwhile
+    bulk: int = 0  # rows sent to a new third node during the load
 
 
 def measure(task: Task, params: Params) -> Sample:
-    """One sample."""
+    """Take one sample."""
     pair = open_adapter(task.system, task.place)
     try:
         before, _ = observe(pair, Load(params.rate, params.warm_up, params.probe_every, 0))
         bulk = pair.begin_bulk(task.place / "third", params.bulk) if params.bulk else None
         written, seen = observe(pair, Load(params.rate, params.seconds, params.probe_every, 10**8))
-        early = bulk is not None and bulk.answered()
+        early = bulk is not None and bulk.has_result()
         settled, total = pair.settled(), pair.total()
         bulk_there = bulk is None or pair.bulk_arrived(bulk)
     finally:
         pair.close()
-    sample = judged(written, seen, params.seconds, [
-        Check("both places hold the same", settled),
-        Check("every step is counted at the reader", total == before.steps + written.steps),
+    sample = sample_of(written, seen, params.seconds, [
+        Check("both replicas are equal", settled),
+        Check("every increment is counted at the reader", total == before.steps + written.steps),
         Check("the third node holds the same", bulk_there),
         Check("every probe was seen", seen.keys() >= written.probes.keys(), f"{len(seen)} of {len(written.probes)}"),
     ])  # fmt: skip
@@ -59,22 +59,22 @@ def measure(task: Task, params: Params) -> Sample:
 
 
 def observe(pair: Any, load: Load) -> tuple[Written, dict[str, int]]:
-    """(what the writer says, when each probe was seen first) of one load."""
+    """Run one load. Return the writer's report and the time at which each probe was first seen."""
     seen: dict[str, int] = {}
     written: Written | None = None
-    pair.writer.tell("load", *load)
+    pair.writer.send("load", *load)
     last = time.monotonic()
     while written is None or (seen.keys() < written.probes.keys() and time.monotonic() < last + QUIET):
-        for key in pair.seen(GLANCE):
+        for key in pair.seen(POLL_SECONDS):
             seen.setdefault(key, time.monotonic_ns())
             last = time.monotonic()
-        if written is None and pair.writer.answered():
-            written, last = pair.writer.answer(), time.monotonic()
+        if written is None and pair.writer.has_result():
+            written, last = pair.writer.result(), time.monotonic()
     return written, seen
 
 
-def judged(written: Written, seen: dict[str, int], seconds: float, checks: list[Check]) -> Sample:
-    """Times of the probes that were seen."""
+def sample_of(written: Written, seen: dict[str, int], seconds: float, checks: list[Check]) -> Sample:
+    """Build a sample from the latencies of the probes that were seen."""
     due, begun = histograms.empty(), histograms.empty()
     for key, (was_due, began) in written.probes.items():
         if key in seen:
@@ -89,5 +89,5 @@ def judged(written: Written, seen: dict[str, int], seconds: float, checks: list[
 
 
 def verify(task: Task, params: Params) -> list[Check]:
-    """All were closed."""
+    """Not called: the system was closed."""
     return []

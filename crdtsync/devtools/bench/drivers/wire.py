@@ -1,4 +1,4 @@
-"""Bytes on the wire for changed rows, beyond their keys and values, and how often a row travels in a mesh."""
+"""Wire overhead per changed row beyond its key and value, and how often a row is sent in a mesh."""
 
 from __future__ import annotations
 
@@ -14,23 +14,23 @@ from crdtsync.devtools.bench.results import Check, Sample, Unit
 from crdtsync.devtools.bench.sample import Task
 
 UNITS = {
-    "bytes_per_row": Unit("B", what="bytes sent for each changed row and receiver"),
+    "bytes_per_row": Unit("B", what="bytes sent per changed row and receiver"),
     "overhead": Unit("B", what="the same, beyond key and value"),
-    "redundancy": Unit("", what="rows sent in the mesh, to rows that had to be"),
+    "redundancy": Unit("", what="rows sent per row that must be delivered"),
 }
 VALUE = "a value of twenty ch."
-TIMEOUT = 120.0  # s for all to hold everything
+TIMEOUT = 120.0  # seconds for all nodes to catch up
 
 
 class Params(msgspec.Struct, forbid_unknown_fields=True):
-    """`rows` new registers are written on one of `nodes` nodes that are linked."""
+    """`rows` new registers are written on one of `nodes` connected nodes."""
 
     rows: int
     nodes: int
 
 
 def measure(task: Task, params: Params) -> Sample:
-    """One sample: of a mesh of nodes, or of the update of a document."""
+    """Take one sample: of a mesh of nodes for crdtsync, or of a document update for a peer."""
     if task.system == "crdtsync":
         return mesh(task, params)
     system = open_adapter(task.system, task.place)
@@ -43,47 +43,47 @@ def measure(task: Task, params: Params) -> Sample:
 
 
 def mesh(task: Task, params: Params) -> Sample:
-    """The first node runs here and writes; what it sends is counted, with heartbeats and all."""
+    """Write on a node in this process and count all bytes that it sends, including heartbeats."""
     with ExitStack() as stack:
         node = stack.enter_context(crdtsync.open(task.place / "0", listen=LISTEN))
         others = [hosted(task.place / str(at), join=[node.address]) for at in range(1, params.nodes)]
         for other in others:
             stack.callback(other.stop)
-        meet(node, others)
+        await_mesh(node, others)
         before = traffic(node, others)
         fill(node, 0, params.rows, VALUE)
         token = node.token()
         for other in others:
-            other.ask("wait_for", token, TIMEOUT)
+            other.call("wait_for", token, TIMEOUT)
         sent, travelled = (after - base for after, base in zip(traffic(node, others), before, strict=True))
-        digests = {node.digest(), *(other.ask("digest") for other in others)}
+        digests = {node.digest(), *(other.call("digest") for other in others)}
     wanted = params.rows * len(others)
     figures = per_row(sent / len(others), params.rows) | {"redundancy": travelled / wanted}
     return Sample(figures, [Check("digests of all replicas are equal", len(digests) == 1)])
 
 
-def meet(node: Any, others: list[Any]) -> None:
-    """Wait until everybody is in, and has heard of a first write."""
+def await_mesh(node: Any, others: list[Any]) -> None:
+    """Wait until all nodes have joined and received a first write."""
     for other in others:
-        other.ask("address")
+        other.call("address")
     fill(node, 10**9 - 1, 10**9, VALUE)
     token = node.token()
     for other in others:
-        other.ask("wait_for", token, TIMEOUT)
+        other.call("wait_for", token, TIMEOUT)
 
 
 def traffic(node: Any, others: list[Any]) -> tuple[int, int]:
-    """(bytes sent by the writer, rows sent by all)."""
-    counters = [node.status()["counters"], *(other.ask("counters") for other in others)]
+    """Return (bytes sent by the writer, rows sent by all nodes)."""
+    counters = [node.status()["counters"], *(other.call("counters") for other in others)]
     return counters[0].get("bytes_sent", 0), sum(each.get("rows_sent", 0) for each in counters)
 
 
 def per_row(sent: float, rows: int) -> dict[str, float]:
-    """Figures of so many bytes to one receiver."""
+    """Return the per-row figures for `sent` bytes to one receiver."""
     content = sum(len(key_of(number)) for number in range(rows)) + rows * len(VALUE)
     return {"bytes_per_row": sent / rows, "overhead": (sent - content) / rows}
 
 
 def verify(task: Task, params: Params) -> list[Check]:
-    """All were closed."""
+    """Not called: the system was closed."""
     return []

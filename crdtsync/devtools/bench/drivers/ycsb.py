@@ -1,7 +1,7 @@
-"""The mixes of YCSB: throughput (closed loop), then latency at a fixed rate (open loop) on the same records.
+"""The YCSB mixes: throughput in a closed loop, then latency at a fixed rate in an open loop, on the same records.
 
-A record of ten fields of 100 B is one value of 1,000 B.  Keys are drawn by the zipfian distribution of YCSB (theta
-0.99, scattered over the keys), or the latest ones are the likeliest (D).
+A record of ten 100-byte fields is stored as one 1,000-byte value. Keys follow YCSB's scrambled zipfian distribution
+(theta 0.99), except in workload D, where the latest keys are the most likely.
 """
 
 from __future__ import annotations
@@ -20,30 +20,30 @@ import msgspec
 from crdtsync.devtools.bench.adapters import open_adapter
 from crdtsync.devtools.bench.datasets import key_of, zipfian
 from crdtsync.devtools.bench.histograms import POINTS
-from crdtsync.devtools.bench.open_loop import Paced
+from crdtsync.devtools.bench.open_loop import OpenLoop
 from crdtsync.devtools.bench.results import Check, Sample, Unit
 from crdtsync.devtools.bench.sample import Task
 
 UNITS = {
-    "rate": Unit("1/s", higher=True, what="throughput: operations a second, one caller, closed loop"),
+    "rate": Unit("1/s", higher=True, what="throughput: operations per second, one caller, closed loop"),
     "behind": Unit("s", what="how late the last operation of the open loop began"),
     **{f"response_{at}": Unit("ms", what=f"time from when an operation was due, {at}, open loop") for at in POINTS},
     **{f"service_{at}": Unit("ms", what=f"time from when an operation began, {at}, open loop") for at in POINTS},
 }
 SLICE = 50  # operations that are drawn at a time
-LOOKED_AT = 1000  # records that are read afterwards
+READ_BACK = 1000  # records that are read back
 Call = tuple[Callable[..., object], tuple[object, ...], Callable[[object], bool]]  # function, arguments, result check
 
 
 class Params(msgspec.Struct, forbid_unknown_fields=True):
-    """Shares of each operation; `seconds` for each loop after `warm_up` s; `rate` operations a second when paced."""
+    """The share of each operation, `seconds` per loop after `warm_up` seconds, and the open loop's `rate`."""
 
     records: int
     seconds: float
     warm_up: float
     rate: float
     value_bytes: int = 1000
-    scanned: int = 50  # records of a scan
+    scanned: int = 50  # records per scan
     read: float = 0.0
     update: float = 0.0
     insert: float = 0.0
@@ -56,12 +56,12 @@ class Mix:
     """The operations of one workload on one system, and what the records should hold."""
 
     def __init__(self, system: Any, params: Params, seed: int) -> None:
-        self.system, self.params, self.chance = system, params, random.Random(seed)
+        self.system, self.params, self.rng = system, params, random.Random(seed)
         self.written: dict[str, str] = {}
         self.wrong = 0
         self.ranks = zipfian(params.records)
         self.scattered = list(range(params.records))
-        self.chance.shuffle(self.scattered)
+        self.rng.shuffle(self.scattered)
         names = ("read", "update", "insert", "scan", "modify")
         self.operations: list[Callable[[], list[Call]]] = [getattr(self, name) for name in names]
         self.shares = list(accumulate(getattr(params, name) for name in names))
@@ -74,7 +74,7 @@ class Mix:
         self.written = dict.fromkeys(keys, value)
 
     def run(self, operations: int) -> float:
-        """Draw operations, run them and check their results.  Returns the seconds that running them took."""
+        """Draw operations, run them and check their results. Return the seconds that running them took."""
         calls = [call for _ in range(operations) for call in self.draw()]
         begin = time.perf_counter()
         results = [function(*arguments) for function, arguments, _ in calls]
@@ -83,16 +83,16 @@ class Mix:
         return seconds
 
     def draw(self) -> list[Call]:
-        """The calls of one operation."""
-        return self.operations[bisect(self.shares, self.chance.random() * self.shares[-1])]()
+        """Draw one operation and return its calls."""
+        return self.operations[bisect(self.shares, self.rng.random() * self.shares[-1])]()
 
     def value(self) -> str:
-        """A record's content."""
-        return f"{self.chance.getrandbits(64):016x}".ljust(self.params.value_bytes, "x")
+        """Return a random record value."""
+        return f"{self.rng.getrandbits(64):016x}".ljust(self.params.value_bytes, "x")
 
     def key(self) -> str:
-        """One of the records that there are."""
-        rank = min(bisect(self.ranks, self.chance.random() * self.ranks[-1]), self.params.records - 1)
+        """Draw the key of an existing record."""
+        rank = min(bisect(self.ranks, self.rng.random() * self.ranks[-1]), self.params.records - 1)
         return key_of(len(self.written) - 1 - rank if self.params.latest else self.scattered[rank])
 
     def read(self) -> list[Call]:
@@ -113,7 +113,7 @@ class Mix:
         return [(self.system.scan_records, (self.key()[:-2], self.params.scanned), bool)]
 
     def modify(self) -> list[Call]:
-        """A read, then an update."""
+        """Read a record, then update one."""
         return self.read() + self.update()
 
     def write(self, key: str) -> list[Call]:
@@ -123,16 +123,16 @@ class Mix:
 
 
 def measure(task: Task, params: Params) -> Sample:
-    """One sample."""
+    """Take one sample."""
     system = open_adapter(task.system, task.place)
     try:
         mix = Mix(system, params, task.seed)
         mix.load()
         throughput(mix, params.warm_up)
         rate = throughput(mix, params.seconds)
-        paced = Paced(params.rate, params.seconds, task.seed)
+        paced = OpenLoop(params.rate, params.seconds, task.seed)
         paced.run(partial(mix.run, 1))
-        looked_at = mix.chance.sample(sorted(mix.written), min(LOOKED_AT, len(mix.written)))
+        looked_at = mix.rng.sample(sorted(mix.written), min(READ_BACK, len(mix.written)))
         found = system.holds(looked_at)
     finally:
         system.close()
@@ -145,7 +145,7 @@ def measure(task: Task, params: Params) -> Sample:
 
 
 def throughput(mix: Mix, seconds: float) -> float:
-    """Operations a second in a closed loop that lasts `seconds`, not counting the time to draw and check them."""
+    """Return the operations per second of a closed loop, excluding the time to draw and check them."""
     done, spent, end = 0, 0.0, time.perf_counter() + seconds
     while not done or time.perf_counter() < end:
         spent += mix.run(SLICE)
@@ -154,5 +154,5 @@ def throughput(mix: Mix, seconds: float) -> float:
 
 
 def verify(task: Task, params: Params) -> list[Check]:
-    """All were closed."""
+    """Not called: the system was closed."""
     return []
