@@ -1,7 +1,10 @@
-"""crdtsync: a replicated data store of CRDTs that Python services embed.
+"""crdtsync: an embeddable, replicated data store of CRDTs.
 
-`open` gives a Node, which gives handles; docs/reference/python-api.md has every public name with its rules.  Names are loaded
-when they are asked for, so that a command line that only asks a node something does not load one.
+`open` starts a Node in this process, `serve` exposes a node over gRPC, and `connect` returns a Client of remote nodes.
+Nodes and clients give out typed handles for counters, sets, registers and maps. docs/reference/python-api.md documents
+every public name.
+
+Names are imported on first use, so that a program that is only a client does not load the node's code.
 """
 
 from __future__ import annotations
@@ -78,7 +81,7 @@ __all__ = [
     "serve",
 ]
 
-# The module of each public name; the handles, in crdtsync.handles, are the rest.
+# The module of each public name. Names not listed here are handles, from crdtsync.handles.
 _HOMES = {
     **dict.fromkeys(("ClusterSettings", "Config", "ConnectConfig", "ServeConfig"), "crdtsync.config"),
     **dict.fromkeys(("Bucket", "Change", "Item", "Node", "Watcher", "open"), "crdtsync.node"),
@@ -90,7 +93,7 @@ _HOMES = {
 
 
 def _load(name: str) -> Any:
-    """A public name, or `crdtsync.aio` (asyncio is a third of what the rest takes to import)."""
+    """Import a public name, or `crdtsync.aio`, on first use. asyncio alone adds a third to the import time."""
     if name == "aio":
         value: Any = import_module("crdtsync.aio")
     elif name in __all__:

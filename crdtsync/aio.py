@@ -1,6 +1,6 @@
-"""asyncio: `open` a node in this process, or `connect` to nodes elsewhere.
+"""The asyncio entry points: `open` a node in this process, or `connect` to remote nodes.
 
-Each loads what it needs when it is called: asyncio alone is a third of what `import crdtsync` takes.
+Both import their dependencies when called, because asyncio alone adds a third to the import time.
 """
 
 from __future__ import annotations
@@ -37,21 +37,21 @@ if TYPE_CHECKING:
 def open(
     path: str | os.PathLike[str] | None, *, transport: TransportFactory | None = None, **settings: Unpack[OpenSettings]
 ) -> PendingNode:
-    """As crdtsync.open; the event loop goes on while a store recovers or a sponsor is waited for."""
+    """Open a node like crdtsync.open, without blocking the event loop. Await the result, or use `async with`."""
     from crdtsync.node.aio_open import PendingNode
 
     return PendingNode(path, {"transport": transport, **settings})
 
 
 def connect(addresses: str | Iterable[str], **settings: Unpack[ConnectSettings]) -> Connecting:
-    """As crdtsync.connect, for asyncio: await it, or use it with `async with`."""
+    """Connect like crdtsync.connect and get an AsyncClient. Await the result, or use `async with`."""
     from crdtsync.client.aio.client import Connecting
 
     return Connecting(addresses, dict(settings))
 
 
 def _load(name: str) -> object:
-    """AsyncClient, AsyncBucket and the classes of their handles, for annotations."""
+    """Import AsyncClient, AsyncBucket or an async handle class on first use, for type annotations."""
     if name.startswith("Async"):
         for module in (
             "crdtsync.client.aio.client",

@@ -1,7 +1,7 @@
-"""The largest value that each whole number among the settings may have.
+"""Upper limits of the integer settings.
 
-They keep a slip, a zero too many or bytes for MiB, from becoming an overflow or a process without memory much later; no
-machine of today wants as much.
+They are far above any reasonable value. They catch typos, such as an extra zero or a wrong unit, that would otherwise
+cause an overflow or exhaust memory much later.
 """
 
 from __future__ import annotations
@@ -10,11 +10,11 @@ MIB = 1024 * 1024
 GIB = 1024 * MIB
 TIB = 1024 * GIB
 
-MESSAGE = GIB  # of what is one message, part or file that is mapped: gRPC and protobuf end at 2 GiB
-MEMORY = TIB  # of what is held in memory, or gathered on disk
-ADDRESSES = 64 * TIB  # of what is mapped: half of the addresses that a process has
-MANY = 1_000_000_000  # small things in memory
-SOME = 1_000_000  # things that each cost a connection, a record or a call
+MESSAGE = GIB  # one message, chunk or mapped file: gRPC and protobuf are limited to 2 GiB
+MEMORY = TIB  # data held in memory or accumulated on disk
+ADDRESSES = 64 * TIB  # memory maps: half of a process's address space
+MANY = 1_000_000_000  # small items in memory
+SOME = 1_000_000  # items that each cost a connection, a record or a call
 FEW = 1_024  # threads, transfers, and peers to push to
 
 INTEGER_MAX = {
@@ -41,5 +41,5 @@ INTEGER_MAX = {
     "metadata_bytes_max": MIB,
     "cluster.key_bytes_max": 255,
     "cluster.depth_max": 64,
-    "cluster.evict_after": MANY,  # s: 30 years, as for every time
+    "cluster.evict_after": MANY,  # s: 30 years, like every other duration
 }  # fmt: skip

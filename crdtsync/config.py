@@ -1,6 +1,8 @@
-"""Settings of a node: one frozen struct, each field with its unit, default and reason.
+"""Settings of nodes, servers and clients, as frozen structs.
 
-`ClusterSettings` must be equal on all members and are compared at the handshake; the rest is each process's choice.
+The comment on each field gives its unit ("s" for seconds) and meaning; `--help` and the reference docs are generated
+from these comments. `ClusterSettings` must be equal on all members and are compared at the handshake. All other
+settings are local to a process.
 """
 
 from __future__ import annotations
@@ -25,105 +27,106 @@ COMPRESSIONS = ("auto", "off")
 VERIFICATIONS = ("unclean", "always", "never")
 SESSIONS = ("none", "writes", "reads")
 RETRIES = ("never", "idempotent")
-EVICT_AFTER_MIN = 10  # s: below, a restart or a busy machine looks like an absence
-SECONDS_MAX = 1e9  # of any setting: 30 years; clocks and waits of the system end not far beyond
-MS_MAX = 2**31 - 1  # that gRPC and messages take: 24 days
-RECORDS_OVER = 4  # times members_max
-ACTORS_KEPT_BACK = 16  # this part of actors_per_part_max
+EVICT_AFTER_MIN = 10  # s: with less, a restart or a busy machine would look like a lost member
+SECONDS_MAX = 1e9  # limit of any duration: 30 years; system clocks and timeouts overflow not far beyond
+MS_MAX = 2**31 - 1  # the longest duration that gRPC and message fields accept: 24 days
+RECORDS_PER_MEMBER = 4  # records_max, as a multiple of members_max
+ACTOR_HEADROOM_DIVISOR = 16  # 1/16 of actors_per_part_max is headroom; see actors_max
 
 
 class ClusterSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What every member must share; a difference is refused at the handshake with the name of the setting."""
+    """Settings that all members must share. A mismatch fails the handshake with an error that names the setting."""
 
-    value_bytes_max: int = MIB  # one value, encoded: it must fit into a part (elements live in row keys: 64 KiB)
-    key_bytes_max: int = 255  # UTF-8 bytes of a key or a field name: an object's prefix then always fits LMDB's 511
-    depth_max: int = 16  # maps within maps, and lists or dicts within a value
-    part_bytes_max: int = 8 * MIB  # columns of one part; a row that is larger travels in pieces
-    batch_bytes_max: int = 4 * MIB  # rows of one batch: below part_bytes_max, so that a batch is never split
-    evict_after: int = 0  # s of listening without a word of a member after which all vote to evict it; 0: never
+    value_bytes_max: int = MIB  # size of one encoded value, which must fit in a chunk (set elements: 64 KiB)
+    key_bytes_max: int = 255  # UTF-8 bytes of a key or field name, so that an object's prefix fits LMDB's 511
+    depth_max: int = 16  # nesting depth of maps, and of lists or dicts within a value
+    part_bytes_max: int = 8 * MIB  # size of one chunk of a delta; a larger row is sent in fragments
+    batch_bytes_max: int = 4 * MIB  # size of one batch's rows; below part_bytes_max, so a batch is never split
+    evict_after: int = 0  # s of uptime without hearing from a member before voting to evict it; 0: never
 
 
 class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """Settings of one node.  `crdtsync.open(path, **settings)` takes each of these by name."""
+    """Settings of one node. `crdtsync.open(path, **settings)` takes each as a keyword argument."""
 
     # -- who and where
-    name: str = ""  # node name, unique in the cluster; empty: one is minted at the first open and kept
+    name: str = ""  # node name, unique in the cluster; empty: generated at the first open and kept
     listen: str = ""  # "host:port" to accept peers on; port 0 picks a free one; empty: no network
-    advertise: str = ""  # address told to others; empty: the bound address; needed when that is 0.0.0.0 or [::]
+    advertise: str = ""  # address that peers dial; empty: the bound address; required if that is 0.0.0.0 or [::]
     join: tuple[str, ...] = ()  # addresses of members to join through
-    insecure: bool = False  # allow plaintext beyond loopback
-    tls_ca: str = ""  # file of the authorities that vouch for others, PEM; with the next two it turns TLS on
-    tls_cert: str = ""  # file of this node's certificate, PEM, with intermediate ones after it
-    tls_key: str = ""  # file of its private key, PEM, not encrypted
-    tls_reload_interval: float = 10.0  # s between looks at the three files; cheap: a stat each
-    connection_age_max: float = 3600.0  # s after which a TLS link is made anew, so that ended certificates end links
+    insecure: bool = False  # allow plaintext on non-loopback addresses
+    tls_ca: str = ""  # PEM file of trusted certificate authorities; with tls_cert and tls_key it turns TLS on
+    tls_cert: str = ""  # PEM file of this node's certificate, followed by any intermediate certificates
+    tls_key: str = ""  # PEM file of the certificate's private key, not encrypted
+    tls_reload_interval: float = 10.0  # s between checks of the three TLS files for changes (one stat each)
+    connection_age_max: float = 3600.0  # s after which a TLS link reconnects, so expired certificates stop working
     cluster: ClusterSettings = ClusterSettings()
 
     # -- durability and storage
-    durability: str = "group"  # group | each | os: see README, "What is promised"
-    accept_damage: bool = False  # open a damaged store from the part that checks out; the rest is set aside
-    verify_on_open: str = "unclean"  # unclean | always | never: whether every page of the table is verified before use
-    new_cluster: bool = False  # found a new cluster from a restored directory, or one that has left; for one start
-    flush_interval: float = 0.002  # s: longest that a write waits for others to share its fdatasync
-    flush_bytes: int = MIB  # bytes after which a flush starts at once
-    segment_bytes: int = 16 * MIB  # one journal segment file
-    journal_mapped: bool | None = None  # True: mmap, False: pwrite; None: pwrite for "each", tmpfs, btrfs, zfs, network
-    checkpoint_interval: float = 1.0  # s between checkpoints while there is something to write
+    durability: str = "group"  # group | each | os: sync writes in groups, sync each write, or leave it to the OS
+    accept_damage: bool = False  # open a corrupt store with its intact data, and quarantine the rest
+    verify_on_open: str = "unclean"  # unclean | always | never: when to verify every page of the row table at open
+    new_cluster: bool = False  # found a new cluster from a restored directory or a node that left; for one start
+    flush_interval: float = 0.002  # s that a write waits, at most, for other writes to share its fdatasync
+    flush_bytes: int = MIB  # unsynced bytes that start a flush immediately
+    segment_bytes: int = 16 * MIB  # size of one segment file of the write-ahead log
+    journal_mapped: bool | None = None  # how to write the write-ahead log; True: mmap; False: pwrite;
+    # None: pwrite for durability "each" and on tmpfs, btrfs, zfs or network file systems, else mmap
+    checkpoint_interval: float = 1.0  # s between checkpoints while there are changes to write
     checkpoint_bytes: int = 64 * MIB  # dirty bytes that start a checkpoint early
-    dirty_bytes_max: int = 256 * MIB  # dirty bytes at which writers wait, and peers are told to try again later
-    write_stall_max: float = 10.0  # s a writer waits at the bound before Overloaded
-    cache_bytes_max: int = 64 * MIB  # clean rows kept in memory
-    slice_rows: int = 500  # rows that long work handles before it lets writers in: a few ms
-    map_bytes: int = 64 * 1024 * MIB  # LMDB map reserved (sparse); grown when 80 % used
-    backup_time_max: float = 6 * 3600.0  # s one backup may hold its LMDB snapshot: freed pages wait for it
-    merge_bytes_max: int = 256 * MIB  # rows that one merge of a backup may bring into a bucket: they go in at once
+    dirty_bytes_max: int = 256 * MIB  # dirty bytes at which writers stall and peers are asked to retry later
+    write_stall_max: float = 10.0  # s that a stalled write waits before it raises Overloaded
+    cache_bytes_max: int = 64 * MIB  # size of the in-memory cache of clean rows
+    slice_rows: int = 500  # rows that a long task handles before it yields to writers: a few ms
+    map_bytes: int = 64 * 1024 * MIB  # size of the sparse LMDB memory map; it grows when 80 % is used
+    backup_time_max: float = 6 * 3600.0  # s that a backup may hold its LMDB snapshot, which blocks page reuse
+    merge_bytes_max: int = 256 * MIB  # size of the rows that merging a backup may add, atomically, to one bucket
 
     # -- replication
-    heartbeat_interval: float = 1.0  # s between clocks told to every peer
-    pull_interval: float = 1.0  # s, mean, between pulls from a random peer (with jitter)
-    push_delay: float = 0.0005  # s that pushes gather writes before they leave
-    reconnect_max: float = 2.0  # s: bound of the jittered backoff
-    connect_timeout: float = 5.0  # s
-    join_timeout: float = 30.0  # s that open() waits for a sponsor, and then for any part of its state
-    joining_expiry: float = 600.0  # s after which a sponsor forgets a joiner that never became whole
+    heartbeat_interval: float = 1.0  # s between heartbeats, which send the version vectors to every peer
+    pull_interval: float = 1.0  # s on average between anti-entropy requests to a random peer
+    push_delay: float = 0.0005  # s that writes are collected before they are pushed to peers
+    reconnect_max: float = 2.0  # s of jittered backoff between connection attempts, at most
+    connect_timeout: float = 5.0  # s that connecting to a peer may take
+    join_timeout: float = 30.0  # s that open() waits for a member to admit it, and then for each snapshot chunk
+    joining_expiry: float = 600.0  # s after which a sponsor forgets a new node that never finished joining
     suspect_phi: float = 8.0  # phi accrual threshold at which a peer counts as unreachable
-    part_bytes: int = PART_BYTES  # size that parts aim at
-    transfer_bytes_max: int = 64 * MIB  # difference above which a transfer is long; of two nodes the lesser counts
-    served_bytes_max: int = 256 * MIB  # rows read for peers and not sent yet; beyond, who lacks much waits for its turn
-    credit_parts: int = 4  # parts in flight per transfer
-    transfers_out_max: int = 8  # transfers served at the same time; a peer that has none gets one all the same
-    staged_bytes_max: int = 256 * MIB  # rows of unfinished transfers in memory; beyond, all but one are asked for again
-    parked_bytes_max: int = 32 * MIB  # rows of pushes that wait for what they build on; beyond, they are refused
-    actors_per_part_max: int = 65_536  # actors, one for each start that wrote, that a clock or a part may name
-    collect_interval: float = 1.0  # s between collections
-    max_clock_skew_warn: float = 1.0  # s of difference between a peer's clock and ours that is counted and logged
-    max_clock_skew_alarm: float = 60.0  # s of difference that status() shows as an alarm
+    part_bytes: int = PART_BYTES  # target size of the chunks of a delta
+    transfer_bytes_max: int = 64 * MIB  # delta size above which a snapshot is sent; the lower of two nodes applies
+    served_bytes_max: int = 256 * MIB  # size of rows read for peers but not yet sent; beyond, large requests queue
+    credit_parts: int = 4  # chunks in flight per transfer
+    transfers_out_max: int = 8  # concurrent outgoing transfers; a peer that has none is always given one
+    staged_bytes_max: int = 256 * MIB  # size of incomplete incoming deltas; beyond, all but one are requested again
+    parked_bytes_max: int = 32 * MIB  # size of the reorder buffer for early pushes; beyond, they are refused
+    actors_per_part_max: int = 65_536  # actors (incarnations that wrote) in one version vector or chunk
+    collect_interval: float = 1.0  # s between rounds of tombstone garbage collection
+    max_clock_skew_warn: float = 1.0  # s of clock skew to a peer that is counted and logged
+    max_clock_skew_alarm: float = 60.0  # s of clock skew to a peer that status() shows as an alarm
     fan_out: int = 3  # peers that a writer pushes to in clusters above full_mesh_max
-    full_mesh_max: int = 8  # members up to which everybody pushes to everybody
-    members_max: int = 1024  # names, also of who has left, at which nobody new is let in
-    buckets_max: int = 1024  # buckets of a store
-    send_queue_bytes_max: int = 64 * MIB  # bytes waiting to be sent on one link before the link is cut
-    message_bytes_max: int = 16 * MIB  # one frame on the wire, both directions
-    links_max: int = 2048  # links that others opened to us: two for every member that members_max allows
-    connections_max: int = 4096  # connections that others hold open to us; at most a third of the files it may open
-    frame_batch_bytes: int = 64 * KIB  # small messages that wait for one link leave as one frame up to this size
-    compression: str = "auto"  # auto | off: zstd for large parts that were asked for, between nodes with crdtsync[zstd]
+    full_mesh_max: int = 8  # cluster size up to which every node pushes to every other node
+    members_max: int = 1024  # member names, including former members, at which no new node is admitted
+    buckets_max: int = 1024  # buckets per store
+    send_queue_bytes_max: int = 64 * MIB  # bytes queued on one link before the link is closed
+    message_bytes_max: int = 16 * MIB  # size of one frame on the wire, in either direction
+    links_max: int = 2048  # incoming links: two for every member that members_max allows
+    connections_max: int = 4096  # incoming connections; at most a third of the open file limit
+    frame_batch_bytes: int = 64 * KIB  # small messages queued on one link are combined into frames up to this size
+    compression: str = "auto"  # auto | off: zstd for large requested chunks, between nodes with crdtsync[zstd]
     keepalive_interval: float = 5.0  # s of silence after which a link is probed
-    keepalive_timeout: float = 5.0  # s that a probe may stay unanswered before the link is cut
-    link_drain_timeout: float = 1.0  # s that a link being ended in good order takes to hand over what was queued
-    connect_proxy: str = ""  # "host:port" of an HTTP CONNECT proxy that outgoing links go through; empty: direct
+    keepalive_timeout: float = 5.0  # s without a reply to a probe before the link is closed
+    link_drain_timeout: float = 1.0  # s that a link may take to send its queue when it closes gracefully
+    connect_proxy: str = ""  # "host:port" of an HTTP CONNECT proxy for outgoing links; empty: connect directly
 
-    # -- service to callers
+    # -- change feed, requests and shutdown
     watch_pending_max: int = 100_000  # changes that one watcher may fall behind
-    feed_retention: float = 86_400.0  # s that collected deletions stay in the feed: a reader may be down for a day
-    feed_bytes_max: int = 256 * MIB  # bytes of those deletions, about 70 each; beyond, the oldest go early
-    conflicts_kept: int = 100  # latest conflicts that status() tells
-    requests_kept: int = 300_000  # request ids remembered, some 250 bytes each: 15 s of 20,000 writes a second
-    request_age_max: float = 86_400.0  # s that a request id is remembered: longer than any caller goes on retrying
-    close_timeout: float = 5.0  # s that close() spends pushing what is unsent
+    feed_retention: float = 86_400.0  # s that garbage-collected deletions stay in the change feed for its readers
+    feed_bytes_max: int = 256 * MIB  # size of those deletions, about 70 bytes each; beyond, the oldest are dropped
+    conflicts_kept: int = 100  # number of recent conflicts that status() reports
+    requests_kept: int = 300_000  # request ids remembered, about 250 bytes each: 15 s at 20,000 writes a second
+    request_age_max: float = 86_400.0  # s that a request id is remembered; must outlast every caller's retries
+    close_timeout: float = 5.0  # s that close() spends pushing unsent writes
 
     def validate(self) -> Config:
-        """Return self, or raise ConfigError that names the setting and what it may be."""
+        """Return self, or raise a ConfigError that names the invalid setting and its allowed values."""
         if self.durability not in DURABILITIES:
             raise ConfigError(f"durability is {self.durability!r}; it may be one of {', '.join(DURABILITIES)}.")
         if self.verify_on_open not in VERIFICATIONS:
@@ -148,7 +151,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
             raise ConfigError("cluster.batch_bytes_max must be below cluster.part_bytes_max: a batch is never split.")
         if self.cluster.value_bytes_max > self.cluster.batch_bytes_max // 2:
             raise ConfigError("cluster.value_bytes_max must be at most half of cluster.batch_bytes_max.")
-        # Receivers take 1 MiB beyond part_bytes_max, for the row that ends a part: the default always does.
+        # Receivers accept 1 MiB more than part_bytes_max, for the last row of a chunk, so the default always fits.
         if self.part_bytes > max(self.cluster.part_bytes_max, PART_BYTES):
             raise ConfigError(f"part_bytes is {self.part_bytes:,}; it must be at most cluster.part_bytes_max.")
         if self.cluster.part_bytes_max > self.message_bytes_max - MIB:
@@ -165,75 +168,76 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
                 check_address(what, address, self.anywhere)
         for address in (*self.join, self.advertise):
             if address and split_address("join", address)[1] == 0:
-                raise ConfigError(f"Nobody can be reached at {address!r}: port 0 is for listen only.")
+                raise ConfigError(f"{address!r} cannot be dialed: port 0 is for listen only.")
         for address in self.join:
             check_address("join", address, self.anywhere)
-        _check_told(self)
+        _check_advertised(self)
         return self
 
     @property
     def actors_max(self) -> int:
-        """Actors in a bucket's clock at which a start that is not among them writes nothing to it.
+        """The size of a bucket's version vector at which a new incarnation may no longer write to the bucket.
 
-        RULE: fewer than are taken from others.  Several may begin to write at once, each going by what it knows.
+        RULE: this stays below the limit accepted from peers, because several incarnations can start writing
+        concurrently, each checking only its own version vector.
         """
-        return self.actors_per_part_max - self.actors_per_part_max // ACTORS_KEPT_BACK
+        return self.actors_per_part_max - self.actors_per_part_max // ACTOR_HEADROOM_DIVISOR
 
     @property
     def records_max(self) -> int:
-        """Member records taken from others.
+        """The maximum number of member records accepted from a peer.
 
-        RULE: far more than `members_max`.  Each sponsor counts by what it knows, so several may give the last place
-        away at once; members that refused each other's lists for that would be two clusters from then on.
+        RULE: this stays far above `members_max`. Each sponsor checks only its own member list, so several can fill the
+        last place concurrently. If members then rejected each other's lists, the cluster would split permanently.
         """
-        return RECORDS_OVER * self.members_max
+        return RECORDS_PER_MEMBER * self.members_max
 
     @property
     def anywhere(self) -> bool:
-        """Whether addresses beyond loopback are allowed: with TLS, or by name."""
+        """Whether non-loopback addresses are allowed, because TLS is on or `insecure` is set."""
         return bool(self.tls_cert) or self.insecure
 
 
 class ServeConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """Settings of one server.  `crdtsync.serve(node, **settings)` takes each of these by name."""
+    """Settings of one server. `crdtsync.serve(node, **settings)` takes each as a keyword argument."""
 
-    # -- where
+    # -- addresses
     serve: str = "127.0.0.1:0"  # "host:port" or "unix:/path" of the Data service; port 0 picks a free one
-    admin: str = ""  # the same for a listener of its own, with the Admin service; empty: none
-    insecure: bool = False  # allow plaintext beyond loopback; with TLS files the node's settings ask for TLS over TCP
+    admin: str = ""  # address, in the same form, of a separate listener with the Admin service; empty: none
+    insecure: bool = False  # allow plaintext on non-loopback addresses; if the node has TLS files, TCP uses TLS
 
-    # -- bounds of a call
-    message_bytes_max: int = 8 * MIB  # one request or response: twice what a batch may hold
-    metadata_bytes_max: int = 16 * KIB  # headers of one call
-    wait_max: float = 300.0  # s that a call without a sooner deadline may wait for a token, or for a leave
-    stall_max: float = 60.0  # s that a response may wait for its reader before the call is ended
-    page_bytes: int = 256 * KIB  # size that pages of a scan, of elements and of changes aim at
-    restore_bytes_max: int = 16 * 1024 * MIB  # backup files of one restore, in the node's directory until merged
-    window_bytes: int = MIB  # requests of one ApplyStream that are read ahead of the store
-    heartbeat: float = 10.0  # s of silence after which a watch without a wish of its own is told its token
+    # -- limits per call
+    message_bytes_max: int = 8 * MIB  # size of one request or response: twice the batch size limit
+    metadata_bytes_max: int = 16 * KIB  # size of one call's headers
+    wait_max: float = 300.0  # s that a call without an earlier deadline may wait for a token or a leave
+    stall_max: float = 60.0  # s that a response may wait for the client to read it before the call is ended
+    page_bytes: int = 256 * KIB  # target size of a page of scan results, set elements or changes
+    restore_bytes_max: int = 16 * 1024 * MIB  # size of one restore's backup files, kept on the node's disk until merged
+    window_bytes: int = MIB  # size of one ApplyStream's requests that are read ahead of the store
+    heartbeat: float = 10.0  # s of silence after which a watch is sent its token, unless it sets its own interval
 
-    # -- bounds of the server
-    calls_max: int = 1024  # calls at a time, streams among them
-    work_bytes_max: int = 128 * MIB  # requests, apart from streams, that are worked off at a time
-    watchers_max: int = 512  # watches at a time
+    # -- limits per server
+    calls_max: int = 1024  # concurrent calls, including streams
+    work_bytes_max: int = 128 * MIB  # size of all requests being processed, excluding streams
+    watchers_max: int = 512  # concurrent watches
     backlog_max: int = 1_000_000  # objects that a watch remembers, to send each once per backlog; 100 bytes each
-    streams_max: int = 512  # calls at a time on one connection
-    workers: int = 4  # threads for what takes longer than inline_bytes, and as many each for operators and their waits
-    inline_bytes: int = 8 * KIB  # requests up to this are worked off on the event loop: a millisecond or two
+    streams_max: int = 512  # concurrent calls on one connection
+    workers: int = 4  # threads for requests above inline_bytes; as many again for admin calls, and for their waits
+    inline_bytes: int = 8 * KIB  # requests up to this size run on the event loop: a millisecond or two
 
     # -- connections
-    connections_max: int = 4096  # at a time at one address; at most a third of the files that the process may open
-    handshake_timeout: float = 10.0  # s until a connection speaks HTTP/2
+    connections_max: int = 4096  # concurrent connections per address; at most a third of the open file limit
+    handshake_timeout: float = 10.0  # s that a new connection may take to complete the HTTP/2 handshake
     connection_idle_max: float = 600.0  # s without a call after which a connection is closed
-    connection_age_max: float = 21_600.0  # s after which callers are asked to connect anew: new certificates get about
-    connection_age_grace: float = 300.0  # s that calls of such a connection get to end
+    connection_age_max: float = 21_600.0  # s after which clients are asked to reconnect, picking up new certificates
+    connection_age_grace: float = 300.0  # s that calls on such a connection get to finish
     keepalive_interval: float = 20.0  # s of silence after which a connection is probed
-    keepalive_timeout: float = 10.0  # s that a probe may stay unanswered before the connection is cut
-    ping_interval_min: float = 5.0  # s between pings of a caller; one that pings faster is sent away
-    stop_grace: float = 5.0  # s that calls get to end when the server stops
+    keepalive_timeout: float = 10.0  # s without a reply to a probe before the connection is closed
+    ping_interval_min: float = 5.0  # s between a client's pings, at least; a client that pings faster is disconnected
+    stop_grace: float = 5.0  # s that calls get to finish when the server stops
 
     def validate(self) -> ServeConfig:
-        """Return self, or raise ConfigError that names the setting and what it may be."""
+        """Return self, or raise a ConfigError that names the invalid setting and its allowed values."""
         for field in msgspec.structs.fields(self):
             _check_positive(field.name, getattr(self, field.name))
         if self.message_bytes_max < 64 * KIB or self.page_bytes > self.message_bytes_max // 2:
@@ -243,52 +247,52 @@ class ServeConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_on
         for what in ("serve", "admin"):
             address = getattr(self, what)
             if address and not is_socket(what, address):
-                split_address(what, address)  # whether it may be one beyond loopback depends on the node's TLS
+                split_address(what, address)  # whether a non-loopback address is allowed depends on the node's TLS
         if not self.serve and not self.admin:
             raise ConfigError("Neither serve nor admin has an address.")
         return self
 
 
 class ConnectConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """Settings of one client.  `crdtsync.connect(address, **settings)` takes each of these by name."""
+    """Settings of one client. `crdtsync.connect(address, **settings)` takes each as a keyword argument."""
 
     # -- one call
-    timeout: float = 15.0  # s for a call with all its retries: longer than a node takes to start again
-    attempt_timeout: float = 5.0  # s that one node may take before the call is tried again
-    connect_timeout: float = 5.0  # s that a node may take to say who it is
-    attempts: int = 1000  # tries of one call, at whichever nodes; the timeout most often comes first
-    backoff_min: float = 0.05  # s: bound of the first pause between tries, taken when every node has been tried once
-    backoff_max: float = 2.0  # s: bound of the later ones, which double; each pause is a random part of its bound
-    retry_elsewhere: str = "never"  # never | idempotent: whether adds, sets and the like may be tried at a second node
-    message_bytes_max: int = 16 * MIB  # one request or answer; a node's own bound holds, too
+    timeout: float = 15.0  # s for a call including its retries: longer than a node takes to restart
+    attempt_timeout: float = 5.0  # s that one attempt may take before the call is retried
+    connect_timeout: float = 5.0  # s that a node may take to identify itself
+    attempts: int = 1000  # attempts per call, over all nodes; the timeout usually comes first
+    backoff_min: float = 0.05  # s: limit of the first backoff, which starts once every node has been tried
+    backoff_max: float = 2.0  # s: the limit doubles up to this; each backoff is a random fraction of the limit
+    retry_elsewhere: str = "never"  # never | idempotent: whether idempotent writes may be retried on another node
+    message_bytes_max: int = 16 * MIB  # size of one request or response; the server's limit also applies
 
     # -- several nodes
-    session: str = "writes"  # none | writes | reads: what a node must hold before this client goes on there
-    shuffle: bool = False  # begin with a random address, so that many clients spread; else with the first
+    session: str = "writes"  # none | writes | reads: what a node must have before this client fails over to it
+    shuffle: bool = False  # start with a random address instead of the first, to spread clients over nodes
 
     # -- security
-    insecure: bool = False  # allow plaintext beyond loopback
-    tls_ca: str = ""  # file of the authorities that vouch for nodes, PEM; with the next two it turns TLS on
-    tls_cert: str = ""  # file of this client's certificate, PEM
-    tls_key: str = ""  # file of its private key, PEM, not encrypted
-    tls_node: str = ""  # name of the one node to talk to; empty: any node of the authority
+    insecure: bool = False  # allow plaintext on non-loopback addresses
+    tls_ca: str = ""  # PEM file of trusted certificate authorities; with tls_cert and tls_key it turns TLS on
+    tls_cert: str = ""  # PEM file of this client's certificate
+    tls_key: str = ""  # PEM file of the certificate's private key, not encrypted
+    tls_node: str = ""  # name that the node's certificate must have; empty: any node of a trusted authority
 
     # -- connections
-    keepalive_interval: float = 10.0  # s of silence after which a connection with a call on it is probed
-    keepalive_timeout: float = 5.0  # s that a probe may stay unanswered before the connection is given up
+    keepalive_interval: float = 10.0  # s of silence after which a connection with an active call is probed
+    keepalive_timeout: float = 5.0  # s without a reply to a probe before the connection is closed
 
     # -- listings, watchers, streams
-    lane_idle: float = 1.0  # s without a single write after which the stream that such writes share is ended
+    lane_idle: float = 1.0  # s of idle time after which the stream that single writes reuse is closed
     page_items: int = 1000  # keys or objects that a listing fetches at a time
-    page_bytes: int = 4 * MIB  # bytes of them after which a page is cut short
-    watch_ahead: int = 1000  # responses that a watcher takes in before they are asked for; then the node waits
+    page_bytes: int = 4 * MIB  # size at which such a page ends early
+    watch_ahead: int = 1000  # responses that a watcher buffers before the node has to wait
     watch_heartbeat: float = 5.0  # s of silence after which a node repeats a watcher's token
-    stream_operations: int = 1000  # operations of a stream that travel as one batch
-    stream_bytes: int = 256 * KIB  # bytes of them after which a batch leaves early
-    stream_window: int = 16  # batches of a stream that wait for their answer; then writing waits
+    stream_operations: int = 1000  # operations of a write stream that are sent as one batch
+    stream_bytes: int = 256 * KIB  # size at which such a batch is sent early
+    stream_window: int = 16  # unacknowledged batches of a write stream before writing blocks
 
     def validate(self) -> ConnectConfig:
-        """Return self, or raise ConfigError that names the setting and what it may be."""
+        """Return self, or raise a ConfigError that names the invalid setting and its allowed values."""
         for field in msgspec.structs.fields(self):
             _check_positive(field.name, getattr(self, field.name))
         for name, choices in (("session", SESSIONS), ("retry_elsewhere", RETRIES)):
@@ -301,7 +305,7 @@ class ConnectConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_
 
     @property
     def anywhere(self) -> bool:
-        """Whether addresses beyond loopback are allowed: with TLS, or by name."""
+        """Whether non-loopback addresses are allowed, because TLS is on or `insecure` is set."""
         return bool(self.tls_cert) or self.insecure
 
 
@@ -338,11 +342,11 @@ def _converted(plain: dict[str, Any], kind: type[S]) -> S:
         return msgspec.convert(plain, kind).validate()
     except msgspec.ValidationError as error:
         what, at, where = str(error).partition(" - at `$.")
-        raise ConfigError(f"Settings do not fit: {where.rstrip('`') + ': ' if at else ''}{what}.") from error
+        raise ConfigError(f"Invalid settings: {where.rstrip('`') + ': ' if at else ''}{what}.") from error
 
 
 def check_names(settings: Mapping[str, Any], known: type[msgspec.Struct], within: str = "") -> None:
-    """Refuse a setting that there is not, and tell the one that was meant."""
+    """Raise ConfigError for an unknown setting, suggesting the closest known name."""
     for name in settings:
         if name not in known.__struct_fields__:
             if not within and name in ClusterSettings.__struct_fields__:
@@ -360,33 +364,33 @@ def _check_tls_files(config: Config | ConnectConfig) -> None:
         raise ConfigError(f"TLS needs {', '.join(TLS_FILES)} together; missing: {missing}.")
 
 
-def _check_told(config: Config) -> None:
-    """Refuse to tell others an address that leads each of them to itself: members who met through a third dial it."""
+def _check_advertised(config: Config) -> None:
+    """Reject a wildcard as the advertised address: a member that dialed it would reach itself."""
     what = "advertise" if config.advertise else "listen"
     address = getattr(config, what)
     if address and is_wildcard(split_address(what, address)[0]):
         raise ConfigError(
             f"{what} is {address!r}, which is every address of this machine; advertise must say where others reach it.",
-            hint='Give an address that all members can dial, such as advertise="10.0.0.1:7400", or listen there alone.',
+            hint='Set advertise to an address that all members can dial, such as "10.0.0.1:7400", or listen on that.',
         )
 
 
 def _check_positive(name: str, value: object) -> None:
-    if isinstance(value, int | float) and not isinstance(value, bool) and not 0 < value < math.inf:  # NaN is neither
+    if isinstance(value, int | float) and not isinstance(value, bool) and not 0 < value < math.inf:  # also true for NaN
         raise ConfigError(f"{name} is {value}; it must be a number above 0.")
     if isinstance(value, float) and value > SECONDS_MAX:
         raise ConfigError(f"{name} is {value:g}; it may be {SECONDS_MAX:,.0f} at most.")
-    if type(value) is int and value > (most := INTEGER_MAX.get(name, MANY)):
-        raise ConfigError(f"{name} is {value:,}; it may be {most:,} at most.")
+    if type(value) is int and value > (limit := INTEGER_MAX.get(name, MANY)):
+        raise ConfigError(f"{name} is {value:,}; it may be {limit:,} at most.")
 
 
 def milliseconds(seconds: float) -> int:
-    """Whole milliseconds, from 1 to as many as gRPC and messages take."""
+    """Convert to integer milliseconds, clamped to the range from 1 to MS_MAX."""
     return max(1, int(min(seconds * 1000, MS_MAX)))
 
 
 def is_socket(what: str, address: str) -> bool:
-    """Whether an address is "unix:" and a path.  Raises ConfigError for a path that no socket can have."""
+    """Return whether an address is "unix:PATH". Raises ConfigError if PATH is not a valid socket path."""
     path = address.removeprefix("unix:")
     if path != address and (not path or "\0" in path or path.startswith("//")):
         raise ConfigError(f"{what} is {address!r}; it must be unix: and the path of a file.")
@@ -394,7 +398,7 @@ def is_socket(what: str, address: str) -> bool:
 
 
 def split_address(what: str, address: str) -> tuple[str, int]:
-    """("host", port) of "host:port" or "[v6]:port"; ConfigError otherwise."""
+    """Split "host:port" or "[v6]:port" into (host, port). Raises ConfigError, which names the setting `what`."""
     host, colon, port = address.rpartition(":")
     if not colon or not host or not port.isascii() or not port.isdigit() or len(port) > 5 or int(port) > 65535:
         raise ConfigError(f"{what} is {address!r}; it must be host:port with a port from 0 to 65535.")
@@ -402,14 +406,14 @@ def split_address(what: str, address: str) -> tuple[str, int]:
 
 
 def check_address(what: str, address: str, anywhere: bool) -> None:
-    """Refuse an address beyond loopback unless TLS is on or plaintext was allowed by name (`Config.anywhere`)."""
+    """Raise InsecureAddress for a non-loopback address, unless `anywhere` allows it (see `Config.anywhere`)."""
     host, _ = split_address(what, address)
     if not anywhere and not is_loopback(host):
         raise InsecureAddress(f"{what} {address!r} is not a loopback address, and traffic is not encrypted.")
 
 
 def is_wildcard(host: str) -> bool:
-    """Whether this is no address of its own, but stands for all that a machine has."""
+    """Return whether `host` is 0.0.0.0 or ::, which stand for all addresses of a machine."""
     try:
         return ipaddress.ip_address(host).is_unspecified
     except ValueError:
@@ -417,7 +421,7 @@ def is_wildcard(host: str) -> bool:
 
 
 def is_loopback(host: str) -> bool:
-    """Whether what is sent to this host stays on this machine."""
+    """Return whether `host` is "localhost" or a loopback address."""
     if host == "localhost":
         return True
     try:

@@ -1,13 +1,13 @@
-"""Every error that crdtsync raises, in four families that say whose move is next.
+"""All errors that crdtsync raises, in four families by who has to act.
 
     CrdtsyncError
-    |- Misuse            the caller asked for something that cannot be: mend the call
-    |- EnvironmentFault  disk, memory, time or the cluster stand in the way: mend them, try again
-    |- PeerFault         another node sent what no correct node sends: nothing here was changed
-    '- InternalError     a bug of ours: please report it
+    |- Misuse            the call is invalid: fix the call
+    |- EnvironmentFault  a problem with the disk, memory, time or the cluster: fix it and retry
+    |- PeerFault         another node violated the protocol: nothing was changed on this node
+    '- InternalError     a bug in crdtsync: please report it
 
-Each class carries a ``hint`` (what to do), ``changed`` (what had happened when it was raised) and an ``exit_code`` for
-the command line.  ``counter`` is the name under which ``Node.status()["counters"]`` counts every refusal of this kind.
+Each class has a ``hint`` (what to do next), ``changed`` (what had taken effect when it was raised) and an ``exit_code``
+for the command line. ``counter`` is the name under which ``Node.status()["counters"]`` counts errors of the class.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ import re
 
 
 class CrdtsyncError(Exception):
-    """Base of all errors raised by crdtsync."""
+    """Base class of all errors raised by crdtsync."""
 
     hint: str = ""
     changed: str = "Nothing was changed."
     exit_code: int = 1
-    counted = False  # whether a store or node has counted and logged it: it may pass several that would
+    counted = False  # set once a store or node has counted and logged it, so that outer layers do not again
 
     def __init__(self, message: str, *, hint: str | None = None, changed: str | None = None) -> None:
         super().__init__(message)
@@ -36,12 +36,12 @@ class CrdtsyncError(Exception):
 
     @property
     def counter(self) -> str:
-        """The name under which refusals of this class are counted: ``FieldTypeError`` -> ``field_type_error``."""
+        """The name under which errors of this class are counted: ``FieldTypeError`` -> ``field_type_error``."""
         return counter_name(type(self))
 
 
 def counter_name(error: type[CrdtsyncError]) -> str:
-    """``snake_case`` of an error class: its name in ``status()["counters"]``."""
+    """Return the name of an error class in ``snake_case``, its key in ``status()["counters"]``."""
     return re.sub(r"(?<!^)(?=[A-Z])", "_", error.__name__).lower()
 
 
@@ -49,23 +49,23 @@ def counter_name(error: type[CrdtsyncError]) -> str:
 
 
 class Misuse(CrdtsyncError):
-    """The call cannot be carried out as it was made."""
+    """The call is invalid."""
 
     exit_code = 2
 
 
 class EnvironmentFault(CrdtsyncError):
-    """Disk, memory, time or the cluster stand in the way."""
+    """A problem with the disk, memory, time or the cluster prevents the call."""
 
 
 class PeerFault(CrdtsyncError):
-    """Another node sent what no correct node sends."""
+    """Another node violated the protocol."""
 
-    hint = "The peer runs another version, has damaged memory, or is not a crdtsync node."
+    hint = "The peer runs a different version, has faulty memory, or is not a crdtsync node."
 
 
 class InternalError(CrdtsyncError):
-    """An invariant of ours does not hold."""
+    """An internal invariant does not hold."""
 
     hint = "This is a bug in crdtsync: please report it with the log."
 
@@ -74,41 +74,41 @@ class InternalError(CrdtsyncError):
 
 
 class InvalidKey(Misuse, ValueError):
-    """A key, field, bucket or node name or request id is empty, too long, not UTF-8, or contains NUL."""
+    """A key, field name, bucket name, node name or request id is empty, too long, not UTF-8, or contains NUL."""
 
     exit_code = 5
 
 
 class InvalidValue(Misuse, TypeError):
-    """A value cannot be stored: its type is unknown, or it is NaN, too deep or cyclic."""
+    """A value cannot be stored: its type is unsupported, or it is NaN, nested too deeply or cyclic."""
 
     hint = (
-        "Storable are None, bool, numbers, str, bytes, UUID, dates, times, timedelta, Enums, and lists, tuples, sets, "
-        "dicts with str keys and dataclasses of those."
+        "Supported values are None, bool, numbers, str, bytes, UUID, dates, times, timedelta, Enums, and lists, "
+        "tuples, sets, dicts with str keys and dataclasses of those."
     )
     exit_code = 5
 
 
 class ValueTooLarge(Misuse, ValueError):
-    """A value, element or row is larger than its bound."""
+    """A value, set element or row exceeds its size limit."""
 
     exit_code = 5
 
 
 class FieldTypeError(Misuse, TypeError):
-    """A map field is written with a second type where one is visible."""
+    """A write to a map field uses a different type than the one the field holds."""
 
     hint = "Remove the field first, or use another field name."
 
 
 class CounterOverflow(Misuse, OverflowError):
-    """A counter cell would pass 2^63 - 1, or the step itself does."""
+    """An increment, or the counter cell it is added to, would exceed 2^63 - 1."""
 
-    hint = "Spread the sum over several counters. A reset makes room only once every member has it and it is collected."
+    hint = "Spread the sum over several counters. A reset frees room only once it is replicated and garbage-collected."
 
 
 class NegativeStep(Misuse, ValueError):
-    """A G-Counter only grows."""
+    """A negative amount was given to a counter that only grows."""
 
     hint = "Use a pncounter to count down."
 
@@ -120,22 +120,22 @@ class BatchTooLarge(Misuse):
 
     @classmethod
     def fitting(cls, message: str, rows: float) -> BatchTooLarge:
-        """With a hint that some so many rows like these would have fitted: how many to give at a time."""
-        return cls(message, hint=f"Write some {max(1, int(rows * 0.75)):,} at a time. {cls.hint}")
+        """Create the error with a suggested batch size, given that about `rows` rows would have fitted."""
+        return cls(message, hint=f"Write about {max(1, int(rows * 0.75)):,} at a time. {cls.hint}")
 
 
 class BatchMisuse(Misuse):
-    """A batch spans two buckets, is used after its end, or its request id belongs to other operations."""
+    """A batch spans two buckets, is used after it ended, or reuses the request id of different operations."""
 
 
 class ConsumerMisuse(Misuse):
-    """A consumer is opened with another prefix than it has, with a bad option, or commits another's batch."""
+    """A consumer is opened with a different prefix or an invalid option, or commits another consumer's batch."""
 
 
 class SignalMisuse(Misuse):
-    """The handler of a signal, or a `__del__`, writes or waits in the middle of another call on the node."""
+    """A signal handler or `__del__` method writes or waits while it interrupts another call on the node."""
 
-    hint = "Note it down there, in a queue.SimpleQueue say, and do it afterwards or in another thread."
+    hint = "Queue the work (for example in a queue.SimpleQueue) and do it afterwards or in another thread."
 
 
 class Closed(Misuse):
@@ -151,7 +151,7 @@ class Forked(Misuse):
 
 
 class InvalidToken(Misuse, ValueError):
-    """A token is not one that crdtsync made, or was made by another cluster."""
+    """A token is malformed or comes from another cluster."""
 
     exit_code = 5
 
@@ -161,50 +161,50 @@ class ConfigError(Misuse, ValueError):
 
 
 class InsecureAddress(ConfigError):
-    """An address that is not loopback, without TLS."""
+    """A non-loopback address is used without TLS."""
 
     hint = (
-        "Give tls_ca, tls_cert and tls_key, listen on 127.0.0.1 or [::1], or allow plaintext by name: insecure=True, "
+        "Set tls_ca, tls_cert and tls_key, listen on 127.0.0.1 or [::1], or allow plaintext with insecure=True or "
         "--insecure."
     )
 
 
 class FileThere(Misuse, FileExistsError):
-    """A file that was to be written is there already."""
+    """The file to be written already exists."""
 
-    hint = "Choose another place, or replace it with --force."
+    hint = "Choose another path, or overwrite the file with --force."
 
 
 class CertificateError(ConfigError):
-    """A TLS file cannot be read, is not what it should be, does not fit the others, or has expired."""
+    """A TLS file is unreadable, invalid or expired, or does not match the other TLS files."""
 
-    hint = "Look with `crdtsync tls inspect FILE ...`; docs/guide/security.md says how to make certificates."
+    hint = "Check it with `crdtsync tls inspect FILE ...`; docs/guide/security.md explains how to create certificates."
 
 
 class BadRequest(Misuse, ValueError):
-    """A request over the network cannot be decoded, or a part of it is missing or contradicts another."""
+    """A network request cannot be decoded, lacks a required field, or has conflicting fields."""
 
-    hint = "proto/data.proto and proto/admin.proto say what a request holds; is the caller's copy of this version?"
+    hint = "Check that the caller was built from this version's proto/data.proto and proto/admin.proto."
     exit_code = 5
 
 
 class NotOffered(Misuse):
-    """The server does not offer what was asked for."""
+    """The server does not offer the requested service or method."""
 
 
 class MembershipMisuse(Misuse):
-    """leave, evict or rescue was asked for where it makes no sense."""
+    """A join, leave, eviction or rescue operation is not possible in the current state."""
 
 
 class BackupMismatch(Misuse):
-    """Backups do not build on each other, or not on what the store holds."""
+    """Backups do not form a chain, or do not match the contents of the store."""
 
 
 # ---- environment ---------------------------------------------------------------------------------------------------
 
 
 class ExtraMissing(EnvironmentFault, ImportError):
-    """A package is not installed that only this needs."""
+    """An optional package that this feature needs is not installed."""
 
 
 class StoreInUse(EnvironmentFault):
@@ -214,13 +214,13 @@ class StoreInUse(EnvironmentFault):
 
 
 class FileInUse(EnvironmentFault):
-    """Another import or export is at work with the same file."""
+    """Another import or export is using the same file."""
 
-    hint = "Wait until it has ended."
+    hint = "Wait until it has finished."
 
 
 class ForeignDirectory(EnvironmentFault):
-    """The directory holds something else than a crdtsync store."""
+    """The directory contains something other than a crdtsync store."""
 
     exit_code = 5
 
@@ -228,141 +228,141 @@ class ForeignDirectory(EnvironmentFault):
 class UnsupportedFormat(EnvironmentFault):
     """The directory was written by a newer crdtsync."""
 
-    hint = "Install the crdtsync that wrote it, or a newer one."
+    hint = "Install the crdtsync version that wrote it, or a newer one."
     exit_code = 5
 
 
 class StoreDamaged(EnvironmentFault):
-    """Files of the store do not check out."""
+    """Files of the store are corrupt."""
 
     hint = (
-        "Look with `crdtsync check DIR`.  Start from a peer or a backup, or open with accept_damage=True to go on "
-        "from the part that checks out."
+        "Inspect it with `crdtsync check DIR`. Recover from a peer or a backup, or open with accept_damage=True to "
+        "continue with the intact data."
     )
     exit_code = 5
 
 
 class RowDamaged(EnvironmentFault):
-    """A row on disk fails its checksum; it has been set aside until a peer repairs it."""
+    """A row on disk fails its checksum. It is quarantined until a peer repairs it."""
 
-    hint = "The node asks its peers for the row; try again when status() shows no damaged rows."
+    hint = "The node requests the row from its peers; try again when status() shows no damaged rows."
     exit_code = 5
 
 
 class DiskFull(EnvironmentFault):
-    """There is no room for the write."""
+    """The disk has no space for the write."""
 
-    hint = "Free some space; what was written before stays readable, and writing works again when there is room."
+    hint = "Free some disk space. Existing data stays readable, and writes succeed again once there is space."
 
 
 class JournalFailed(EnvironmentFault):
-    """The disk refused to make the journal durable; writes stop until the store is opened again."""
+    """The write-ahead log could not be synced to disk. Writes fail until the store is reopened."""
 
     hint = "Check the disk, then close and open the node again."
-    changed = "Earlier writes are in the journal, but are not known to be on the disk."
+    changed = "Earlier writes are in the write-ahead log, but may not be on disk."
 
 
 class NotDurable(JournalFailed):
-    """A served node has carried a write out, and its disk then refused to make it durable: a crash may undo it."""
+    """A server applied a write but could not sync it to disk, so a crash may undo it."""
 
-    hint = "Check the disk and start the node again; then repeat the write there under its request id."
-    changed = "The write is in the journal, but is not known to be on the disk."
+    hint = "Check the disk and restart the node; then repeat the write on that node with the same request id."
+    changed = "The write is in the write-ahead log, but may not be on disk."
 
 
 class TableFailed(EnvironmentFault):
-    """The disk refused to take a checkpoint of the row table; the journal still holds everything."""
+    """A checkpoint could not be written to the row table. The write-ahead log still holds the data."""
 
-    hint = "Check the disk; the checkpoint is tried again."
-    changed = "Nothing is lost: the journal holds what the row table lacks."
+    hint = "Check the disk; the checkpoint will be retried."
+    changed = "Nothing is lost: the write-ahead log holds the data that is missing from the row table."
 
 
 class Overloaded(EnvironmentFault):
-    """Journal or table stood at their bound for ``write_stall_max``."""
+    """A write stalled for ``write_stall_max`` because the write-ahead log or the row table could not keep up."""
 
     hint = "Write more slowly, or raise dirty_bytes_max."
 
 
 class ListenFailed(EnvironmentFault):
-    """The address to listen on is taken, or is not one of this machine's."""
+    """The listen address is in use or does not belong to this machine."""
 
-    hint = "Stop what listens there, or choose another address; port 0 picks a free one."
+    hint = "Stop the process that listens there, or choose another address; port 0 picks a free port."
     exit_code = 3
 
 
 class JoinError(EnvironmentFault):
-    """No sponsor let this node in within ``join_timeout``, or its state stopped coming for that long."""
+    """No member admitted this node within ``join_timeout``, or the snapshot transfer stalled for that long."""
 
-    hint = "Is one of the addresses in join= a running member, and reachable from here?"
+    hint = "Check that one of the addresses in join= is a running member that this node can reach."
     exit_code = 3
 
 
 class ClusterMismatch(EnvironmentFault):
-    """Two nodes belong to different clusters, or disagree on a setting that must agree."""
+    """Two nodes belong to different clusters or differ in a cluster-wide setting."""
 
-    hint = "A node joins one cluster for life: start from an empty directory to join another."
+    hint = "A node cannot change clusters: start from an empty directory to join another one."
 
 
 class WaitTimeout(EnvironmentFault, TimeoutError):
-    """What was waited for has not happened in time."""
+    """A wait timed out."""
 
     exit_code = 3
 
 
 class Unreachable(EnvironmentFault):
-    """No node of those that a client knows answers, or none of them serves data."""
+    """None of the client's nodes responds, or none of them serves data."""
 
-    hint = "Is a node with serve= running there, and reachable from here?"
+    hint = "Check that a node with serve= is running at that address and is reachable from here."
     exit_code = 3
 
 
 class DeadlineExceeded(EnvironmentFault, TimeoutError):
-    """A call to a node had no answer in time; it was a read, or a write that no node can have taken."""
+    """A call to a node timed out. It was a read, or a write that no node can have applied."""
 
     hint = "Try again, or raise timeout."
     exit_code = 3
 
 
 class OutcomeUnknown(EnvironmentFault):
-    """A write was sent to a node, and no answer came: it may have been carried out, or not.
+    """A write was sent to a node but no response arrived, so it may or may not have been applied.
 
-    Only that node can tell: `address` and `node` name it, and a batch in the same `bucket` with this `request_id` and
-    the same operations takes effect there once, whatever became of the first.
+    Only that node knows the outcome; `address` and `node` identify it. Sending it the same operations in a batch with
+    this `bucket` and `request_id` applies them exactly once, whatever happened to the first attempt.
     """
 
-    changed = "The write was carried out once, or not at all."
+    changed = "The write was applied once or not at all."
     exit_code = 3
 
     def __init__(self, message: str, *, node: str, address: str, bucket: str, request_id: str) -> None:
         super().__init__(
-            message, hint=f"Repeat it at {address} with request_id={request_id!r}: there it takes effect once."
+            message, hint=f"Repeat it at {address} with request_id={request_id!r}; that node applies it only once."
         )
         self.node, self.address, self.bucket, self.request_id = node, address, bucket, request_id
 
 
 class Denied(EnvironmentFault):
-    """A node does not let this client in, or does not allow it what it asks for."""
+    """A node rejected this client or denied its request."""
 
-    hint = "Look at the certificates and what the node allows this client."
+    hint = "Check the certificates and the permissions that the node gives this client."
     exit_code = 4
 
 
 class RefusedRole(Denied):
-    """Over TLS the Admin service is for operators and nodes, and a client's certificate is neither's."""
+    """A client certificate was used for the Admin service, which over TLS accepts only operators and nodes."""
 
-    hint = "Use a certificate of `crdtsync tls client NAME --operator`, or the node's socket on its own machine."
+    hint = "Use a certificate from `crdtsync tls client NAME --operator`, or the node's Unix socket on its own machine."
 
 
 class Insufficient(EnvironmentFault):
-    """A bounded counter does not hold the amount that was to be taken from it."""
+    """A bounded counter holds less than the requested amount."""
 
     hint = "Increment the counter, or take less."
-    key = ""  # of the counter
-    path: tuple[str, ...] = ()  # its fields inside the key's map
-    amount = 0  # that was to be taken
+    key = ""  # the counter's key
+    path: tuple[str, ...] = ()  # the counter's path inside the key's map
+    amount = 0  # the requested amount
     available = 0  # the counter's value
 
     def about(self, key: str, path: tuple[str, ...], amount: int, available: int) -> Insufficient:
-        """Set these attributes; returns the error."""
+        """Set the attributes that describe the counter, and return self."""
         self.key, self.path, self.amount, self.available = key, path, amount, available
         return self
 
@@ -374,13 +374,13 @@ class RightsElsewhere(Insufficient):
 
 
 class ReservationEnded(EnvironmentFault):
-    """A reservation of a bounded counter has expired, was already ended the other way, or is unknown."""
+    """A reservation of a bounded counter is unknown, has expired, or was already committed or released."""
 
     hint = "Reserve again, with a longer ttl if it expired."
 
 
 class ReservationElsewhere(EnvironmentFault):
-    """A reservation is committed or released on another node than the one that made it."""
+    """A reservation is committed or released on a node other than the one that made it."""
 
     hint = "Repeat the call on that node. If it stays unreachable, the reservation expires."
 
@@ -392,27 +392,27 @@ class UnsupportedByMember(EnvironmentFault):
 
 
 class TokenLost(EnvironmentFault):
-    """A token names events that their author lost before anyone else saw them."""
+    """A token covers writes that their node lost before they were replicated."""
 
-    hint = "Read the current state and go on from a new token."
+    hint = "Read the current state and continue from a new token."
 
 
 class TokenTooOld(EnvironmentFault):
-    """A token lies below what has been collected; the changes since cannot be told one by one."""
+    """A token is behind the GC horizon, so the changes since then can no longer be listed."""
 
-    hint = "Read the current state with items(), then watch from the token taken before it."
+    hint = "Take a new token, read the current state with items(), then watch from that token."
 
 
 class SlowConsumer(EnvironmentFault):
     """A watcher fell behind by more than ``watch_pending_max`` changes."""
 
-    token = ""  # of a watch over the network: the last one that was sent
+    token = ""  # for a remote watch: the last token that was sent
 
     hint = "Resume with watch(after=<the last token you handled>)."
 
 
 class ServerBusy(EnvironmentFault):
-    """A server carries as many calls or watches as it may."""
+    """A server has reached its limit of concurrent calls or watches."""
 
     hint = "Try again in a moment; calls_max and watchers_max are settings of the server."
 
@@ -425,53 +425,53 @@ class Unavailable(EnvironmentFault):
 
 
 class OtherInstance(EnvironmentFault):
-    """A call was meant for another node, or for another start of this one: the connection leads elsewhere by now."""
+    """A call was addressed to another node, or another incarnation of this node, than the one that received it."""
 
-    hint = "Ask who is there now (Describe), wait until it holds what you have written (WaitFor), then call again."
+    hint = "Identify the node (Describe), wait until it has your writes (WaitFor), then call again."
     exit_code = 3
 
 
 class BackupDamaged(EnvironmentFault):
-    """A backup file is cut off, altered, or holds what no backup holds."""
+    """A backup file is truncated, corrupt or malformed."""
 
-    hint = "Take another copy of the file, or an earlier backup; `crdtsync backup verify` shows which are sound."
+    hint = "Use another copy of the file, or an earlier backup; `crdtsync backup verify` shows which are intact."
     exit_code = 5
 
 
 class BackupExpired(EnvironmentFault):
-    """A backup was given up: it took longer than ``backup_time_max``, or the row table had to grow meanwhile."""
+    """A backup was aborted: it took longer than ``backup_time_max``, or the row table had to grow while it ran."""
 
     hint = "Write to a faster disk or reader, or raise backup_time_max."
 
 
 class QuorumMissing(EnvironmentFault):
-    """An eviction needs the votes of more than half of the members, the evicted one not among them."""
+    """An eviction did not get the votes of more than half of the members. The member being evicted has no vote."""
 
-    hint = "Wait until more members are in reach, or use force=True when you know that they are gone for good."
+    hint = "Wait until more members are reachable, or use force=True if you know that they are permanently gone."
 
 
 class StartingOver(EnvironmentFault):
-    """The node was evicted, or is below the cluster's floor, and takes the cluster's state first."""
+    """The node is joining, or doing a full resync because it was evicted or is behind the GC horizon."""
 
     hint = "Wait until status()['state'] is 'member' again; unsent writes are in the rescue file."
 
 
 class ActorsExhausted(EnvironmentFault):
-    """A bucket has been written to by so many starts of nodes that its clock takes no further one."""
+    """So many node incarnations have written to a bucket that its version vector has no room for another."""
 
     hint = (
-        "Nodes that have written to it since their start go on.  Raise actors_per_part_max on every member, or use "
-        "another bucket; docs/guide/cluster.md says more."
+        "Nodes that have written to it since they started can still write. Raise actors_per_part_max on every member, "
+        "or use another bucket; see docs/guide/cluster.md."
     )
 
 
 class ClockExhausted(EnvironmentFault, OverflowError):
-    """A register carries the last stamp there is, or the local clock stands beyond it."""
+    """A register has the maximum timestamp, or the local clock is beyond it."""
 
-    hint = "A node whose clock is broken wrote it: mend that clock, and use another key or field."
+    hint = "A node with a wrong clock wrote it: fix that clock, and use another key or field."
 
 
-# ---- a peer's fault ------------------------------------------------------------------------------------------------
+# ---- peer faults ---------------------------------------------------------------------------------------------------
 
 
 class BadFrame(PeerFault):
@@ -485,17 +485,17 @@ class OversizedFrame(BadFrame):
 
 
 class BadTransfer(PeerFault):
-    """A transfer's rows or claims contradict themselves or what is known."""
+    """The rows or version vectors of a delta are inconsistent, or contradict what this node holds."""
 
 
 class BadRecord(PeerFault):
-    """A membership record or announcement is not well formed."""
+    """A membership record or announcement is malformed."""
 
 
 class BadIdentity(PeerFault):
-    """A certificate names no node, client or operator, or more than one; or it has expired since its session began."""
+    """A certificate does not name exactly one node, client or operator, or expired after its session began."""
 
-    hint = "Make it with `crdtsync tls node NAME` or `crdtsync tls client NAME`."
+    hint = "Create it with `crdtsync tls node NAME` or `crdtsync tls client NAME`."
 
 
 class Refused(PeerFault):
@@ -504,13 +504,13 @@ class Refused(PeerFault):
     hint = ""
 
 
-# ---- our bug -------------------------------------------------------------------------------------------------------
+# ---- internal errors -----------------------------------------------------------------------------------------------
 
 
 class InvariantViolated(InternalError):
-    """A check between two of our own layers failed."""
+    """A consistency check between two layers of crdtsync failed."""
 
 
-# Errors of a node that is going away, coming up, full, or not the one that was meant: another node, or the same one
-# later, may do what it does not.
+# Transient errors: the node is stopping, starting, overloaded or not the one addressed. The call may succeed on another
+# node, or later on the same one.
 PASSING = (Closed, Unavailable, ServerBusy, StartingOver, MembershipMisuse, NotOffered, Overloaded, OtherInstance)

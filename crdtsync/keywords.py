@@ -1,4 +1,4 @@
-"""The settings as keyword arguments, for type checkers.  config.py says what they mean; a test keeps the two equal."""
+"""The settings as typed keyword arguments. config.py documents them, and a test keeps the two modules in step."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from crdtsync.config import ClusterSettings
 
 
 class OpenSettings(TypedDict, total=False):
-    """Of `open`: the fields of Config."""
+    """Keyword arguments of `open`: the fields of Config."""
 
     name: str
     listen: str
@@ -82,7 +82,7 @@ class OpenSettings(TypedDict, total=False):
 
 
 class ServeSettings(TypedDict, total=False):
-    """Of `serve`: the fields of ServeConfig."""
+    """Keyword arguments of `serve`: the fields of ServeConfig."""
 
     serve: str
     admin: str
@@ -114,7 +114,7 @@ class ServeSettings(TypedDict, total=False):
 
 
 class ConnectSettings(TypedDict, total=False):
-    """Of `connect`: the fields of ConnectConfig."""
+    """Keyword arguments of `connect`: the fields of ConnectConfig."""
 
     timeout: float
     attempt_timeout: float

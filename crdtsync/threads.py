@@ -1,7 +1,7 @@
 """Thread pools that keep working after the main thread has ended.
 
 `ThreadPoolExecutor`, and so `asyncio.to_thread`, refuses new work from that moment, although other threads may keep the
-process alive for days.  These pools use daemon threads and no exit hook, so they never delay or disturb an exit.
+process alive for days. These pools use daemon threads and no exit hook, so they never delay or disturb an exit.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class ThreadPool(Executor):
         self._closed = False
 
     def submit(self, call: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
-        """Queue a call.  Raises RuntimeError after `shutdown`, or if the first thread cannot be started."""
+        """Queue a call. Raises RuntimeError after `shutdown`, or if the first thread cannot be started."""
         future: Future[T] = Future()
         with self._changed:
             if self._closed:
@@ -70,7 +70,7 @@ class ThreadPool(Executor):
             pass
 
     def _run_next(self) -> bool:
-        """A separate frame, so that an idle thread holds no reference to its last call or result."""
+        """Run one call. This is a separate frame so that an idle thread keeps no reference to its last call."""
         with self._changed:
             self._idle += 1
             self._changed.wait_for(lambda: self._queue or self._closed)
@@ -88,13 +88,16 @@ class ThreadPool(Executor):
 
 
 def run_in_thread(call: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> asyncio.Future[T]:
-    """Like `asyncio.to_thread`, on a pool that the process shares."""
+    """Run a call like `asyncio.to_thread` does, but on the process-wide shared pool."""
     bound = partial(call, *args, **kwargs)
     return asyncio.get_running_loop().run_in_executor(_shared, contextvars.copy_context().run, bound)
 
 
 def to_thread(call: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> asyncio.Future[T]:
-    """For an application's own calls: on its default executor, which `asyncio.run` waits for, while that takes work."""
+    """Run an application's call on the loop's default executor, which `asyncio.run` waits for.
+
+    Falls back to the shared pool once that executor has shut down.
+    """
     bound = partial(call, *args, **kwargs)
     try:
         return asyncio.get_running_loop().run_in_executor(None, contextvars.copy_context().run, bound)
@@ -105,7 +108,7 @@ def to_thread(call: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> asy
 
 
 def _replace_shared_pool() -> None:
-    """A forked child has none of its parent's threads."""
+    """Give a forked child a new pool, because it has none of its parent's threads."""
     global _shared
     _shared = ThreadPool(SHARED_THREADS, "crdtsync-worker")
 

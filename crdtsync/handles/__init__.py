@@ -1,7 +1,12 @@
-"""Typed handles: thin verbs over `Backend`, which a node's bucket and a remote client both meet.
+"""Typed handles, batches and bulk calls: the data API that embedded nodes and remote clients share.
 
-A handle holds no state but a key: make as many as you like, keep those that are hot.  Reading changes nothing, and
-an object needs no creation: it is empty until something is written, and empty again when all of it is removed.
+A handle turns method calls into operations on a `Backend` (`base`), which is a local or a remote bucket. `counters`,
+`sets`, `registers`, `ranked`, `ledger`, `bounded` and `maps` hold the handles. `batches` groups writes atomically,
+`bulk` and `key_calls` work on keys without handles, and `results` and `feed` define what listings and consumers return.
+
+A handle holds only its backend and key, so it is cheap to create; keep the ones on hot paths. Reads have no side
+effects. Objects are not created explicitly: an object is empty until it is written, and again once its contents are
+removed.
 """
 
 from __future__ import annotations

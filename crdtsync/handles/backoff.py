@@ -1,4 +1,4 @@
-"""Waiting for a bounded counter: a refused write changes nothing, so the caller's side simply repeats it."""
+"""Retries writes to a bounded counter. A refused write changes nothing, so the caller can simply repeat it."""
 
 from __future__ import annotations
 
@@ -10,40 +10,43 @@ from crdtsync.errors import Insufficient, RightsElsewhere
 
 R = TypeVar("R")
 RIGHTS_WAIT = 2.0  # s that a call without a timeout waits for rights to arrive
-PAUSE_MIN, PAUSE_MAX = 0.005, 0.1  # s between two tries
+PAUSE_MIN, PAUSE_MAX = 0.005, 0.1  # s between attempts
 
 
 def patiently(attempt: Callable[[], R], timeout: float | None) -> R:
-    """Repeat `attempt` while it raises Insufficient, for `timeout` seconds; None: briefly, and only for rights."""
-    pauses = None
+    """Call `attempt` until it stops raising Insufficient, for up to `timeout` seconds.
+
+    With a timeout of None, only RightsElsewhere is retried, for up to RIGHTS_WAIT seconds.
+    """
+    backoff = None
     while True:
         try:
             return attempt()
         except Insufficient as error:
-            pauses = pauses or _Pauses(timeout)
-            time.sleep(pauses.after(error))
+            backoff = backoff or _Backoff(timeout)
+            time.sleep(backoff.after(error))
 
 
 async def patiently_async(attempt: Callable[[], Awaitable[R]], timeout: float | None) -> R:
-    """As `patiently`."""
+    """Retry like `patiently`, for a coroutine function."""
     import asyncio
 
-    pauses = None
+    backoff = None
     while True:
         try:
             return await attempt()
         except Insufficient as error:
-            pauses = pauses or _Pauses(timeout)
-            await asyncio.sleep(pauses.after(error))
+            backoff = backoff or _Backoff(timeout)
+            await asyncio.sleep(backoff.after(error))
 
 
-class _Pauses:
+class _Backoff:
     def __init__(self, timeout: float | None) -> None:
         self._only_for_rights = timeout is None
         self._end, self._pause = time.monotonic() + (RIGHTS_WAIT if timeout is None else timeout), PAUSE_MIN
 
     def after(self, error: Insufficient) -> float:
-        """Seconds until the next try; raises `error` if there is none."""
+        """Return the seconds to wait before the next attempt, or raise `error` if there will be none."""
         left = self._end - time.monotonic()
         if left <= 0 or (self._only_for_rights and not isinstance(error, RightsElsewhere)):
             raise error

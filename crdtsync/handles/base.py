@@ -1,4 +1,4 @@
-"""What a handle asks of whoever holds the data, and what all handles share."""
+"""The base class of all handles, and the backend interface that they call."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from crdtsync.rows.txn import Verb
 if TYPE_CHECKING:
     import typing_extensions
 
-    T = typing_extensions.TypeVar("T", default=Any)  # what a handle holds; a bare `LWWRegister` holds anything
+    T = typing_extensions.TypeVar("T", default=Any)  # a handle's value type; Any if it is not given
 else:
     T = TypeVar("T")
 R = TypeVar("R")
@@ -26,7 +26,7 @@ SLICE = 1000  # elements that an iteration fetches at a time
 
 
 class Backend(Protocol):
-    """One bucket, here or elsewhere.  Elements and payloads are canonical bytes; errors are those of the package."""
+    """A local or remote bucket. Elements and payloads are canonically encoded, and errors are CrdtsyncErrors."""
 
     depth_max: int  # ClusterSettings.depth_max
     key_bytes_max: int  # ClusterSettings.key_bytes_max
@@ -34,52 +34,52 @@ class Backend(Protocol):
 
     @property
     def writer(self) -> Writer | None:
-        """The short way of a single write, where there is one: into the bucket `name` then."""
+        """The fast path for single writes to the bucket `name`, or None if the backend has none."""
 
     def refused(self, error: CrdtsyncError) -> CrdtsyncError:
-        """Count and log a refusal; gives the error back, to be raised."""
+        """Count and log an error, and return it for the caller to raise."""
 
     def write(self, verb: Verb, place: Place, argument: Any) -> None:
-        """Do it now, or, inside a batch, note it down for the batch's end."""
+        """Apply an operation now, or add it to the open batch."""
 
     def write_all(self, operations: list[Operation]) -> None:
-        """As `write`, for operations that take effect together."""
+        """Apply several operations atomically, or add them to the open batch."""
 
     def call(self, verb: Verb, place: Place, argument: Any) -> Any:
-        """Run a verb and return its result.  Inside a batch: as `write`, or BatchMisuse if `verb.returns`."""
+        """Run an operation and return its result. In a batch, record it, or raise BatchMisuse if `verb.returns`."""
 
     def lookup(self, places: list[Place]) -> list[dict[str, Any]]:
-        """{type name: value} of what lives at each of these places without a type."""
+        """Return {type name: value} of the objects at each of these untyped places."""
 
     def view(self, place: Place, name: str) -> Any:
-        """One of the views of the object's type; or "ttl": seconds until the place expires, None if it does not."""
+        """Return a named view of the object. The view "ttl" is the seconds until it expires, or None."""
 
     def value(self, place: Place) -> Any:
-        """The object's value, of one state."""
+        """Return the object's value, read consistently."""
 
     def exists(self, place: Place) -> bool:
-        """Whether any row of the object is live."""
+        """Return whether the object has a live row."""
 
     def contains(self, place: Place, element: bytes) -> bool:
-        """Whether a set element is present."""
+        """Return whether a set contains the element."""
 
     def count(self, place: Place) -> int:
-        """Number of a set's elements."""
+        """Return the number of elements in a set."""
 
     def elements(self, place: Place, after: bytes, limit: int) -> list[bytes]:
-        """At most `limit` elements beyond `after`, in byte order; fewer only at the end."""
+        """Return the next `limit` elements after `after`, in byte order. Only the last page is shorter."""
 
     def fields(self, place: Place) -> list[str]:
-        """Names of a map's visible fields, in byte order."""
+        """Return the names of a map's visible fields, in byte order."""
 
 
 def expiry_operations(place: Place, ttl: times.Duration | None) -> list[Operation]:
-    """The operation that gives a place's key or field a time to live; none for None.  Raises InvalidValue."""
+    """Return the operation that sets the TTL of a key or field; [] if `ttl` is None. Raises InvalidValue."""
     return [] if ttl is None else [(expiry.EXPIRE, place, values.encode(times.duration_us(ttl) / 1e6))]
 
 
 class Handle(HandleState):
-    """One object of one type under a key, or in a map's field."""
+    """A reference to one object of one type, under a key or in a map field."""
 
     __slots__ = ()
     CODE = b""
@@ -88,17 +88,17 @@ class Handle(HandleState):
 
     @property
     def key(self) -> str:
-        """The key that the object lives under."""
+        """The key that holds the object."""
         return self._place.name
 
     @property
     def path(self) -> tuple[str, ...]:
-        """The field names that lead to it inside the key's map; () when it is not in a map."""
+        """The field names that lead to the object inside the key's map; () if it is not in a map."""
         return self._place.fields
 
     @property
     def exists(self) -> bool:
-        """Whether anything of it is stored: tells a register that holds None from one that holds nothing."""
+        """Whether the object holds anything. This distinguishes a register set to None from an empty one."""
         return self._backend.exists(self._place)
 
     def _encode(self, value: Any) -> bytes:
@@ -108,14 +108,14 @@ class Handle(HandleState):
             raise self._backend.refused(error) from error.__cause__
 
     def _checked(self, check: Callable[..., R], *arguments: Any) -> R:
-        """The result of a check, whose refusal is counted."""
+        """Return `check(*arguments)`, counting and logging any CrdtsyncError that it raises."""
         try:
             return check(*arguments)
         except CrdtsyncError as error:
             raise self._backend.refused(error) from error.__cause__
 
     def _write_for(self, ttl: times.Duration | None, verb: Verb, argument: Any) -> None:
-        """Write, and in the same batch set the time to live, if there is one."""
+        """Apply an operation and, if `ttl` is given, set the TTL in the same batch."""
         self._backend.write_all([(verb, self._place, argument), *self._checked(expiry_operations, self._place, ttl)])
 
     def _arguments(self, *arguments: Any) -> list[bytes]:

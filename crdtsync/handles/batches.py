@@ -1,15 +1,15 @@
-"""Batches: operations noted down in their order, carried out together at the end, all or none.
+"""Batches: operations that are recorded in order and applied atomically when the batch ends.
 
 The rules:
-- Reads inside a batch see the state before it.  What depends on the state, such as `remove` of an absent element, a map
-  field of another type, or a full counter, is judged at the end, in order, with what the batch itself has done before.
-- A batch belongs to the thread and asyncio task that opened it (a context variable finds it); a thread or task started
-  inside it writes on its own, even where Python hands the context on.
-- It is bound to one bucket: by `bucket.batch()`, or by the first write.
-- A batch inside a batch of the same node joins it.  An exception that leaves the inner one takes back what was noted
-  inside it, one that leaves the outer one takes back all.
-- A batch with a request id takes effect once in its bucket.  It cannot be made part of one without that id, which would
-  take effect again with every retry.
+- Reads inside a batch see the state before it. Errors that depend on the state (removing an absent element, a field of
+  another type, counter overflow) are raised at the end, and take the batch's earlier operations into account.
+- A batch belongs to the thread and asyncio task that opened it, and is found through a context variable. A thread or
+  task started inside it writes outside the batch, even if it inherits the context.
+- A batch is bound to one bucket, by `bucket.batch()` or by its first write.
+- A batch inside another batch of the same node joins the outer one. An exception that leaves the inner batch discards
+  the operations recorded inside it; one that leaves the outer batch discards all.
+- A batch with a request id (an idempotency key) is applied once per bucket. It cannot join a batch without that id,
+  because every retry of the outer batch would apply it again.
 """
 
 from __future__ import annotations
@@ -32,31 +32,29 @@ from crdtsync.rows.txn import ELEMENT, ELEMENTS, Verb
 Operation = tuple[Verb, Place, Any]
 ASSIGN = RECORDS.assign
 DEFAULT_BUCKET = "default"
-OPERATION_BYTES = 64  # what a noted operation counts beyond its value; what its rows really take, the store counts
+OPERATION_BYTES = 64  # estimated size of an operation apart from its value; the store checks the real size
 
 
-class Answer(Protocol):
-    """What a writer says of a batch that it has carried out."""
+class BatchResult(Protocol):
+    """The result of an applied batch."""
 
     @property
     def repeated(self) -> bool: ...
 
 
-class Writer(Protocol):
-    """Who carries batches out: the node's writing half, or a client."""
+class BatchWriter(Protocol):
+    """Applies batches: a node's local replica, or a client's connection."""
 
     @property
     def batch_bytes_max(self) -> int: ...
 
     def refused(self, error: CrdtsyncError) -> CrdtsyncError: ...
 
-    def carry_out(
-        self, bucket: str, operations: list[Operation], request_id: str | None, *, sync: bool
-    ) -> Answer:
-        """All or none.  With `sync`, `wait_durable` is called next, unless this has waited already."""
+    def carry_out(self, bucket: str, operations: list[Operation], request_id: str | None, *, sync: bool) -> BatchResult:
+        """Apply operations atomically. With `sync`, `wait_durable` is called next, unless this already waited."""
 
     def token_after(self, bucket: str, answer: Any) -> str:
-        """The token of an answer, or, for None, of where the bucket stands."""
+        """Return the token of a batch's result, or of the bucket's current state if `answer` is None."""
 
     def wait_durable(self) -> None: ...
 
@@ -65,46 +63,46 @@ class Batch(BatchState):
     """One open batch."""
 
     __slots__ = ("answer", "ended", "outer", "request_id", "sync", "timeout")
-    writer: Writer
+    writer: BatchWriter
 
     def __init__(
-        self, writer: Writer, bucket: str | None, sync: bool, outer: Batch | None, request_id: str | None = None
+        self, writer: BatchWriter, bucket: str | None, sync: bool, outer: Batch | None, request_id: str | None = None
     ) -> None:
         self.writer, self.bucket, self.sync, self.outer = writer, bucket, sync, outer
         self.request_id = request_id
-        self.ended = False  # well
-        self.answer: Answer | None = None  # what became of it then; None: it had nothing to do
+        self.ended = False  # whether it ended successfully
+        self.answer: BatchResult | None = None  # its result; None if it was empty
         self.operations: list[Operation] = []
         self.bytes = 0
         self.open = True
         self.timeout: float | None = None  # for its bounded counters, see `patiently`
-        self.scope: Callable[[], object] = bool  # gives None once nobody is left who could end the batch
+        self.scope: Callable[[], object] = bool  # a weak reference to the BatchScope, which alone can end the batch
         self.bytes_max = writer.batch_bytes_max
         self.thread, self.task = get_ident(), self.running_task()
 
     def of(self, writer: object) -> Batch | None:
-        """The open batch that a write through `writer` belongs to; `self` is that of the context."""
+        """Return the open batch that a write through `writer` belongs to. `self` is the context's current batch."""
         batch: Batch | None = self
-        while batch is not None and batch.scope() is None:  # ^C between the batch and its `with` has left it open
+        while batch is not None and batch.scope() is None:  # ^C between entering and the `with` body left it open
             batch = batch.outer
             CURRENT.set(batch)
         while batch is not None:
-            here = batch.thread == get_ident() and batch.task is self.running_task()
-            if here and batch.writer is writer and batch.open:
+            same_task = batch.thread == get_ident() and batch.task is self.running_task()
+            if same_task and batch.writer is writer and batch.open:
                 return batch
             batch = batch.outer
         return None
 
     @staticmethod
     def running_task() -> object:
-        """The running asyncio task, if any."""
+        """Return the running asyncio task, if any."""
         asyncio = sys.modules.get("asyncio")
-        if asyncio is None or asyncio._get_running_loop() is None:  # not loaded: no task
+        if asyncio is None or asyncio._get_running_loop() is None:  # without asyncio loaded, there is no task
             return None
         return asyncio.current_task()
 
     def bind(self, bucket: str | None) -> None:
-        """Bind to a bucket, or check that it is the one bound to.  Raises BatchMisuse."""
+        """Bind the batch to a bucket. Raises BatchMisuse if it is bound to a different one."""
         if self.bucket is None:
             self.bucket = bucket
         elif bucket is not None and bucket != self.bucket:
@@ -113,10 +111,10 @@ class Batch(BatchState):
             )
 
     def add(self, bucket: str, verb: Verb, place: Place, argument: Any) -> None:
-        """Note one operation down.
+        """Record one operation.
 
-        Raises BatchMisuse, ValueTooLarge for an element that its row key has no room for, and BatchTooLarge when it
-        cannot fit any more; then the batch is as before, and may go on.
+        Raises BatchMisuse, ValueTooLarge if an element does not fit in its row key, and BatchTooLarge if the batch is
+        full. After an error the batch is unchanged and still usable.
         """
         kind, size = type(argument), self.bytes
         if kind is bytes:
@@ -140,11 +138,11 @@ class Batch(BatchState):
         self.operations.append((verb, place, argument))
 
     def add_all(self, bucket: str, operations: list[Operation]) -> None:
-        """As `add`, for several operations: all of them or none."""
+        """Record several operations, all or none. Raises the same errors as `add`."""
         self.bind(None if self.bucket is None else bucket)
         payloads = [argument for verb, _, argument in operations if verb is ASSIGN]
         size = self.bytes + sum(map(len, payloads)) + OPERATION_BYTES * len(payloads)
-        if payloads and len(payloads) == len(operations) and size <= self.bytes_max:  # the fields of records
+        if payloads and len(payloads) == len(operations) and size <= self.bytes_max:  # fast path: only record fields
             self.bucket, self.bytes = bucket, size
             self.operations += operations
             return
@@ -159,22 +157,22 @@ class Batch(BatchState):
 
     @property
     def empty(self) -> bool:
-        """Whether there is nothing to do."""
+        """Whether there is nothing to apply."""
         return self.request_id is None and not self.operations
 
-    def carry_out(self, carry: Callable[..., Answer] | None = None) -> None:
-        """Do what was noted down, by the writer's `carry_out` or by one that is called as that is."""
+    def carry_out(self, apply: Callable[..., BatchResult] | None = None) -> None:
+        """Apply the recorded operations with `apply`, which defaults to the writer's `carry_out`."""
         if not self.empty:
-            carry = carry or self.writer.carry_out
-            self.answer = carry(self.bucket or DEFAULT_BUCKET, self.operations, self.request_id, sync=self.sync)
+            apply = apply or self.writer.carry_out
+            self.answer = apply(self.bucket or DEFAULT_BUCKET, self.operations, self.request_id, sync=self.sync)
         self.ended = True
 
 
 class BatchScope:
-    """The context manager behind `batch()`, good for one use; tells afterwards what became of the batch."""
+    """The single-use context manager that `batch()` returns. After the block it holds the batch's outcome."""
 
-    def __init__(self, writer: Writer, bucket: str | None, sync: bool, request_id: str | None = None) -> None:
-        """Raises InvalidKey for a request id that cannot be one."""
+    def __init__(self, writer: BatchWriter, bucket: str | None, sync: bool, request_id: str | None = None) -> None:
+        """Raises InvalidKey for an invalid request id."""
         self._writer, self._bucket, self._sync, self._request_id = writer, bucket, sync, request_id
         if request_id is not None:
             try:
@@ -188,26 +186,26 @@ class BatchScope:
 
     @property
     def repeated(self) -> bool:
-        """Whether the bucket had answered this request id before, so that nothing was written.
+        """Whether the bucket had already applied this request id, so that nothing was written.
 
-        Raises BatchMisuse unless the batch has ended well; one inside another ends with the outer one.
+        Raises BatchMisuse unless the batch has ended successfully. A nested batch ends with the outer one.
         """
         answer = self._ended().answer
         return answer is not None and answer.repeated
 
     @property
     def token(self) -> str:
-        """A token for `wait_for` on any node: this batch, and all that this replica held of its bucket before it.
+        """A token for `wait_for` on any node. It covers this batch and everything the bucket held here before it.
 
-        A repeated batch gives the token of its first time.  One that changed nothing gives where the bucket stands now.
-        Raises BatchMisuse as `repeated` does.
+        A repeated batch returns the token of its first application, and one that changed nothing returns the token of
+        the bucket's current state. Raises BatchMisuse unless the batch has ended successfully.
         """
         batch = self._ended()
         return self._writer.token_after(batch.bucket or DEFAULT_BUCKET, batch.answer)
 
     def _ended(self) -> Batch:
         if self._batch is None or not self._batch.ended:
-            raise self._writer.refused(BatchMisuse("A batch is asked how it ended, and has not ended well."))
+            raise self._writer.refused(BatchMisuse("The batch has no outcome because it has not ended successfully."))
         return self._batch
 
     def __enter__(self) -> BatchScope:
@@ -219,7 +217,7 @@ class BatchScope:
 
     def _enter(self) -> None:
         if self._batch is not None:
-            raise BatchMisuse("A batch is entered a second time.", hint="Call batch() for each.")
+            raise BatchMisuse("A batch cannot be entered a second time.", hint="Call batch() for each `with` block.")
         current = CURRENT.get()
         joined = None if current is None else current.of(self._writer)
         if joined is None:
@@ -229,7 +227,7 @@ class BatchScope:
             return
         if self._request_id not in (None, joined.request_id):
             raise BatchMisuse(
-                f"Request {self._request_id!r} is part of a batch that is not under this id.",
+                f"The batch with request id {self._request_id!r} is nested in a batch without that id.",
                 hint="Give the request id to the outer batch.",
             )
         before = len(joined.operations), joined.bytes, joined.bucket
@@ -244,7 +242,7 @@ class BatchScope:
             self._writer.wait_durable()
 
     def finish(self, failed: bool) -> bool:
-        """End the batch; True when its caller asked to wait for the disk, and there is something to wait for."""
+        """End and apply the batch. Returns whether the caller must now wait for the disk."""
         batch = self.leave(failed)
         if batch is None:
             return False
@@ -252,10 +250,10 @@ class BatchScope:
         return batch.sync and not batch.empty
 
     def leave(self, failed: bool) -> Batch | None:
-        """End the noting down; the batch that is now to be carried out, if any."""
+        """Stop recording. Returns the batch to apply, or None if it failed or is nested."""
         batch = self._batch
         if batch is None:
-            raise BatchMisuse("A batch ends that was never entered.")
+            raise BatchMisuse("The batch cannot end because it was never entered.")
         if self._before is not None:
             if failed:
                 count, batch.bytes, batch.bucket = self._before
@@ -270,8 +268,8 @@ class BatchScope:
 CURRENT: ContextVar[Batch | None] = ContextVar("crdtsync_batch", default=None)
 
 
-def is_batched(writer: Writer, verb: Verb) -> bool:
-    """Whether a batch is open.  Raises BatchMisuse then for a verb that is called for its result."""
+def is_batched(writer: BatchWriter, verb: Verb) -> bool:
+    """Return whether a batch is open. Raises BatchMisuse if one is and the operation returns a result."""
     batch = CURRENT.get()
     batched = batch is not None and batch.of(writer) is not None
     if batched and verb.returns:
@@ -284,5 +282,5 @@ def is_batched(writer: Writer, verb: Verb) -> bool:
 
 
 def check_request_id(id: str) -> None:
-    """Refuse what cannot be a request id.  Raises InvalidKey."""
+    """Raise InvalidKey for an invalid request id."""
     check_name(id, "A request id", REQUEST_MAX)

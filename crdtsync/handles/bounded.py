@@ -17,7 +17,7 @@ RESERVATION_TTL = 60.0  # s
 
 
 def seconds_to_wait(timeout: Duration | None) -> float | None:
-    """A call's timeout in seconds.  An open batch takes it over, since its operations run at its end."""
+    """Return a call's timeout in seconds. An open batch adopts it, because its operations run when it ends."""
     if timeout is None:
         return None
     seconds, batch = times.duration_us(timeout, "timeout") / 1e6, CURRENT.get()
@@ -33,16 +33,16 @@ class BoundedCounter(Handle):
     CODE = bounded.CODE
 
     def increment(self, n: int = 1) -> None:
-        """Add `n`, 0 or more.  Raises NegativeStep, InvalidValue, CounterOverflow."""
+        """Add `n`, which must not be negative. Raises NegativeStep, InvalidValue, CounterOverflow."""
         if amount := self._checked(check_amount, n):
             self._write(bounded.INCREMENT, self._place, amount)
 
     def decrement(self, n: int = 1, *, timeout: Duration | None = None) -> None:
-        """Take `n`, or raise Insufficient and take nothing.  It is on disk when the call returns.
+        """Subtract `n`, or raise Insufficient and change nothing. The decrement is on disk when the call returns.
 
-        By default it fails at once if the counter holds less than `n`, and waits up to two seconds if other nodes hold
-        the rights (then the error is a RightsElsewhere).  With `timeout` it waits so many seconds in both cases.
-        Inside a batch, the end of the batch waits and raises.
+        By default the call fails immediately if the counter holds less than `n`, and waits up to two seconds if other
+        nodes hold the rights; that error is a RightsElsewhere. With `timeout` it waits that many seconds in both cases.
+        Inside a batch, the waiting and the error happen when the batch ends.
         """
         patiently(lambda: self._decrement(n), self._checked(seconds_to_wait, timeout))
 
@@ -53,9 +53,10 @@ class BoundedCounter(Handle):
     def reserve(
         self, n: int = 1, *, ttl: Duration = RESERVATION_TTL, id: str | None = None, timeout: Duration | None = None
     ) -> Reservation:
-        """Take `n` as `decrement` does, but give it back unless it is committed within `ttl` seconds.
+        """Subtract `n` as `decrement` does, and give it back unless it is committed within `ttl` seconds.
 
-        Reserving again under the `id` of an open or committed reservation that the node knows takes nothing more.
+        `id` defaults to a random one. Reserving again with the id of an open or committed reservation that the node
+        knows subtracts nothing more.
         """
         chosen = new_id(id)
         patiently(lambda: self._reserve(chosen, n, ttl), self._checked(seconds_to_wait, timeout))
@@ -67,31 +68,31 @@ class BoundedCounter(Handle):
         self._write(bounded.RESERVE, self._place, arguments)
 
     def commit(self, id: str) -> None:
-        """Make a reservation final, on the node that made it; repeating that within an hour is harmless.
+        """Make a reservation final. Call this on the node that made it; repeating it within an hour is harmless.
 
-        Raises ReservationEnded if it has expired or was released, ReservationElsewhere on another node.
+        Raises ReservationEnded if it has expired or was released, and ReservationElsewhere on another node.
         """
         self._write(bounded.COMMIT, self._place, self._encode(id))
 
     def release(self, id: str) -> None:
-        """Give a reservation back; nothing happens if there is none.
+        """Give a reservation back. Does nothing if it does not exist.
 
-        Raises ReservationEnded after a commit, ReservationElsewhere on another node than the one that made it.
+        Raises ReservationEnded after a commit, and ReservationElsewhere on a node other than the one that made it.
         """
         self._write(bounded.RELEASE, self._place, self._encode(id))
 
     def reclaim(self, node: str) -> int:
-        """Take over the rights of a node that was evicted or has left; returns their amount.
+        """Take over the rights of a node that was evicted or has left, and return their amount.
 
-        Call it on one node only, once that node is known to be down for good: what it sold and did not replicate is
-        sold again.  Raises MembershipMisuse while it is a member, BatchMisuse inside a batch.
+        Call this on one node only, and only once `node` is permanently down: whatever it spent without replicating can
+        be spent again. Raises MembershipMisuse while it is a member, and BatchMisuse inside a batch.
         """
         amount: int = self._backend.call(bounded.RECLAIM, self._place, self._encode(node))
         return amount
 
     @property
     def value(self) -> int:
-        """What is left on all nodes together, as far as it is known here, without what is reserved."""
+        """The amount left on all nodes together, as known to this replica, excluding reservations."""
         return int(self._backend.value(self._place))
 
     @property
@@ -101,17 +102,17 @@ class BoundedCounter(Handle):
 
     @property
     def rights(self) -> dict[str, int]:
-        """{node name: what it can spend without asking}."""
+        """{node name: the amount that the node can spend without asking others}."""
         return dict(self._backend.view(self._place, "rights"))
 
 
 def new_id(id: str | None) -> str:
-    """The id given for a reservation, or a random one."""
+    """Return the given reservation id, or a random one for None."""
     return uuid.uuid4().hex if id is None else id
 
 
 class Reservation:
-    """An amount that is held.  As a context manager it commits at the end of the block, or releases on an exception."""
+    """A reserved amount. As a context manager it commits at the end of the block, or releases on an exception."""
 
     def __init__(self, counter: BoundedCounter, id: str) -> None:
         self._counter, self.id = counter, id

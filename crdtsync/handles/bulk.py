@@ -1,7 +1,7 @@
-"""Bulk calls: many objects in one call, as columns of keys and values.
+"""Bulk calls: read or write many objects at once, as columns of keys and values.
 
-A call is one batch: all of it or nothing, one journal record, and whole on every peer.  It does what the same single
-writes would, in their order.  crdtsync.rows.columns says what a column may be.
+A bulk write is one batch: it is atomic, on every peer too, and takes one WAL record. Its effect is that of the same
+single writes in order. crdtsync.rows.columns lists the accepted column types.
 """
 
 from __future__ import annotations
@@ -29,14 +29,14 @@ if TYPE_CHECKING:
     from crdtsync.rows.columns import Arguments, Array, Columns, Texts
 
 T = TypeVar("T")
-STEPS = {pncounter.NAME: pncounter.ADD, gcounter.NAME: gcounter.INCREMENT}
+INCREMENTS = {pncounter.NAME: pncounter.ADD, gcounter.NAME: gcounter.INCREMENT}
 ADDS = {orset.NAME: orset.ADD, gset.NAME: gset.ADD}
 SETS = {lwwregister.NAME: lwwregister.SET, mvregister.NAME: mvregister.SET}
-ROWS = 65_536  # objects that `columns` gives at a time
+ROWS = 65_536  # default number of objects per page of `columns`
 
 
 class Backend(Protocol):
-    """What bulk calls ask of a bucket, here or elsewhere."""
+    """The methods of a local or remote bucket that bulk calls use."""
 
     depth_max: int
     key_bytes_max: int
@@ -51,42 +51,42 @@ class Backend(Protocol):
     def items(self, prefix: str = "") -> Iterator[Item]: ...
 
     def write_columns(self, verb: Verb, code: bytes, keys: Texts, arguments: Arguments) -> None:
-        """One operation for each key, all or none."""
+        """Apply one operation per key, atomically."""
 
     def values_of(self, code: bytes, names: Texts) -> Iterable[Any]:
-        """The values of objects of one type, in the order of the keys."""
+        """Return the values of objects of one type, in the order of `names`."""
 
     def read_columns(self, code: bytes, keys: Texts) -> Array:
-        """The same as an array."""
+        """Return the values of objects of one type as an array, in the order of `keys`."""
 
     def scan_columns(self, prefix: str, code: bytes, rows: int) -> Iterator[Columns]:
-        """All objects of one type, in the order of their keys, so many at a time."""
+        """Yield the objects of one type under `prefix`, in key order, in pages of `rows` objects."""
 
 
 class BulkCalls(KeyCalls):
-    """Calls for many objects at once; of whatever has keys, so not of a map."""
+    """The bulk calls of buckets, nodes and clients."""
 
     __slots__ = ()
 
     @property
     def _bulk(self) -> Backend:
-        """The bucket that they go to."""
+        """The bucket that the calls go to."""
         raise NotImplementedError
 
     def increment_many(self, keys: Any, amounts: Any = 1, *, type: str = pncounter.NAME) -> None:
-        """Add to counters: `amounts` is one int for all, or a column as long as `keys`.  Steps of one key add up.
+        """Add to many counters. `amounts` is one int for all keys, or a column as long as `keys`.
 
-        `type` is "pncounter" or "gcounter".  Raises InvalidKey, InvalidValue, CounterOverflow, NegativeStep with the
-        place of what is bad, and BatchTooLarge; then nothing is changed.
+        Amounts for the same key add up. `type` is "pncounter" or "gcounter". Raises InvalidKey, InvalidValue,
+        CounterOverflow or NegativeStep with the position of the bad entry, or BatchTooLarge; nothing is changed then.
         """
-        verb, code = self._verb(STEPS, type)
-        least = 0 if verb is gcounter.INCREMENT else -STEP_MAX
-        self._write(verb, code, keys, lambda columns, texts: columns.steps_of(amounts, texts, least))
+        verb, code = self._verb(INCREMENTS, type)
+        minimum = 0 if verb is gcounter.INCREMENT else -STEP_MAX
+        self._write(verb, code, keys, lambda columns, texts: columns.steps_of(amounts, texts, minimum))
 
     def add_many(self, keys: Any, elements: Any, *, type: str = orset.NAME) -> None:
-        """Add elements[i] to the set under keys[i].  `type` is "orset" or "gset".
+        """Add elements[i] to the set under keys[i]. `type` is "orset" or "gset".
 
-        Raises InvalidKey, InvalidValue, ValueTooLarge, BatchTooLarge; then nothing is changed.
+        Raises InvalidKey, InvalidValue, ValueTooLarge or BatchTooLarge; nothing is changed then.
         """
         verb, code = self._verb(ADDS, type)
 
@@ -98,38 +98,38 @@ class BulkCalls(KeyCalls):
         self._write(verb, code, keys, elements_of)
 
     def set_many(self, keys: Any, values: Any, *, type: str = lwwregister.NAME) -> None:
-        """Set the register under keys[i] to values[i]; of several values of one key the last one stays.
+        """Set the register under keys[i] to values[i]. If a key is repeated, its last value wins.
 
-        `type` is "lwwregister" or "mvregister".  Raises as `add_many`.
+        `type` is "lwwregister" or "mvregister". Raises the same errors as `add_many`.
         """
         verb, code = self._verb(SETS, type)
         encoding = self._encoding(_encode)
         self._write(verb, code, keys, lambda columns, texts: columns.packed_of(values, "values", texts, *encoding))
 
     def read_many(self, keys: Any, *, type: str = pncounter.NAME) -> Array:
-        """Values of the objects of one type under `keys`, in their order; of what is not there, that of nothing.
+        """Return the values of the objects of one type under `keys`, in order. A missing object has its empty value.
 
-        Counters are int64, flags bool, other types an array of Python objects.  Each value is of one state.
-        Raises InvalidKey, InvalidValue, and CounterOverflow for a sum that does not fit in 64 bits.
+        The array is int64 for counters, bool for flags, and holds Python objects for other types. Each value is read
+        consistently. Raises InvalidKey, InvalidValue, and CounterOverflow for a sum that does not fit in 64 bits.
         """
         backend = self._bulk
-        most = backend.key_bytes_max
-        code, texts = self._told(lambda columns: (_code(type), columns.keys_of(keys, most)))
+        size_max = backend.key_bytes_max
+        code, texts = self._with_columns(lambda columns: (_code(type), columns.keys_of(keys, size_max)))
         return backend.read_columns(code, texts)
 
     def columns(self, prefix: str = "", *, type: str = pncounter.NAME, rows: int = ROWS) -> Iterator[Columns]:
-        """All objects of one type whose key starts with `prefix`, in the order of keys, up to `rows` of them at once.
+        """Yield the objects of one type whose key starts with `prefix`, in key order, up to `rows` at a time.
 
-        `keys` of each Columns is a Texts, `values` an array as of `read_many`.  It goes slice by slice, as `items`.
-        Raises InvalidKey, InvalidValue, CounterOverflow.
+        In each Columns, `keys` is a Texts and `values` an array like that of `read_many`. As with `items`, concurrent
+        changes may or may not be included. Raises InvalidKey, InvalidValue, CounterOverflow.
         """
         backend = self._bulk
-        code = self._told(lambda columns: _code(type))
+        code = self._with_columns(lambda columns: _code(type))
         if not isinstance(rows, int) or rows < 1:
-            raise backend.refused(InvalidValue(f"rows is {rows!r}; it must be an int from 1 on.", hint=""))
+            raise backend.refused(InvalidValue(f"rows is {rows!r}; it must be an int of at least 1.", hint=""))
         return backend.scan_columns(prefix, code, rows)
 
-    # -- what they share
+    # -- helpers
 
     def _verb(self, verbs: dict[str, Verb], type: str) -> tuple[Verb, bytes]:
         if type not in verbs:
@@ -139,8 +139,8 @@ class BulkCalls(KeyCalls):
 
     def _encoding(self, encode: Callable[..., bytes]) -> tuple[Callable[[Any], bytes], int]:
         backend = self._bulk
-        most = backend.value_bytes_max
-        return partial(encode, depth_max=backend.depth_max, bytes_max=most), most
+        size_max = backend.value_bytes_max
+        return partial(encode, depth_max=backend.depth_max, bytes_max=size_max), size_max
 
     def _write(self, verb: Verb, code: bytes, keys: Any, arguments: Callable[[Any, Texts], Arguments]) -> None:
         backend = self._bulk
@@ -149,12 +149,12 @@ class BulkCalls(KeyCalls):
             texts = columns.keys_of(keys, backend.key_bytes_max)
             return texts, arguments(columns, texts)
 
-        texts, given = self._told(checked)
+        texts, given = self._with_columns(checked)
         if len(texts):
             backend.write_columns(verb, code, texts, given)
 
-    def _told(self, check: Callable[[Any], T]) -> T:
-        """What `check` makes with the columns module; its refusals are counted."""
+    def _with_columns(self, check: Callable[[Any], T]) -> T:
+        """Return the result of calling `check` with the columns module, counting any CrdtsyncError that it raises."""
         columns = load_columns()
         try:
             return check(columns)
@@ -172,21 +172,21 @@ def _code(type: str) -> bytes:
 
 
 def operations_of(verb: Verb, code: bytes, keys: Texts, arguments: Arguments) -> Iterator[Operation]:
-    """The operations of columns that have been checked, one by one."""
+    """Yield the operations for validated columns."""
     for key, argument in zip(keys.tolist(), arguments.tolist(), strict=True):
-        if argument != 0:  # a step of 0 is no event
+        if argument != 0:  # adding 0 is not a write
             yield verb, top(key, code), argument
 
 
 def write_each(backend: Backend, operations: Iterable[Operation]) -> None:
-    """Write them in a batch of their own, or in the one that is open."""
+    """Write operations in a new batch, or add them to the open one."""
     with backend.batch():
         for operation in operations:
             backend.write(*operation)
 
 
 def column_of(code: bytes, found: Iterable[Any], keys: Sized) -> Array:
-    """Values of objects of one type as an array, as many as there are `keys`."""
+    """Return the values of objects of one type as an array with one entry per key."""
     from crdtsync.rows import columns
 
     if code in (gcounter.CODE, pncounter.CODE):
@@ -195,7 +195,7 @@ def column_of(code: bytes, found: Iterable[Any], keys: Sized) -> Array:
 
 
 def scan_items(backend: Backend, prefix: str, code: bytes, rows: int) -> Iterator[Columns]:
-    """Columns of the objects of one type, from the listing of all."""
+    """Yield pages of the objects of one type, by filtering the listing of all objects."""
     type = TYPES[code].name
     found = (item for item in backend.items(prefix) if item.type == type)
     while page := list(islice(found, rows)):
@@ -203,7 +203,7 @@ def scan_items(backend: Backend, prefix: str, code: bytes, rows: int) -> Iterato
 
 
 def page_of(refused: Callable[[CrdtsyncError], CrdtsyncError], code: bytes, items: Sequence[Item]) -> Columns:
-    """Columns of objects of one type."""
+    """Convert items of one type to columns."""
     from crdtsync.rows import columns
 
     keys = columns.keys_of([item.key for item in items])

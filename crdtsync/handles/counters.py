@@ -10,7 +10,7 @@ from crdtsync.rows.txn import Verb
 
 
 class _Counter(Handle):
-    """What both counters do.  `increment` and `decrement` try the short way of the kernels first."""
+    """Base class of both counters. `increment` and `decrement` come from the kernels and try the fast path first."""
 
     __slots__ = ()
     _ADD: Verb
@@ -19,8 +19,8 @@ class _Counter(Handle):
     def add(self, n: int = 1) -> int:
         """Add `n` and return the new value, atomically on this node.
 
-        Other nodes may return the same value at the same time.  Raises what `increment` raises, and BatchMisuse inside
-        a batch.
+        Other nodes may return the same value concurrently. Raises the errors of `increment`, and BatchMisuse inside a
+        batch.
         """
         step = self._checked(check_step, n, self._LEAST)
         total: int = self._backend.call(self._ADD, self._place, step) if step else self._backend.value(self._place)
@@ -29,7 +29,7 @@ class _Counter(Handle):
     @property
     @fast_value
     def value(self) -> int:
-        """The sum over all nodes, as far as it is known here."""
+        """The sum over all nodes, as known to this replica."""
         return int(self._backend.value(self._place))
 
 
@@ -70,5 +70,5 @@ class PNCounter(Stepping, _Counter):
             self._write(self._STEP, self._place, n)
 
     def reset(self) -> None:
-        """Take the sum that is known here back to 0; increments that others make meanwhile stay."""
+        """Reset the sum known to this replica to 0. Concurrent increments on other nodes survive."""
         self._write(pncounter.RESET, self._place, None)

@@ -1,4 +1,4 @@
-"""What embedded and remote consumers have in common: options, batches of changes, and the listing's entry."""
+"""Types that embedded and remote consumers share: options, batches of changes, and listing entries."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class ConsumerOptions(NamedTuple):
     batch_size: int = BATCH_SIZE
 
     def checked(self) -> ConsumerOptions:
-        """Return self.  Raises InvalidKey, ConsumerMisuse."""
+        """Validate the options and return self. Raises InvalidKey, ConsumerMisuse."""
         keys.check_bucket(self.bucket)
         keys.check_prefix(self.prefix)
         cursor.place_of(self.name)
@@ -39,17 +39,17 @@ class ConsumerOptions(NamedTuple):
 
 @dataclass(frozen=True, eq=False)
 class ChangeBatch:
-    """Changes that a consumer returns together; iterate over it.  It is always true, even without changes.
+    """An iterable of changes that a consumer returns together. It is truthy even when it is empty.
 
-    A snapshot reports every object under the prefix, in one or more batches, and no deletions.  What the reader kept
-    from before `snapshot_start` and has not seen again by `snapshot_end` no longer exists.
+    A snapshot reports every object under the prefix, in one or more batches, and no deletions. An object that the
+    reader knew before `snapshot_start` and has not seen again by `snapshot_end` no longer exists.
     """
 
     changes: list[Change]
-    snapshot: bool  # it is part of a snapshot
-    snapshot_start: bool  # the first part
-    snapshot_end: bool  # the last part, which may have no changes
-    cursor: Cursor = field(repr=False)  # the position after it
+    snapshot: bool  # the batch is part of a snapshot
+    snapshot_start: bool  # the first batch of a snapshot
+    snapshot_end: bool  # the last batch of a snapshot, which may be empty
+    cursor: Cursor = field(repr=False)  # the position after this batch
     consumer: tuple[str, str] = field(repr=False)  # bucket and name
 
     def __iter__(self) -> Iterator[Change]:
@@ -63,7 +63,7 @@ class ChangeBatch:
 
 
 def cursor_to_commit(options: ConsumerOptions, position: Cursor, batch: ChangeBatch | None) -> bytes:
-    """The argument of `cursor.COMMIT` for a consumer's `commit(batch)`.  Raises ConsumerMisuse."""
+    """Return the argument of `cursor.COMMIT` for a consumer's `commit(batch)`. Raises ConsumerMisuse."""
     if batch is None:
         return position.encode()
     if not isinstance(batch, ChangeBatch) or batch.consumer != (options.bucket, options.name):
@@ -77,7 +77,7 @@ class ConsumerInfo(NamedTuple):
     bucket: str
     name: str
     prefix: str
-    state: str  # "streaming"; "snapshot": one is under way or yet to begin; "expired": it will get a new snapshot
+    state: str  # "streaming"; "snapshot": one is running or pending; "expired": it will get a new snapshot
     lag: int  # objects that changed after its last commit
-    lag_exact: bool  # else the backlog is too long to count, and `lag` is an upper bound
+    lag_exact: bool  # if false, the backlog is too long to count and `lag` is an upper bound
     committed_seconds_ago: float

@@ -1,4 +1,4 @@
-"""Calls on keys of any type: reading without a handle, expiry, and many records at once."""
+"""Calls on keys of any type: reading without a handle, expiry, and updating many records."""
 
 from __future__ import annotations
 
@@ -22,25 +22,25 @@ Records = Mapping[str, Any] | Iterable[tuple[str, Any]]
 
 
 class KeyCalls:
-    """Calls on the keys of a bucket; a node and a client offer those of their default bucket."""
+    """Calls on the keys of a bucket. On a node or a client they go to the default bucket."""
 
     __slots__ = ()
 
     @property
     def _bulk(self) -> Any:
-        """The bucket that they go to, a `Backend`."""
+        """The `Backend` that the calls go to."""
         raise NotImplementedError
 
     @fast_key
     def get(self, key: str, default: Any = None) -> Any:
-        """The value under a key, whatever its type, or `default`.  A map is a dict.
+        """Return the value under a key, whatever its type, or `default`. A map is returned as a dict.
 
-        Where several types share the key it is {type name: value}.  Raises InvalidKey.
+        If several types share the key, the result is {type name: value}. Raises InvalidKey.
         """
         return single(self._bulk.lookup([self._checked(everything_under, key)])[0], default)
 
     def get_many(self, keys: Iterable[str], default: Any = None) -> list[Any]:
-        """As `get`, for each of the keys, in their order.  Each value is of one state."""
+        """Return what `get` returns for each key, in order. Each value is read consistently."""
         places = self._checked(places_of, keys)
         if self._bulk.writer is not None:  # embedded: there is no round trip to save, and `get` is compiled
             return [self.get(place.name, default) for place in places]
@@ -50,23 +50,24 @@ class KeyCalls:
         return bool(self._bulk.exists(self._checked(everything_under, key)))
 
     def update_many(self, records: Records, *, ttl: Duration | None = None) -> None:
-        """`map(key).update(record, ttl=ttl)` for each item of a mapping, or each (key, record), as one batch.
+        """Call `map(key).update(record, ttl=ttl)` for many records, in one batch.
 
-        Raises what `Map.update` raises, and BatchTooLarge; then nothing is changed.
+        `records` is a mapping or an iterable of (key, record). Raises the errors of `Map.update`, and BatchTooLarge;
+        nothing is changed then.
         """
         backend = self._bulk
         backend.write_all(self._checked(_updates, backend, records, ttl))
 
     def expire(self, key: str, seconds: Duration | None) -> bool | None:
-        """Let everything under a key expire after so many seconds; None removes its deadline.
+        """Make everything under a key expire after `seconds`; None removes the deadline.
 
-        Returns whether the key exists, or None inside a batch or stream.  Raises InvalidKey, InvalidValue.
+        Returns whether the key exists, or None inside a batch or stream. Raises InvalidKey, InvalidValue.
         """
         exists: bool | None = self._bulk.call(*self._checked(expiry_of, key, seconds))
         return exists
 
     def ttl(self, key: str) -> float | None:
-        """Seconds until a key expires; None when it has no deadline, or is absent."""
+        """Return the seconds until a key expires, or None if it has no deadline or does not exist."""
         left: float | None = self._bulk.view(self._checked(everything_under, key), "ttl")
         return left
 
@@ -78,15 +79,15 @@ class KeyCalls:
 
 
 def expiry_of(key: str, seconds: Duration | None) -> Operation:
-    """The operation of `expire`.  Raises InvalidKey, InvalidValue."""
+    """Return the operation for `expire`. Raises InvalidKey, InvalidValue."""
     place = everything_under(key)
     return (EXPIRE, place, values.encode(None)) if seconds is None else expiry_operations(place, seconds)[0]
 
 
 def places_of(keys: Iterable[str]) -> list[Place]:
-    """The places without a type of some keys.  Raises InvalidKey."""
+    """Return the untyped places of the keys. Raises InvalidKey."""
     if isinstance(keys, str):
-        raise InvalidKey("keys is one str.", hint="Give a list of keys, or use get().")
+        raise InvalidKey("keys is a single str.", hint="Pass a list of keys, or use get().")
     return [everything_under(key) for key in keys]
 
 
@@ -94,7 +95,7 @@ def _updates(backend: Backend, records: Records, ttl: Duration | None) -> list[O
     operations: list[Operation] = []
     for item in records.items() if isinstance(records, Mapping) else records:
         if not isinstance(item, tuple | list) or len(item) != 2:
-            raise InvalidValue("A record comes without its key.", hint="Give {key: record}, or (key, record) pairs.")
+            raise InvalidValue("A record has no key.", hint="Pass {key: record}, or (key, record) pairs.")
         place = row_keys.top(item[0], MAP, backend.key_bytes_max)
         try:
             operations += record_operations(backend, place, item[1])

@@ -1,7 +1,7 @@
-"""Loading numpy, for the first bulk call, where no interrupt can reach it.
+"""Interrupt-safe import of numpy on the first bulk call.
 
-An import of numpy that ^C or a time limit cuts short cannot be tried again: numpy would be lost to the whole process.
-Handlers of signals run on the main thread alone, so another one imports.
+If ^C or a timeout signal interrupts the import of numpy, the process can never import it again. Signal handlers run
+only on the main thread, so the import runs on another one.
 """
 
 from __future__ import annotations
@@ -16,25 +16,25 @@ from types import ModuleType
 
 COLUMNS = "crdtsync.rows.columns"
 
-# Bare locks and threads: an interrupt in Event.wait, and so in Thread.start, can leave a lock held.
-_begun = _thread.allocate_lock()  # held for good by the one thread that imports
-_unfinished = _thread.allocate_lock()  # held until it is through
+# Low-level locks and threads, because an interrupt in Event.wait, and thus in Thread.start, can leave a lock held.
+_begun = _thread.allocate_lock()  # acquired by the importing thread and never released
+_unfinished = _thread.allocate_lock()  # held until the import has finished
 _unfinished.acquire()
 
 
 @cache
 def load_columns() -> ModuleType:
-    """crdtsync.rows.columns; an interrupt is put off until it is loaded.  Raises ImportError."""
-    if _begun.locked() or ("numpy" not in sys.modules and _started()):
+    """Return crdtsync.rows.columns, deferring any interrupt until it is loaded. Raises ImportError."""
+    if _begun.locked() or ("numpy" not in sys.modules and _start_thread()):
         try:
             _wait()
         finally:
-            _wait()  # a program that ends by the interrupt must not end in the middle of the import
+            _wait()  # if the interrupt ends the program, that must not happen in the middle of the import
     return import_module(COLUMNS)
 
 
-def _started() -> bool:
-    """Start the thread, where one can be had: not at the end of the program, or at the system's limit."""
+def _start_thread() -> bool:
+    """Start the importing thread. Returns False during interpreter shutdown or at the system's thread limit."""
     if sys.is_finalizing():
         return False
     try:
@@ -47,8 +47,8 @@ def _started() -> bool:
 def _load() -> None:
     if _begun.acquire(blocking=False):
         collecting = gc.isenabled()
-        gc.disable()  # a finalizer that ran here might wait for a lock of the caller, who waits for this thread
-        with suppress(BaseException):  # the caller's own import tells what is wrong
+        gc.disable()  # a finalizer running here could deadlock on a lock held by the waiting caller
+        with suppress(BaseException):  # the caller repeats the import and gets the error
             import_module(COLUMNS)
         if collecting:
             gc.enable()

@@ -21,23 +21,23 @@ class Ledger(Handle):
     CODE = ledger.CODE
 
     def post(self, id: str, amount: int, *, at: Instant | None = None) -> None:
-        """Record a movement.  An id counts once, however often and on whichever nodes it is posted.
+        """Record a movement. Each id counts once, however often and on whichever nodes it is posted.
 
-        Posting an id again with another amount revises it; without `at` it keeps its time.  Raises InvalidKey,
+        Posting an id again with a different amount revises it; without `at` it keeps its time. Raises InvalidKey,
         InvalidValue.
         """
         self._checked(ledger.check_id, id)
         self._write(ledger.POST, self._place, self._arguments(id, amount, self._instant(at)))
 
     def count(self, level: int, *, at: Instant | None = None) -> None:
-        """Record the level at a time.  The latest count supersedes all movements up to its time."""
+        """Record the level at a time. The latest count supersedes all movements up to its time."""
         self._write(ledger.COUNT, self._place, self._arguments(level, self._instant(at)))
 
     def fold(self, before: Instant) -> None:
-        """Replace the movements up to a time by a count, to free their space; the value stays the same.
+        """Replace the movements up to `before` with a count, to free their space. The value stays the same.
 
-        Their ids are forgotten, and a movement that arrives later for such a time has no effect.  So choose a time
-        beyond which nothing is retried, and which all nodes have replicated.  Raises BatchMisuse inside a batch.
+        Their ids are forgotten, and a movement that arrives later with such a time has no effect. Choose a time for
+        which all movements have been replicated and none will be retried. Raises BatchMisuse inside a batch.
         """
         cursor = self._fold_step(before, None)
         while cursor is not None:

@@ -1,4 +1,4 @@
-"""Handle of the map, and the one list of handles by name that buckets and maps offer."""
+"""The handle of the map, and the typed accessors that buckets and maps share."""
 
 from __future__ import annotations
 
@@ -24,93 +24,93 @@ from crdtsync.rows.times import Duration
 H = TypeVar("H", bound=Handle)
 
 
-class Making(Protocol):
-    """Makes the handle `kind` of the object `name`."""
+class HandleFactory(Protocol):
+    """Creates a handle of the class `kind` for the object `name`."""
 
     def __call__(self, kind: type[H], name: str, /) -> H: ...
 
 
 class Objects:
-    """Handles by name.  A bucket's names are keys, a map's names are fields; both raise InvalidKey for a bad one."""
+    """One accessor per type. `name` is a key in a bucket and a field in a map; an invalid one raises InvalidKey."""
 
     __slots__ = ()
-    _object: Making
+    _object: HandleFactory
 
     @fast_handle(GCounter)
     def gcounter(self, name: str) -> GCounter:
-        """The G-Counter `name`."""
+        """Return the G-Counter `name`."""
         return self._object(GCounter, name)
 
     @fast_handle(PNCounter)
     def pncounter(self, name: str) -> PNCounter:
-        """The PN-Counter `name`."""
+        """Return the PN-Counter `name`."""
         return self._object(PNCounter, name)
 
     @fast_handle(GSet)
     def gset(self, name: str) -> GSet[Any]:
-        """The G-Set `name`."""
+        """Return the G-Set `name`."""
         return self._object(GSet, name)
 
     @fast_handle(ORSet)
     def orset(self, name: str) -> ORSet[Any]:
-        """The OR-Set `name`."""
+        """Return the OR-Set `name`."""
         return self._object(ORSet, name)
 
     @fast_handle(LWWRegister)
     def lwwregister(self, name: str) -> LWWRegister[Any]:
-        """The LWW-Register `name`."""
+        """Return the LWW-Register `name`."""
         return self._object(LWWRegister, name)
 
     @fast_handle(MVRegister)
     def mvregister(self, name: str) -> MVRegister[Any]:
-        """The MV-Register `name`."""
+        """Return the MV-Register `name`."""
         return self._object(MVRegister, name)
 
     @fast_handle(Flag)
     def flag(self, name: str) -> Flag:
-        """The flag `name`."""
+        """Return the flag `name`."""
         return self._object(Flag, name)
 
     @fast_handle(lambda: Map)
     def map(self, name: str) -> Map:
-        """The map `name`."""
+        """Return the map `name`."""
         return self._object(Map, name)
 
     @fast_handle(RankedRegister)
     def rankedregister(self, name: str) -> RankedRegister[Any]:
-        """The ranked register `name`."""
+        """Return the ranked register `name`."""
         return self._object(RankedRegister, name)
 
     @fast_handle(MaxRegister)
     def maxregister(self, name: str) -> MaxRegister[Any]:
-        """The max register `name`."""
+        """Return the max register `name`."""
         return self._object(MaxRegister, name)
 
     @fast_handle(MinRegister)
     def minregister(self, name: str) -> MinRegister[Any]:
-        """The min register `name`."""
+        """Return the min register `name`."""
         return self._object(MinRegister, name)
 
     @fast_handle(FWWRegister)
     def fwwregister(self, name: str) -> FWWRegister[Any]:
-        """The first-write-wins register `name`."""
+        """Return the first-write-wins register `name`."""
         return self._object(FWWRegister, name)
 
     @fast_handle(Ledger)
     def ledger(self, name: str) -> Ledger:
-        """The ledger `name`."""
+        """Return the ledger `name`."""
         return self._object(Ledger, name)
 
     def boundedcounter(self, name: str) -> BoundedCounter:
-        """The bounded counter `name`."""
+        """Return the bounded counter `name`."""
         return self._object(BoundedCounter, name)
 
 
 class Map(Handle, Objects):
-    """Objects of any type under field names.
+    """A map from field names to objects of any type.
 
-    A field has one type: writing another while one is visible raises FieldTypeError.  After concurrent writes two types
-    can meet on a field; then both may be read and written, and `value` shows them by type.
+    A field has one type: writing a different type to it raises FieldTypeError. Concurrent writes can still leave two
+    types in a field. Both can then be read and written, and `value` lists them by type.
     """
 
     __slots__ = ()
@@ -130,22 +130,24 @@ class Map(Handle, Objects):
     def update(self, record: Any, *, ttl: Duration | None = None) -> None:
         """Merge a mapping, dataclass, msgspec Struct or pydantic model into the map, as one batch.
 
-        Nested mappings become nested maps, other values registers.  Fields that the record lacks stay, and a field
-        whose value is unchanged makes no event.  With `ttl` the map expires after so many seconds; without, a deadline
-        that it has stays.  Raises InvalidValue, InvalidKey, ValueTooLarge, BatchTooLarge, and FieldTypeError for
-        another value in a field that is neither a register nor a map; then nothing is changed.
+        Nested mappings become nested maps, and other values become registers. Fields missing from the record are kept,
+        and unchanged fields are not written. With `ttl` the map expires after that many seconds; without it, an
+        existing deadline is kept.
+
+        Raises InvalidValue, InvalidKey, ValueTooLarge, BatchTooLarge, and FieldTypeError if the record changes a field
+        that is neither a register nor a map; nothing is changed then.
         """
         operations = self._checked(record_operations, self._backend, self._place, record)
         self._backend.write_all(operations + self._checked(expiry_operations, self._place, ttl))
 
     @FAST.set_item
     def __setitem__(self, field: str, value: Any) -> None:
-        """As `update` of one field, but a mapping replaces the nested map instead of being merged into it."""
+        """Set one field as `update` does, except that a mapping replaces the nested map instead of merging with it."""
         self._backend.write_all(self._checked(list, field_operations(self._backend, self._place, field, value, True)))
 
     @fast_item
     def __getitem__(self, field: str) -> Any:
-        """The plain value of a field, whatever its type.  Raises KeyError."""
+        """Return the plain value of a field, whatever its type. Raises KeyError."""
         objects = self._lookup(field)
         if not objects:
             raise KeyError(field)
@@ -153,20 +155,20 @@ class Map(Handle, Objects):
 
     @fast_field
     def get(self, field: str, default: Any = None) -> Any:
-        """The plain value of a field, or `default`."""
+        """Return the plain value of a field, or `default`."""
         return single(self._lookup(field), default)
 
     def _lookup(self, field: str) -> dict[str, Any]:
         return self._backend.lookup([self._place.slot(self._field(field))])[0]
 
     def __delitem__(self, field: str) -> None:
-        """As `remove`, but an absent field raises KeyError (inside a batch: at its end, and nothing is done)."""
+        """Remove a field. Raises KeyError if it is absent; in a batch, that fails the entire batch when it ends."""
         self._write(map_type.DELETE_FIELD, self._place, self._field(field))
 
     def to(self, kind: type[R]) -> R:
-        """The value as a dataclass, msgspec Struct, pydantic model or TypedDict.
+        """Return the value as a dataclass, msgspec Struct, pydantic model or TypedDict.
 
-        Raises KeyError if the map is absent, InvalidValue if it does not fit.
+        Raises KeyError if the map does not exist, and InvalidValue if the value does not match `kind`.
         """
         return self._convert(self.value, kind)
 
@@ -177,27 +179,27 @@ class Map(Handle, Objects):
         return record
 
     def keys(self) -> list[str]:
-        """As `fields`.  `dict(map)` uses it and then reads field by field; `value` is one read, of one state."""
+        """Return `fields()`. `dict(map)` uses this and then reads field by field; `value` is one consistent read."""
         return self.fields()
 
     def values(self) -> list[Any]:
-        """The values of `value`."""
+        """Return `value.values()` as a list."""
         return list(self.value.values())
 
     def items(self) -> list[tuple[str, Any]]:
-        """The items of `value`."""
+        """Return `value.items()` as a list."""
         return list(self.value.items())
 
     def fields(self) -> list[str]:
-        """Names of the fields that hold something, in byte order.
+        """Return the names of the non-empty fields, in byte order.
 
-        They are read slice by slice: what others add or remove meanwhile may or may not be told, everything else is
-        told once.
+        They are read in slices. Fields that are added or removed concurrently may or may not be included; all others
+        are included once.
         """
         return self._backend.fields(self._place)
 
     def remove(self, field: str) -> None:
-        """Remove everything in a field that is known here, whatever its type; nothing happens when it is absent."""
+        """Remove everything that this replica has seen in a field, whatever its type. An absent field is ignored."""
         self._write(map_type.REMOVE, self._place, self._field(field))
 
     def _field(self, field: str) -> bytes:
@@ -207,7 +209,7 @@ class Map(Handle, Objects):
             raise self._backend.refused(error) from None
 
     def clear(self) -> None:
-        """Remove everything in all fields that is known here."""
+        """Remove everything that this replica has seen in all fields."""
         self._write(map_type.CLEAR, self._place, None)
 
     def __contains__(self, field: str) -> bool:
@@ -225,9 +227,9 @@ class Map(Handle, Objects):
     @property
     @fast_value
     def value(self) -> dict[str, Any]:
-        """A plain dict of one state: {field: value}; sets are Python sets, nested maps are dicts.
+        """The map as a plain dict, read consistently. Sets are Python sets and nested maps are dicts.
 
-        A field on which several types live is {type name: value}.
+        The value of a field that holds several types is {type name: value}.
         """
         plain: dict[str, Any] = self._backend.value(self._place)
         return plain

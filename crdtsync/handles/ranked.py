@@ -1,4 +1,4 @@
-"""Handles of the ranked register and its thin forms."""
+"""Handles of the ranked register and its variants: max, min and first-write-wins."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from crdtsync.rows.times import Duration, Instant
 
 
 class _Ranked(Handle, Generic[T]):
-    """What all forms do."""
+    """Base class of the ranked registers."""
 
     __slots__ = ()
     FORM: ranked.Ranked
@@ -25,35 +25,35 @@ class _Ranked(Handle, Generic[T]):
             self._write(form.set_with_ttl, self._place, [*encoded, self._encode(seconds)])
 
     def clear(self) -> None:
-        """Remove the value with its rank, so that the next write wins whatever its rank is."""
+        """Remove the value and its rank, so that the next write wins whatever its rank."""
         self._write(self.FORM.clear, self._place, None)
 
     @property
     def value(self) -> T | None:
-        """The winning value; None also when there is none (see `exists`)."""
+        """The winning value, or None if there is none (see `exists`)."""
         value: T | None = self._backend.value(self._place)
         return value
 
 
 class RankedRegister(_Ranked[T]):
-    """One value; the one with the greatest rank wins, in whatever order and on whichever nodes they are written."""
+    """A register in which the value with the greatest rank wins, regardless of the order or node of the writes."""
 
     __slots__ = ()
     FORM = ranked.RANKED
     CODE = FORM.type.code
 
     def set(self, value: T, *, rank: Any, ttl: Duration | None = None) -> None:
-        """Write a value unless the present one has a greater rank.
+        """Write a value unless the current one has a greater rank.
 
-        A rank is a number, str, bytes, date, time, datetime, timedelta, or a tuple of those.  With `ttl` the key or
-        field expires after so many seconds, unless this write loses.  Raises InvalidValue, also for a rank of
-        another kind than the present one; ValueTooLarge.
+        A rank is a number, str, bytes, date, time, datetime, timedelta, or a tuple of those. With `ttl` the key or
+        field expires after that many seconds, unless this write loses. Raises ValueTooLarge, and InvalidValue, which
+        includes a rank of a different kind than the current one.
         """
         self._offer(ttl, value, rank)
 
     @property
     def rank(self) -> Any:
-        """The rank of the value; None when there is none."""
+        """The rank of the value, or None if there is none."""
         return self._backend.view(self._place, "rank")
 
 
@@ -63,7 +63,7 @@ class _Extreme(_Ranked[T]):
     __slots__ = ()
 
     def set(self, value: T, *, ttl: Duration | None = None) -> None:
-        """Write a value if it beats the present one.  It must be a valid rank; see RankedRegister.set."""
+        """Write a value if it beats the current one. It must be a valid rank; see RankedRegister.set."""
         self._offer(ttl, value)
 
 
@@ -84,16 +84,16 @@ class MinRegister(_Extreme[T]):
 
 
 class FWWRegister(_Ranked[T]):
-    """One value; the first write wins."""
+    """A register in which the first write wins."""
 
     __slots__ = ()
     FORM = ranked.FWW
     CODE = FORM.type.code
 
     def set(self, value: T, *, at: Instant | None = None, ttl: Duration | None = None) -> None:
-        """Write a value unless there is one.  Of concurrent writes the earliest wins.
+        """Write a value unless the register has one. Among concurrent writes the earliest wins.
 
-        `at` gives the write a time of its own, so that it replaces a later one.  `ttl`: as in RankedRegister.set.
+        `at` sets the time of the write, which then replaces a later one. `ttl` is as in RankedRegister.set.
         """
         if at is not None:
             at = times.datetime_of(self._checked(times.instant_us, at))

@@ -1,4 +1,4 @@
-"""Records as operations: what `Map.update` and item assignment write."""
+"""Converts records to the operations that `Map.update` and item assignment write."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 def _register_payload(backend: Backend, value: Any) -> bytes | None:
-    """The payload of a value that becomes a register; None for a nested record, and for a value that is refused."""
+    """Return the payload of a value that becomes a register, or None for a nested record or an invalid value."""
     try:
         return values.encode(value, backend.depth_max, backend.value_bytes_max) if fields_of(value) is None else None
     except CrdtsyncError:
@@ -31,7 +31,7 @@ FAST = FastRecords(RECORDS.assign, _register_payload)
 
 
 def record_operations(backend: Backend, place: Place, record: Any) -> list[Operation]:
-    """The operations that merge a record into the map at `place`.  Raises InvalidKey, InvalidValue, ValueTooLarge."""
+    """Return the operations that merge a record into a map. Raises InvalidKey, InvalidValue, ValueTooLarge."""
     fields = fields_of(record)
     if fields is None:
         raise InvalidValue(
@@ -45,7 +45,7 @@ def record_operations(backend: Backend, place: Place, record: Any) -> list[Opera
 
 
 def field_operations(backend: Backend, place: Place, name: Any, value: Any, replace: bool) -> Iterator[Operation]:
-    """The operations that write one field.  `replace`: nested maps lose the fields that `value` lacks."""
+    """Yield the operations that write one field. With `replace`, nested maps lose the fields that `value` lacks."""
     fields = fields_of(value)
     if fields is None or (replace and not fields):
         register = _inside(backend, place, name, lwwregister.CODE)
@@ -72,7 +72,7 @@ def _inside(backend: Backend, place: Place, name: Any, code: bytes) -> Place:
 
 
 def _plain(name: Any) -> Any:
-    """A field name that is an Enum or a subclass of str, as a str."""
+    """Convert a field name that is an Enum or a str subclass to a plain str."""
     if isinstance(name, Enum):
         name = name.value
     return str.__str__(name) if isinstance(name, str) else name

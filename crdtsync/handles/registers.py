@@ -11,16 +11,16 @@ from crdtsync.rows.times import Duration
 
 
 class LWWRegister(Handle, Generic[T]):
-    """One value; the last write stays."""
+    """A register in which the last write wins."""
 
     __slots__ = ()
     CODE = lwwregister.CODE
 
     def set(self, value: T, *, ttl: Duration | None = None) -> None:
-        """Write a value, which may be None.  Raises InvalidValue, ValueTooLarge.
+        """Write a value, which may be None. Raises InvalidValue, ValueTooLarge.
 
-        With `ttl` the register's key, or its field in a map, expires after so many seconds.  Without, a deadline that
-        it had is removed.
+        With `ttl` the register's key, or its field in a map, expires after that many seconds. Without it, an existing
+        deadline is removed.
         """
         if ttl is None:
             self._set(lwwregister.SET, value)
@@ -28,10 +28,10 @@ class LWWRegister(Handle, Generic[T]):
             self._write_for(ttl, lwwregister.SET, self._encode(value))
 
     def compare_and_set(self, expected: T | None, new: T) -> bool:
-        """Write `new` if the value equals `expected`, atomically on this node; returns whether it wrote.
+        """Write `new` if the value equals `expected`, atomically on this node, and return whether it was written.
 
-        An empty register equals None.  Two nodes may both succeed at the same time; then the later write wins.  Raises
-        what `set` raises, and BatchMisuse inside a batch.
+        An empty register equals None. Two nodes can both succeed concurrently; the later write then wins. Raises the
+        errors of `set`, and BatchMisuse inside a batch.
         """
         wrote: bool = self._backend.call(lwwregister.COMPARE_AND_SET, self._place, self._arguments(expected, new))
         return wrote
@@ -43,35 +43,35 @@ class LWWRegister(Handle, Generic[T]):
     @property
     @fast_value
     def value(self) -> T | None:
-        """The value; None also when there is none (`exists` tells)."""
+        """The value, or None if there is none (see `exists`)."""
         value: T | None = self._backend.value(self._place)
         return value
 
 
 class MVRegister(Handle, Generic[T]):
-    """All values that were written concurrently, until one is written that has seen them."""
+    """A multi-value register: it keeps all concurrently written values until a later write replaces them."""
 
     __slots__ = ()
     CODE = mvregister.CODE
 
     def set(self, value: T, *, ttl: Duration | None = None) -> None:
-        """Replace all values known here; `ttl` as in LWWRegister.set.  Raises InvalidValue, ValueTooLarge."""
+        """Replace all values seen by this replica. `ttl` and the errors are as in LWWRegister.set."""
         if ttl is None:
             self._set(mvregister.SET, value)
         else:
             self._write_for(ttl, mvregister.SET, self._encode(value))
 
     def resolve(self, value: T) -> None:
-        """End a conflict with `value`, one of the values or another; no event when it stands alone already."""
+        """Resolve a conflict with `value`, which need not be a current one. Writes nothing if it is the only value."""
         self._set(mvregister.RESOLVE, value)
 
     def clear(self) -> None:
-        """Remove all values known here."""
+        """Remove all values that this replica has seen."""
         self._write(mvregister.CLEAR, self._place, None)
 
     @property
     def values(self) -> list[T]:
-        """The values, ordered by their canonical bytes; more than one is a conflict, none an empty register."""
+        """The values, ordered by their canonical encoding. More than one means a conflict; none, an empty register."""
         known: list[T] = self._backend.value(self._place)
         return known
 
@@ -82,23 +82,23 @@ class MVRegister(Handle, Generic[T]):
 
 
 class Flag(Handle):
-    """On or off; on wins."""
+    """A boolean flag. If it is enabled and disabled concurrently, enabling wins."""
 
     __slots__ = ()
     CODE = flag.CODE
 
     def enable(self) -> None:
-        """Switch on; it is a new event also when it is on."""
+        """Enable the flag. This counts as a new write even if it is already enabled."""
         self._write(flag.ENABLE, self._place, None)
 
     def disable(self) -> None:
-        """Switch off what is known here to be on."""
+        """Disable the flag. An enable that this replica has not seen yet survives."""
         self._write(flag.DISABLE, self._place, None)
 
     @property
     @fast_value
     def value(self) -> bool:
-        """Whether it is on."""
+        """Whether the flag is enabled."""
         return bool(self._backend.value(self._place))
 
     def __bool__(self) -> bool:

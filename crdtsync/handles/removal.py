@@ -1,4 +1,4 @@
-"""A removal that is too large for one batch, done in steps."""
+"""Splits a removal that is too large for one batch into steps."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from crdtsync.rows.keys import Place
 
 @contextmanager
 def stepwise(error: BatchTooLarge, operation: Operation) -> Iterator[Place]:
-    """The place to empty with DELETE_STEP instead of a refused operation; raises `error` if that is no removal."""
+    """Yield the place to empty with DELETE_STEP in place of `operation`. Raises `error` if that is not a removal."""
     place = removed_by(*operation)
     if place is None:
         raise error
@@ -27,7 +27,7 @@ def stepwise(error: BatchTooLarge, operation: Operation) -> Iterator[Place]:
 
 
 def remove_in_steps(backend: Backend, error: BatchTooLarge, operation: Operation) -> None:
-    """Do what a removal was to do that was refused for its size."""
+    """Apply, in several batches, a removal that failed with BatchTooLarge."""
     with stepwise(error, operation) as place:
         cursor = None
         while (cursor := backend.call(DELETE_STEP, place, values.encode(cursor))) is not None:

@@ -1,7 +1,7 @@
 """Handles of the sets.
 
-Elements are hashable values, told apart exactly by type and content.  `len`, `in` and iteration are exact; a Python set
-may take two of them for equal (1 and True), so `.value` raises in that case.
+Elements are hashable values, compared by exact type and content. `len`, `in` and iteration respect that. A Python set
+treats some distinct elements as equal (1 and True), so `.value` raises if the set holds such a pair.
 """
 
 from __future__ import annotations
@@ -16,25 +16,25 @@ from crdtsync.rows.txn import Verb
 
 
 class _Set(Handle, Generic[T]):
-    """What both sets do."""
+    """Base class of both sets."""
 
     __slots__ = ()
     ADD: Verb
     UPDATE: Verb
 
     def add(self, element: T) -> None:
-        """Add an element; it is a new event also when it is present.  Raises InvalidValue, ValueTooLarge."""
+        """Add an element. This is a new write even if it is present. Raises InvalidValue, ValueTooLarge."""
         self._add(self.ADD, element)
 
     def update(self, elements: Iterable[T]) -> None:
-        """Add every element, all or none; several equal ones count once, and none at all changes nothing."""
+        """Add all elements atomically. Duplicates count once, and an empty iterable changes nothing."""
         encoded = list(dict.fromkeys(map(self._element, elements)))
         if encoded:
             self._write(self.UPDATE, self._place, encoded)
 
     @property
     def value(self) -> set[T]:
-        """The elements as a set.  Raises InvalidValue when Python takes two of them for equal."""
+        """The elements as a set. Raises InvalidValue if Python considers two of them equal."""
         elements: set[T] = self._backend.value(self._place)
         return elements
 
@@ -48,10 +48,10 @@ class _Set(Handle, Generic[T]):
         return self._backend.count(self._place)
 
     def __iter__(self) -> Iterator[T]:
-        """The elements in the order of their canonical bytes.
+        """Yield the elements in the order of their canonical encoding.
 
-        They are read slice by slice: what others add or remove meanwhile may or may not be told, everything else is
-        told once.
+        They are read in slices. Elements that are added or removed concurrently may or may not be included; all others
+        are included once.
         """
         after = b""
         while True:
@@ -72,7 +72,7 @@ class GSet(_Set[T]):
 
 
 class ORSet(_Set[T]):
-    """A set whose elements come and go; an add survives a removal that has not seen it."""
+    """An observed-remove set: an add survives any removal that has not seen it."""
 
     __slots__ = ()
     CODE = orset.CODE
@@ -84,9 +84,9 @@ class ORSet(_Set[T]):
         self._add(orset.DISCARD, element)
 
     def remove(self, element: T) -> None:
-        """Remove an element.  Raises KeyError when it is absent (inside a batch: at its end, and nothing is done)."""
+        """Remove an element. Raises KeyError if it is absent; in a batch, that fails the entire batch when it ends."""
         self._add(orset.REMOVE, element)
 
     def clear(self) -> None:
-        """Remove every element that is known here; those of a very large set in several batches."""
+        """Remove every element that this replica has seen. A very large set is cleared in several batches."""
         self._write(orset.CLEAR, self._place, None)

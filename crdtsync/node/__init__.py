@@ -1,8 +1,16 @@
-"""The node: the shell where store, replication and transport meet, and what a program embeds.
+"""The embedded node, which ties together the store, the replication engine and the transport.
 
-`shell.Node` is the whole.  Its parts: `opening`, `writing` (whether it may write, batches, refusals), `buckets`
-(handles, reading, listing), `sessions` (wait_for), `watching` with `reading` (large objects, while others write),
-`looping` (the engine's thread), `network` (engine, transport, joining), `status`, `health`, `rescue`, `backups`, `aio`.
+`node.Node` is the entry point, and `aio` is its asyncio interface. It is built from:
+- `resources`: the store, its background threads and the TLS identity.
+- `local` and `operations`: the write path, and the checks of whether the node may be read or written.
+- `bucket`: the backend of the handles. `large_reads`, `chunked_read` and `bulk_reads` read without blocking writers.
+- `notifier`, `sessions`, `watcher`, `consumers`, `changes`: change notifications, tokens and the change feed.
+- `network` and `engine_thread`: replication and membership.
+- `maintenance`, with the jobs `reaper` and `escrow`: key expiry and bounded counters.
+- `backups`, `rescue`, `status`, `health`: administration.
+
+Any thread may call a node. The store lock guards the data; the engine runs only on its own thread. Errors that reach
+the caller pass through `Local.refused`, which counts and logs them.
 """
 
 from __future__ import annotations

@@ -1,5 +1,4 @@
-"""Async twins of what can wait.  Everything else takes microseconds and is called as it is, from async code too.
-
+"""Async variants of the node's blocking calls. All other calls take microseconds and can be made from async code.
 async with crdtsync.aio.open("data/a") as node:
     node.pncounter("stock").increment(12)
     await node.aio.sync()
@@ -36,7 +35,7 @@ if TYPE_CHECKING:
     from crdtsync.node.sessions import Sessions
     from crdtsync.rows.columns import Array, Columns
 
-LOST_CHECK_MAX = 4.0  # s between such questions once a wait has become long
+LOST_CHECK_MAX = 4.0  # s between checks for a lost token, at most
 P = ParamSpec("P")
 T = TypeVar("T")
 
@@ -66,101 +65,99 @@ class BlockingNode(Protocol):
 
 
 class AioNode:
-    """The async half of a node, reached as `node.aio`."""
+    """The asyncio interface of a node, available as `node.aio`."""
 
     def __init__(self, node: BlockingNode) -> None:
         self._node = node
 
     async def run(self, call: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        """Make any call of a node or handle in a worker thread; outside batches, which belong to their own task."""
+        """Run any node or handle call in a worker thread. It does not join an open batch, which belongs to its task."""
         return await to_thread(call, *args, **kwargs)
 
     async def sync(self) -> None:
-        """As Node.sync."""
+        """Async variant of Node.sync."""
         await to_thread(self._node.sync)
 
     async def close(self) -> None:
-        """As Node.close; it goes on when the task is cancelled, also before a thread is free for it."""
+        """Async variant of Node.close. Cancelling the task does not stop it, even before it has a thread."""
         await asyncio.shield(to_thread(self._node.close))
 
     async def leave(self, timeout: float | None = None) -> None:
-        """As Node.leave."""
+        """Async variant of Node.leave."""
         await to_thread(self._node.leave, timeout)
 
     async def evict(self, name: str, *, force: bool = False) -> None:
-        """As Node.evict."""
+        """Async variant of Node.evict."""
         await to_thread(self._node.evict, name, force=force)
 
     def batch(self, *, sync: bool = False, request_id: str | None = None) -> AioBatch:
-        """As Node.batch, for `async with`; waits for the disk without holding the event loop up."""
+        """Variant of Node.batch for `async with`. It waits for the disk without blocking the event loop."""
         return AioBatch(self._node.local, self._node.batch(sync=sync, request_id=request_id))
 
     async def wait_for(self, token: str, timeout: float | None = None) -> None:
-        """As Node.wait_for; holds no thread."""
+        """Async variant of Node.wait_for. It does not occupy a thread while it waits."""
         self._node.local.check()
         await self.wait_until(self._node.sessions.read(token), timeout)
 
     async def wait_until(self, wanted: Clocks, timeout: float | None) -> None:
-        """As `wait_for`, of a token that has been read."""
+        """Wait like `wait_for`, given the version vectors of a decoded token."""
         if self._node.sessions.held(wanted):
             return
-        waiting = Wake(asyncio.get_running_loop())
+        wake = Wake(asyncio.get_running_loop())
         hub = self._node.hub
-        hub.listen(waiting.note)
+        hub.listen(wake.note)
         try:
             async with asyncio.timeout(timeout):
                 interval = LOST_CHECK_INTERVAL
-                ask_at = time.monotonic() + interval
+                check_at = time.monotonic() + interval
                 while not self._node.sessions.held(wanted):
-                    await waiting.next(LOST_CHECK_INTERVAL)
+                    await wake.next(LOST_CHECK_INTERVAL)
                     self._node.local.check()
-                    if time.monotonic() >= ask_at:
-                        await to_thread(self._node.sessions.give_up, wanted)
-                        interval = min(2 * interval, LOST_CHECK_MAX)  # many may wait, and each asks the engine
-                        ask_at = time.monotonic() + interval
+                    if time.monotonic() >= check_at:
+                        await to_thread(self._node.sessions.raise_if_lost, wanted)
+                        interval = min(2 * interval, LOST_CHECK_MAX)  # many may wait, and each calls the engine
+                        check_at = time.monotonic() + interval
         except TimeoutError as error:
-            self._late(wanted, timeout, error)
+            self._raise_timeout(wanted, timeout, error)
         finally:
-            hub.forget(waiting.note)
+            hub.forget(wake.note)
 
-    def _late(self, wanted: Clocks, timeout: float | None, error: TimeoutError) -> None:
-        """The deadline has passed: nothing, if what was waited for came just now; else WaitTimeout."""
+    def _raise_timeout(self, wanted: Clocks, timeout: float | None, error: TimeoutError) -> None:
+        """Raise WaitTimeout, unless the awaited writes arrived at the last moment."""
         if not self._node.sessions.held(wanted):
-            raise self._node.sessions.too_late(wanted, timeout or 0.0) from error
+            raise self._node.sessions.timeout_error(wanted, timeout or 0.0) from error
 
     async def increment_many(
         self, keys: Any, amounts: Any = 1, *, type: str = pncounter.NAME, bucket: str = DEFAULT_BUCKET
     ) -> None:
-        """As Node.increment_many."""
-        await self._in_bulk(self._node.bucket(bucket).increment_many, keys, amounts, type=type)
+        """Async variant of Node.increment_many."""
+        await self._write(self._node.bucket(bucket).increment_many, keys, amounts, type=type)
 
-    async def add_many(
-        self, keys: Any, elements: Any, *, type: str = orset.NAME, bucket: str = DEFAULT_BUCKET
-    ) -> None:
-        """As Node.add_many."""
-        await self._in_bulk(self._node.bucket(bucket).add_many, keys, elements, type=type)
+    async def add_many(self, keys: Any, elements: Any, *, type: str = orset.NAME, bucket: str = DEFAULT_BUCKET) -> None:
+        """Async variant of Node.add_many."""
+        await self._write(self._node.bucket(bucket).add_many, keys, elements, type=type)
 
     async def set_many(
         self, keys: Any, values: Any, *, type: str = lwwregister.NAME, bucket: str = DEFAULT_BUCKET
     ) -> None:
-        """As Node.set_many."""
-        await self._in_bulk(self._node.bucket(bucket).set_many, keys, values, type=type)
+        """Async variant of Node.set_many."""
+        await self._write(self._node.bucket(bucket).set_many, keys, values, type=type)
 
-    async def _in_bulk(self, call: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        """In a worker thread; inside a batch, which belongs to its task, here: it is only noted down then."""
+    async def _write(self, call: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+        """Run a write in a worker thread, or inline if this task has an open batch, which only records it."""
         batch = CURRENT.get()
         if batch is not None and batch.of(self._node.local) is not None:
             return call(*args, **kwargs)
         return await to_thread(call, *args, **kwargs)
 
     async def read_many(self, keys: Any, *, type: str = pncounter.NAME, bucket: str = DEFAULT_BUCKET) -> Array:
-        """As Node.read_many."""
+        """Async variant of Node.read_many."""
         return await to_thread(self._node.bucket(bucket).read_many, keys, type=type)
 
     def columns(
         self, prefix: str = "", *, type: str = pncounter.NAME, rows: int = ROWS, bucket: str = DEFAULT_BUCKET
     ) -> AsyncIterator[Columns]:
-        """As Node.columns, for `async for`."""
+        """Variant of Node.columns for `async for`."""
         return _pages(self._node.bucket(bucket).columns(prefix, type=type, rows=rows))
 
     def watch(
@@ -172,11 +169,11 @@ class AioNode:
         values: bool = True,
         records: bool = False,
     ) -> AioWatcher:
-        """As Node.watch, for `async for`; holds no thread."""
+        """Variant of Node.watch for `async for`. It does not occupy a thread while it waits."""
         return AioWatcher(self._node.watch(prefix, after=after, bucket=bucket, values=values, records=records))
 
     def consumer(self, name: str, prefix: str = "", **options: Any) -> AioConsumer:
-        """As Node.consumer, for `async with` and `async for`; holds no thread while it waits."""
+        """Variant of Node.consumer for `async with` and `async for`. It does not occupy a thread while it waits."""
         return AioConsumer(self, partial(self._node.consumer, name, prefix, **options))
 
 
@@ -198,10 +195,10 @@ class AioBatch:
         batch, local = self._scope.leave(failed=kind is not None), self._local
         if batch is None:
             return
-        local.store.check_apart()  # a __del__ may run a loop of its own
+        local.store.check_apart()  # a __del__ may run its own event loop
 
         async def attempt() -> None:
-            batch.carry_out(partial(local.carry_out, wait=False))  # the loop waits for no disk
+            batch.carry_out(partial(local.carry_out, wait=False))  # the event loop must not wait for the disk
 
         await patiently_async(attempt, batch.timeout)
         if not batch.empty and (batch.sync or local.config.durability == "each"):
@@ -209,7 +206,7 @@ class AioBatch:
 
 
 class Wake:
-    """An event of one loop that any thread may set, often, at little cost."""
+    """An asyncio event that any thread can set, cheaply and often."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop, self._event, self._set = loop, asyncio.Event(), False
@@ -219,7 +216,7 @@ class Wake:
             self._set = True
             try:
                 self._loop.call_soon_threadsafe(self._event.set)
-            except RuntimeError:  # the loop has ended, and its waiters with it
+            except RuntimeError:  # the loop is closed, so there are no waiters
                 pass
 
     def note(self, bucket: str, changed: list[bytes], local: bool) -> None:
@@ -230,9 +227,9 @@ class Wake:
         self._event.clear()
 
     async def next(self, timeout: float | None) -> None:
-        """Wait until set, or for `timeout` seconds."""
+        """Wait until the event is set or `timeout` seconds have passed, then clear it."""
         try:
-            # Not wait_for: that of Python 3.11 loses a cancellation that comes together with the event.
+            # Not wait_for, which in Python 3.11 loses a cancellation that coincides with the event.
             async with asyncio.timeout(timeout):
                 await self._event.wait()
         except TimeoutError:
@@ -241,7 +238,7 @@ class Wake:
 
 
 class AioWatcher:
-    """An async iterator over the changes of a Watcher; ends when it or its node is closed."""
+    """An async iterator over the changes of a Watcher. It ends when it or its node is closed."""
 
     def __init__(self, watcher: Watcher) -> None:
         self._watcher = watcher
@@ -249,11 +246,11 @@ class AioWatcher:
 
     @property
     def token(self) -> str:
-        """Everything up to here has been told."""
+        """The token to resume from. Every change up to it has been returned."""
         return self._watcher.token
 
     def close(self) -> None:
-        """End it."""
+        """Close the watcher and end the iteration."""
         self._watcher.close()
 
     def __aiter__(self) -> AioWatcher:
@@ -272,7 +269,7 @@ class AioWatcher:
                 raise StopAsyncIteration
             try:
                 await self._wake.next(None)
-            except asyncio.CancelledError:  # as a generator: nobody else could end it
+            except asyncio.CancelledError:  # close like a generator would: no other code may get to do it
                 self.close()
                 raise
 
@@ -287,7 +284,7 @@ async def next_batch(
     reader: FeedReader, read: Callable[[], Awaitable[ChangeBatch | None]], wake: Wake, timeout: float | None,
     ended: Callable[[], bool],
 ) -> ChangeBatch | None:  # fmt: skip
-    """Call `read` until it gives a batch, waiting for changes in between; None after `timeout` seconds or `ended()`."""
+    """Call `read` until it returns a batch, waiting for changes in between. Returns None on timeout or `ended()`."""
     deadline = None if timeout is None else time.monotonic() + timeout
     with reader.listening(wake.set):
         while not ended():
@@ -304,7 +301,7 @@ async def next_batch(
 
 
 class AioConsumer:
-    """A Consumer for asyncio.  It is opened by `async with`, or by the first call of `next`."""
+    """A Consumer for asyncio. It is opened by `async with` or by the first call of `next`."""
 
     def __init__(self, aio: AioNode, open_consumer: Callable[[], Consumer]) -> None:
         self._aio, self._open = aio, open_consumer
@@ -319,7 +316,7 @@ class AioConsumer:
         return self._consumer
 
     async def next(self, timeout: float | None = None) -> ChangeBatch | None:
-        """As Consumer.next.  Cancelling it loses no change."""
+        """Async variant of Consumer.next. Cancelling it loses no change."""
         if self.closed:
             return None
         consumer = await self._opened()
@@ -329,7 +326,7 @@ class AioConsumer:
         return consumer.deliver(batch) if self._reading is None else None
 
     async def _read(self, consumer: Consumer) -> ChangeBatch | None:
-        if self._reading is None:  # else a cancelled call has left it
+        if self._reading is None:  # otherwise resume the read of a cancelled call
             self._reading = to_thread(consumer.read)
         try:
             batch = await asyncio.shield(self._reading)
@@ -340,27 +337,27 @@ class AioConsumer:
         return batch
 
     async def commit(self, batch: ChangeBatch | None = None) -> None:
-        """As Consumer.commit; inside `node.aio.batch()` it is part of that batch."""
-        await self._aio._in_bulk((await self._opened()).commit, batch)
+        """Async variant of Consumer.commit. Inside `node.aio.batch()` it is part of that batch."""
+        await self._aio._write((await self._opened()).commit, batch)
 
     async def rewind(self) -> None:
-        """As Consumer.rewind."""
+        """Async variant of Consumer.rewind."""
         if self._reading is not None:
             await asyncio.wait([self._reading])
             self._reading = None
         await to_thread((await self._opened()).rewind)
 
     async def lag(self) -> int:
-        """As Consumer.lag."""
+        """Async variant of Consumer.lag."""
         return await to_thread((await self._opened()).lag)
 
     @property
     def closed(self) -> bool:
-        """Whether it or its node has been closed."""
+        """Whether the consumer or its node has been closed."""
         return self._closed or (self._consumer is not None and self._consumer.closed)
 
     def close(self) -> None:
-        """End it without committing."""
+        """Close the consumer without committing."""
         self._closed = True
         if self._consumer is not None:
             self._consumer.close()

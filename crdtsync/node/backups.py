@@ -1,12 +1,12 @@
-"""Backups of a node in use: made from it, and merged into it.
+"""Creating backups of a running node, and merging backups into it.
 
-A backup makes the node's data public: a node that has had no peer yet founds its cluster with the first one, so that
-what a backup holds has names that are good elsewhere.  So does one that takes a backup in: it shares a history then,
-and what it would collect for itself alone must never meet others who have that history, too.
+Both share the node's history with others, so a node that belongs to no cluster founds one first. A backup needs actor
+ids that are valid elsewhere. And a node that merges one must stop garbage-collecting as if it were alone, because it
+may meet other nodes with the same history.
 
-A merge first restores the chain into a scratch store inside the node's directory, since only the whole chain has a
-clock of its own, and then joins what that store has beyond this node, bucket by bucket.  What the node has seen
-already, deletions included, is not touched: merging twice, here or on any other member, is merging once.
+A merge first restores the chain into a scratch store in the node's directory, because only the complete chain has a
+version vector. It then joins, bucket by bucket, what that store has beyond this node. Writes that the node has already
+seen, including deletions, are not touched, so merging is idempotent across the cluster.
 """
 
 from __future__ import annotations
@@ -46,35 +46,35 @@ PathName = str | os.PathLike[str]
 
 
 class Backups:
-    """Backups of one node."""
+    """Creates and merges the backups of one node."""
 
     def __init__(self, local: Local, sessions: Sessions, opened: Opened, network: Callable[[], Network]) -> None:
         self._local, self._store, self._sessions, self._network = local, local.store, sessions, network
         self._path = None if opened.path is None else Path(opened.path)
         self._merging = threading.Lock()
         if self._path is not None:
-            for left in [self._path / SCRATCH, *self._path.glob(f"{RECEIVED}*")]:  # by a process that was killed
-                shutil.rmtree(left, ignore_errors=True)
+            for leftover in [self._path / SCRATCH, *self._path.glob(f"{RECEIVED}*")]:  # left by a killed process
+                shutil.rmtree(leftover, ignore_errors=True)
 
-    # -- making
+    # -- creating
 
     def stream(self, since: PathName | None, parent: str = "") -> Stream:
-        """A backup of this moment as an iterator of bytes."""
+        """Return a point-in-time backup as an iterator of bytes."""
         self._local.check()
         try:
             builds_on = self._since(since, parent)
-            self._found()
+            self._ensure_cluster()
             return Stream(self._store, self._sessions.token_of, builds_on)
         except CrdtsyncError as error:
             raise self._local.refused(error) from None
 
-    def _found(self) -> None:
-        """Data that exists elsewhere, or comes from there, needs a cluster: see the module's text."""
+    def _ensure_cluster(self) -> None:
+        """Found a cluster if the node has none; the module docstring says why."""
         if self._store.cluster() == 0:
             self._network().found()
 
     def _since(self, since: PathName | None, parent: str) -> Since | None:
-        """A path object is that of the parent's file; a string is a token."""
+        """Resolve the base of an incremental backup: a path object names the parent's file, a string is a token."""
         if since is None or since == "":
             return None
         if isinstance(since, str):
@@ -83,7 +83,7 @@ class Backups:
             return Since({section.name: section.clock for section in backup.sections}, backup.header.id)
 
     def write(self, path: PathName, since: PathName | None, force: bool, progress: Progress | None) -> Summary:
-        """A backup as a file."""
+        """Write a backup to a file and return its summary."""
         try:
             check_free(Path(path), force, since)
             with self.stream(since) as stream:
@@ -96,14 +96,14 @@ class Backups:
     # -- merging
 
     def merge(self, paths: PathName | Sequence[PathName], progress: Progress | None) -> Merged:
-        """Merge a chain into this node."""
+        """Merge a chain of backups into this node."""
         self._local.check()
         try:
             self._store.check_apart()
             with self._merging:
-                self._local.check_writable()  # a node that was closed meanwhile: the directory may be another's by now
-                with self._scratch() as place:
-                    done = self._merge_chain(Chain(as_list(paths)), place, progress)
+                self._local.check_writable()  # if the node was closed meanwhile, another may own the directory
+                with self._scratch() as scratch:
+                    done = self._merge_chain(Chain(as_list(paths)), scratch, progress)
         except CrdtsyncError as error:
             raise self._local.refused(error) from None
         self._local.wait_durable()
@@ -111,40 +111,40 @@ class Backups:
         log.info("%s: backup merged: %s", self._store.node, done)
         return done
 
-    def _merge_chain(self, chain: Chain, place: Path, progress: Progress | None) -> Merged:
+    def _merge_chain(self, chain: Chain, scratch: Path, progress: Progress | None) -> Merged:
         config = msgspec.structs.replace(chain.last.config, durability="os")
-        source = open_loaded(chain, place, config, self._watched(progress))
+        source = open_loaded(chain, scratch, config, self._cancellable(progress))
         try:
             return self._merge(source, chain.last)
         finally:
             source.close()
 
     def receive(self) -> tempfile.TemporaryDirectory[str]:
-        """An empty directory for files that are to be merged; the next open removes what a kill leaves of it."""
+        """Return an empty directory for files to be merged. After a kill, the next open removes it."""
         if self._path is None:
             return tempfile.TemporaryDirectory(prefix="crdtsync-restore-")
         return tempfile.TemporaryDirectory(prefix=RECEIVED, dir=self._path)
 
     def close(self) -> None:
-        """A merge under way stops at its next part; wait for that, as its scratch store goes with it."""
+        """Wait for a running merge, which stops at its next chunk, to remove its scratch store."""
         if self._merging.acquire(timeout=self._local.config.close_timeout):
             self._merging.release()
 
-    def _watched(self, progress: Progress | None) -> Progress:
-        """Tells `progress`, and stops when the node is closed meanwhile."""
+    def _cancellable(self, progress: Progress | None) -> Progress:
+        """Wrap `progress` in a callback that also raises if the node has been closed."""
 
-        def told(done: int, total: int | None) -> None:
+        def report(done: int, total: int | None) -> None:
             self._local.check_writable()
             if progress is not None:
                 progress(done, total)
 
-        return told
+        return report
 
     @contextmanager
     def _scratch(self) -> Iterator[Path]:
         if self._path is None:
-            with tempfile.TemporaryDirectory(prefix="crdtsync-") as place:
-                yield Path(place) / SCRATCH
+            with tempfile.TemporaryDirectory(prefix="crdtsync-") as scratch:
+                yield Path(scratch) / SCRATCH
             return
         try:
             yield self._path / SCRATCH
@@ -153,23 +153,23 @@ class Backups:
 
     def _merge(self, source: Store, last: Backup) -> Merged:
         total = Merged()
-        for section in last.sections:  # refused before anything has been changed, as far as can be told now
+        for section in last.sections:  # fail, where possible, before anything has been changed
             self._store.check_floor(section.name, section.clock, section.floor)
             self._check_features(source, section.name)
-        self._found()
+        self._ensure_cluster()
         for section in last.sections:
             try:
                 total.add(self._merge_bucket(source, section))
             except CrdtsyncError as error:
                 if total.rows and error.changed == CrdtsyncError.changed:
-                    error.changed = "Some buckets have been merged; merging again does them no harm."
+                    error.changed = "Some buckets have been merged; it is safe to merge again."
                 raise
             if self._local.written is not None:
                 self._local.written()
         return total
 
     def _check_features(self, source: Store, bucket: str) -> None:
-        """Raise UnsupportedByMember if the backup brings a row that a member cannot read."""
+        """Raise UnsupportedByMember if the backup contains a row that a member cannot read."""
         gaps = self._store.gaps
         if gaps is not None:
             _, parts = source.changes(bucket, self._store.clock(bucket), self._local.config.part_bytes)
@@ -179,13 +179,13 @@ class Backups:
 
     def _merge_bucket(self, source: Store, section: Section) -> Merged:
         store, config = self._store, self._local.config
-        mine = store.clock(section.name)
-        if covers(mine, section.clock):
+        local_clock = store.clock(section.name)
+        if covers(local_clock, section.clock):
             return Merged()
-        answer = source.answer(section.name, mine, config.part_bytes, config.merge_bytes_max)
+        answer = source.answer(section.name, local_clock, config.part_bytes, config.merge_bytes_max)
         if answer is None:
             raise BackupMismatch(
-                f"The backup brings more than {config.merge_bytes_max:,} bytes to bucket {section.name!r} at once.",
+                f"The backup adds more than {config.merge_bytes_max:,} bytes to bucket {section.name!r} at once.",
                 hint="Restore it into an empty directory and let that node join, or raise merge_bytes_max.",
             )
         staged = [store.stage(section.name, part) for part in answer.parts]
@@ -194,7 +194,7 @@ class Backups:
             return store.merge(section.name, staged, section.clock, section.floor, section.stamp_floor)
 
     def _check_state(self) -> None:
-        """What comes from a backup counts as a write; under the store's lock, where the state cannot change."""
+        """Raise if the node takes no writes. Needs the store lock, which keeps the state from changing."""
         if self._local.write_refusal is not None:
             raise self._local.write_refusal()
         if self._local.engine is not None:

@@ -1,8 +1,8 @@
-"""One bucket of a node: where handles write and read, and the listing of its keys.
+"""One bucket of a node: the backend of its handles, and the listing of its keys.
 
-Values of one object are of one state (see large.py).  Listings and the iteration of sets and maps go slice by slice, so
-that they neither hold up writers nor keep old snapshots alive: what changes meanwhile may or may not be returned,
-everything else is returned once, in order.
+The value of one object is always read consistently (see large_reads.py). Listings and the iteration of sets and maps go
+slice by slice, so that they neither block writers nor keep old snapshots alive. Entries that change meanwhile may or
+may not be returned; all others are returned once, in order.
 """
 
 from __future__ import annotations
@@ -39,10 +39,10 @@ if TYPE_CHECKING:
 
 
 class Bucket(Objects, BulkCalls):
-    """A named group of keys: all handles, in this bucket.  It comes into being with its first write."""
+    """A named group of keys, with the same handles and listings as a node. Its first write creates it."""
 
     __slots__ = (
-        "_local", "_object", "_runner", "_store", "_waits", "depth_max", "key_bytes_max", "name", "value_bytes_max",
+        "_local", "_object", "_runner", "_store", "_sync_each", "depth_max", "key_bytes_max", "name", "value_bytes_max",
         "writer",
     )  # fmt: skip
 
@@ -50,7 +50,7 @@ class Bucket(Objects, BulkCalls):
         self.name = name
         self._local = local
         self._store = local.store
-        self._waits = local.config.durability == "each"
+        self._sync_each = local.config.durability == "each"
         self.writer = local.store.writer
         self.writer.batch_owner = local
         self._runner = local.runner(name)
@@ -60,20 +60,20 @@ class Bucket(Objects, BulkCalls):
         self._object = Handles(self, local.places).make
 
     def _place(self, name: str, code: bytes) -> Place:
-        """The object of type `code` under a key.  Raises InvalidKey."""
+        """Return the place of the object of type `code` under a key. Raises InvalidKey."""
         try:
             return keys.top(name, code, self.key_bytes_max)
         except InvalidKey as error:
             raise self.refused(error) from None
 
     def refused(self, error: CrdtsyncError) -> CrdtsyncError:
-        """Count and log a refusal."""
+        """Count and log an error, and return it for the caller to raise."""
         return self._local.refused(error)
 
     # -- writing
 
     def write(self, verb: Verb, place: Place, argument: Any) -> None:
-        """Do it now, or, inside a batch, note it down for the batch's end."""
+        """Apply an operation now, or add it to the open batch."""
         batch = CURRENT.get()
         if batch is not None and (batch := batch.of(self._local)) is not None:
             try:
@@ -89,16 +89,16 @@ class Bucket(Objects, BulkCalls):
                 remove_in_steps(self, error, (verb, place, argument))
             return
         record = self.writer.write(self.name, verb, place, argument)
-        if not record:  # as Local.change, without its frames
+        if not record:  # `Local.change`, inlined for speed
             run = self._runner.run
             self._store.transact(self.name, lambda txn: run(txn, verb, place, argument))
-        elif self._waits:
+        elif self._sync_each:
             self._store.wait_durable(record)
         if local.written is not None:
             local.written()
 
     def write_all(self, operations: list[Operation]) -> None:
-        """As `write`, for operations that take effect together."""
+        """Apply several operations atomically, or add them to the open batch."""
         batch = CURRENT.get()
         if batch is not None and (batch := batch.of(self._local)) is not None:
             try:
@@ -106,7 +106,7 @@ class Bucket(Objects, BulkCalls):
             except CrdtsyncError as error:
                 raise self.refused(error) from None
         elif self._local.write_refusal is None and (record := self.writer.write_all(self.name, operations)):
-            if self._waits and record > 0:
+            if self._sync_each and record > 0:
                 self._store.wait_durable(record)
             if self._local.written is not None:
                 self._local.written()
@@ -116,12 +116,12 @@ class Bucket(Objects, BulkCalls):
             write_each(self, operations)
 
     def call(self, verb: Verb, place: Place, argument: Any) -> Any:
-        """Run a verb and return its result.  See Backend.call."""
+        """Run an operation and return its result. See Backend.call."""
         if is_batched(self._local, verb):
             self.write(verb, place, argument)
             return None
         result = self._carry_out(verb, place, argument)
-        if verb.bulk:  # one step of many
+        if verb.bulk:  # one of many steps, so yield the lock
             self._store.let_others_in()
         return result
 
@@ -136,7 +136,7 @@ class Bucket(Objects, BulkCalls):
         return self
 
     def write_columns(self, verb: Verb, code: bytes, keys: Texts, arguments: Arguments) -> None:
-        """One operation for each key, all or none: by the kernels, unless it goes into a batch that is open."""
+        """Apply one operation per key, atomically. Uses the bulk kernels unless a batch is open."""
         batch = CURRENT.get()
         batched = batch is not None and batch.of(self._local) is not None
         if verb.way not in bulk.KERNELS or batched:
@@ -161,14 +161,14 @@ class Bucket(Objects, BulkCalls):
         return bool(expiring) and any(key in expiring for key in keys.tolist())
 
     def batch(self, *, sync: bool = False, request_id: str | None = None) -> BatchScope:
-        """A context manager: all writes in it take effect together at its end, or none.  See Node.batch."""
+        """Return a context manager that applies all writes inside it atomically at its end. See Node.batch."""
         return BatchScope(self._local, self.name, sync, request_id)
 
     def delete(self, key: str, type: str | None = None) -> None:
-        """Remove every object under a key that is known here, or only that of one type; nothing happens if absent.
+        """Remove every object that this replica has seen under a key, or only the one of type `type`.
 
-        It is one batch, or several for more rows than a batch may have.  Raises InvalidKey, and InvalidValue for an
-        unknown type.
+        An absent key is ignored. The removal is one batch, or several if it has more rows than a batch may hold. Raises
+        InvalidKey, and InvalidValue for an unknown type.
         """
         try:
             place = everything_under(key, type)
@@ -179,16 +179,16 @@ class Bucket(Objects, BulkCalls):
     # -- reading one object
 
     def value(self, place: Place) -> Any:
-        """The object's value, of one state."""
+        """Return the object's value, read consistently."""
         return TYPES[place.code].value(self.rows(place), len(place.prefix))
 
     def lookup(self, places: list[Place]) -> list[dict[str, Any]]:
-        """{type name: value} of what lives at each of these places without a type."""
+        """Return {type name: value} of the objects at each of these untyped places."""
         live = ([row for row in self.rows(place) if not row_dead(row[1])] for place in places)
         return [meanings_of(rows, len(place.prefix)) for place, rows in zip(places, live, strict=True)]
 
     def view(self, place: Place, name: str) -> Any:
-        """One of the views of the object's type, "ttl" or "own_ttl".  Raises InvalidValue for another name."""
+        """Return a view of the object's type, or "ttl" or "own_ttl". Raises InvalidValue for any other name."""
         if name in ("ttl", "own_ttl"):
             return self._ttl(place, inherited=name == "ttl")
         read = TYPES[place.code].views.get(name) if place.code else None
@@ -215,15 +215,15 @@ class Bucket(Objects, BulkCalls):
             return max(0, at - self._store.hybrid.now_us()) / 1e6
 
     def rows(self, place: Place, limit: int | None = None) -> list[Row]:
-        """The object's rows, dead ones among them, of one state; with `limit` it stops at about so many.
+        """Return a consistent read of the object's rows, including tombstones; with `limit`, about that many at most.
 
-        An object with a summary is represented by the summary's rows.
+        An object that has a summary is represented by the summary's rows.
         """
         if limit is None and place.code not in SINGLE:
             rows = large_reads.read_rows(self._local, self.name, place)
             if rows is not None:
                 return rows
-        with self._store.lock:  # from the look-up on: a long transfer may put another bucket in its place
+        with self._store.lock:  # covers the lookup too: a snapshot transfer may replace the bucket
             bucket = self._local.read(self.name)
             if bucket is None:
                 return []
@@ -236,7 +236,7 @@ class Bucket(Objects, BulkCalls):
         return [] if image is None else [(place.prefix, image)]
 
     def exists(self, place: Place) -> bool:
-        """Whether any row of the object is live."""
+        """Return whether the object has a live row."""
         if place.code in SINGLE:
             return self.contains(place, b"")
         found = large_reads.has_live_row(self._local, self.name, place.prefix)
@@ -247,14 +247,14 @@ class Bucket(Objects, BulkCalls):
             return bucket is not None and first_live(bucket, place.prefix) is not None
 
     def contains(self, place: Place, element: bytes) -> bool:
-        """Whether a set element is present."""
+        """Return whether a set contains the element."""
         with self._store.lock:
             bucket = self._local.read(self.name)
             image = None if bucket is None else bucket.get(place.prefix + element)
         return image is not None and not row_dead(image)
 
     def count(self, place: Place) -> int:
-        """Number of a set's elements."""
+        """Return the number of elements in a set."""
         size = large_reads.set_size(self._local, self.name, place.prefix)
         if size is not None:
             return size
@@ -262,7 +262,7 @@ class Bucket(Objects, BulkCalls):
         return sum(not row_dead(image) for rows in slices for _, image in rows)
 
     def elements(self, place: Place, after: bytes, limit: int) -> list[bytes]:
-        """At most `limit` elements beyond `after`, in byte order; fewer only at the end."""
+        """Return the next `limit` elements after `after`, in byte order. Only the last page is shorter."""
         skip, found = len(place.prefix), list[bytes]()
         for rows in self.slices(place.prefix, place.prefix + after if after else b""):
             found += [rowkey[skip:] for rowkey, image in rows if not row_dead(image)]
@@ -271,7 +271,7 @@ class Bucket(Objects, BulkCalls):
         return found[:limit]
 
     def slices(self, prefix: bytes, after: bytes) -> Iterator[list[Row]]:
-        """Rows that start with `prefix`, beyond the row key `after`; each slice is of one state."""
+        """Yield the rows that start with `prefix`, after the row key `after`, in slices that are each consistent."""
         more = True
         while more:
             rows, more = self._slice(prefix, after)
@@ -279,29 +279,29 @@ class Bucket(Objects, BulkCalls):
             after = rows[-1][0] if rows else after
 
     def _slice(self, prefix: bytes, after: bytes) -> tuple[list[Row], bool]:
-        """Some rows, none only at the end, and whether there may be more."""
+        """Return the next slice of rows, which is empty only at the end, and whether more may follow."""
         with self._store.lock:
             bucket = self._local.read(self.name)
             if bucket is None:
                 return [], False
-            rows, going_on = bucket.stretch(prefix, max(after, keys.AFTER_SYSTEM) + b"\0", SLICE)
-            return rows, going_on is not None
+            rows, next_start = bucket.stretch(prefix, max(after, keys.AFTER_SYSTEM) + b"\0", SLICE)
+            return rows, next_start is not None
 
     def fields(self, place: Place) -> list[str]:
-        """Names of a map's visible fields, in byte order."""
+        """Return the names of a map's visible fields, in byte order."""
         start = len(place.prefix)
         return [name[start:].decode() for name in self.names(place.prefix, start=start)]
 
-    # -- reading many
+    # -- reading many objects
 
     def read_columns(self, code: bytes, keys: Texts) -> Array:
-        """Values of objects of one type, each of one state, in slices between which writers get their turn."""
+        """Return the values of objects of one type as an array. Each is consistent; writers run between slices."""
         if code not in COUNTERS or self._any_expiring(keys):
             return column_of(code, self.values_of(code, keys), keys)
         return bulk_reads.read_counters(self._local, self.name, code, keys)
 
     def values_of(self, code: bytes, names: Texts) -> Iterator[Any]:
-        """The same one by one."""
+        """Yield the values of objects of one type, in the order of `names`."""
         if code in SINGLE and not self._any_expiring(names):
             return bulk_reads.read_singles(self._local, self.name, code, names)
         plain = TYPES[code].plain
@@ -309,7 +309,7 @@ class Bucket(Objects, BulkCalls):
         return (plain(self.rows(place), len(place.prefix)) for place in places)
 
     def scan_columns(self, prefix: str, code: bytes, rows: int) -> Iterator[Columns]:
-        """All objects of one type, in the order of their keys, so many at a time."""
+        """Yield the objects of one type under `prefix`, in key order, in pages of `rows` objects."""
         start = self._prefix(prefix)
         if code in COUNTERS or code in SINGLE:
             return bulk_reads.scan(self._local, self.name, start, code, rows)
@@ -318,14 +318,14 @@ class Bucket(Objects, BulkCalls):
     # -- listing
 
     def keys(self, prefix: str = "") -> Iterator[str]:
-        """Names that start with `prefix` and hold something, each once, in the order of their UTF-8 bytes."""
+        """Yield each non-empty key that starts with `prefix` once, in UTF-8 byte order."""
         start = self._prefix(prefix)
         return (name.decode() for name in self.names(start))
 
     def names(self, prefix: bytes, after: bytes = b"", start: int = 0) -> Iterator[bytes]:
-        """Names that hold something, beyond the row key `after` (see keys.after_name), in order.
+        """Yield the encoded non-empty keys after the row key `after` (see keys.after_name), in order.
 
-        With `start`, the length of a map's prefix: names of its fields, each behind that prefix.
+        If `start` is the length of a map's prefix, yield its field names instead, each preceded by that prefix.
         """
         more = True
         while more:
@@ -338,22 +338,22 @@ class Bucket(Objects, BulkCalls):
                 after = after or rows[-1][0]
 
     def items(self, prefix: str = "") -> Iterator[Item]:
-        """(key, type, value) of every object whose key starts with `prefix`, in the order of keys, then of types."""
+        """Yield (key, type, value) of every object whose key starts with `prefix`, ordered by key and then type."""
         start = self._prefix(prefix)
         return (_item(head, rows) for head, rows in self.objects(start))
 
     def objects(self, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, list[Row]]]:
-        """(prefix of an object, its rows) of what holds something, beyond `after` (see keys.after_object), in order."""
+        """Yield (object prefix, rows) of the non-empty objects after `after` (see keys.after_object), in order."""
         more = True
         while more:
             rows, more = self._slice(prefix, after)
             for head, below in groupby(rows, lambda row: row[0][: row[0].index(0) + 2]):
-                whole = list(below)
-                if more and whole[-1] is rows[-1]:  # the slice may end inside this object
-                    whole = self.rows(Place("", (), b"", head, ()))
+                object_rows = list(below)
+                if more and object_rows[-1] is rows[-1]:  # the slice may end inside this object
+                    object_rows = self.rows(Place("", (), b"", head, ()))
                 after = keys.after_object(head)
-                if any(not row_dead(image) for _, image in whole):
-                    yield head, whole
+                if any(not row_dead(image) for _, image in object_rows):
+                    yield head, object_rows
 
     def _prefix(self, prefix: str) -> bytes:
         try:
@@ -361,31 +361,31 @@ class Bucket(Objects, BulkCalls):
         except InvalidKey as error:
             raise self.refused(error) from None
 
-    # -- where this replica stands
+    # -- position and changes
 
     def clock(self) -> dict[int, int]:
-        """{actor id: number of its events} that this replica holds of the bucket."""
+        """Return the bucket's version vector on this replica: {actor id: number of its events}."""
         self._local.check()
         return dict(self._store.clock(self.name))
 
     def digest(self) -> str:
-        """32 hex digits: equal for equal contents, whoever wrote them in whatever order."""
+        """Return a hash of the contents as 32 hex digits. It does not depend on who wrote them, or in what order."""
         with self._store.lock:
             bucket = self._local.read(self.name)
             return f"{0 if bucket is None else bucket.digest():032x}"
 
     def token(self) -> str:
-        """Where this replica stands in this bucket, for `wait_for` and `watch` on any node."""
+        """Return a token of this bucket's current state, for `wait_for` and `watch` on any node."""
         return self._local.sessions.token([self.name])
 
     def watch(
         self, prefix: str = "", *, after: str | None = None, values: bool = True, records: bool = False
     ) -> Watcher:
-        """Changes in this bucket.  See Node.watch."""
+        """Watch the changes in this bucket. See Node.watch."""
         return start_watcher(self._local, Watcher, self.name, prefix, after, values, records)
 
     def consumer(self, name: str, prefix: str = "", **options: Any) -> Consumer:
-        """A durable cursor over this bucket's changes.  See Node.consumer."""
+        """Open a durable cursor over this bucket's changes. See Node.consumer."""
         self._local.check()
         try:
             return Consumer(self._local, ConsumerOptions(self.name, name, prefix, **options).checked(), self.write)

@@ -1,4 +1,4 @@
-"""The Change that watchers and consumers return for the rows of a changed object."""
+"""Builds the Change that watchers and consumers return from the rows of a changed object."""
 
 from __future__ import annotations
 
@@ -20,30 +20,30 @@ if TYPE_CHECKING:
 
 ValueOf = Callable[[bytes, list[Row], int], Any]  # type byte, rows, length of the object's prefix
 _flat_record, _new_tuple = PrefixFilter.flat_record, tuple.__new__
-FEW = 32  # rows that mostly show whether an object exists, and who wrote to it last
+FEW = 32  # rows that usually show whether an object exists and which node wrote it last
 
 
 def plain_value(code: bytes, rows: list[Row], skip: int) -> Any:
-    """An object's value as listings give it."""
+    """Return an object's value in the form that listings use."""
     return TYPES[code].plain(rows, skip)
 
 
 class ChangeMaker:
-    """Makes the changes of one reader."""
+    """Builds the changes for one reader."""
 
     def __init__(self, store: Store, values: bool, value_of: ValueOf) -> None:
         self._store, self.values, self._value_of = store, values, value_of
-        self.rows_max = SLICE if values else FEW  # rows of an object to read under one hold of the lock
+        self.rows_max = SLICE if values else FEW  # rows of an object to read per hold of the store lock
         self._nodes: dict[int, str] = {}  # by actor index
         self._fields: list[str] = []  # see `flat_record`
         self._plain = values and value_of is plain_value
 
     def suffice(self, rows: list[Row]) -> bool:
-        """Whether the first rows of a larger object are enough for its change."""
+        """Return whether the first rows of a larger object are enough to build its change."""
         return not self.values and not all(row_dead(image) for _, image in rows)
 
     def change(self, bucket: str, changed: Changed, rows: list[Row], token: str) -> Change:
-        """The change of an object that has these rows now."""
+        """Return the change of an object whose current rows are `rows`."""
         head, rowkey, (actor, ms, exact) = changed
         if self._plain and head[-1] == 0x6D and (flat := _flat_record(rows, len(head), rowkey, load, self._fields)):
             value, stamp, actor = flat  # a record of registers, the common case, in one pass

@@ -1,10 +1,11 @@
 """Consumers: named, durable cursors over the changes of one bucket.
 
-A `FeedReader` reads pages from a position and never waits; it keeps nothing that it could not read again.  A `Consumer`
-adds waiting and `commit()`.  The cursor is a row of the same bucket, so a replica that holds a cursor also holds the
+A `FeedReader` reads pages from a position and never waits; it keeps nothing that it could not read again. A `Consumer`
+adds waiting and `commit()`. The cursor is a row of the same bucket, so a replica that holds a cursor also holds the
 changes before it, and a commit can be part of a batch.
 
-System rows are never reported, and they alone never move a reader's position: else every commit would call for another.
+System rows are never reported and never move a reader's position on their own. Otherwise every commit would require
+another commit.
 """
 
 from __future__ import annotations
@@ -35,16 +36,16 @@ if TYPE_CHECKING:
     from crdtsync.node.local import Local
     from crdtsync.node.notifier import Hub
 
-OBJECTS_AT_ONCE = 256  # read under one hold of the store's lock: a millisecond or two
+OBJECTS_AT_ONCE = 256  # objects read per hold of the store lock: a millisecond or two
 IDLE_INTERVAL = 1.0  # s after which a waiting reader moves past the changes of other keys
 IDLE_EVENTS = 5000  # events of other keys after which an idle reader commits by itself
-IDLE_SECONDS = 60.0  # or after so long, if there were any
+IDLE_SECONDS = 60.0  # s after which it commits even if there were fewer
 SKIP_STEPS = 200  # steps without a change after which `read` returns: half a million events
 LAG_STEPS = 8  # steps of a log scan that counting one consumer's lag may take
 
 
 class FeedReader:
-    """Reads the batches of one consumer.  One thread at a time may call `read`."""
+    """Reads the batches of one consumer. Only one thread at a time may call `read`."""
 
     def __init__(
         self,
@@ -59,8 +60,8 @@ class FeedReader:
     ) -> None:
         """Start at `position`, or at the committed cursor, which is created if there is none.
 
-        `delivered` is the position after the last batch; a batch ends once it has `bytes_max` bytes of rows.  Raises
-        ConsumerMisuse, and what a write raises.
+        `delivered` is the position after the last batch. A batch ends once it has `bytes_max` bytes of rows. Raises
+        ConsumerMisuse, and the errors of a write.
         """
         self._local, self._store, self._hub, self.options = local, local.store, hub, options
         self._prefix, self._place = keys.check_prefix(options.prefix), cursor.place_of(options.name)
@@ -72,8 +73,8 @@ class FeedReader:
                 f"Consumer {options.name!r} reads prefix {self.position.prefix!r}, not {options.prefix!r}.",
                 hint="Pass the same prefix, use another name, or delete the consumer first.",
             )
-        self._scan: LogScan | KeyScan | None = None  # None: the next one starts at `position`
-        self.more = False  # the last `read` gave up in a long run of other keys' changes
+        self._scan: LogScan | KeyScan | None = None  # None: the next scan starts at `position`
+        self.more = False  # the last `read` stopped early in a long run of other keys' changes
         self._listening = self._delivering = False
         self._quiet = False  # no key under the prefix has changed since the last log scan began
         self._skipped, self._saved_at = 0, time.monotonic()  # events of other keys since the last batch or commit
@@ -89,7 +90,7 @@ class FeedReader:
         return created
 
     def _save(self, position: Cursor) -> None:
-        """Write the cursor now, whatever batch the caller has open."""
+        """Write the cursor now, outside any batch that the caller has open."""
         self._local.carry_out(self.options.bucket, [(cursor.COMMIT, self._place, position.encode())])
 
     def _cursor(self, clock: Clock, resume: bytes | None) -> Cursor:
@@ -97,7 +98,7 @@ class FeedReader:
 
     @contextmanager
     def listening(self, wake: Callable[[], None]) -> Iterator[None]:
-        """Within, `wake` is called under the store's lock when `read` may have something new, or the node closes."""
+        """Inside the block, call `wake` under the store lock when `read` may have new data or the node closes."""
 
         def note(bucket: str, changed: list[bytes], local: bool) -> None:
             if bucket == self.options.bucket or not changed:
@@ -115,9 +116,9 @@ class FeedReader:
             self._hub.unsubscribe(self._prefix, note)
 
     def read(self) -> ChangeBatch | None:
-        """The next batch, or None if there is nothing new.  After an exception the position is where it was.
+        """Return the next batch, or None if there is nothing new. An exception leaves the position unchanged.
 
-        Raises RowDamaged, and what a write raises.
+        Raises RowDamaged, and the errors of a write.
         """
         self._local.check()
         self._store.check_apart()
@@ -128,7 +129,7 @@ class FeedReader:
             except TokenTooOld:
                 self._store.counters["consumer_snapshots"] += 1
                 self.position, self._scan = before._replace(resume=b""), None
-                self._save(self.position)  # or a member that can still stream would resume a reader that has cleared
+                self._save(self.position)  # else a member that can still stream would resume a reset reader
                 batch = self._read_snapshot()
             if batch is not None and not self._delivering:
                 self._begin_delivering()
@@ -142,9 +143,9 @@ class FeedReader:
         return batch
 
     def _begin_delivering(self) -> None:
-        """Before the first batch: make this member's cursor the latest.
+        """Make this member's cursor the latest one before the first batch is delivered.
 
-        If this member lags, it delivers old values.  A newer cursor from elsewhere would then skip their replacement.
+        If this member lags, it delivers old values. A newer cursor from elsewhere would then skip their replacement.
         """
         if len(self._store.members()) > 1:
             self._local.carry_out(self.options.bucket, [(cursor.RENEW, self._place, None)])
@@ -177,7 +178,7 @@ class FeedReader:
         return ChangeBatch(changes, False, False, False, self.position, self.options[:2])
 
     def _start_after(self, last: LogScan | None) -> Clock:
-        """Where the next log scan begins.  It skips many events if none of them concerned the prefix."""
+        """Return where the next log scan starts, skipping a long run of events that did not touch the prefix."""
         if last is None:
             return position_of(self._local, self.options.bucket, self.position)
         after, bucket = last.position(), self._store.bucket(self.options.bucket)
@@ -189,7 +190,7 @@ class FeedReader:
         return after
 
     def _read_snapshot(self) -> ChangeBatch:
-        """The log is later read from where the bucket stood at the start, so the snapshot need not be of one moment."""
+        """Read the next snapshot batch. It need not be consistent: the log is later read from the snapshot's start."""
         options, resume = self.options, self.position.resume or b""
         with self._store.lock:
             if resume:
@@ -205,7 +206,7 @@ class FeedReader:
         return ChangeBatch(changes, True, not resume, scan.done, self.position, options[:2])
 
     def _gather(self, scan: Scan, changes: list[Change], token: str) -> None:
-        """Add the changes of a scan's objects until a batch is full.  Values are decoded without the lock."""
+        """Add the changes of a scan's objects until the batch is full. Values are decoded without the lock."""
         store, maker, bucket = self._store, self._maker, self.options.bucket
         room, steps, deletions = self._bytes_max, SKIP_STEPS, isinstance(scan, LogScan)
         while not scan.done and room > 0 and steps and len(changes) < self.options.batch_size:
@@ -251,7 +252,7 @@ class FeedReader:
 
 
 def position_of(local: Local, bucket: str, position: Cursor) -> Clock:
-    """The version vector of a cursor.  Raises TokenTooOld if only another node or cluster can continue it."""
+    """Return a cursor's version vector. Raises TokenTooOld if only another node or cluster can resume from it."""
     try:
         return local.sessions.clocks_of(position.token).get(bucket, {})
     except InvalidToken as error:
@@ -259,21 +260,24 @@ def position_of(local: Local, bucket: str, position: Cursor) -> Clock:
 
 
 class Consumer:
-    """An iterator over batches of changes; also a context manager.  It ends when it or its node is closed.
+    """An iterator over batches of changes, and a context manager. It ends when it or its node is closed.
 
-    Made for one reader; `close` may be called from anywhere.
+    Only one thread may read from it; any thread may call `close`.
     """
 
     def __init__(self, local: Local, options: ConsumerOptions, write: Callable[[Verb, Place, bytes], None]) -> None:
         self._local, self._hub, self._options, self._write = local, local.hub, options, write
         self.bucket, self.name, self.prefix = options[:3]
         self.reader = FeedReader(local, local.hub, options)
-        self._position = self.reader.position  # after what the caller has been given
+        self._position = self.reader.position  # after the last batch returned to the caller
         self._changed = threading.Condition(local.store.lock)
         self._woken = self._closed = False
 
     def next(self, timeout: float | None = None) -> ChangeBatch | None:
-        """The next batch; None when `timeout` seconds bring none, and at the end.  Raises RowDamaged, Forked."""
+        """Return the next batch, or None if there is none within `timeout` seconds or the consumer is closed.
+
+        A timeout of None waits indefinitely. Raises RowDamaged, Forked.
+        """
         if self._closed or self._hub.closed:
             return None
         deadline = None if timeout is None else time.monotonic() + timeout
@@ -292,7 +296,7 @@ class Consumer:
         return None
 
     def read(self) -> ChangeBatch | None:
-        """The reader's next batch, which does not count for `commit` until it is passed to `deliver`."""
+        """Return the reader's next batch. It does not count for `commit` until it is passed to `deliver`."""
         try:
             return self.reader.read()
         except CrdtsyncError:
@@ -301,7 +305,7 @@ class Consumer:
             raise
 
     def deliver(self, batch: ChangeBatch | None) -> ChangeBatch | None:
-        """Note that the caller gets the outcome of the last `read`, and return it."""
+        """Record that the result of the last `read` reaches the caller, and return it."""
         self._position = self.reader.position
         return batch
 
@@ -310,31 +314,31 @@ class Consumer:
         self._changed.notify_all()
 
     def commit(self, batch: ChangeBatch | None = None) -> None:
-        """Store the position after `batch`, by default after everything that `next` has returned.
+        """Store the position after `batch`, or by default after everything that `next` has returned.
 
-        It is a write to the consumer's bucket: inside `node.batch()` it takes effect with that batch or not at all.
-        Raises ConsumerMisuse for another consumer's batch, and what a write raises.
+        This is a write to the consumer's bucket, so inside `node.batch()` it is atomic with that batch. Raises
+        ConsumerMisuse for another consumer's batch, and the errors of a write.
         """
         payload = cursor_to_commit(self._options, self._position, batch)
         self._write(cursor.COMMIT, cursor.place_of(self.name), payload)
 
     def rewind(self) -> None:
-        """Go back to the last commit: the changes since are returned again."""
+        """Go back to the last commit, so that the changes since then are returned again."""
         self.reader = FeedReader(self._local, self._hub, self._options)
         self._position = self.reader.position
 
     def lag(self) -> int:
-        """The number of objects that changed after the last commit; see ConsumerInfo."""
+        """Return the number of objects that changed after the last commit; see ConsumerInfo."""
         self._local.check()
         return sum(info.lag for info in list_consumers(self._local, self.bucket, self.name))
 
     @property
     def closed(self) -> bool:
-        """Whether it or its node has been closed."""
+        """Whether the consumer or its node has been closed."""
         return self._closed or self._hub.closed
 
     def close(self) -> None:
-        """End it without committing; a reader that waits is woken."""
+        """Close the consumer without committing, and wake a waiting reader."""
         self._closed = True
         if self._local.refusal is None:
             with self._local.store.lock:
@@ -357,7 +361,7 @@ class Consumer:
 
 
 def list_consumers(local: Local, bucket: str | None, name: str | None = None) -> list[ConsumerInfo]:
-    """The consumers of a bucket (None: of all), or the one called `name`.  Corrupt rows hide a bucket's consumers."""
+    """List the consumers of a bucket (None: all), or the one called `name`. Corrupt rows hide a bucket's consumers."""
     store, found = local.store, []
     start = cursor.ROWS if name is None else cursor.place_of(name).prefix
     for each in store.buckets() if bucket is None else [bucket]:
@@ -374,7 +378,7 @@ def list_consumers(local: Local, bucket: str | None, name: str | None = None) ->
 
 
 def _lag(local: Local, bucket: str, position: Cursor) -> tuple[str, int, bool]:
-    """State, lag, and whether that is exact."""
+    """Return a consumer's state, its lag, and whether the lag is exact."""
     store, lag = local.store, 0
     state = "streaming" if position.resume is None else "snapshot"
     after: Clock = {}

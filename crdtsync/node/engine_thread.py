@@ -1,8 +1,8 @@
-"""The thread that drives the replication engine: transport events and local writes come in, effects go out.
+"""The thread that drives the replication engine: transport events and local writes go in, effects come out.
 
-Everything that the engine does happens here, one thing after another: decoding and merging what arrives, ticks when
-they are due, and calls from other threads.  The transport's own thread only enqueues.  A link that delivers faster than
-the engine takes in is paused, so the inbox is bounded by LINK_HIGH messages a link.
+All engine work runs here, serially: decoding and merging messages, ticks, and calls from other threads. The transport's
+thread only enqueues. A link that delivers faster than the engine can process is paused, which bounds the inbox to
+LINK_HIGH messages per link.
 """
 
 from __future__ import annotations
@@ -27,35 +27,35 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 log = logging.getLogger("crdtsync.node")
 
-LINK_HIGH = 64  # messages of one link that wait; above, the link is paused
-LINK_LOW = 16  # messages of one link that wait when it is resumed
-DRAIN_MAX = 64  # events handled before effects are carried out and ticks are looked at
-AT_ONCE = 0.0  # s on the monotonic clock: a time that has passed
-FAULT_PAUSE = 0.1  # s of rest after an error, so that one that comes back at once does not spin
+LINK_HIGH = 64  # queued messages of one link above which it is paused
+LINK_LOW = 16  # queued messages of one link at which it is resumed
+DRAIN_MAX = 64  # events handled before effects are applied and the next tick is checked
+IMMEDIATELY = 0.0  # a monotonic time that is always in the past
+FAULT_PAUSE = 0.1  # s to sleep after an error, so that a persistent one does not spin
 
 
-class Question:
-    """A call for the engine's thread.
+class PendingCall:
+    """A call queued for the engine thread.
 
-    Not a Future: ^C in the `result` of one may leave its lock held, and the engine's thread waiting for it.
+    This is not a Future, because ^C in `Future.result` can leave its lock held and block the engine thread.
     """
 
     def __init__(self, run: Callable[[float, int], Any]) -> None:
         self.run = run
-        self.answer: queue.SimpleQueue[tuple[Any, BaseException | None]] = queue.SimpleQueue()
-        self._taken = threading.Lock()
+        self.outcome: queue.SimpleQueue[tuple[Any, BaseException | None]] = queue.SimpleQueue()
+        self._claimed = threading.Lock()
 
-    def take(self) -> bool:
-        """Begin with it, or withdraw it: True for who comes first."""
-        return self._taken.acquire(blocking=False)
+    def claim(self) -> bool:
+        """Claim the call, to run or to cancel it. Returns True only for the first claim."""
+        return self._claimed.acquire(blocking=False)
 
     def wait(self, timeout: float | None) -> tuple[Any, BaseException | None]:
-        """(result, error) once it is done.  Raises queue.Empty."""
-        return self.answer.get(timeout=None if timeout is None else max(timeout, 0.0))
+        """Wait for the call and return (result, error). Raises queue.Empty on timeout."""
+        return self.outcome.get(timeout=None if timeout is None else max(timeout, 0.0))
 
 
 class EngineLoop:
-    """One engine, its thread, and its inbox.  Meets TransportEvents."""
+    """One engine with its thread and inbox. Implements TransportEvents."""
 
     def __init__(self, transport: Transport, counters: Counter[str]) -> None:
         self._transport, self._counters = transport, counters
@@ -64,75 +64,75 @@ class EngineLoop:
         self._inbox: queue.SimpleQueue[tuple[Any, ...]] = queue.SimpleQueue()
         self._waiting: Counter[int] = Counter()  # messages in the inbox, by link
         self._paused: set[int] = set()
-        self._links = threading.Lock()  # guards the two above
+        self._links = threading.Lock()  # guards the two fields above
         self._kicked = False
-        self._wakeup: float | None = AT_ONCE  # when the engine wants to be ticked
-        self._stopping = self._over = False  # Thread.is_alive() of Python 3.11, cut off by ^C, takes a thread for dead
+        self._wakeup: float | None = IMMEDIATELY  # when the next tick is due
+        self._stopping = self._exited = False  # not Thread.is_alive(), which is wrong after ^C in Python 3.11
         self._thread = threading.Thread(target=self._run, name="crdtsync-engine", daemon=True)
 
     def start(self, engine: Engine, driver: Driver) -> None:
-        """Begin; events that came before are waiting."""
+        """Start the thread. It also handles the events that were queued earlier."""
         self._engine, self._driver = engine, driver
         self._thread.start()
 
     def stop(self) -> None:
-        """End the thread after what it is doing; calls that wait in the inbox get Closed."""
+        """Stop the thread after its current work. Calls still in the inbox fail with Closed."""
         self._inbox.put((self._stop,))
         self._thread.join()
-        self._refuse_rest()
+        self._fail_queued_calls()
 
-    def _refuse_rest(self) -> None:
-        """The thread has ended: tell those whose calls wait."""
+    def _fail_queued_calls(self) -> None:
+        """Fail the queued calls with Closed, once the thread has ended."""
         while True:
             try:
                 handler, *arguments = self._inbox.get_nowait()
             except queue.Empty:
                 return
-            if handler == self._carry_out and arguments[0].take():
-                arguments[0].answer.put((None, Closed("The node has been closed.")))
+            if handler == self._run_call and arguments[0].claim():
+                arguments[0].outcome.put((None, Closed("The node has been closed.")))
 
     # -- from other threads
 
     def ended(self) -> bool:
-        """Whether the thread has ended without being told to."""
-        return self._over and not self._stopping
+        """Return whether the thread has ended unexpectedly."""
+        return self._exited and not self._stopping
 
     def queues(self) -> dict[str, int]:
-        """How much waits: events for the engine, and links that are paused until it has caught up."""
+        """Return the number of queued events, and of links paused until the engine catches up."""
         return {"engine_events": self._inbox.qsize(), "links_paused": len(self._paused)}
 
     def written(self) -> None:
-        """Something was written here.  Cheap: one wake-up covers all writes until the engine has pushed."""
+        """Signal a local write. This is cheap: one wake-up covers all writes until the engine's next push."""
         if not self._kicked:
             self._kicked = True
             self._inbox.put((self._local,))
 
     def call(self, run: Callable[[float, int], T], timeout: float | None = None) -> T:
-        """Run `run(now, wall_ms)` between two events, and give its result.
+        """Run `run(now, wall_ms)` on the engine thread, between two events, and return its result.
 
-        Raises Closed, and WaitTimeout after `timeout` seconds: what has not begun by then, or when the caller is
-        interrupted, never will; what has begun goes on, and the error says so.
+        Raises Closed, and WaitTimeout after `timeout` seconds. After a timeout or an interrupt, a call that has not
+        started never will. One that has started continues, and the WaitTimeout says so.
         """
         if threading.current_thread() is self._thread:
             return run(time.monotonic(), wall_ms())
-        question = Question(run)
+        pending = PendingCall(run)
         if self._stopping:
             raise Closed("The node has been closed.")
-        self._inbox.put((self._carry_out, question))
-        if self._over:  # `stop` may have looked into the inbox before
-            self._refuse_rest()
+        self._inbox.put((self._run_call, pending))
+        if self._exited:  # `stop` may already have drained the inbox
+            self._fail_queued_calls()
         try:
-            result, error = question.wait(timeout)
+            result, error = pending.wait(timeout)
         except queue.Empty:
-            if question.take():
-                text = f"The replication thread has been busy for {timeout:g} s, and has not taken this up."
+            if pending.claim():
+                text = f"The replication thread has been busy for {timeout:g} s and has not started this call."
                 raise WaitTimeout(text, hint="Try again in a moment.") from None
-            if question.answer.empty():
-                text = f"The replication thread has begun with this, and is not done after {timeout:g} s."
-                raise WaitTimeout(text, changed="It goes on with it.", hint="Look at status() later.") from None
-            result, error = question.answer.get()  # it came just now
+            if pending.outcome.empty():
+                text = f"The replication thread has started this call, but has not finished it after {timeout:g} s."
+                raise WaitTimeout(text, changed="The call is still running.", hint="Check status() later.") from None
+            result, error = pending.outcome.get()  # it finished just now
         finally:
-            question.take()
+            pending.claim()
         if error is not None:
             raise error
         return cast("T", result)
@@ -153,9 +153,9 @@ class EngineLoop:
         self._inbox.put((self._message, link, message))
 
     def _pause(self, link: int) -> None:
-        """Pause a link, unless the engine has caught up meanwhile: its `resume` may have gone out before our `pause`.
+        """Pause a link, and resume it if the engine caught up meanwhile: its `resume` may precede this `pause`.
 
-        No lock is held over the two calls: a transport may deliver from within them.
+        No lock is held across the two calls, because a transport may deliver messages from inside them.
         """
         self._counters["links_paused"] += 1
         self._transport.pause(link)
@@ -168,13 +168,13 @@ class EngineLoop:
     def connect_failed(self, address: str, reason: str) -> None:
         self._inbox.put((self._connect_failed, address, reason))
 
-    # -- on the engine's thread
+    # -- on the engine thread
 
     def _run(self) -> None:
         try:
             self._rounds()
         finally:
-            self._over = True
+            self._exited = True
 
     def _rounds(self) -> None:
         while not self._stopping:
@@ -186,28 +186,28 @@ class EngineLoop:
                 time.sleep(FAULT_PAUSE)
             except Exception:
                 self._counters["internal_error"] += 1
-                log.exception("replication: a bug in crdtsync; it goes on with the next event")
+                log.exception("replication: a bug in crdtsync; continuing with the next event")
                 time.sleep(FAULT_PAUSE)
 
     def _round(self) -> None:
-        """Wait for events or for the time of a tick, whichever is first, and carry out what follows.
+        """Wait for events or the next tick, whichever comes first, and apply the resulting effects.
 
-        A write is pushed in the round that hears of it: events are looked at before the time of the next tick.
+        Events are handled before the tick time is checked, so a write is pushed in the round that learns of it.
         """
-        wakeup, self._wakeup = self._wakeup, AT_ONCE  # until it is known again, should something go wrong
+        wakeup, self._wakeup = self._wakeup, IMMEDIATELY  # if this round fails, the next one ticks immediately
         try:
-            if self._take(None if wakeup is None else max(0.0, wakeup - time.monotonic())):
+            if self._handle_events(None if wakeup is None else max(0.0, wakeup - time.monotonic())):
                 wakeup = self._engine.next_wakeup()
             if wakeup is not None and time.monotonic() >= wakeup:
-                self._kicked = False  # before the tick: what is written from here on may be missed by its push
+                self._kicked = False  # before the tick, whose push may miss later writes
                 self._engine.tick(time.monotonic(), wall_ms())
                 wakeup = self._engine.next_wakeup()
             self._wakeup = wakeup
-        finally:  # what was decided before an error is carried out all the same
+        finally:  # effects produced before an error are still applied
             self._driver.apply(self._engine.take_effects())
 
-    def _take(self, timeout: float | None) -> bool:
-        """Wait for an event and handle it, with those right behind it; False when none came in time."""
+    def _handle_events(self, timeout: float | None) -> bool:
+        """Wait for an event, then handle it and those queued behind it. Returns False on timeout."""
         try:
             event = self._inbox.get(timeout=timeout)
         except queue.Empty:
@@ -227,13 +227,13 @@ class EngineLoop:
     def _local(self) -> None:
         self._engine.local(time.monotonic())
 
-    def _carry_out(self, question: Question) -> None:
-        if not question.take():
-            return  # whoever asked has been told that it is not done
+    def _run_call(self, pending: PendingCall) -> None:
+        if not pending.claim():
+            return  # the caller has cancelled it
         try:
-            question.answer.put((question.run(time.monotonic(), wall_ms()), None))
+            pending.outcome.put((pending.run(time.monotonic(), wall_ms()), None))
         except BaseException as error:
-            question.answer.put((None, error))
+            pending.outcome.put((None, error))
 
     def _link_up(self, link: int, address: str, outgoing: bool, node: str) -> None:
         self._kicked = False

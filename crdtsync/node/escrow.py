@@ -1,8 +1,8 @@
-"""The background job of bounded counters: it moves rights between members and ends reservations in time.
+"""The background job of bounded counters: it moves rights between members and expires reservations.
 
-datatypes/rights.py has the rules; this is when they run.  A counter is looked at after a local operation, when a
-request of another member changes, and in a walk over all counters: a fast one when the reachable members change, and
-a slow one after any change of the bucket, which also finds overdrafts.
+datatypes/rights.py has the rules; this module schedules them. A counter is checked after a local operation, when
+another member's request changes, and during a walk over all counters. A fast walk runs when the reachable members
+change. A slow one runs after any change to the bucket, and also finds overdrafts.
 """
 
 from __future__ import annotations
@@ -36,8 +36,8 @@ if TYPE_CHECKING:
     from crdtsync.node.replica import Replica
 
 log = logging.getLogger("crdtsync.node")
-AT_ONCE = 50  # counters, or reservations, of one transaction: they share a sync
-WITHDRAW_AFTER = 0.5  # s without another try after which a request for rights is withdrawn
+PER_TRANSACTION = 50  # counters, or reservations, per transaction; they share one sync
+WITHDRAW_AFTER = 0.5  # s without a retry after which a request for rights is withdrawn
 SLOW_WALK = 0.5  # s between two steps of the slow walk
 
 
@@ -49,21 +49,22 @@ class Cluster(NamedTuple):
 
 
 class Agenda:
-    """What is to be done in one bucket.  The store's lock guards it."""
+    """The pending work of one bucket. Guarded by the store lock."""
 
     def __init__(self) -> None:
-        self.dirty: dict[bytes, None] = {}  # prefixes of the counters to look at
-        self.needs: dict[bytes, tuple[int, float]] = {}  # prefix -> (amount that a caller lacks, when it last tried)
-        self.timers: list[tuple[int, bytes]] | None = None  # a heap of (time, row key) of own reservations, once read
+        self.dirty: dict[bytes, None] = {}  # prefixes of the counters to check
+        self.needs: dict[bytes, tuple[int, float]] = {}  # prefix -> (amount that a caller lacks, time of its last try)
+        # heap of (expiry, row key) of own reservations; None: not loaded
+        self.timers: list[tuple[int, bytes]] | None = None
         self.overdrawn: set[bytes] = set()  # counters that have been reported
-        self.cursor: bytes | None = None  # of the walk under way
-        self.hurry = False
+        self.cursor: bytes | None = None  # position of the running walk
+        self.fast = False
         self.next_step = 0.0
-        self.walked: tuple[Cluster, dict[int, int]] | None = None  # members and clock when the last walk began
+        self.walked: tuple[Cluster, dict[int, int]] | None = None  # members and version vector at the last walk's start
 
 
 class Escrow:
-    """Looks after the bounded counters of one node."""
+    """Manages the bounded counters of one node."""
 
     def __init__(self, local: Replica, alarm: Alarm) -> None:
         self._local, self._store, self._alarm = local, local.store, alarm
@@ -71,11 +72,11 @@ class Escrow:
         self._leaving = False
         self._rescued: tuple[list[str], set[tuple[str, bytes]]] = [], set()  # rescue files, and the counters in them
 
-    # -- under the store's lock
+    # -- under the store lock
 
     @contextmanager
     def operation(self, name: str, verb: Verb, place: Place, argument: Any) -> Iterator[None]:
-        """Around every operation on a bounded counter in the bucket `name`."""
+        """Wrap an operation on a bounded counter in the bucket `name`: check it, then schedule rebalancing."""
         if verb is bounded.RECLAIM and values.load(argument) in (self._store.node, *counted(self._store.members())):
             raise MembershipMisuse(
                 f"Node {values.load(argument)!r} is a member and may still spend its rights.", hint="Evict it first."
@@ -96,31 +97,31 @@ class Escrow:
         except RightsElsewhere as error:
             if error.amount >= agenda.needs.get(place.prefix, (0, 0))[0]:
                 agenda.needs[place.prefix] = error.amount, time.monotonic()
-            self._look_at(agenda, place.prefix)
+            self._schedule(agenda, place.prefix)
             raise
         if verb is bounded.RESERVE or verb is bounded.DECREMENT:
             taken = argument if verb is bounded.DECREMENT else values.load(argument[1])
             if taken >= agenda.needs.get(place.prefix, (0, 0))[0]:
                 agenda.needs.pop(place.prefix, None)
-        self._look_at(agenda, place.prefix)
+        self._schedule(agenda, place.prefix)
 
     def note(self, bucket: Bucket, rowkey: bytes, image: bytes | None) -> None:
-        """Look at a counter that is new or that another node asks about; set the timer of an own reservation."""
+        """Schedule a check of a counter that is new or has a peer's request, or the timer of an own reservation."""
         if rowkey.startswith(rights.HEAD):
             prefix, agenda = object_prefix(rowkey[len(rights.HEAD) :]), self._agenda(bucket)
             if rowkey != rights.HEAD + prefix + self._store.node.encode() or agenda.walked is None:
-                self._look_at(agenda, prefix)
+                self._schedule(agenda, prefix)
         elif rowkey.startswith(reservations.HEAD) and self._set_timer(self._agenda(bucket), rowkey, image):
             self._alarm.ring()
 
     def needed(self, bucket: Bucket) -> bool:
-        """Whether the bucket has a bounded counter, or a reservation."""
+        """Return whether the bucket has a bounded counter or a reservation."""
         if any(bucket.scan(head, b"", 1, skip_damaged=True) for head in (rights.HEAD, reservations.HEAD)):
             self._agenda(bucket)
         return bucket in self._agendas
 
     def _is_in_rescue(self, name: str, prefix: bytes) -> bool:
-        """Whether a full resync took changes of the counter out of the store; its rights could be spent twice."""
+        """Return whether a full resync moved the counter's changes to a rescue file, so rights could be spent twice."""
         files = [file for file in self._store.disk.list() if file.startswith(FILE) and "." not in file]
         if files != self._rescued[0]:
             found: set[tuple[str, bytes]] = set()
@@ -138,12 +139,12 @@ class Escrow:
             self._agendas[bucket] = Agenda()
         return self._agendas[bucket]
 
-    def _look_at(self, agenda: Agenda, prefix: bytes) -> None:
+    def _schedule(self, agenda: Agenda, prefix: bytes) -> None:
         agenda.dirty[prefix] = None
         self._alarm.ring()
 
     def _set_timer(self, agenda: Agenda, rowkey: bytes, image: bytes | None) -> bool:
-        """Whether the reservation is this node's, and the next to end."""
+        """Start the timer of a reservation made by this node. Returns whether it may be the next to expire."""
         state = reservations.state_of(image)
         if state is None or reservations.owner_of(rowkey) != self._store.node:
             return False
@@ -154,7 +155,7 @@ class Escrow:
     # -- on the background thread
 
     def run(self, bucket: Bucket) -> float:
-        """Do some of what is due; returns the seconds until more is."""
+        """Do some of the work that is due, and return the seconds until more is due."""
         agenda = self._agendas.get(bucket)
         if agenda is None:
             return math.inf
@@ -169,9 +170,9 @@ class Escrow:
             try:
                 self._local.change(bucket.name, lambda txn: self._work(txn, bucket, agenda, cluster))
             except BaseException:
-                agenda.timers = agenda.walked = None  # what the transaction took off the agenda is found again
+                agenda.timers = agenda.walked = None  # reload what the failed transaction took off the agenda
                 raise
-        if agenda.dirty or (agenda.hurry and agenda.cursor is not None):
+        if agenda.dirty or (agenda.fast and agenda.cursor is not None):
             return 0.0
         return min((timers[0][0] - self._store.hybrid.now_us()) / 1e6 if timers else math.inf, WITHDRAW_AFTER / 2)
 
@@ -191,18 +192,18 @@ class Escrow:
 
     def _walk(self, bucket: Bucket, agenda: Agenda, cluster: Cluster) -> None:
         """Put the next counters of the walk on the agenda."""
-        news = agenda.walked is None or agenda.walked[0] != cluster
-        if news or (agenda.cursor is None and agenda.walked != (cluster, bucket.clock)):
-            agenda.cursor, agenda.hurry, agenda.walked = b"", news, (cluster, dict(bucket.clock))
-        if agenda.cursor is not None and not agenda.dirty and (agenda.hurry or time.monotonic() >= agenda.next_step):
-            found = list(islice(_counters(bucket, agenda.cursor), AT_ONCE))
+        members_changed = agenda.walked is None or agenda.walked[0] != cluster
+        if members_changed or (agenda.cursor is None and agenda.walked != (cluster, bucket.clock)):
+            agenda.cursor, agenda.fast, agenda.walked = b"", members_changed, (cluster, dict(bucket.clock))
+        if agenda.cursor is not None and not agenda.dirty and (agenda.fast or time.monotonic() >= agenda.next_step):
+            found = list(islice(_counters(bucket, agenda.cursor), PER_TRANSACTION))
             agenda.dirty.update(dict.fromkeys(found))
-            agenda.cursor = found[-1] if len(found) == AT_ONCE else None
+            agenda.cursor = found[-1] if len(found) == PER_TRANSACTION else None
             agenda.next_step = time.monotonic() + SLOW_WALK
 
     def _work(self, txn: Txn, bucket: Bucket, agenda: Agenda, cluster: Cluster) -> None:
         self._local.check_role()
-        for _ in range(AT_ONCE):
+        for _ in range(PER_TRANSACTION):
             if not agenda.timers or agenda.timers[0][0] > txn.now_us():
                 break
             _, rowkey = heapq.heappop(agenda.timers)
@@ -210,7 +211,7 @@ class Escrow:
                 heapq.heappush(agenda.timers, (txn.now_us() + 1_000_000, rowkey))  # the file may hold its commit
             else:
                 reservations.expire(txn, rowkey)
-        for prefix in list(islice(agenda.dirty, AT_ONCE)):
+        for prefix in list(islice(agenda.dirty, PER_TRANSACTION)):
             del agenda.dirty[prefix]
             expired = bucket.deadlines.around(prefix) <= txn.now_us()
             if not (self._leaving or expired or self._is_in_rescue(bucket.name, prefix)):
@@ -222,7 +223,7 @@ class Escrow:
             self._inherit(txn, place)
         need, _ = agenda.needs.get(place.prefix, (0, 0))
         asked = rights.requests_of(txn, place).get(me, rights.Request()).amount
-        if need or asked:  # repeated, so that the others look again; or withdrawn
+        if need or asked:  # repeat the request so that peers check again, or withdraw it
             rights.request(txn, place, need)
         accounts = rights.rebalance(txn, place, cluster.members, cluster.reachable)
         if not (need or asked) and rights.runs_low(accounts, me, cluster.members, cluster.reachable):
@@ -239,7 +240,7 @@ class Escrow:
             log.error(text, me, -accounts.rights[me], " / ".join((place.name, *place.fields)))
 
     def _inherit(self, txn: Txn, place: Place) -> None:
-        """A store that was renamed, or restored as a new cluster, takes over the rights of names that are no member."""
+        """Take over the rights of non-members, for a store that was renamed or restored as a new cluster."""
         accounts = Accounts.of(txn, place)
         for name in (accounts.rights | accounts.reserved).keys() - self._store.members().keys() - {txn.node}:
             bounded.reclaim(txn, place, values.encode(name))
@@ -247,12 +248,12 @@ class Escrow:
     # -- joining and leaving
 
     def before_joining(self) -> None:
-        """A store that may have been renamed is about to meet its first peer; afterwards it could not inherit."""
+        """Inherit the rights of former names before meeting the first peer, after which that is impossible."""
         self._for_each_counter(self._inherit)
 
     @contextmanager
     def leaving(self) -> Iterator[None]:
-        """Around leaving the cluster: all rights go to a reachable member first."""
+        """Wrap leaving the cluster: first hand all rights to another member, preferably a reachable one."""
         self._leaving = True
         try:
             cluster, engine = self._cluster(), self._local.engine
@@ -272,11 +273,11 @@ class Escrow:
 
         for bucket in list(self._store.named.values()):
             counters = _counters(bucket, b"") if self.needed(bucket) else iter(())
-            while found := list(islice(counters, AT_ONCE)):
+            while found := list(islice(counters, PER_TRANSACTION)):
                 self._local.change(bucket.name, partial(run, bucket.name, found))
 
 
 def _counters(bucket: Bucket, after: bytes) -> Iterator[bytes]:
-    """The prefixes of a bucket's bounded counters beyond one, from the index."""
+    """Yield the prefixes of a bucket's bounded counters after `after`, from the index."""
     while (rowkey := first_live(bucket, rights.HEAD, after and after_object(rights.HEAD + after))) is not None:
         yield (after := object_prefix(rowkey[len(rights.HEAD) :]))

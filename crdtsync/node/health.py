@@ -1,4 +1,4 @@
-"""Whether a node does its work, and whether it should be given any; asked often, so it waits for nothing and nobody."""
+"""Liveness and readiness of a node. Probes are frequent, so the check never blocks."""
 
 from __future__ import annotations
 
@@ -13,27 +13,27 @@ if TYPE_CHECKING:
 
 
 class Health(NamedTuple):
-    """`alive`: it goes on by itself, so a restart would mend nothing.  `ready`: it takes reads and writes."""
+    """`alive`: the node is working, so a restart would not help. `ready`: it accepts reads and writes."""
 
     alive: bool
     ready: bool
-    reasons: tuple[str, ...]  # why not, in sentences
+    reasons: tuple[str, ...]  # why it is not alive or not ready, as sentences
 
 
 def health(opened: Opened, local: Local, network: Network | None) -> Health:
-    """As of now."""
+    """Return the node's current health."""
     if local.refusal is not None:
         return Health(False, False, (local.refusal().message,))
-    dead = [f"The thread {name} has ended." for name in opened.background.ended()]
+    failures = [f"The thread {name} has ended." for name in opened.background.ended()]
     if network is not None and network.ended():
-        dead.append("The replication thread has ended.")
-    waits = []
+        failures.append("The replication thread has ended.")
+    unready = []
     if local.write_refusal is not None:
-        waits.append("The node is being closed.")
+        unready.append("The node is being closed.")
     if network is None:
-        waits.append("The node is still opening.")
+        unready.append("The node is still opening.")
     elif network.state != MEMBER:
-        waits.append(f"The node's state is {network.state}.")
+        unready.append(f"The node's state is {network.state}.")
     if opened.store.journal_failure():
-        waits.append("The journal cannot be written.")
-    return Health(not dead, not dead and not waits, (*dead, *waits))
+        unready.append("The write-ahead log cannot be written.")
+    return Health(not failures, not failures and not unready, (*failures, *unready))

@@ -1,7 +1,7 @@
-"""Reads of objects that may be large.  They hold the store's lock for one slice at a time, and give one state.
+"""Consistent reads of objects that may be large. They hold the store lock for one slice at a time.
 
-Each function returns None for a key with a deadline that has passed: its rows must be read through the view that hides
-them, until the background thread has removed them.
+Each function returns None for a key whose deadline has passed. Until the background thread removes its rows, they must
+be read through the view that hides them.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from crdtsync.datatypes.registry import TYPES
 from crdtsync.kernels import SetSize, row_dead
-from crdtsync.node.chunked_read import Reading
+from crdtsync.node.chunked_read import ChunkedRead
 from crdtsync.rows.keys import Place, is_extension, name_of, object_prefix
 from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import SLICE
@@ -20,11 +20,11 @@ if TYPE_CHECKING:
     from crdtsync.node.local import Local
     from crdtsync.storage.bucket import Bucket
 
-FEW = 16  # rows in which a first live one is looked for; also the size up to which a set is counted each time
+FEW = 16  # rows in which to look for a live one first; also the set size up to which the count is not cached
 
 
 def read_rows(local: Local, name: str, place: Place) -> list[Row] | None:
-    """All rows of an object in the bucket `name`, tombstones included; a summary may stand for a ledger's rows."""
+    """Return all rows of an object in the bucket `name`, including tombstones. A ledger may yield its summary."""
     prefix = place.prefix
     with local.store.lock:
         bucket = _unexpired(local, name, prefix)
@@ -44,12 +44,12 @@ def read_rows(local: Local, name: str, place: Place) -> list[Row] | None:
 
 
 def _needs_summary(rows: list[Row]) -> bool:
-    """Whether more than a few of the rows belong to a ledger; one in every FEW is looked at."""
+    """Return whether more than a few of the rows belong to a ledger, sampling one in every FEW."""
     return any(TYPES[object_prefix(rowkey)[-1:]].summary is not None for rowkey, _ in rows[FEW::FEW])
 
 
 def has_live_row(local: Local, name: str, prefix: bytes) -> bool | None:
-    """Whether an object exists."""
+    """Return whether an object exists."""
     with local.store.lock:
         bucket = _unexpired(local, name, prefix)
         if bucket is None:
@@ -66,9 +66,9 @@ def has_live_row(local: Local, name: str, prefix: bytes) -> bool | None:
 
 
 def set_size(local: Local, name: str, prefix: bytes) -> int | None:
-    """The number of a set's elements.  The first call counts them; from then on every write keeps the number current.
+    """Return the size of a set. The first call counts the elements; after that, every write updates the count.
 
-    None also when the number cannot be kept: the bucket has damaged rows, or the count was dropped before its end.
+    Also returns None if the count cannot be cached: the bucket has corrupt rows, or the count was dropped midway.
     """
     size = None
     while True:
@@ -91,7 +91,7 @@ def set_size(local: Local, name: str, prefix: bytes) -> int | None:
 
 
 def _read_in_slices(local: Local, name: str, prefix: bytes, complete: bool) -> list[Row] | None:
-    store, reading = local.store, Reading(name, prefix, complete)
+    store, reading = local.store, ChunkedRead(name, prefix, complete)
     try:
         with store.lock:
             store.on_change.append(reading.note)
@@ -100,7 +100,7 @@ def _read_in_slices(local: Local, name: str, prefix: bytes, complete: bool) -> l
                 bucket = _unexpired(local, name, prefix)
                 if bucket is None:
                     return None
-                if reading.read_on(bucket):
+                if reading.step(bucket):
                     break
             store.let_others_in()
     finally:
@@ -111,7 +111,7 @@ def _read_in_slices(local: Local, name: str, prefix: bytes, complete: bool) -> l
 
 
 def _unexpired(local: Local, name: str, prefix: bytes) -> Bucket | None:
-    """The bucket, if it exists and no deadline in the key of `prefix` has passed.  Raises Closed, Forked."""
+    """Return the bucket, or None if it is missing or a deadline in the key has passed. Raises Closed, Forked."""
     local.check()
     bucket = local.store.bucket(name)
     if bucket is not None and bucket.expiring and (scopes := bucket.expiring.get(name_of(prefix).decode())):

@@ -1,6 +1,6 @@
-"""The local half of a node: whether it may write, batches, requests and tokens.
+"""The local replica of a node: access checks, transactions, batches, idempotent requests and tokens.
 
-A single write goes straight from its bucket, or its handle, to the store.
+Single writes bypass it: they go directly from their bucket or handle to the store.
 """
 
 from __future__ import annotations
@@ -35,11 +35,11 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("crdtsync.node")
 T = TypeVar("T")
-PLACES_MAX = 4096  # places of objects that a node remembers
+PLACES_MAX = 4096  # object places that a node caches
 
 
 class Local:
-    """Writes and reads of one node, for all of its buckets.  Any thread may call."""
+    """The read and write paths that all buckets of a node share. Thread-safe."""
 
     def __init__(self, store: Store, config: Config) -> None:
         self.store = store
@@ -51,22 +51,22 @@ class Local:
         self.sessions = Sessions(self, self.hub)
         self.alarm = Alarm()
         self.escrow = Escrow(self, self.alarm)
-        self.refusal: Callable[[], CrdtsyncError] | None = None  # why nothing may be read or written: closed
-        self.write_refusal: Callable[[], CrdtsyncError] | None = None  # why nothing may be written, see `shut`
-        self.engine: Engine | None = None  # its state decides, under the store's lock, whether a write may go ahead
+        self.refusal: Callable[[], CrdtsyncError] | None = None  # makes the error for any access once closed or forked
+        self.write_refusal: Callable[[], CrdtsyncError] | None = None  # makes the error for writes; see `refuse_writes`
+        self.engine: Engine | None = None  # its state, read under the store lock, decides whether writes are allowed
         store.writer.batches = CURRENT
-        self.written: Callable[[], None] | None = None  # told after every write, see `tell`
+        self.written: Callable[[], None] | None = None  # called after every write; see `on_write`
 
-    def shut(self, refusal: Callable[[], CrdtsyncError]) -> None:
-        """Take no more writes."""
+    def refuse_writes(self, refusal: Callable[[], CrdtsyncError]) -> None:
+        """Fail all further writes with the error that `refusal` returns."""
         self.write_refusal, self.store.writer.shut = refusal, True
 
-    def tell(self, written: Callable[[], None]) -> None:
+    def on_write(self, written: Callable[[], None]) -> None:
         """Call `written` after every write."""
         self.written = self.store.writer.told = written
 
     def refused(self, error: CrdtsyncError) -> CrdtsyncError:
-        """Count and log a refusal, once; gives the error back, to be raised."""
+        """Count and log an error, only once, and return it for the caller to raise."""
         if not error.counted:
             error.counted = True
             self.store.counters[error.counter] += 1
@@ -74,14 +74,14 @@ class Local:
         return error
 
     def check(self) -> None:
-        """Raise Closed once the node is closed."""
+        """Raise Closed if the node is closed, or Forked in a forked child."""
         if self.refusal is not None:
             raise self.refused(self.refusal())
 
     def read(self, bucket: str) -> Rows | None:
-        """The bucket's rows; None for one that nobody has written to.  Under the store's lock.
+        """Return the bucket's rows, or None if it has never been written. Needs the store lock.
 
-        While a deadline has passed whose rows are still there, it is a view that hides them.
+        While expired rows are waiting to be removed, the result is a view that hides them.
         """
         if self.refusal is not None:
             self.check()
@@ -91,10 +91,10 @@ class Local:
         return rows
 
     def change(self, bucket: str, run: Callable[[StoreTxn], T], wait: bool = True) -> T:
-        """Carry one transaction out; when it returns, the change is made, and durable as far as the setting says.
+        """Run one transaction. On return it is committed, and as durable as the `durability` setting requires.
 
-        `wait`=False: the caller waits for the disk where the setting asks for it (durability "each").
-        The store counts the refusals of its own; those of operations are counted by Bucket.run.
+        With `wait`=False, the caller must wait for the disk itself if durability is "each". The store counts its own
+        errors; OperationRunner counts those of operations.
         """
         self.check_writable()
         result = self.store.transact(bucket, run, wait)
@@ -103,14 +103,14 @@ class Local:
         return result
 
     def check_writable(self) -> None:
-        """Raise Closed once the node takes no more writes."""
+        """Raise Closed if the node takes no more writes."""
         if self.write_refusal is not None:
             raise self.refused(self.write_refusal())
 
     def check_state(self, state: str) -> None:
-        """Raise what keeps a node in this state from writing; under the store's lock, where the state cannot change."""
+        """Raise if a node in this state may not write. Needs the store lock, which keeps the state from changing."""
         if state == STARTING_OVER:
-            raise StartingOver("The node takes the cluster's state anew.")
+            raise StartingOver("The node is doing a full resync.")
         if state == JOINING:
             raise StartingOver("The node is joining a cluster.", hint="Wait until status()['state'] is 'member'.")
         if state in (LEAVING, LEFT):
@@ -119,7 +119,7 @@ class Local:
             )
 
     def check_role(self) -> None:
-        """`check_state` of the engine, for writes that do not go through Bucket.run; under the store's lock."""
+        """Call `check_state` with the engine's state, for writes that bypass OperationRunner. Needs the store lock."""
         if self.engine is not None:
             try:
                 self.check_state(self.engine.core.state)
@@ -147,15 +147,15 @@ class Local:
         *,
         sync: bool = False,
     ) -> Answer:
-        """The operations of a batch, or one that may touch many rows, all or none; `wait` as in `change`.
+        """Apply a batch, or one operation that may touch many rows, atomically. `wait` is as in `change`.
 
-        `sync` is left to `wait_durable`.  With a request id: once, however often they come.  Raises BatchTooLarge, and
-        BatchMisuse for an id that came with other operations.
+        `sync` is left to `wait_durable`. With a request id, repeats of the batch are not applied. Raises BatchTooLarge,
+        and BatchMisuse if the id was used with different operations.
         """
         run_all = self.runner(bucket).run_all
 
         def run(txn: StoreTxn) -> Answer:
-            txn.result = run_all(txn, Measured(txn, self.batch_bytes_max), operations)
+            txn.result = run_all(txn, BoundedTxn(txn, self.batch_bytes_max), operations)
             return Answer.of(txn)
 
         if request_id is None:
@@ -170,29 +170,29 @@ class Local:
         return answer
 
     def token_after(self, bucket: str, answer: Answer | None) -> str:
-        """The token of a write: its last event, and with it all that this replica held before.
+        """Return the token of a write: its last event, which implies everything that this replica held before it.
 
-        A write that changed nothing has no event: then it is where the bucket stands now.
+        A write that changed nothing has no event, and gets the token of the bucket's current state.
         """
         if answer is None or not answer.seq:
             return self.sessions.token([bucket])
         return self.sessions.token_of({bucket: {self.store.actors.ids[answer.actor]: answer.seq}})
 
     def wait_durable(self) -> None:
-        """Return once everything written so far is on the disk."""
+        """Wait until everything written so far is on disk."""
         self.store.wait_durable(self.store.last_record)
 
 
 def digest_of(operations: list[Operation]) -> bytes:
-    """Tells one list of operations from another: their verbs, objects and arguments, in order."""
+    """Return a hash of the operations' names, objects and arguments, in order."""
     content = encode([(verb.name, place.prefix, argument) for verb, place, argument in operations])
     count = len(operations)
-    head = 1 if count < 16 else 3 if count < 1 << 16 else 5  # of a list: stores hold digests of its items alone
+    head = 1 if count < 16 else 3 if count < 1 << 16 else 5  # skip the list header, as stored digests do
     return blake2b(memoryview(content)[head:], digest_size=DIGEST_BYTES).digest()
 
 
-class Measured:
-    """A transaction that refuses to grow beyond `bytes_max`: what it puts travels as one part of a transfer."""
+class BoundedTxn:
+    """A transaction limited to `bytes_max` bytes, because its rows must be replicated in one chunk."""
 
     __slots__ = (
         "_left", "_put", "bytes_max", "get", "next_event", "node", "now_us", "scan", "stamp", "sync_before_publishing",
@@ -210,7 +210,7 @@ class Measured:
         return self.bytes_max - self._left
 
     def put(self, rowkey: bytes, image: bytes) -> None:
-        """As Txn.put.  Raises BatchTooLarge."""
+        """Write a row, as Txn.put does. Raises BatchTooLarge."""
         self._left -= len(rowkey) + len(image) + ROW_BYTES
         if self._left < 0:
             raise BatchTooLarge(f"A batch writes over {self.bytes_max:,} bytes of rows.")

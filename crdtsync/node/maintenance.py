@@ -1,4 +1,4 @@
-"""The thread that does what is due without a caller: it removes expired keys, ends reservations and moves rights.
+"""The maintenance thread, which removes expired keys, expires reservations and moves rights.
 
 It starts when the store first holds a row that needs it, so a node without deadlines or bounded counters has none.
 """
@@ -19,8 +19,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("crdtsync.node")
 THREAD = "crdtsync-upkeep"
-ROUND_MAX = 0.5  # s between two rounds, at most: the wall clock may jump, and members come and go
-ROUND_MIN = 0.002  # s, at least: writers get their turn, and what is due soon is done together
+ROUND_MAX = 0.5  # s between rounds, at most: the wall clock may jump, and members come and go
+ROUND_MIN = 0.002  # s between rounds, at least: lets writers run, and groups work that is due soon
 AFTER_FAILURE = 1.0  # s
 
 
@@ -28,32 +28,32 @@ class Job(Protocol):
     """One kind of background work."""
 
     def note(self, bucket: Bucket, rowkey: bytes, image: bytes | None) -> None:
-        """A system row is changing; under the store's lock."""
+        """Observe a change to a system row. Called under the store lock."""
 
     def needed(self, bucket: Bucket) -> bool:
-        """Look at a bucket that has just been opened; whether it holds anything for this job."""
+        """Return whether a newly opened bucket holds anything for this job."""
 
     def run(self, bucket: Bucket) -> float:
-        """Do a few milliseconds of what is due in a bucket; returns the seconds until more is."""
+        """Do a few milliseconds of the work due in a bucket, and return the seconds until more is due."""
 
 
 class Alarm:
-    """Wakes the thread; the jobs ring it."""
+    """Lets jobs wake the maintenance thread."""
 
     def __init__(self) -> None:
         self.rung = threading.Event()
         self.start: list[threading.Thread] = []  # the thread, until the first ring starts it
 
     def ring(self) -> None:
-        """Have a round run soon.  Under the store's lock."""
+        """Request a round soon. Needs the store lock."""
         if self.start:
             self.start.pop().start()
         if not self.rung.is_set():
             self.rung.set()
 
 
-class Upkeep:
-    """Runs the jobs of one node."""
+class Maintenance:
+    """Runs the background jobs of one node."""
 
     def __init__(self, local: Replica, alarm: Alarm, jobs: Sequence[Job]) -> None:
         self._local, self._store, self._alarm, self._jobs = local, local.store, alarm, jobs
@@ -62,7 +62,7 @@ class Upkeep:
         self._failure = ""
 
     def start(self) -> None:
-        """Watch the system rows from now on."""
+        """Start observing system rows, and start the thread if there is work already."""
         with self._store.lock:
             self._alarm.start.append(self._thread)
             self._store.on_system = self._note
@@ -75,7 +75,7 @@ class Upkeep:
             job.note(bucket, rowkey, image)
 
     def stop(self) -> None:
-        """End the thread."""
+        """Stop the thread and wait for it."""
         with self._store.lock:
             self._alarm.start.clear()
         self._stopped.set()
@@ -86,11 +86,11 @@ class Upkeep:
     def _run(self) -> None:
         while not self._stopped.wait(ROUND_MIN):
             self._alarm.rung.clear()
-            wait = min([ROUND_MAX, *(self._turn(job) for job in self._jobs)])
+            wait = min([ROUND_MAX, *(self._run_job(job) for job in self._jobs)])
             if not self._stopped.is_set():
                 self._alarm.rung.wait(wait)
 
-    def _turn(self, job: Job) -> float:
+    def _run_job(self, job: Job) -> float:
         engine, wait = self._local.engine, ROUND_MAX
         if engine is None or engine.core.state != MEMBER or self._local.write_refusal is not None:
             return wait
@@ -98,7 +98,7 @@ class Upkeep:
             try:
                 if bucket.state == LIVE:
                     wait = min(wait, job.run(bucket))
-            except Exception as error:  # a full disk, say: readers hide what has expired, and it is tried again
+            except Exception as error:  # such as a full disk; readers hide expired data until a retry succeeds
                 self._failed(error)
         return wait
 

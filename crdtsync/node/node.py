@@ -1,4 +1,4 @@
-"""Node: one replica, opened by this process, with or without a network."""
+"""Node: one replica embedded in this process, with or without a network."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ from crdtsync.node.bucket import Bucket
 from crdtsync.node.consumers import Consumer, list_consumers
 from crdtsync.node.health import Health, health
 from crdtsync.node.local import Local
-from crdtsync.node.maintenance import THREAD as UPKEEP
-from crdtsync.node.maintenance import Upkeep
+from crdtsync.node.maintenance import THREAD as MAINTENANCE_THREAD
+from crdtsync.node.maintenance import Maintenance
 from crdtsync.node.reaper import Reaper
 from crdtsync.node.rescue import Rescue
 from crdtsync.node.resources import load_tls, named, open_store
@@ -41,26 +41,27 @@ if TYPE_CHECKING:
     from crdtsync.storage.backup.merge import Merged
     from crdtsync.transport.base import Transport
 
-STATUS_TIMEOUT = 10.0  # s that replication has for its part of status(): it may be taking in a large transfer
+STATUS_TIMEOUT = 10.0  # s that status() waits for the engine, which may be applying a large delta
 
 
 def open(
     path: str | os.PathLike[str] | None, *, transport: TransportFactory | None = None, **settings: Unpack[OpenSettings]
 ) -> Node:
-    """Open the replica in directory `path`, making it if it is not there; None keeps everything in memory.
+    """Open the replica in the directory `path`, creating it if needed. With None, the data is kept in memory only.
 
-    `settings` are the fields of crdtsync.Config.  With `listen`, the node takes part in a cluster; with `join`, an
-    empty directory waits until a member has let it in and handed over its state; `join_timeout` is for the first, and
-    for pauses in the second.  `transport` makes another transport than gRPC, for tests.  Raises ConfigError,
-    StoreInUse, StoreDamaged, JoinError and the other environment faults.
+    `settings` are the fields of crdtsync.Config. With `listen` the node takes part in a cluster. With `join`, a new
+    node blocks until a member has admitted it and sent it a snapshot; `join_timeout` limits the wait for admission and
+    any stall in the transfer. `transport` is a factory for a transport other than gRPC, for tests.
+
+    Raises ConfigError, StoreInUse, StoreDamaged, JoinError, or another EnvironmentFault.
     """
     return Node(path, make_config(settings), transport)
 
 
 class Node(Objects, BulkCalls):
-    """A replica.  Any thread may call; a context manager that closes it.
+    """A replica. It is thread-safe, and as a context manager it closes itself on exit.
 
-    The handles and listings of a node are those of its default bucket; `bucket(name)` has the same in another.
+    The node's handles and listings use its default bucket; `bucket(name)` offers the same for any other.
     """
 
     def __init__(
@@ -70,12 +71,12 @@ class Node(Objects, BulkCalls):
         transport: TransportFactory | None = None,
         on_open: Callable[[Node], object] = lambda node: None,
     ) -> None:
-        """`on_open` is called with the node once its directory is open, before it waits for a member to let it in."""
+        """`on_open` is called with the node once its store is open, before it waits to join a cluster."""
         if config.name:
             keys.check_name(config.name, "A node name", keys.BUCKET_MAX)
         self.tls = load_tls(config)
         self.config = config = named(config, self.tls)
-        self._closing = threading.RLock()  # the handler of a signal may close what is being closed
+        self._closing = threading.RLock()  # reentrant: a signal handler may call close() during close()
         self._closed = False
         self._opened = open_store(path, config)
         self._store = self._opened.store
@@ -86,7 +87,7 @@ class Node(Objects, BulkCalls):
         self._object = self._default._object
         self._network: Network | None = None
         alarm = self.local.alarm
-        self._upkeep = Upkeep(self.local, alarm, [Reaper(self.local, alarm), self.local.escrow])
+        self._upkeep = Maintenance(self.local, alarm, [Reaper(self.local, alarm), self.local.escrow])
         self._aio: AioNode | None = None
         self._rescue = Rescue(self.local)
         self.attached: list[Attached] = []
@@ -109,7 +110,7 @@ class Node(Objects, BulkCalls):
         self._network = Network(self.local, self.sessions, transport, self.tls)
         self._network.start()
 
-    # -- who and where
+    # -- identity
 
     @property
     def name(self) -> str:
@@ -118,7 +119,7 @@ class Node(Objects, BulkCalls):
 
     @property
     def address(self) -> str:
-        """host:port that peers reach this node at; empty without `listen`."""
+        """The host:port at which peers reach this node; empty without `listen`."""
         return self._network.address if self._network is not None else ""
 
     @property
@@ -132,19 +133,19 @@ class Node(Objects, BulkCalls):
     # -- data
 
     def bucket(self, name: str) -> Bucket:
-        """The bucket `name`: a group of keys with all the same methods.  Raises InvalidKey."""
+        """Return the bucket `name`, a group of keys with the same data methods as the node. Raises InvalidKey."""
         bucket = self._buckets.get(name)
         if bucket is None:
             try:
                 bucket = Bucket(self.local, keys.check_bucket(name))
             except CrdtsyncError as error:
                 raise self.local.refused(error) from None
-            if len(self._buckets) < self.config.buckets_max:  # beyond, nothing can be written to it anyway
+            if len(self._buckets) < self.config.buckets_max:  # further buckets cannot be written to anyway
                 bucket = self._buckets.setdefault(name, bucket)
         return bucket
 
     def buckets(self) -> list[str]:
-        """Names of the buckets that have been written to, in order."""
+        """Return the sorted names of the buckets that have been written to."""
         self.local.check()
         return sorted(self._store.buckets())
 
@@ -153,62 +154,65 @@ class Node(Objects, BulkCalls):
         return self._default
 
     def keys(self, prefix: str = "") -> Iterator[str]:
-        """Names that start with `prefix` and hold something, each once, in the order of their UTF-8 bytes.
+        """Yield each non-empty key that starts with `prefix` once, in UTF-8 byte order.
 
-        They are read slice by slice: it stays correct while others write, and holds nothing up.
+        Keys are read in slices, so writers are not blocked. Keys that change meanwhile may or may not be included.
         """
         return self._default.keys(prefix)
 
     def items(self, prefix: str = "") -> Iterator[Item]:
-        """(key, type, value) of every object whose key starts with `prefix`, in the order of keys, then of types."""
+        """Yield (key, type, value) of every object whose key starts with `prefix`, ordered by key and then type."""
         return self._default.items(prefix)
 
     def delete(self, key: str, type: str | None = None) -> None:
-        """Remove every object under a key that is known here, or only that of one type ("orset", ...).
+        """Remove every object that this replica has seen under a key, or only the one of type `type` ("orset", ...).
 
-        What others add meanwhile stays.  Nothing happens when there is nothing.  Raises BatchTooLarge.
+        Concurrent writes on other nodes survive. An absent key is ignored. Raises InvalidKey, InvalidValue for an
+        unknown type, and BatchTooLarge.
         """
         self._default.delete(key, type)
 
     def batch(self, *, sync: bool = False, request_id: str | None = None) -> BatchScope:
-        """A context manager: all writes in it take effect together at its end, here and on every peer, or none do.
+        """Return a context manager that applies all writes inside it atomically at its end, here and on every peer.
 
-        Reads inside it see the state before it.  It is bound to the bucket of its first write, and to the thread and
-        task that opened it.  Inside another batch it joins that one.  With `sync` the end waits for the disk.
+        Reads inside the batch see the state before it. It is bound to the bucket of its first write, and to the thread
+        and task that opened it. A nested batch joins the outer one. With `sync`, the end of the block waits for the
+        disk.
 
-        With `request_id` it takes effect once: when its bucket has answered that id before, on this node, nothing is
-        written, and the scope's `repeated` is True.  See docs/reference/python-api.md, "Retries".
-        Raises BatchTooLarge beyond `cluster.batch_bytes_max`, BatchMisuse for a second bucket or an id that came with
-        other operations, InvalidKey for an id that is none; whatever an operation
-        raises at the end (KeyError, FieldTypeError, CounterOverflow) leaves nothing either.
+        `request_id` is an idempotency key. If this node has already applied it to the bucket, nothing is written and
+        the result's `repeated` is True. See docs/reference/python-api.md, "Retries".
+
+        Raises BatchTooLarge above `cluster.batch_bytes_max`, BatchMisuse for a second bucket or an id that was used
+        with different operations, and InvalidKey for an invalid id. If an operation fails at the end (KeyError,
+        FieldTypeError, CounterOverflow), nothing is written.
         """
         self.local.check()
         return BatchScope(self.local, None, sync, request_id)
 
-    # -- where this replica stands
+    # -- position and changes
 
     def clock(self) -> dict[int, int]:
-        """{actor id: number of its events} that this replica holds of the default bucket."""
+        """Return the default bucket's version vector on this replica: {actor id: number of its events}."""
         return self._default.clock()
 
     def digest(self) -> str:
-        """32 hex digits over all buckets: equal replicas have equal digests.  Kept up to date, so it is cheap."""
+        """Return a hash of all buckets as 32 hex digits, equal on equal replicas. It is incremental, and so cheap."""
         self.local.check()
         return f"{self._store.digest():032x}"
 
     def sync(self) -> None:
-        """Return once everything written so far is on the disk.  Raises JournalFailed."""
+        """Wait until everything written so far is on disk. Raises JournalFailed."""
         self.local.check()
         self.local.wait_durable()
 
     def token(self) -> str:
-        """Where this replica stands, in all buckets: a string for `wait_for` and `watch` on any member."""
+        """Return a token of this replica's current state in all buckets, for `wait_for` and `watch` on any member."""
         return self.sessions.token()
 
     def wait_for(self, token: str, timeout: float | None = None) -> None:
-        """Return once this replica holds all that `token` names; `timeout` in seconds, None waits for ever.
+        """Wait until this replica has every write that `token` covers. `timeout` is in seconds; None means no limit.
 
-        Raises WaitTimeout, InvalidToken, Closed, and TokenLost when it is known that nobody holds it any more.
+        Raises WaitTimeout, InvalidToken, Closed, and TokenLost if those writes are known to be permanently lost.
         """
         self.sessions.wait_for(token, timeout)
 
@@ -221,21 +225,23 @@ class Node(Objects, BulkCalls):
         values: bool = True,
         records: bool = False,
     ) -> Watcher:
-        """An iterator over changes of objects whose key starts with `prefix`, as Change(bucket, key, type, path, ...).
+        """Return an iterator of Change for the objects whose key starts with `prefix`. It ends when the node closes.
 
-        Without `after` it tells what changes from now on; with a token it first tells what the token lacks.  Changes
-        are of state, coalesced by object: whoever reads slowly is told the latest state once.  It tells everything at
-        least once, in the order in which objects first changed, and ends when the node is closed.  `bucket=None`
-        watches all buckets.  `values=False` leaves values out, which saves reading large sets.  `records=True`
-        reports a map as one change with the whole map as its value.  A token is good for `feed_retention` seconds.
-        Raises TokenTooOld, InvalidToken; a reader that falls behind `watch_pending_max` objects gets SlowConsumer.
+        Without `after` it reports changes from now on; with a token it first reports the changes since that token. A
+        token stays valid for `feed_retention` seconds. Changes carry state and are coalesced per object, so a slow
+        reader gets only the latest value. Delivery is at least once, in the order in which objects first changed.
+
+        `bucket=None` watches all buckets. `values=False` omits values, which avoids reading large sets. `records=True`
+        reports a map as one change whose value is the entire map.
+
+        Raises TokenTooOld, InvalidToken. A reader that falls behind by `watch_pending_max` objects gets SlowConsumer.
         """
         return self.start_watcher(Watcher, bucket, prefix, after, values, records)
 
     def start_watcher(
         self, kind: Callable[..., W], bucket: str | None, prefix: str, after: str | None, values: bool, records: bool
     ) -> W:
-        """As `watch`, for a watcher of another kind."""
+        """Start a watcher as `watch` does, creating it with the factory `kind`."""
         return start_watcher(self.local, kind, bucket, prefix, after, values, records)
 
     def consumer(
@@ -251,9 +257,9 @@ class Node(Objects, BulkCalls):
     ) -> Consumer:
         """Open the consumer `name`: a durable, replicated cursor over the changes of keys that start with `prefix`.
 
-        It goes on after its last `commit()`, on any member.  A new consumer starts with a snapshot of the keys, or at
-        this moment if `snapshot` is false.  A batch has up to `batch_size` changes; `records` and `values` are as in
-        `watch`.  Raises InvalidKey, ConsumerMisuse if the consumer exists with another prefix, and what a write raises.
+        It resumes after its last `commit()`, on any member. A new consumer starts with a snapshot of the keys, or from
+        now if `snapshot` is false. A batch has up to `batch_size` changes; `records` and `values` are as in `watch`.
+        Raises InvalidKey, ConsumerMisuse if the consumer exists with another prefix, and the errors of a write.
         """
         self.local.check()
         return self.bucket(bucket).consumer(
@@ -261,12 +267,12 @@ class Node(Objects, BulkCalls):
         )
 
     def consumers(self, *, bucket: str | None = None) -> list[ConsumerInfo]:
-        """The consumers of one bucket, or of all, with their lag as this node sees it."""
+        """List the consumers of one bucket, or of all, with their lag as this node sees it."""
         self.local.check()
         return list_consumers(self.local, None if bucket is None else self.bucket(bucket).name)
 
     def delete_consumer(self, name: str, *, bucket: str = DEFAULT_BUCKET) -> None:
-        """Forget a consumer's cursor on all members; nothing happens if there is none.  Raises InvalidKey."""
+        """Delete a consumer's cursor on all members. An unknown consumer is ignored. Raises InvalidKey."""
         try:
             place = cursor.place_of(name)
         except CrdtsyncError as error:
@@ -274,25 +280,25 @@ class Node(Objects, BulkCalls):
         self.bucket(bucket).write(cursor.DELETE, place, None)
 
     def status(self, timeout: float = STATUS_TIMEOUT) -> dict[str, Any]:
-        """One snapshot of plain values; docs/reference/python-api.md lists its fields.
+        """Return the node's status as plain values; docs/reference/python-api.md lists the fields.
 
-        Replication that is busy for more than `timeout` seconds has its last figures told again (`engine_age` says how
-        old they are).  Raises WaitTimeout when there are none yet, SignalMisuse.
+        If the replication thread is busy for more than `timeout` seconds, its previous figures are returned, and
+        `engine_age` gives their age. Raises WaitTimeout if there are none yet, and SignalMisuse.
         """
         snapshot = status(self._opened, self.local, self.hub, self._net(), timeout)
         return snapshot | {"service": [part.status() for part in list(self.attached)]}
 
     def health(self) -> Health:
-        """Whether the node does its work (`alive`) and takes reads and writes (`ready`); waits for nothing.
+        """Return whether the node is working (`alive`) and accepts reads and writes (`ready`). Never blocks.
 
-        Also of a node that is closed: then `reasons` says so.
+        It can be called on a closed node; `reasons` then says that it is closed.
         """
         return health(self._opened, self.local, self._network)
 
     # -- membership
 
     def members(self) -> dict[str, dict[str, Any]]:
-        """{node name: {state, epoch, address}} of the cluster, as known here."""
+        """Return the cluster's members as known to this node: {node name: {state, epoch, address}}."""
         self.local.check()
         return {
             name: {"state": record.state, "epoch": record.epoch, "address": record.address}
@@ -300,35 +306,37 @@ class Node(Objects, BulkCalls):
         }
 
     def leave(self, timeout: float | None = None) -> None:
-        """Leave the cluster in good order: returns once another member holds all that was written here.
+        """Leave the cluster gracefully. Returns once another member has all of this node's writes.
 
-        The node takes no more writes.  Raises WaitTimeout after `timeout` seconds, Closed when the node is closed
-        meanwhile, and MembershipMisuse when it is alone.
+        The node takes no more writes. Raises WaitTimeout after `timeout` seconds, Closed if the node is closed
+        meanwhile, and MembershipMisuse if it is the only member.
         """
         network = self._net()
         with self.local.escrow.leaving():
             network.leave(timeout)
 
     def join(self, addresses: str | Sequence[str], timeout: float | None = None) -> str:
-        """Dial these addresses, too; a node in no cluster, or one that has left, joins through them, as at an open.
+        """Dial these addresses. A node that is in no cluster, or has left one, joins through them as in `open`.
 
-        Returns its state once it has joined, or, for a member, has met a member there.  What a node that was in no
-        cluster holds comes along; it takes no writes meanwhile (StartingOver).  Raises JoinError after `timeout`
-        seconds (None: `join_timeout`), with everything as before; MembershipMisuse without `listen` or while it leaves.
+        Returns the node's state once it has joined or, if it is already a member, has met a member there. A node that
+        was in no cluster brings its data along, and rejects writes with StartingOver while it joins.
+
+        Raises JoinError after `timeout` seconds (None: `join_timeout`), leaving the node as it was, and
+        MembershipMisuse without `listen` or while the node is leaving.
         """
         return self._net().join([addresses] if isinstance(addresses, str) else list(addresses), timeout)
 
     def evict(self, name: str, *, force: bool = False) -> None:
-        """Declare a member gone for good, so that it no longer holds the collection of deleted data back.
+        """Remove a member permanently, so that it no longer holds back tombstone garbage collection.
 
-        Returns once more than half of the members have voted for it.  Raises QuorumMissing when they do not within some
-        seconds (`force` asks nobody), MembershipMisuse for an unknown node or this one, and WaitTimeout.
+        Returns once more than half of the members have voted for it; `force` skips the vote. Raises QuorumMissing if
+        the votes do not arrive within seconds, MembershipMisuse for an unknown node or this one, and WaitTimeout.
         """
         self._net().evict(name, force)
 
     @property
     def rescue(self) -> Rescue:
-        """What this node had to set aside when it started over: show, replay or drop it."""
+        """The rescue files: unreplicated writes that a full resync removed, to show, replay or drop."""
         self.local.check()
         return self._rescue
 
@@ -342,19 +350,22 @@ class Node(Objects, BulkCalls):
         force: bool = False,
         progress: Callable[[int, int | None], None] | None = None,
     ) -> Summary:
-        """Write the state of this moment, of all buckets, to the file `path`; writers go on meanwhile.
+        """Write a point-in-time backup of all buckets to the file `path`, without blocking writers.
 
-        `since` is the token of an earlier backup, or a Path of its file: then only what came after it is written, and
-        restoring needs both.  `force` overwrites a file, though never that of `since`; else that is FileThere.
-        `progress(done, total)` is told rows.  Raises BackupMismatch for a `since` that this node does not hold,
-        InvalidToken, BackupExpired, RowDamaged, StartingOver, DiskFull, OSError; `path` then is as it was.
+        `since` makes the backup incremental. It is the token of an earlier backup or a Path to its file, and restoring
+        then needs both. An existing file raises FileThere unless `force` is set, and the file of `since` is never
+        overwritten. `progress(done, total)` is called with row counts.
+
+        Raises BackupMismatch if this node lacks the state of `since`, InvalidToken, BackupExpired, RowDamaged,
+        StartingOver, DiskFull or OSError; `path` is unchanged then.
         """
         return self.backups.write(path, since, force, progress)
 
     def backup_stream(self, *, since: str | os.PathLike[str] | None = None, parent: str = "") -> Stream:
-        """The same as an iterator over the bytes of the file, with its `summary` at the end; to be closed (`with`).
+        """Return a backup as an iterator over the bytes of its file. Close it, for example with `with`.
 
-        `parent` is the id of the backup whose token `since` is, for people who read the file later.
+        Its `summary` is available at the end. `since` is as in `backup`. `parent` is the id of the backup that the
+        token `since` came from, recorded for information only.
         """
         return self.backups.stream(since, parent)
 
@@ -364,12 +375,14 @@ class Node(Objects, BulkCalls):
         *,
         progress: Callable[[int, int | None], None] | None = None,
     ) -> Merged:
-        """Merge a full backup, and those that build on it, into this node, and so into its cluster.
+        """Merge a full backup and its incremental backups into this node, and through it into the cluster.
 
-        What the cluster has deleted since stays deleted; what it has lost comes back; merging twice is merging once.
-        To begin a store from a backup, see crdtsync.backup.restore.  `progress(done, total)` is told bytes.
-        Returns the numbers of rows changed, conflicts, registers rewritten and cells deleted again.  Raises
-        BackupMismatch, BackupDamaged, and what a write raises.
+        Data that the cluster has deleted since stays deleted, and data that it has lost comes back. Merging is
+        idempotent. To create a new store from a backup, use crdtsync.backup.restore. `progress(done, total)` is called
+        with byte counts.
+
+        Returns the numbers of rows changed, conflicts, registers rewritten and cells deleted again. Raises
+        BackupMismatch, BackupDamaged, and the errors of a write.
         """
         return self.backups.merge(paths, progress)
 
@@ -379,16 +392,16 @@ class Node(Objects, BulkCalls):
             raise Misuse("The node is still opening.")
         return self._network
 
-    # -- what serves this node
+    # -- attached servers
 
     def attach(self, part: Attached) -> None:
-        """Take in something that serves this node: it is told of changes of state, shown in status(), closed first."""
-        self.local.check_writable()  # once it is being closed nobody would close this part
+        """Register a server of this node. It is notified of state changes, shown in status(), and closed first."""
+        self.local.check_writable()  # once closing has begun, nothing would close `part`
         self.attached.append(part)
         self._net().on_state.append(part.state_changed)
 
     def detach(self, part: Attached) -> None:
-        """The end of `attach`."""
+        """Undo `attach`."""
         if part in self.attached:
             self.attached.remove(part)
             if self._network is not None:
@@ -396,14 +409,14 @@ class Node(Objects, BulkCalls):
 
     @property
     def state(self) -> str:
-        """member, joining, starting_over, leaving, left or superseded."""
+        """The membership state: member, joining, starting_over (full resync), leaving, left or superseded."""
         return self._net().state
 
-    # -- async, and the end
+    # -- asyncio and closing
 
     @property
     def aio(self) -> AioNode:
-        """Async twins of what can wait."""
+        """Async variants of the blocking calls."""
         if self._aio is None:
             from crdtsync.node.aio import AioNode
 
@@ -411,16 +424,17 @@ class Node(Objects, BulkCalls):
         return self._aio
 
     def close(self) -> None:
-        """Push what peers lack, for `close_timeout` seconds at most, write everything down, let go of the directory.
+        """Push unsent writes for up to `close_timeout` seconds, flush everything to disk, and release the directory.
 
-        May be called again, and from any thread; iterators of `watch` end.  Calls on the node raise Closed after it.
-        In the handler of a signal, or a `__del__`, that has interrupted what it would wait for, a write or a backup
-        say, it returns at once: the node is closed after that.  While Python itself ends it does nothing, and the next
-        start finds every write in the journal.
+        It can be called repeatedly and from any thread. Watchers end, and later calls on the node raise Closed.
+
+        In a signal handler or `__del__` that interrupted work it must wait for, such as a write or a backup, it returns
+        immediately and the node closes after that work. During interpreter shutdown it does nothing; the next open
+        recovers every write from the write-ahead log.
         """
         if sys.is_finalizing():
-            return  # the threads that it waits for have been stopped wherever they were
-        if self._store.lock._is_owned() or _is_within():
+            return  # the threads that it would wait for have been frozen
+        if self._store.lock._is_owned() or _close_would_deadlock():
             threading.Thread(target=self.close, name="crdtsync-close", daemon=False).start()
             return
         with self._closing:
@@ -428,22 +442,22 @@ class Node(Objects, BulkCalls):
                 return
             self._closed = True
             if self.local.refusal is not None:
-                return  # a forked child: the parent's files, threads and sockets are none of its own
-            with ExitStack() as rest:  # each step is taken whatever the ones before it raise, ^C as well
-                rest.callback(_OPEN.discard, self)
-                rest.callback(self._opened.close)
-                rest.callback(self.backups.close)
-                rest.callback(setattr, self.local, "refusal", _closed)
-                rest.callback(self.hub.close)
+                return  # a forked child does not own the parent's files, threads and sockets
+            with ExitStack() as steps:  # every step runs even if an earlier one raises, including on ^C
+                steps.callback(_OPEN.discard, self)
+                steps.callback(self._opened.close)
+                steps.callback(self.backups.close)
+                steps.callback(setattr, self.local, "refusal", _closed)
+                steps.callback(self.hub.close)
                 if self.tls is not None:
-                    rest.callback(self.tls.stop)
+                    steps.callback(self.tls.stop)
                 if self._network is not None:
-                    rest.callback(self._network.stop)
-                rest.callback(self._upkeep.stop)
+                    steps.callback(self._network.stop)
+                steps.callback(self._upkeep.stop)
                 for part in list(self.attached):
-                    rest.callback(part.close)
-                self.local.shut(_closed)
-                with self._store.lock:  # ends the short way, see Writer
+                    steps.callback(part.close)
+                self.local.refuse_writes(_closed)
+                with self._store.lock:  # waits for a fast-path write in progress; see Writer
                     pass
 
     def __enter__(self) -> Node:
@@ -457,31 +471,33 @@ class Node(Objects, BulkCalls):
 
 
 class Attached(Protocol):
-    """What serves a node to others; the node knows no more of it."""
+    """A server that exposes a node, as the node sees it."""
 
     def status(self) -> dict[str, Any]:
-        """Its part of `Node.status()`."""
+        """Return its entry in `Node.status()`."""
 
     def state_changed(self, state: str) -> None:
-        """The node's state is another one.  Returns at once."""
+        """Handle a change of the node's state. Must not block."""
 
     def close(self) -> None:
-        """The node is being closed."""
+        """Stop, because the node is closing."""
 
 
-# Names of the threads that closing a node waits for, and of the packages: for a sync, or a backup, under way there.
-STOPPED = ("crdtsync-engine", "crdtsync-flusher", "crdtsync-checkpointer", "crdtsync-transport", UPKEEP)
-FINISHED = ("crdtsync.storage.", "crdtsync.backup.")
+# Closing a node waits for these threads, and for calls in progress in these packages, such as a sync or a backup.
+AWAITED_THREADS = (
+    "crdtsync-engine", "crdtsync-flusher", "crdtsync-checkpointer", "crdtsync-transport", MAINTENANCE_THREAD,
+)  # fmt: skip
+AWAITED_PACKAGES = ("crdtsync.storage.", "crdtsync.backup.")
 TransportFactory = Callable[[Config], "Transport"]
 _OPEN: weakref.WeakSet[Node] = weakref.WeakSet()
 
 
-def _is_within() -> bool:
-    """Whether this thread is in the middle of something that closing a node waits for."""
-    if threading.current_thread().name.startswith(STOPPED):
+def _close_would_deadlock() -> bool:
+    """Return whether this thread is in the middle of work that closing a node waits for."""
+    if threading.current_thread().name.startswith(AWAITED_THREADS):
         return True
     frame: FrameType | None = sys._getframe()
-    while frame is not None and not frame.f_globals.get("__name__", "").startswith(FINISHED):
+    while frame is not None and not frame.f_globals.get("__name__", "").startswith(AWAITED_PACKAGES):
         frame = frame.f_back
     return frame is not None
 
@@ -495,10 +511,10 @@ def _forked() -> CrdtsyncError:
 
 
 def _mark_forked() -> None:
-    """In a forked child: its copies of open nodes refuse everything."""
+    """Make every call on the open nodes raise Forked. Runs in a forked child."""
     for node in list(_OPEN):
         node.local.refusal = _forked
-        node.local.shut(_forked)
+        node.local.refuse_writes(_forked)
         node._store.lock = node._closing = threading.RLock()  # a thread of the parent may have held them
 
 

@@ -1,7 +1,8 @@
-"""The hub: passes the store's change notifications on to the watchers and waiters of a node.
+"""The notifier, which passes the store's change notifications on to the watchers and waiters of a node.
 
-Subscribers are indexed by key prefix, so a write costs the same however many of them watch other keys.  While there are
-only subscribers, the store's compiled write path asks the same filter and skips the hub altogether.
+Subscribers are indexed by key prefix, so a write costs the same however many of them watch other keys. While there are
+subscribers but no listeners, the store's compiled write path checks the same filter and skips the notifier for other
+keys.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ class OpenWatcher(Protocol):
 
 
 class Hub:
-    """All watchers and waiters of a node.  The store calls it only while there is one, under the store's lock."""
+    """The watchers and waiters of a node. The store calls it, under the store lock, only while there are any."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -41,20 +42,20 @@ class Hub:
         self.closed = False
 
     def listen(self, listener: Listener) -> None:
-        """Have `listener` called after every change, also one of system rows or of no row."""
+        """Call `listener` after every change, including one to system rows or to no row."""
         with self._store.lock:
             self._listeners.append(listener)
             self._connect()
 
     def forget(self, listener: Listener) -> None:
-        """Undo `listen`; nothing happens without one."""
+        """Undo `listen`. An unknown listener is ignored."""
         with self._store.lock:
             if listener in self._listeners:
                 self._listeners.remove(listener)
                 self._connect()
 
     def subscribe(self, prefix: bytes, listener: Listener) -> None:
-        """Have `listener` called with the changed rows that start with `prefix`, and with none when the node closes."""
+        """Call `listener` with the changed rows that start with `prefix`, and with no rows when the node closes."""
         with self._store.lock:
             if prefix not in self._subscribers:
                 self._filter.add(prefix)
@@ -62,7 +63,7 @@ class Hub:
             self._connect()
 
     def unsubscribe(self, prefix: bytes, listener: Listener) -> None:
-        """Undo `subscribe`; nothing happens without one."""
+        """Undo `subscribe`. An unknown listener is ignored."""
         with self._store.lock:
             listeners = self._subscribers.get(prefix, {})
             if listener in listeners:
@@ -73,7 +74,7 @@ class Hub:
                 self._connect()
 
     def _connect(self) -> None:
-        """Register with the store for as much as is wanted now."""
+        """Update the registration with the store to match the current listeners and subscribers."""
         on_change, wanted = self._store.on_change, bool(self._listeners or self._subscribers)
         self._store.writer.interest = None
         if wanted and self._notify not in on_change:
@@ -91,7 +92,7 @@ class Hub:
                 listener(bucket, rowkeys, local)
 
     def close(self) -> None:
-        """End all watchers and wake all subscribers; no more watchers can begin."""
+        """Close all watchers and wake all subscribers. No watcher can start afterwards."""
         with self._store.lock:
             self.closed = True
             for listener in [each for listeners in self._subscribers.values() for each in listeners]:

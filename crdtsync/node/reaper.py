@@ -7,29 +7,29 @@ from typing import TYPE_CHECKING
 
 from crdtsync.datatypes import expiry
 from crdtsync.datatypes.removal import STEP_BYTES
-from crdtsync.node.local import Local, Measured
+from crdtsync.node.local import BoundedTxn, Local
 from crdtsync.storage.bucket import Bucket
 
 if TYPE_CHECKING:
     from crdtsync.node.maintenance import Alarm
     from crdtsync.storage.txn import Txn as StoreTxn
 
-# The node that set a deadline removes the data at once.  So much later any node removes the deadline itself, with the
-# writes that were still on their way; a renewal that was on its way has arrived by then, too.
+# The node that set a deadline removes the data immediately. After this grace period any node removes the deadline
+# itself, along with writes that were still in flight. A renewal that was in flight has arrived by then, too.
 GRACE_US = 1_000_000
-SCOPES_MAX = 200  # that one transaction removes
-TRANSACTIONS_MAX = 8  # of one turn
+SCOPES_MAX = 200  # expired scopes removed per transaction
+TRANSACTIONS_MAX = 8  # per call of `run`
 
 
 class Reaper:
-    """Removes what has expired in the buckets of one node."""
+    """Removes expired data from the buckets of one node."""
 
     def __init__(self, local: Local, alarm: Alarm) -> None:
         self._local, self._store, self._alarm = local, local.store, alarm
-        self._cursors: dict[tuple[str, bytes], bytes] = {}  # of the large scopes that are partly removed
+        self._cursors: dict[tuple[str, bytes], bytes] = {}  # where to resume in large, partly removed scopes
 
     def note(self, bucket: Bucket, rowkey: bytes, image: bytes | None) -> None:
-        """Wake the thread for a deadline that is now the next."""
+        """Wake the thread if a changed deadline is now the earliest."""
         if rowkey.startswith(expiry.HEAD):
             scope = rowkey[len(expiry.HEAD) :]
             self._cursors.pop((bucket.name, scope), None)
@@ -38,11 +38,11 @@ class Reaper:
                 self._alarm.ring()
 
     def needed(self, bucket: Bucket) -> bool:
-        """Whether the bucket has a deadline."""
+        """Return whether the bucket has a deadline."""
         return bool(bucket.expiring)
 
     def run(self, bucket: Bucket) -> float:
-        """Remove some of what is due; returns the seconds until more is."""
+        """Remove some of the expired data, and return the seconds until more expires."""
         if not bucket.expiring:
             return math.inf
         deadlines, me = bucket.deadlines, self._store.node
@@ -64,14 +64,14 @@ class Reaper:
         return 0.0
 
     def _remove(self, name: str, scopes: list[bytes], final: bool) -> None:
-        """One transaction.  What does not fit into it is left to a final pass."""
+        """Remove expired scopes in one transaction. Whatever does not fit is left to a final pass."""
 
         def run(txn: StoreTxn) -> dict[bytes, bytes | None]:
             self._local.check_role()
-            measured, cursors = Measured(txn, self._local.batch_bytes_max), {}
+            bounded, cursors = BoundedTxn(txn, self._local.batch_bytes_max), {}
             for scope in scopes:
-                cursors[scope] = expiry.reap(measured, scope, self._cursors.get((name, scope)), final)
-                if cursors[scope] is not None or 4 * measured.used > min(measured.bytes_max, 4 * STEP_BYTES):
+                cursors[scope] = expiry.reap(bounded, scope, self._cursors.get((name, scope)), final)
+                if cursors[scope] is not None or 4 * bounded.used > min(bounded.bytes_max, 4 * STEP_BYTES):
                     break
             return cursors
 

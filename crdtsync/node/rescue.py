@@ -1,21 +1,20 @@
-"""Rescue files: what a node held that the cluster did not when it started over; shown, replayed once, or dropped.
+"""Rescue files: the unreplicated writes that a full resync removed from a node. They can be replayed once or dropped.
 
-A replay makes new local writes of what the file holds, so that it travels like any other write:
-- elements and flags that were added there are added; those that were removed there are removed, unless they have been
-  added again in the meantime;
-- an LWW register takes the value if its write is later than the one that stands, by their stamps;
-- an MV register gets the values beside those that stand, what this node wrote since it started over among them;
-- a deadline is set, unless it would make data expire that the cluster holds without one;
-- a counter changes by the difference between what the file knows of a cell and what the cluster already has of it; a
-  cell that the cluster has deleted meanwhile is left alone, as nobody can tell how much of it was deleted.
+A replay turns the file's contents into new local writes, which replicate like any other:
+- Set elements and flags that were added are added. Those that were removed are removed, unless added again since.
+- An LWW register takes the rescued value if its timestamp is later than that of the current value.
+- An MV register gets the rescued values next to its current ones, including those written here since the resync.
+- A deadline is set, unless it would expire data that the cluster holds without a deadline.
+- A counter changes by the difference between the file's cell and the cluster's. A cell that the cluster has deleted
+  since is skipped, because it is unknown how much of it was deleted.
 
-An actor has one value in a register.  So of several that were rescued each is in a part of its own, see
-`one_value_each`, and where a value of this start stands already, the part is written under a new actor.
+An actor can have only one value in a register. Several rescued values therefore go in separate chunks (see
+`one_value_each`), and a chunk is written under a new actor if this incarnation already has a value there.
 
-Each part of a file is one batch together with a mark, a register that is deleted as soon as it is written.  A part that
-has its mark is not replayed again, and no mark is collected while its file is there.  So a replay that is cut short
-goes on where it was and applies nothing twice.  Parts that are done are dropped from the file when an error ends a
-replay, and when the store is opened, if there is room for what is left.
+Each chunk is one batch that also writes a mark: a tombstone of an LWW register. A marked chunk is not replayed again,
+and marks are not garbage-collected while their file exists. So an interrupted replay resumes without applying anything
+twice. Finished chunks are dropped from the file when a replay fails and when the store is opened, if there is space to
+rewrite it.
 """
 
 from __future__ import annotations
@@ -62,7 +61,7 @@ if TYPE_CHECKING:
     from crdtsync.storage.txn import Txn as StoreTxn
 
 FILE = "rescue-"
-MARK_LIFE = 30.0  # s that a mark stays at least: the power may go, and bring back a file that has just been removed
+MARK_LIFE = 30.0  # s that a mark is kept at least, because a power cut can bring back a file that was just removed
 
 
 class Rescue:
@@ -70,20 +69,20 @@ class Rescue:
 
     def __init__(self, local: Replica) -> None:
         self._local, self._store = local, local.store
-        # One at a time: a second replay of a file would not know the marks of the first, once those are collected.
-        self._deciding = threading.Lock()
-        # Peers would take a stamp beyond the alarm for one of a wrong clock.
+        # Serializes replays: a second replay of a file would miss the marks of the first once they are collected.
+        self._replay_lock = threading.Lock()
+        # A timestamp beyond the skew alarm would look like a wrong clock to peers.
         self._mark_life = min(MARK_LIFE, local.config.max_clock_skew_alarm / 2)
 
     def settle(self) -> None:
-        """Drop what a replay before the last crash had applied."""
+        """Drop the chunks that a replay had applied before the last crash."""
         for name in self.names():
-            with suppress(CrdtsyncError):  # of a damaged file, or a full disk: the file stays, and the node opens
-                content = self._parted(name)
-                self._keep(name, content, content.parts)
+            with suppress(CrdtsyncError):  # a corrupt file or a full disk: keep the file and open anyway
+                content = self._read_split(name)
+                self._shrink(name, content, content.parts)
 
-    def _keep(self, name: str, content: Content, left: list[PackedRows]) -> None:
-        """Of a file's parts only these are still to be written, but for those that have their marks."""
+    def _shrink(self, name: str, content: Content, left: list[PackedRows]) -> None:
+        """Shrink a file to the unmarked chunks among `left`, or remove it if there are none."""
         with self._store.lock:
             bucket = self._store.bucket(content.bucket)
             left = [part for part in left if bucket is None or bucket.get(_mark(name, part).prefix) is None]
@@ -93,15 +92,15 @@ class Rescue:
             self._store.disk.write(name, encode_rescue(content.bucket, content.node, content.covered, left))
 
     def names(self) -> list[str]:
-        """Files that wait for a decision, oldest first."""
+        """Return the names of the rescue files, oldest first."""
         self._local.check()
         return sorted(name for name in self._store.disk.list() if name.startswith(FILE) and "." not in name)
 
     def show(self) -> list[dict[str, Any]]:
-        """[{name, bucket, node, rows, objects: [{key, path, type, value}]}]: what each file holds, as it stood here."""
-        return [self._shown(name) for name in self.names()]
+        """Return the contents of each file: [{name, bucket, node, rows, objects: [{key, path, type, value}]}]."""
+        return [self._describe(name) for name in self.names()]
 
-    def _shown(self, name: str) -> dict[str, Any]:
+    def _describe(self, name: str) -> dict[str, Any]:
         content = self._read(name)
         objects: dict[bytes, list[Row]] = {}
         for part in content.parts:
@@ -112,19 +111,19 @@ class Rescue:
             "bucket": content.bucket,
             "node": content.node,
             "rows": sum(map(len, objects.values())),
-            "objects": [_shown(prefix, rows) for prefix, rows in sorted(objects.items())],
+            "objects": [_describe(prefix, rows) for prefix, rows in sorted(objects.items())],
         }
 
     def replay(self, name: str) -> dict[str, int]:
-        """Write what a file holds, once; the file is gone afterwards.  Returns {applied, skipped}: numbers of rows.
+        """Apply a file's writes exactly once, then remove the file. Returns the row counts {applied, skipped}.
 
-        Of an MV register each rescued value counts.  Raises MembershipMisuse when there is no such file, StoreDamaged
-        when it fails its checksum; StartingOver and MembershipMisuse, as every write does, while the node takes no
-        writes: the file is kept then.
+        Each rescued value of an MV register counts as a row. Raises MembershipMisuse if there is no such file, and
+        StoreDamaged if it fails its checksum. While the node takes no writes it raises StartingOver or
+        MembershipMisuse, like any write, and keeps the file.
         """
         self._store.check_apart()
-        with self._deciding:
-            content = self._parted(name)
+        with self._replay_lock:
+            content = self._read_split(name)
             done, written = {"applied": 0, "skipped": 0}, 0
             try:
                 for part in content.parts:
@@ -132,18 +131,18 @@ class Rescue:
                     written += 1
                 self._local.wait_durable()
                 self._store.disk.remove(name)
-            except BaseException as error:  # ^C as well
-                with suppress(CrdtsyncError):  # of a closed node or a full disk; then there are the marks
+            except BaseException as error:  # including ^C
+                with suppress(CrdtsyncError):  # a closed node or a full disk; the marks still prevent repeats
                     self._local.wait_durable()
-                    self._keep(name, content, content.parts[written:])
+                    self._shrink(name, content, content.parts[written:])
                 if isinstance(error, CrdtsyncError) and done["applied"] and error.changed == CrdtsyncError.changed:
-                    error.changed = "Part of the file has been written; replayed again, it writes the rest."
+                    error.changed = "Part of the file has been written; replay it again to write the rest."
                 raise
             return done
 
     def drop(self, name: str) -> None:
-        """Forget a file: what it holds is given up.  Raises MembershipMisuse when there is none of that name."""
-        with self._deciding:
+        """Delete a file and discard its writes. Raises MembershipMisuse if there is no such file."""
+        with self._replay_lock:
             if name not in self.names():
                 raise self._unknown(name)
             self._store.disk.remove(name)
@@ -160,8 +159,8 @@ class Rescue:
         except CrdtsyncError as error:
             raise self._local.refused(error) from None
 
-    def _parted(self, name: str) -> Content:
-        """A file in parts that can be one batch each."""
+    def _read_split(self, name: str) -> Content:
+        """Read a file, split into chunks that can each be one batch."""
         content = self._read(name)
         try:
             return one_value_each(content, self._local.config)
@@ -169,7 +168,7 @@ class Rescue:
             raise self._local.refused(error) from None
 
     def _checked(self, part: PackedRows) -> list[tuple[bytes, bytes]]:
-        """The rows of a part, with local actor indexes."""
+        """Validate a chunk and return its rows with local actor indexes."""
         staged = check_part(part, self._local.config)
         with self._store.lock:
             self._store.add_actors(self._store.actors.unknown(part.actors))
@@ -196,7 +195,7 @@ class Rescue:
             try:
                 self._local.change(content.bucket, run)
                 break
-            except OwnValueStands:  # nothing has been written; another thread may write there again before the next try
+            except ActorHasValue:  # nothing was written; loop, as another thread may write there before the retry
                 self._take_new_actor()
         done["applied"] += applied
         done["skipped"] += len(rows) - applied
@@ -212,16 +211,16 @@ class Rescue:
         self._store.new_actor()
 
 
-class OwnValueStands(Exception):
-    """A register holds a value of the actor that was to write beside it, and would replace it.  Never leaves here."""
+class ActorHasValue(Exception):
+    """A register already has a value of this actor, which the replay would overwrite. Internal to this module."""
 
 
 def _mark(name: str, part: PackedRows) -> Place:
-    """Where the mark of one part of a file lives."""
+    """Return the place of the mark for one chunk of a file."""
     return keys.top(mark_of(name, part), lwwregister.CODE)
 
 
-def _shown(prefix: bytes, rows: list[Row]) -> dict[str, Any]:
+def _describe(prefix: bytes, rows: list[Row]) -> dict[str, Any]:
     parsed = parse(prefix)
     info = TYPES[parsed.code]
     return {
@@ -232,16 +231,16 @@ def _shown(prefix: bytes, rows: list[Row]) -> dict[str, Any]:
     }
 
 
-# ---- replaying one row; True when something was written ----------------------------------------------------------
+# ---- replaying one row: each function returns whether it wrote -----------------------------------------------------
 
 
-def _news(image: bytes, covered: dict[int, int]) -> bool:
-    """Whether a live event of the row was unknown to the cluster."""
+def _has_new_dot(image: bytes, covered: dict[int, int]) -> bool:
+    """Return whether the row has a live dot that the cluster had not seen."""
     return any(seq > covered.get(actor, 0) for actor, seq in row_live_dots(image))
 
 
-def _removed(txn: Txn, rowkey: bytes, image: bytes) -> bool:
-    """Remove what the row's removal had seen, unless something newer stands."""
+def _replay_removal(txn: Txn, rowkey: bytes, image: bytes) -> bool:
+    """Replay a removal, unless the current row has a dot that the removal had not seen."""
     current = txn.get(rowkey)
     if current is None or row_dead(current):
         return False
@@ -252,19 +251,19 @@ def _removed(txn: Txn, rowkey: bytes, image: bytes) -> bool:
     return True
 
 
-def _presence(txn: Txn, rowkey: bytes, image: bytes, covered: dict[int, int], ids: list[int]) -> bool:
+def _replay_presence(txn: Txn, rowkey: bytes, image: bytes, covered: dict[int, int], ids: list[int]) -> bool:
     if row_dead(image):
-        return _removed(txn, rowkey, image)
-    if not _news(image, covered):
+        return _replay_removal(txn, rowkey, image)
+    if not _has_new_dot(image, covered):
         return False
     actor, seq = txn.next_event()
     txn.put(rowkey, presence_add(txn.get(rowkey), actor, seq))
     return True
 
 
-def _values(txn: Txn, rowkey: bytes, image: bytes, covered: dict[int, int], ids: list[int]) -> bool:
+def _replay_values(txn: Txn, rowkey: bytes, image: bytes, covered: dict[int, int], ids: list[int]) -> bool:
     if row_dead(image):
-        return _removed(txn, rowkey, image)
+        return _replay_removal(txn, rowkey, image)
     rescued = row_join(None, image, covered, ids)  # without the values that the cluster knew
     if rescued is None or row_dead(rescued):
         return False
@@ -276,32 +275,34 @@ def _values(txn: Txn, rowkey: bytes, image: bytes, covered: dict[int, int], ids:
         return False
     actor, seq = txn.next_event()
     if current is not None and actor in dict(row_live_dots(current)):
-        raise OwnValueStands
+        raise ActorHasValue
     txn.put(rowkey, row_mend(current, values_set(None, actor, seq, payload), ids))
     return True
 
 
 def _would_expire_others(txn: Txn, rowkey: bytes) -> bool:
-    """Whether a rescued deadline covers data that the replay has not written, and that has no deadline now."""
+    """Return whether a rescued deadline covers data that the replay did not write and that has no deadline now."""
     if expiry.deadline_of(txn.get(rowkey)) is not None:
         return False
     rows, own = rows_below(txn, rowkey[len(expiry.HEAD) :]), cast("StoreTxn", txn).actor
     return any(actor != own for _, image in rows if not row_dead(image) for actor, _ in row_live_dots(image))
 
 
-def _latest(txn: Txn, rowkey: bytes, image: bytes, covered: dict[int, int], ids: list[int]) -> bool:
+def _replay_latest(txn: Txn, rowkey: bytes, image: bytes, covered: dict[int, int], ids: list[int]) -> bool:
     stamp, _, _, payload, expires = row_latest(image)
     current = txn.get(rowkey)
-    standing = -1 if current is None else row_latest(current)[0]
-    if not _news(image, covered) or standing >= stamp or (payload is None and (current is None or row_dead(current))):
+    current_stamp = -1 if current is None else row_latest(current)[0]
+    if not _has_new_dot(image, covered) or current_stamp >= stamp:
         return False
-    new = txn.stamp(max(standing, stamp))
+    if payload is None and (current is None or row_dead(current)):
+        return False
+    new = txn.stamp(max(current_stamp, stamp))
     actor, seq = txn.next_event()
     txn.put(rowkey, latest_set(current, actor, seq, new, payload, expires))
     return True
 
 
-def _cell(txn: Txn, rowkey: bytes, image: bytes, covered: dict[int, int], ids: list[int]) -> bool:
+def _replay_cell(txn: Txn, rowkey: bytes, image: bytes, covered: dict[int, int], ids: list[int]) -> bool:
     current = txn.get(rowkey)
     owner, start, *_ = row_cell(image)
     if current is None and covered.get(owner, 0) >= start:
@@ -317,4 +318,9 @@ def _cell(txn: Txn, rowkey: bytes, image: bytes, covered: dict[int, int], ids: l
 
 
 Replay = Callable[[Txn, bytes, bytes, dict[int, int], list[int]], bool]
-_REPLAYS: dict[int, Replay] = {PRESENCE: _presence, VALUES: _values, LATEST: _latest, CELL: _cell}
+_REPLAYS: dict[int, Replay] = {
+    PRESENCE: _replay_presence,
+    VALUES: _replay_values,
+    LATEST: _replay_latest,
+    CELL: _replay_cell,
+}

@@ -1,4 +1,4 @@
-"""The store of a node and the threads that keep it durable; the certificate that says who the node is."""
+"""The resources of a node: its store, the store's background threads, and its TLS identity."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ class Opened:
         self.background = Background(store)
 
     def close(self) -> None:
-        """Stop the threads, write everything down, let go of the directory."""
+        """Stop the threads, flush everything to disk, and release the directory."""
         self.background.stop()
         self.store.close()
 
 
 def open_store(path: str | os.PathLike[str] | None, config: Config) -> Opened:
-    """Open or create the store and start its threads.  Raises what Store.open raises."""
+    """Open or create the store and start its threads. Raises the errors of Store.open."""
     store = Store.open(path, config)
     opened = Opened(store, None if path is None else str(Path(path).absolute()))
     opened.background.start()
@@ -40,7 +40,7 @@ def open_store(path: str | os.PathLike[str] | None, config: Config) -> Opened:
 
 
 def load_tls(config: Config) -> TlsFiles | None:
-    """The TLS files that the settings name, as a node's; None without.  Raises CertificateError."""
+    """Load the TLS files and check that they are a node's; None if TLS is off. Raises CertificateError."""
     if not config.tls_cert:
         return None
     from crdtsync.security.files import TlsFiles
@@ -53,5 +53,5 @@ def load_tls(config: Config) -> TlsFiles | None:
 
 
 def named(config: Config, files: TlsFiles | None) -> Config:
-    """The settings, with the certificate's name for a node that was given none."""
+    """Return the settings with the node name taken from the certificate, if there is one."""
     return config if files is None else msgspec.structs.replace(config, name=files.identity.name)

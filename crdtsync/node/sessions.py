@@ -15,40 +15,40 @@ if TYPE_CHECKING:
     from crdtsync.node.notifier import Hub
     from crdtsync.node.replica import Replica
 
-LOST_CHECK_INTERVAL = 0.25  # s between two questions whether what is waited for can still come
+LOST_CHECK_INTERVAL = 0.25  # s between checks of whether the awaited writes are permanently lost
 
 
 class Sessions:
-    """Tokens of one node."""
+    """Creates, decodes and waits for the tokens of one node."""
 
     def __init__(self, local: Replica, hub: Hub) -> None:
         self._local, self._store, self._hub = local, local.store, hub
-        self.lost: Callable[[Clocks], bool] | None = None  # whether nobody has these events, nor will: the engine
+        self.lost: Callable[[Clocks], bool] | None = None  # the engine's check for permanently lost events
 
     def clocks(self, buckets: Iterable[str]) -> Clocks:
-        """Where this replica stands in each of the buckets."""
+        """Return this replica's version vector of each bucket."""
         return {name: clock for name in buckets if (clock := self._store.clock(name))}
 
-    def told(self, buckets: Iterable[str]) -> Clocks:
-        """What listeners have heard of each of the buckets."""
+    def notified(self, buckets: Iterable[str]) -> Clocks:
+        """Return, for each bucket, the version vector up to which listeners have been notified."""
         return {name: clock for name in buckets if (clock := self._store.told_clock(name))}
 
     def token(self, buckets: Iterable[str] | None = None) -> str:
-        """The token of all buckets, or of some."""
+        """Return the token of the given buckets, or of all."""
         self._local.check()
         with self._store.lock:
             return self.token_of(self.clocks(self._store.buckets() if buckets is None else buckets))
 
     def token_of(self, clocks: Clocks) -> str:
-        """The token of given clocks."""
+        """Encode version vectors as a token."""
         published = {name: self._published(clock) for name, clock in clocks.items()}
         return make_token(self._store.cluster() or self._store.node, published)
 
     def feed_token(self, clocks: Clocks) -> str:
-        """The token of a feed's position.
+        """Return the token of a position in the change feed.
 
-        Peers never learn of deletions that were collected before this store had one.  A position that still lacks
-        such a deletion keeps this node's name as its origin, so that peers refuse it.
+        Peers never learn of deletions that were garbage-collected before this store had any peer. A position that still
+        lacks such a deletion keeps this node's name as its origin, so that peers reject it.
         """
         store, private = self._store, self._store.actors.ids[0]
         published = {name: self._published(clock) for name, clock in clocks.items()}
@@ -57,49 +57,49 @@ class Sessions:
         return self.token_of(published)
 
     def read(self, token: str) -> Clocks:
-        """The clocks of a token.  Raises InvalidToken."""
+        """Decode a token to version vectors. Raises InvalidToken."""
         try:
             return self.clocks_of(token)
         except CrdtsyncError as error:
             raise self._local.refused(error) from None
 
     def clocks_of(self, token: str) -> Clocks:
-        """As `read`, without counting a refusal."""
+        """Decode a token as `read` does, without counting an error."""
         clocks = read_token(token, (self._store.cluster() or self._store.node, self._store.node))
         return {name: self._published(clock) for name, clock in clocks.items()}
 
     def _published(self, clock: dict[int, int]) -> dict[int, int]:
-        """A clock from before this store's first publication names its private actor 0: now it has an id."""
+        """Replace actor 0, the private actor of a store that had no cluster yet, with the id that it has now."""
         private = self._store.actors.ids[0]
         return {private if actor == 0 else actor: seq for actor, seq in clock.items()} if private else clock
 
     def missing(self, wanted: Clocks) -> Clocks:
-        """What of these clocks this replica lacks."""
+        """Return the entries of these version vectors that this replica has not reached."""
         with self._store.lock:  # the private actor may get its id at any moment
             lacks = {name: missing(self._store.clock(name), self._published(c)) for name, c in wanted.items()}
         return {name: clock for name, clock in lacks.items() if clock}
 
     def wait_for(self, token: str, timeout: float | None) -> None:
-        """Return once this replica holds all that the token names.  Raises WaitTimeout, TokenLost, InvalidToken."""
+        """Wait until this replica has all writes that the token covers. Raises WaitTimeout, TokenLost, InvalidToken."""
         self._local.check()
         wanted = self.read(token)
         if self.missing(wanted):
             Waiter(self._local, self._hub, self).wait(wanted, timeout)
 
     def held(self, wanted: Clocks) -> bool:
-        """Whether this replica holds all of these clocks."""
+        """Return whether this replica has reached all of these version vectors."""
         with self._store.lock:
             return all(covers(self._store.clock(name), self._published(clock)) for name, clock in wanted.items())
 
-    def give_up(self, wanted: Clocks) -> None:
-        """Raise TokenLost when what is missing can never come, Closed when the node is closed."""
+    def raise_if_lost(self, wanted: Clocks) -> None:
+        """Raise TokenLost if the missing events can never arrive, or Closed if the node is closed."""
         self._local.check()
         lacks = self.missing(wanted)
         if lacks and self.lost is not None and self.lost(lacks):
-            raise self._local.refused(TokenLost("The token names events that no member has, and whose author is gone."))
+            raise self._local.refused(TokenLost("The token covers writes that no member has, and their node is gone."))
 
-    def too_late(self, wanted: Clocks, timeout: float) -> CrdtsyncError:
-        """The error of a wait that ended without what it waited for, counted."""
+    def timeout_error(self, wanted: Clocks, timeout: float) -> CrdtsyncError:
+        """Return a counted WaitTimeout that says how many events are missing."""
         lacks = self.missing(wanted)
         events = sum(
             seq - self._store.clock(name).get(actor, 0) for name, clock in lacks.items() for actor, seq in clock.items()
@@ -107,13 +107,13 @@ class Sessions:
         return self._local.refused(
             WaitTimeout(
                 f"After {timeout:g} s, {events:,} events are still missing.",
-                hint="Look at the peers in status(): is the node that gave the token in reach?",
+                hint="Check the peers in status(): is the node that issued the token reachable?",
             )
         )
 
 
 class Waiter:
-    """One caller of `wait_for`, woken by changes."""
+    """One blocked call of `wait_for`, woken by changes."""
 
     def __init__(self, local: Replica, hub: Hub, sessions: Sessions) -> None:
         self._local, self._hub, self._sessions = local, hub, sessions
@@ -128,12 +128,12 @@ class Waiter:
                 left = (
                     LOST_CHECK_INTERVAL if deadline is None else min(LOST_CHECK_INTERVAL, deadline - time.monotonic())
                 )
-                with self._local.store.lock:  # as Watcher.next
+                with self._local.store.lock:  # not `with self._changed`; see Watcher._await_page
                     if self._changed.wait_for(lambda: self._sessions.held(wanted), max(left, 0.0)):
                         return
-                self._sessions.give_up(wanted)
+                self._sessions.raise_if_lost(wanted)
                 if deadline is not None and time.monotonic() >= deadline:
-                    raise self._sessions.too_late(wanted, timeout or 0.0)
+                    raise self._sessions.timeout_error(wanted, timeout or 0.0)
         finally:
             self._hub.forget(self._note)
 

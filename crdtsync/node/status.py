@@ -1,4 +1,4 @@
-"""One snapshot of a node in plain values, read by people, the command line, metrics and tests alike."""
+"""The status of a node as plain values, for people, the command line, metrics and tests."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ VALUE_SHOWN = 200  # characters of a value
 
 
 def status(opened: Opened, local: Local, hub: Hub, network: Network, timeout: float) -> dict[str, Any]:
-    """The snapshot; docs/reference/python-api.md lists its fields.  The engine has `timeout` seconds for its part."""
+    """Return the status; docs/reference/python-api.md lists its fields. Waits `timeout` seconds for the engine."""
     store, replication = opened.store, network.status(timeout)
     engine, transport = replication["engine"], replication["transport"]
-    # What passes through two of them is counted by both under one name: the greater figure is the right one.
+    # An event that passes through two layers is counted by both under the same name, so take the maximum.
     counters = Counter(store.counters) | Counter(engine["counters"]) | Counter(transport["counters"])
     counters |= network.tls.counters if network.tls is not None else Counter()
     return {
@@ -83,12 +83,12 @@ def _conflict(conflict: Conflict) -> dict[str, Any]:
 
 
 def _text(payload: bytes | None) -> str | None:
-    """A value as a person reads it; None for a deletion."""
+    """Return a value as readable text, or None for a deletion."""
     if payload is None:
         return None
     try:
         return repr(values.load(payload))[:VALUE_SHOWN]
-    except ValueError:  # Python writes no int of more than 4,300 digits
+    except ValueError:  # Python refuses to format an int of more than 4,300 digits
         return f"a value of {len(payload):,} bytes"
 
 

@@ -1,11 +1,11 @@
-"""Watchers: iterators over changes of state, coalesced by object and resumable from a token.
+"""Watchers: iterators over state changes, coalesced by object and resumable from a token.
 
-A watcher that is given a token first reads its backlog from the store's logs, a page at a time.  After that the hub
-notifies it of changed rows; it remembers their objects and reads each value when the change is asked for.  So a slow
+A watcher that is given a token first reads its backlog from the store's logs, a page at a time. After that the notifier
+reports changed rows to it; it remembers their objects and reads each value when the change is requested. So a slow
 watcher costs memory only per changed object, up to ``watch_pending_max``, and gets the newest value of each.
 
-A change's token covers only changes that have been returned.  It moves at the end of each page, so resuming from it may
-repeat some changes and never skips one.
+A change's token covers only changes that have been returned. It advances at the end of each page, so resuming from it
+may repeat some changes but never skips one.
 """
 
 from __future__ import annotations
@@ -30,15 +30,15 @@ if TYPE_CHECKING:
     from crdtsync.node.notifier import Hub
     from crdtsync.node.sessions import Sessions
 
-Spot = tuple[str, Changed]  # bucket, changed object
-PAGE = 1000  # objects of a backlog between two positions of the token
-STEPS = 8  # steps of a log scan under one hold of the store's lock
+PageEntry = tuple[str, Changed]  # bucket, changed object
+PAGE = 1000  # backlog objects per page, after which the token advances
+STEPS = 8  # steps of a log scan per hold of the store lock
 
 
 class Watcher:
-    """An iterator of changes; also a context manager.  It ends when it or its node is closed.
+    """An iterator of changes, and a context manager. It ends when it or its node is closed.
 
-    Made for one reader; `close` may be called from anywhere.
+    Only one thread may read from it; any thread may call `close`.
     """
 
     def __init__(
@@ -54,7 +54,7 @@ class Watcher:
         value_of: ValueOf = plain_value,
         seen_max: int | None = None,
     ) -> None:
-        """`value_of` makes a change's value of an object's rows; `seen_max` is that of LogScan."""
+        """`value_of` converts an object's rows to a change's value. `seen_max` is passed to LogScan."""
         self._prefix = keys.check_prefix(prefix)
         self._local, self._store, self._sessions, self._hub = local, local.store, sessions, hub
         self.bucket, self.prefix, self._records = bucket, prefix, records
@@ -62,26 +62,26 @@ class Watcher:
         self._pending_max = local.config.watch_pending_max
         self._seen_max = seen_max or self._pending_max
         self._changed = threading.Condition(local.store.lock)
-        self._backlog: list[LogScan] = []  # one for each bucket that has more, the next one last
-        self._pending: dict[tuple[str, bytes], Changed] = {}  # noted by the hub, by bucket and head
-        self._current: list[Spot] = []  # the page being returned, the next one last
-        self._rescan = False  # too much changed during the backlog to note it: another backlog follows
+        self._backlog: list[LogScan] = []  # the unfinished scans, one per bucket, the next one last
+        self._pending: dict[tuple[str, bytes], Changed] = {}  # from the notifier, by bucket and object prefix
+        self._current: list[PageEntry] = []  # the page being returned, the next one last
+        self._rescan = False  # too much changed during the backlog to track, so another backlog follows
         self._behind = False
         self._closed = False
-        self._told: Clocks = {}  # everything up to here has been returned
-        self._token, self._token_of = "", Clocks()  # the last token, made once
-        self._aim: Clocks = {}  # what `_told` will be after the current page
-        self.wake: Callable[[], None] | None = None  # called, under the store's lock, when there is a change
+        self._position: Clocks = {}  # everything up to here has been returned
+        self._token, self._token_of = "", Clocks()  # the last token, cached
+        self._page_end: Clocks = {}  # what `_position` will be after the current page
+        self.wake: Callable[[], None] | None = None  # called under the store lock when there is a change
 
-    # -- the hub's side
+    # -- notifications
 
     def start(self, after: Clocks | None) -> None:
-        """Begin from what `after` lacks, or from now.  Raises TokenTooOld."""
+        """Start after the version vectors `after`, or from now for None. Raises TokenTooOld."""
         with self._store.lock:
             if self._hub.closed:
                 raise Closed("The node has been closed.")
             if after is None:
-                self._told = self._sessions.told(self._buckets())
+                self._position = self._sessions.notified(self._buckets())
             else:
                 self._open_backlog(after)
                 self._read_backlog()
@@ -96,9 +96,9 @@ class Watcher:
             return
         store, pending = self._store, self._pending
         rows, now = store.named[bucket], store.now_ms()
-        known = store.actors.inward(self._told.get(bucket, {})) if not local else {}
+        known = store.actors.inward(self._position.get(bucket, {})) if not local else {}
         for head, at in PrefixFilter.new_objects(changed, b"", self._records, set()):
-            # The origin is taken now, because a tombstone may be collected before the change is asked for.
+            # Take the origin now, because a tombstone may be garbage-collected before the change is read.
             image = rows.peek(changed[at])
             origin = Origin(-1, now, False) if image is None else origin_of(image, known, now)
             if local and not origin.exact:
@@ -122,13 +122,13 @@ class Watcher:
             LogScan(self._store, name, self._prefix, self._records, after.get(name, {}), self._seen_max)
             for name in reversed(self._buckets())
         ]
-        self._told = self._aim = {scan.name: clock for scan in scans if (clock := scan.position())}
+        self._position = self._page_end = {scan.name: clock for scan in scans if (clock := scan.position())}
         self._backlog, self._rescan = [scan for scan in scans if not scan.done], False
 
     def _read_backlog(self) -> None:
-        """Make the next page of the backlog the current one; it may be empty.  Raises TokenTooOld."""
-        page: list[Spot] = []
-        aim = dict(self._aim)
+        """Make the next page of the backlog, which may be empty, the current page. Raises TokenTooOld."""
+        page: list[PageEntry] = []
+        page_end = dict(self._page_end)
         try:
             for _ in range(STEPS):
                 if not self._backlog or len(page) == PAGE:
@@ -139,40 +139,40 @@ class Watcher:
                 if some := scan.found[: PAGE - len(page)]:
                     page += [(scan.name, changed) for changed in some]
                     scan.advance(len(some))
-                aim[scan.name] = scan.position()
+                page_end[scan.name] = scan.position()
                 if scan.done:
                     self._backlog.pop()
-            self._take_up(sorted(page), aim)
-        except BaseException:  # also ^C: the scans may be ahead of what has been returned
+            self._set_page(sorted(page), page_end)
+        except BaseException:  # including ^C: the scans may be ahead of what has been returned
             self._backlog, self._rescan = [], True
             raise
 
-    def _take_up(self, page: list[Spot], aim: Clocks) -> None:
-        self._current, self._aim = page[::-1], aim
+    def _set_page(self, page: list[PageEntry], page_end: Clocks) -> None:
+        self._current, self._page_end = page[::-1], page_end
         if not page:
-            self._told = aim
+            self._position = page_end
 
-    def _turn_page(self) -> None:
+    def _next_page(self) -> None:
         try:
             if self._rescan and not self._backlog:
-                self._open_backlog(self._told)
+                self._open_backlog(self._position)
             if self._backlog:
                 self._read_backlog()
             else:
                 page = [(bucket, changed) for (bucket, _), changed in self._pending.items()]
-                self._take_up(page, self._sessions.told(self._buckets()))
+                self._set_page(page, self._sessions.notified(self._buckets()))
                 self._pending = {}
         except TokenTooOld as error:
             self.close()
             raise self._local.refused(error) from None
 
-    # -- the reader's side
+    # -- reading
 
     def next(self, timeout: float | None = None) -> Change | None:
-        """The next change; None when `timeout` seconds bring none, and at the end.
+        """Return the next change, or None if there is none within `timeout` seconds or the watcher is closed.
 
-        A call that is interrupted, by ^C say, loses no change.  Raises SlowConsumer, Forked, SignalMisuse, RowDamaged,
-        and TokenTooOld if retention overtakes a backlog.
+        A timeout of None waits indefinitely. An interrupt such as ^C loses no change. Raises SlowConsumer, Forked,
+        SignalMisuse, RowDamaged, and TokenTooOld if the backlog falls out of the retention period.
         """
         self._check()
         self._store.check_apart()
@@ -182,95 +182,97 @@ class Watcher:
             with self._store.lock:
                 if self._closed or not self._current:
                     return None
-                spot, told = self._current[-1], self._told_next()
-                bucket, changed = spot
-                token = self._token_for(told)
+                entry, position_after = self._current[-1], self._next_position()
+                bucket, changed = entry
+                token = self._token_for(position_after)
                 rows = self._read(bucket, changed[0])
             if rows is None:
                 rows = read_large(self._store, self._hub, bucket, changed[0], self._maker.values, lambda: self._closed)
-        except RowDamaged:  # it is reported when the row has been repaired
-            self._pass(spot, told)
+        except RowDamaged:  # the change is reported once the row has been repaired
+            self._advance(entry, position_after)
             raise
         if rows is None:
             return None
         change = self._maker.change(bucket, changed, rows, token)
-        self._pass(spot, told)
+        self._advance(entry, position_after)
         return change
 
     def _await_page(self, timeout: float | None) -> bool:
-        """Whether there is a current page within `timeout` seconds.  Reading a backlog does not count as waiting."""
+        """Return whether a page is available within `timeout` seconds. Reading a backlog does not count as waiting."""
         deadline = None if timeout is None else time.monotonic() + timeout
         while True:
-            with self._store.lock:  # not `with self._changed`, in whose Python code ^C may leave the lock held for good
-                self._changed.wait_for(self._something, None if deadline is None else deadline - time.monotonic())
-                if self._closed or not self._something():
+            with self._store.lock:  # not `with self._changed`: ^C in its Python code can leave the lock held
+                self._changed.wait_for(self._has_work, None if deadline is None else deadline - time.monotonic())
+                if self._closed or not self._has_work():
                     return False
                 if self._behind:
                     self.close()
                     raise self._local.refused(SlowConsumer(f"A watcher fell behind by {self._pending_max:,} changes."))
                 if not self._current:
-                    self._turn_page()
+                    self._next_page()
                 if self._current:
                     return True
             self._store.let_others_in()
 
     def _check(self) -> None:
-        """Raise Forked in a child of the process that watches: nobody is there to wake it, or to release the lock."""
-        if not self._closed:  # else there is an end to be told, of the node perhaps
+        """Raise Forked in a forked child, where no thread would wake the watcher or release the lock."""
+        if not self._closed:  # a closed watcher ends the iteration instead of raising Closed
             self._local.check()
 
-    def _something(self) -> bool:
+    def _has_work(self) -> bool:
         return bool(self._closed or self._behind or self._current or self._pending or self._backlog or self._rescan)
 
-    def _told_next(self) -> Clocks:
-        """What `_told` will be after the next change."""
+    def _next_position(self) -> Clocks:
+        """Return what `_position` will be after the next change."""
         if len(self._current) > 1:
-            return self._told
-        return self._aim if self._pending or self._backlog or self._rescan else self._sessions.told(self._buckets())
+            return self._position
+        if self._pending or self._backlog or self._rescan:
+            return self._page_end
+        return self._sessions.notified(self._buckets())
 
-    def _pass(self, spot: Spot, told: Clocks) -> None:
-        """One has been told; no sooner, or ^C would lose it."""
-        if self._current and self._current[-1] is spot:  # else the handler of a signal has read it meanwhile
-            self._told = told
+    def _advance(self, entry: PageEntry, position_after: Clocks) -> None:
+        """Mark a change as returned. This is the last step, so that ^C cannot lose the change."""
+        if self._current and self._current[-1] is entry:  # otherwise a signal handler has read it meanwhile
+            self._position = position_after
             del self._current[-1]
 
     def _read(self, name: str, head: bytes) -> list[Row] | None:
-        """The rows that a change of the object needs; None if they are too many for one hold of the lock."""
+        """Return the rows needed for the object's change, or None if there are too many for one hold of the lock."""
         ((rows, _, complete),) = read_objects(self._store, name, (head,), self._maker.rows_max)
         return rows if complete or self._maker.suffice(rows) else None
 
     @property
     def ready(self) -> bool:
-        """Whether `next` has something to say at once."""
-        return self._something()
+        """Whether `next` has work to do without waiting."""
+        return self._has_work()
 
     @property
     def token(self) -> str:
-        """Everything up to here has been told: where to resume when this watcher is lost."""
+        """The token to resume from. Every change up to it has been returned."""
         self._check()
         with self._store.lock:
-            if not self._something():  # what has changed since was none of its business: resuming need not look at it
-                self._told = self._sessions.told(self._buckets())
-            return self._token_for(self._told)
+            if not self._has_work():  # only other keys have changed since, so resuming can skip them
+                self._position = self._sessions.notified(self._buckets())
+            return self._token_for(self._position)
 
-    def _token_for(self, told: Clocks) -> str:
-        if self._token_of is not told:
-            self._token, self._token_of = self._sessions.feed_token(told), told
+    def _token_for(self, position_after: Clocks) -> str:
+        if self._token_of is not position_after:
+            self._token, self._token_of = self._sessions.feed_token(position_after), position_after
         return self._token
 
     @property
     def pending(self) -> int:
-        """Objects that wait to be told, apart from those being told."""
+        """The number of changed objects waiting to be returned, excluding the current page."""
         return len(self._pending)
 
     @property
     def closed(self) -> bool:
-        """Whether it has ended."""
+        """Whether the watcher has been closed."""
         return self._closed
 
     def close(self) -> None:
-        """End it; a reader that waits is woken."""
-        if self._local.refusal is not None:  # the node has been closed, or is that of a parent, which may hold the lock
+        """Close the watcher and wake a waiting reader."""
+        if self._local.refusal is not None:  # closed, or forked from a parent that may hold the lock
             self._closed = True
             return
         with self._store.lock:

@@ -315,7 +315,7 @@ def test_too_much_for_a_batch_is_refused_whole(open_data: Callable[..., Data]) -
     ):
         with pytest.raises(BatchTooLarge, match="at a time") as caught:
             write(keys)
-        told = re.search(r"Write some ([\d,]+) at a time\.", caught.value.hint)
+        told = re.search(r"Write about ([\d,]+) at a time\.", caught.value.hint)
         assert told is not None
         step = int(told[1].replace(",", ""))
         assert 100 < step < 2000

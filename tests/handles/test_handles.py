@@ -45,7 +45,7 @@ def test_a_reset_makes_room_in_a_full_counter_when_it_is_collected(tmp_path: Pat
         counter.increment(MOST)
         counter.reset()
         for step in (counter.increment, lambda: node.increment_many(["c"])):
-            with pytest.raises(CounterOverflow, match="only once every member has it and it is collected"):
+            with pytest.raises(CounterOverflow, match="only once it is replicated and garbage-collected"):
                 step()
         assert counter.value == 0
     with crdtsync.open(tmp_path / "d", collect_interval=0.01) as node:

@@ -50,7 +50,7 @@ def test_what_was_not_taken_up_is_never_done(pair: tuple[Node, Node], monkeypatc
     _, second = pair
     with busy(second, monkeypatch):
         for ask in (second.leave, functools.partial(second.evict, "a", force=True)):
-            with pytest.raises(WaitTimeout, match=r"has not taken this up\. Nothing was changed"):
+            with pytest.raises(WaitTimeout, match=r"has not started this call\. Nothing was changed"):
                 ask()
     assert second.state == "member" and second.members()["a"]["state"] == "member"
     assert second.status()["counters"]["wait_timeout"] == 2
@@ -80,7 +80,7 @@ def test_a_first_backup_that_founds_no_cluster(node: Node, tmp_path: Path, monke
 def test_what_has_begun_goes_on_and_says_so(node: Node) -> None:
     go_on = threading.Event()
     try:
-        with pytest.raises(WaitTimeout, match="It goes on with it"):
+        with pytest.raises(WaitTimeout, match="The call is still running"):
             node._network._loop.call(lambda now, wall: go_on.wait(SECONDS), 0.05)
     finally:
         go_on.set()
@@ -89,7 +89,7 @@ def test_what_has_begun_goes_on_and_says_so(node: Node) -> None:
 def test_what_an_interrupted_caller_asked_for_is_not_done(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     done: list[float] = []
     with busy(node, monkeypatch):
-        monkeypatch.setattr("crdtsync.node.engine_thread.Question.wait", interrupted)
+        monkeypatch.setattr("crdtsync.node.engine_thread.PendingCall.wait", interrupted)
         with pytest.raises(KeyboardInterrupt):
             node._network._loop.call(lambda now, wall: done.append(now))
         monkeypatch.undo()
@@ -106,7 +106,7 @@ def test_the_command_line_says_the_same(pair: tuple[Node, Node], monkeypatch: py
         with busy(second, monkeypatch):
             done = command("leave", "--node", server.admin_address)
         assert (done.code, second.state) == (3, "member")
-        assert "has not taken this up" in done.err and "bug" not in done.err
+        assert "has not started this call" in done.err and "bug" not in done.err
 
 
 def test_a_join_that_nobody_can_call_off_says_so(pair: tuple[Node, Node], monkeypatch: pytest.MonkeyPatch) -> None:
@@ -114,7 +114,7 @@ def test_a_join_that_nobody_can_call_off_says_so(pair: tuple[Node, Node], monkey
     network = first._network
     with monkeypatch.context() as patched:
         patched.setattr(network, "_ask", lambda run: [])
-        with busy(first, monkeypatch), pytest.raises(JoinError, match="may join all the same"):
+        with busy(first, monkeypatch), pytest.raises(JoinError, match="so the node may still join"):
             first.join(["127.0.0.1:1"], timeout=0.05)
 
 
@@ -179,7 +179,7 @@ def test_two_who_evict_the_same_member_are_both_told(node: Node, monkeypatch: py
         assert not thread.is_alive() and not errors
 
 
-@pytest.mark.parametrize("where", ["_network._engine.drained", "local.shut"])
+@pytest.mark.parametrize("where", ["_network._engine.drained", "local.refuse_writes"])
 def test_a_close_that_is_interrupted_lets_go_of_port_and_directory(
     open_node: Callable[..., Node], monkeypatch: pytest.MonkeyPatch, where: str
 ) -> None:

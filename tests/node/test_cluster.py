@@ -331,7 +331,7 @@ def test_a_join_that_has_stopped_ends(open_node: Any, monkeypatch: pytest.Monkey
     a.flag("f").enable()
     monkeypatch.setattr(Transfers, "pull", lambda transfers, bucket, peer: False)
     monkeypatch.setattr(Transfers, "patience", lambda transfers: 0.5)
-    with pytest.raises(JoinError, match="'sponsor' lets this node in, but nothing of its state has come"):
+    with pytest.raises(JoinError, match="'sponsor' admitted this node, but has sent nothing of its snapshot"):
         open_node("b", listen="127.0.0.1:0", join=[a.address], join_timeout=0.5)
 
 

@@ -151,7 +151,7 @@ def test_the_feed_reads_a_large_ledger_by_its_summary(crdtsync_node, monkeypatch
     with node.batch():
         for number in range(3000):
             stock.post(str(number), 1)
-    monkeypatch.setattr("crdtsync.node.chunked_read.Reading.read_on", None)
+    monkeypatch.setattr("crdtsync.node.chunked_read.ChunkedRead.step", None)
     with node.watch() as fields, node.watch(records=True) as records, node.consumer("c", records=True) as consumer:
         stock.post("more", 5)
         assert (fields.next(30).value, records.next(30).value) == (3005, {"stock": 3005})

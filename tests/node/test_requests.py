@@ -129,7 +129,7 @@ def test_an_exception_leaves_no_id(node: Node) -> None:
     with pytest.raises(KeyError), node.batch(request_id="a"):
         node.orset("s").remove("absent")
     for ask in (lambda: batch.repeated, lambda: batch.token):
-        with pytest.raises(BatchMisuse, match="not ended well"):
+        with pytest.raises(BatchMisuse, match="not ended successfully"):
             ask()
     with node.batch(request_id="a") as batch:
         node.flag("f").enable()
