@@ -1,10 +1,10 @@
-"""Tokens: where a reader stands, as a string that any node of the cluster understands.
+"""Session tokens: a reader's position, as a string that every node of the cluster understands.
 
     "c1." + base64url of (crc32 of the rest, 4 bytes big-endian; MessagePack of
           [origin, [[bucket, [actor, seq, actor, seq, ...]], ...]], buckets and actors ascending)
 
-`origin` is the cluster's id, or, for a store that has never had a peer, the node's name: such a token is good on that
-store alone, and stays good when the store gets its first peer.  A bucket that is not named is not waited for.
+`origin` is the cluster id. A store that has never had a peer uses its node name instead. Such a token is valid only on
+that store, and stays valid after the store gets its first peer. A token sets no condition on a bucket that it omits.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from crdtsync.errors import InvalidToken
 from crdtsync.kernels import token_unwrap, token_wrap
 
 PREFIX = "c1."
-TOKEN_MAX = 16 * 1024 * 1024  # characters of a token that is looked at at all
-Clocks = dict[str, dict[int, int]]  # bucket -> clock, with actor ids
+TOKEN_MAX = 16 * 1024 * 1024  # characters; a longer token is rejected without being decoded
+Clocks = dict[str, dict[int, int]]  # bucket -> version vector, keyed by actor id
 
 
 class _Content(msgspec.Struct, array_like=True, frozen=True, forbid_unknown_fields=True):
@@ -29,13 +29,13 @@ _encoder = msgspec.msgpack.Encoder()
 
 
 def make_token(origin: int | str, clocks: Clocks) -> str:
-    """The token of `clocks`; equal clocks give equal tokens."""
+    """Encode `clocks` as a token. Equal version vectors give equal tokens."""
     flat = [(name, [n for pair in sorted(clock.items()) for n in pair]) for name, clock in sorted(clocks.items())]
     return token_wrap(_encoder.encode(_Content(origin, flat)))
 
 
 def read_token(token: str, origins: tuple[int | str, ...]) -> Clocks:
-    """The clocks in a token made by one of `origins`.  Raises InvalidToken."""
+    """Return the version vectors in a token. Raises InvalidToken if it is malformed or not from one of `origins`."""
     origin, clocks = open_token(token)
     if origin not in origins:
         raise InvalidToken("A token comes from another cluster.", hint="Use it on a node of the cluster it came from.")
@@ -43,18 +43,18 @@ def read_token(token: str, origins: tuple[int | str, ...]) -> Clocks:
 
 
 def open_token(token: str) -> tuple[int | str, Clocks]:
-    """The origin and the clocks of a token, whoever made it.  Raises InvalidToken."""
+    """Return the origin and version vectors of a token from any cluster. Raises InvalidToken if it is malformed."""
     if type(token) is not str or not token.startswith(PREFIX) or len(token) > TOKEN_MAX:
-        raise InvalidToken("This is not a token.", hint="Pass on what token() or a change gave, as it was.")
+        raise InvalidToken("This is not a token.", hint="Pass the unmodified value from token() or from a change.")
     packed = token_unwrap(token)
     try:
         content = None if packed is None else _decoder.decode(packed)
     except msgspec.DecodeError:
         content = None
     if content is None:
-        raise InvalidToken("A token is cut off or altered.")
+        raise InvalidToken("A token is truncated or altered.")
     clocks = {name: dict(zip(flat[::2], flat[1::2], strict=False)) for name, flat in content.clocks}
     for clock in clocks.values():
         if not all(0 <= actor < 2**64 and 0 < seq < 2**64 for actor, seq in clock.items()):
-            raise InvalidToken("A token names events that cannot be.")
+            raise InvalidToken("A token has an actor id or a sequence number that is out of range.")
     return content.origin, clocks

@@ -1,4 +1,4 @@
-"""Version vectors: {actor: seq}; an absent actor counts as 0."""
+"""Version vectors, as {actor: seq}. An absent actor counts as 0."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ Clock = dict[int, int]
 
 
 def merged(x: Clock, y: Clock) -> Clock:
-    """The join of clocks that nobody changes any more: one of the two itself, where it covers the other.
+    """Return the join of two immutable version vectors, reusing one of them if it covers the other.
 
-    What is known of others is kept so: a hundred members' clocks are then mostly a few dicts, and equal ones identical.
+    Peers' vectors are stored this way, so a hundred members mostly share a few dicts and equal vectors are identical.
     """
     if covers(x, y):
         return x

@@ -1,1 +1,7 @@
-"""Member records and eviction votes, as pure values."""
+"""Cluster membership as pure values, shared by storage, transport and replication.
+
+- `records`: one versioned record per node. A member list is a CRDT: two lists merge record by record.
+- `votes`: the rules for evicting a member by majority vote, as functions of a member list.
+
+The code that acts on these values is in `crdtsync.replication.cluster`.
+"""

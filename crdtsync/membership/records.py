@@ -1,4 +1,4 @@
-"""Membership records: versioned per node, joined by the greater (epoch, rank of state)."""
+"""Member records: one per node, versioned. A merge keeps the record with the greater (epoch, rank of state)."""
 
 from __future__ import annotations
 
@@ -10,44 +10,44 @@ from typing import Any
 import msgspec
 
 JOINING, EXPIRED, MEMBER, LEFT, EVICTED = "joining", "expired", "member", "left", "evicted"
-# RULE: expiry of a joiner ranks below membership.  A sponsor restored from a copy of the time when its joiner was
-# joining lets it expire once more, and must not throw out a member that has written since.
+# RULE: EXPIRED ranks below MEMBER. A sponsor restored from a backup taken during a join expires that joiner, and this
+# must not remove a node that has since become a member and written data.
 RANK = {state: rank for rank, state in enumerate((JOINING, EXPIRED, MEMBER, LEFT, EVICTED))}
 
 
 class Ballot(msgspec.Struct, frozen=True, order=False):
-    """A proposal to evict, in the record of its proposer; in the record of another member, its vote for it."""
+    """An eviction proposal in its proposer's record, or a vote for that proposal in another member's record."""
 
     proposer: str
-    epoch: int  # of the proposer's record in which it is open, and
-    start: int  # its start, and
-    number: int  # its revision
+    epoch: int  # epoch, start and number identify the version of the proposer's record that opened the proposal
+    start: int  # incarnation
+    number: int  # revision
     victim: str
     victim_epoch: int
-    config: int  # digest of who was counted: a vote is for that very list
-    absent: int = 0  # s that nobody must have heard the victim for (cluster.evict_after); 0: an operator's word
+    config: int  # digest of the counted nodes; a vote is valid only for this configuration
+    absent: int = 0  # seconds of silence required of the victim (cluster.evict_after); 0 if an operator asked
 
 
 class MemberRecord(msgspec.Struct, frozen=True, order=False):
-    """What the cluster knows of one node.
+    """The cluster's record of one node.
 
-    Within one epoch a node goes joining -> expired | member -> left | evicted and never back, so the join of two
-    records is the one with the greater (epoch, rank).  Joining again opens the next epoch.
+    Within one epoch the state only moves forward: joining -> expired | member -> left | evicted. A merge therefore
+    keeps the record with the greater (epoch, rank). Rejoining starts the next epoch.
     """
 
     node: str
     epoch: int
     state: str
     address: str = ""
-    start: int = 0  # the start that last advertised `address`; with `revision` it orders what a node says of itself
-    revision: int = 0  # how often the node has changed its ballot, or others have told that they see it joining
-    ballot: Ballot | None = None  # see `ballots`
-    # What the node can read as of `start`, sorted; see datatypes/features.py.  Not part of the version or of the list's
-    # digest: the first release drops it from the records that it relays.
+    start: int = 0  # incarnation that last advertised `address`; with `revision`, orders the node's own updates
+    revision: int = 0  # incremented when the node changes its ballot, or when a peer confirms that it is still joining
+    ballot: Ballot | None = None  # see `votes`
+    # Sorted features that incarnation `start` can read; see datatypes/features.py. They are excluded from the version
+    # and from the list's digest, because the first release drops them from the records that it relays.
     features: tuple[str, ...] = ()
 
     def version(self) -> tuple[Any, ...]:
-        """Total order: two records with equal versions are equal, apart from their features."""
+        """Return a total-order key. Records with equal versions are equal, except for their features."""
         ballot = () if self.ballot is None else msgspec.structs.astuple(self.ballot)
         return (self.epoch, RANK[self.state], self.start, self.revision, self.address, ballot)
 
@@ -56,18 +56,18 @@ Members = dict[str, MemberRecord]
 
 
 def join_records(mine: MemberRecord | None, theirs: MemberRecord) -> MemberRecord:
-    """The record with the greater version, with the features known for its start; `mine` itself if nothing is new."""
+    """Return the newer record, with the features known for its incarnation. Return `mine` itself if nothing is new."""
     if mine is None:
         return theirs
     newer, older = (theirs, mine) if mine.version() < theirs.version() else (mine, theirs)
-    # A later start inherits nothing: the node may have been downgraded.
+    # A later incarnation inherits no features, because the node may have been downgraded.
     if older.start == newer.start and older.features > newer.features:
         return msgspec.structs.replace(newer, features=older.features)
     return newer
 
 
 def join_members(ours: Members, theirs: Iterable[MemberRecord]) -> Members:
-    """Join of two member lists: per node the record with the greater version."""
+    """Merge two member lists, keeping the newer record of each node."""
     joined = dict(ours)
     for record in theirs:
         joined[record.node] = join_records(joined.get(record.node), record)
@@ -77,14 +77,14 @@ def join_members(ours: Members, theirs: Iterable[MemberRecord]) -> Members:
 def missing_features(
     records: Iterable[MemberRecord], features: tuple[str, ...], besides: str
 ) -> dict[str, frozenset[str]]:
-    """Which of `features` each member or joiner has not advertised, in name order; only those that lack some."""
+    """Map each member or joiner that lacks some of `features` to those it lacks, in name order, except `besides`."""
     others = (r for r in records if r.features != features and r.state in (JOINING, MEMBER) and r.node != besides)
     wanted = frozenset(features)
     return dict(sorted((record.node, lacks) for record in others if (lacks := wanted.difference(record.features))))
 
 
 class Roster:
-    """A member list that does not change any more, and what is read off it again and again."""
+    """An immutable member list, with cached values derived from it."""
 
     def __init__(self, members: Members) -> None:
         self.members = members
@@ -92,22 +92,22 @@ class Roster:
 
     @cached_property
     def counted(self) -> list[str]:
-        """See `counted`."""
+        """The sorted names of all members and joiners."""
         return counted(self.members)
 
     @cached_property
     def bound(self) -> bool:
-        """Whether anybody has a ballot."""
+        """Whether any record has a ballot."""
         return any(record.ballot is not None for record in self.records)
 
     @cached_property
     def digest(self) -> int:
-        """64 bits that two lists share when they hold the same records, and practically only then; never 0."""
+        """A nonzero 64-bit hash of the record versions, used to test two lists for equality."""
         return _digest(sorted((record.node, record.version()) for record in self.records))
 
     @cached_property
     def features_digest(self) -> int:
-        """Likewise of the nodes whose features are known, in which two lists with one `digest` can differ."""
+        """A hash of the names of the nodes with known features. Lists with equal `digest` can differ in this."""
         return _digest(sorted(record.node for record in self.records if record.features))
 
 
@@ -116,5 +116,5 @@ def _digest(content: object) -> int:
 
 
 def counted(members: Members) -> list[str]:
-    """Nodes whose announcement collection must wait for, in name order: members and joiners."""
+    """Return the sorted names of members and joiners. Garbage collection waits for these "counted" nodes."""
     return sorted(name for name, record in members.items() if record.state in (JOINING, MEMBER))

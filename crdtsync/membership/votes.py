@@ -1,14 +1,14 @@
-"""Evictions by votes, read off a member list: who is bound, what may be voted for, what is carried.
+"""Eviction by majority vote, as functions of a member list.
 
-A proposal is open as long as its proposer's record holds it; a vote is a copy of it in another member's record.  The
-proposer alone puts the eviction into effect, once more than half of all counted, without the victim, have voted for it.
+A proposal is open while its proposer's record holds it. A vote is a copy of the proposal in another member's record.
+Only the proposer performs the eviction, once more than half of the counted nodes have voted. The victim does not vote.
 
-RULE: a member is bound by one proposal at a time, its own included, until it knows how that ended.
-RULE: a vote is for one list of counted members, which proposer and voter must both have.
-So of two proposals in one list at most one is carried, and the next one is voted for by members that know of it:
-evictions follow one upon the other, and whoever proposed the last one is not evicted.  Were it enough to have more than
-half in reach: with A, B and C, A evicts B, B evicts C and C evicts A before they have heard of each other, and nobody
-is left to start over from.
+RULE: a member is bound by at most one proposal, its own included, until it learns the outcome.
+RULE: a vote is valid for one configuration (set of counted nodes), which proposer and voter must share.
+
+So at most one proposal passes per configuration, and the voters on the next one know its outcome. Evictions are
+serialized, and the proposer of the last one remains a member. Merely reaching a majority would not be enough: A could
+evict B, B evict C and C evict A concurrently, leaving no member to resync from.
 """
 
 from __future__ import annotations
@@ -20,15 +20,15 @@ from crdtsync.membership.records import JOINING, MEMBER, Ballot, MemberRecord, M
 
 
 def config_of(members: Members) -> int:
-    """Digest of who is counted, each at its epoch."""
+    """Return a digest of the configuration: the counted nodes and their epochs."""
     names = "\0".join(f"{name}\0{members[name].epoch}" for name in counted(members))
     return int.from_bytes(blake2b(names.encode(), digest_size=8).digest(), "big")
 
 
 def propose(members: Members, proposer: MemberRecord, victim: str, absent: int = 0) -> MemberRecord:
-    """The record of `proposer` with a proposal to evict `victim`, which is counted, from the list as it stands.
+    """Return the record of `proposer` with a proposal to evict the counted node `victim`.
 
-    `absent`: s for which the victim has not been heard, when that is the reason; voters then judge by themselves.
+    For an automatic eviction, `absent` is the victim's silence in seconds. Each voter checks it independently.
     """
     number = proposer.revision + 1
     ballot = Ballot(
@@ -39,14 +39,14 @@ def propose(members: Members, proposer: MemberRecord, victim: str, absent: int =
 
 
 def with_ballot(record: MemberRecord, ballot: Ballot | None) -> MemberRecord:
-    """A member's record with another ballot, or none."""
+    """Return the next revision of `record`, with its ballot replaced or cleared."""
     return MemberRecord(
         record.node, record.epoch, record.state, record.address, record.start, record.revision + 1, ballot
     )
 
 
 def proposal(members: Members, node: str) -> Ballot | None:
-    """The proposal that `node` has open."""
+    """Return the open proposal of `node`, if any."""
     record = members.get(node)
     if record is None or record.state != MEMBER or record.ballot is None or record.ballot.proposer != node:
         return None
@@ -55,7 +55,7 @@ def proposal(members: Members, node: str) -> Ballot | None:
 
 
 def binding(members: Members, node: str) -> Ballot | None:
-    """The proposal that `node` is bound by; one whose proposer is out, or has come back since, binds nobody."""
+    """Return the proposal that binds `node`, if any. One whose proposer was removed or has rejoined does not bind."""
     ballot = members[node].ballot if node in members else None
     if ballot is None or not _undecided(members, ballot):
         return None
@@ -65,7 +65,7 @@ def binding(members: Members, node: str) -> Ballot | None:
 
 
 def electable(members: Members, node: str, agrees: Callable[[Ballot], bool] = lambda ballot: True) -> Ballot | None:
-    """The proposal that `node` may vote for now, by the list as it stands; of those that it `agrees` with."""
+    """Return a proposal that `node` may vote for now and that `agrees` accepts, if any."""
     bound, config = binding(members, node), None
     for name in sorted(name for name, record in members.items() if record.ballot is not None):
         ballot = proposal(members, name) if name != node else None
@@ -80,30 +80,30 @@ def electable(members: Members, node: str, agrees: Callable[[Ballot], bool] = la
 
 
 def absences(members: Members, node: str) -> list[Ballot]:
-    """Open proposals of others than `node` to evict somebody because nobody has heard it."""
+    """Return the open proposals for automatic eviction made by nodes other than `node`."""
     asking = sorted(name for name, record in members.items() if record.ballot is not None)
     found = [proposal(members, name) for name in asking if name != node]
     return [ballot for ballot in found if ballot is not None and ballot.absent]
 
 
 def _repeats(ballot: Ballot, bound: Ballot) -> bool:
-    """Whether a proposer asks again for the same, and so has given up asking as before."""
+    """Return whether `ballot` is a later proposal by the same proposer for the same victim, superseding `bound`."""
     same = (ballot.proposer, ballot.victim, ballot.victim_epoch) == (bound.proposer, bound.victim, bound.victim_epoch)
     return same and _opened(ballot) > _opened(bound)
 
 
 def voters(members: Members, ballot: Ballot) -> list[str]:
-    """Members that have voted for a proposal, the proposer among them."""
+    """Return the members that have voted for a proposal, including its proposer."""
     return [name for name, r in sorted(members.items()) if r.state == MEMBER and r.ballot == ballot]
 
 
 def carried(members: Members, ballot: Ballot) -> bool:
-    """Whether more than half of all counted have voted, with the same list of counted members as this one."""
+    """Return whether a majority of the counted nodes has voted for `ballot` in the current configuration."""
     return ballot.config == config_of(members) and 2 * len(voters(members, ballot)) > len(counted(members))
 
 
 def hopeless(members: Members, ballot: Ballot) -> bool:
-    """Whether too many members are bound by other proposals."""
+    """Return whether so many members are bound by other proposals that `ballot` cannot pass."""
     free = [
         name for name, record in members.items()
         if record.state == MEMBER and name != ballot.victim and binding(members, name) in (None, ballot)
@@ -112,9 +112,9 @@ def hopeless(members: Members, ballot: Ballot) -> bool:
 
 
 def given_up(own: MemberRecord, ballot: Ballot) -> bool:
-    """Whether `own`, the proposer's record in a whole list of its own, is from after the proposal.
+    """Return whether the proposer's record `own` is newer than the proposal, which is therefore closed.
 
-    RULE: in a list of its own: that has the eviction, too, if it was carried.
+    RULE: `own` must come from the proposer's complete member list. If the proposal passed, that list has the eviction.
     """
     return _made(own) > _opened(ballot)
 

@@ -1,59 +1,67 @@
-"""Replication of one node as a sans-IO engine: no socket, no clock, no thread and no chance of its own.
+"""Replication of one node, as a sans-IO engine. It has no sockets, clocks, threads or randomness of its own.
 
-The engine is a state machine over a store (`ports.ReplicaStore`).  It is told what happened and what time it is, and
-hands out what is to be done, in order.  Five verbs drive it, from one thread:
+`engine.Engine` is a state machine over a store. The caller feeds it events and the time from one thread, and carries
+out the effects that it returns. `Node` and the simulator run the same engine.
 
-    receive(link, message, now, wall_ms)     a message has come over a link
-    tick(now, wall_ms)                       time has passed
-    local(now, buckets)                      something was written here
-    next_wakeup()                            when to call `tick` next, at the latest
-    take_effects()                           what is to be done now, in order
+Driving the engine
+------------------
+    receive(link, message, now, wall_ms)     a message arrived
+    local(now, buckets)                      a local write committed
+    link_up, link_down, connect_failed       a connection opened, closed or could not be made
+    tick(now, wall_ms)                       run the timers that are due
+    next_wakeup()                            the deadline for the next `tick`
+    take_effects()                           what to do now, in order; `driver.Driver` does it
 
-Links are told by `link_up(link, address, outgoing, now)`, `link_down(link, now)` and `connect_failed(address, now)`; a
-link is a number that the transport chose.  `now` is in seconds on any clock that only grows, `wall_ms` in milliseconds
-since the epoch; only registers' stamps, skew and the collection of deleted registers look at the latter.
+A link is a connection, identified by a number that the transport chooses. `now` is monotonic time in seconds. `wall_ms`
+is Unix time in milliseconds; it affects only register timestamps, skew warnings and the collection of deleted
+registers. The event loop is:
 
-The complete loop, as Node's engine thread runs it (the simulator runs the same with a heap of events for a queue):
-
-    store = Store.open(path, config)
-    transport.start(events)                                # puts what happens into a queue
-    engine = Engine(store, config, rng, now(), wall_ms(), transport.address)
-    driver = Driver(transport, store.flush, notify)
-    store.on_change.append(lambda bucket, keys, local: local and queue.put(("local", [bucket])))
     while running:
         driver.apply(engine.take_effects())
         due = engine.next_wakeup()
-        try:
-            kind, *what = queue.get(timeout=max(0.0, due - now()))
-        except Empty:
-            engine.tick(now(), wall_ms())
-            continue
-        if kind == "message":    engine.receive(*what, now(), wall_ms())
-        elif kind == "local":    engine.local(now(), *what)
-        elif kind == "up":       engine.link_up(*what, now())
-        elif kind == "down":     engine.link_down(*what, now())
-        elif kind == "refused":  engine.connect_failed(*what, now())
+        ...  # wait for an event until `due`, and pass it to the engine
         if now() >= due:
             engine.tick(now(), wall_ms())
 
-Effects are plain values with an order that matters: `Persist` means that what follows may only be said once all so far
-is on the disk (a sponsor counts a joiner durably before it answers).  `Send` to a link that is gone is swallowed.
+How data moves
+--------------
+Each bucket has a version vector. A delta holds the rows that a given vector lacks, plus the sender's vector.
 
-What comes from peers is hostile: it is judged by `validate` and by the part that it is for, and a fault ends in a log
-line, a counter, and an Abort or the end of the link, never in an exception from `receive` or a change of state.
+1. Push: a writer sends a small delta to its peers right after a write.
+2. Anti-entropy: heartbeats carry version vectors, and a node that is behind pulls the delta, in chunks.
+3. Snapshot transfer: a delta too large for memory is replaced by a scan that the receiver stages on disk.
+4. Garbage collection: a tombstone is dropped once every member has it on disk. This advances the GC horizon.
+5. Full resync: a node that was evicted, or is behind a GC horizon, replaces its state with a member's.
 
-Where to look for what:
+Rules
+-----
+- A delta's rows and version vector are applied atomically, and only if the receiver covers the delta's base.
+- Effects are ordered. Nothing after a `Persist` may happen until the store is durable.
+- Peers are untrusted. Invalid input is logged and counted, and aborts the transfer or closes the link. It never raises
+  from `receive` and never changes state.
+- The same inputs and random seed give the same effects.
 
-    replica      the rules of the protocol over a store, one method each; no peers, no time
-    messages     what nodes say; validate: what they may say
-    ports        what the engine asks of a store
-    engine       the verbs, and who is asked to do what; core: what the parts share
-    sessions     links, handshake, two lives of one node; dialer: whom to call; peers: the tables of states
-    gossip       pushes and pulls; announcer: heartbeats, clocks, suspicion; failure: the detector
-    transfers    transfers under way, long ones too; answers: what is read for them
-    membership   records, sponsoring, leaving; entry: joining and starting over; eviction: proposals, votes, force
-    collection   when dead rows go, and who holds it up; repair: damaged rows; tokens: what can never come
-    compatibility  keeps rows away from nodes that lack the features to read them
-    status       all of it as plain values
-    effects, driver
+Modules
+-------
+    engine, context     entry points and construction of the components; the state that they share
+    replica             the protocol's safety rules over a store, without peers or timers: read this first
+    messages, validate  the messages and their stateless validation
+    peers               per-link and per-peer state, and the link and node state machines
+    links/              dialing, handshake, heartbeats, failure detection
+    cluster/            member list, join and full resync, eviction, mixed versions
+    sync/               pushes, pulls, snapshot transfers, repair of corrupt rows
+    gc, lost_events     garbage collection; detection of tokens that can never be satisfied
+    store_protocol      what the engine needs from a store
+    effects, driver     the engine's output, and the code that carries it out
+    status              the status report
+
+Identifiers that follow wire fields
+-----------------------------------
+    clock, synced       version vector; its durable prefix
+    target, floor       the sender's version vector; GC horizon
+    start, instance     incarnation number; random id that distinguishes two copies of one data directory
+    Announce, Part      heartbeat; chunk of a transfer
+    scan, scan_clock    snapshot transfer; the version vector at which it began (T0)
+    starting_over       doing a full resync
+    damaged             has quarantined corrupt rows
 """

@@ -1,4 +1,4 @@
-"""What the parts of the engine share: store, settings, time, peers, links, the node's state, effects, counters."""
+"""The state that the engine's components share: store, settings, time, peers, links, effects and counters."""
 
 from __future__ import annotations
 
@@ -22,15 +22,15 @@ from crdtsync.replication.store_protocol import ReplicaStore
 log = logging.getLogger("crdtsync.replication")
 NEVER = float("inf")
 Records = tuple[MemberRecord, ...]
-LISTS_TOLD = 16  # member lists that are remembered: as many as may change while an announcement is on its way
-ALL_LINKED = 4  # times full_mesh_max members up to which each dials all others; above that it looks for
-LINKS = 4  # times fan_out links
-IDS_OF_A_START = 20  # bits: starts are told in ms, and no node begins a million transfers in one
+LISTS_TOLD = 16  # sent member lists to cache; must cover the changes that can happen while a heartbeat is in flight
+ALL_LINKED = 4  # up to this multiple of full_mesh_max members, every node dials every other
+LINKS = 4  # in larger clusters a node aims for this multiple of fan_out links
+IDS_OF_A_START = 20  # bits of id space per incarnation; incarnations count ms, and no node uses a million ids per ms
 ID_MAX = 2**63 - 1
 
 
 class Random(Protocol):
-    """The randomness that is passed in; random.Random fits."""
+    """The injected source of randomness. `random.Random` satisfies it."""
 
     def random(self) -> float: ...
     def uniform(self, a: float, b: float) -> float: ...
@@ -39,7 +39,7 @@ class Random(Protocol):
 
 
 class Core:
-    """State shared by the parts.  They talk to each other through methods of their own, and to the world from here."""
+    """Shared state and helpers. Components call each other directly, and emit all their effects through this class."""
 
     def __init__(
         self, store: ReplicaStore, settings: Config, rng: Random, now: float, wall_ms: int, address: str
@@ -53,12 +53,12 @@ class Core:
         self.effects: list[Effect] = []
         self.counters: Counter[str] = Counter()
         self.lateness = Lateness()
-        self.transfers_begun = rng.getrandbits(40)  # ids
-        # Of the latest announcement of ours, on whatever link.  Greater than all of earlier starts: a late answer to
-        # one of those must not pass for an answer to this one's.
+        self.transfers_begun = rng.getrandbits(40)  # the last transfer id used
+        # Sequence number of this node's latest heartbeat on any link. It exceeds those of earlier incarnations, so that
+        # a delayed acknowledgement of one of theirs is not mistaken for a current one.
         self.announce_seq = (store.start << IDS_OF_A_START) % ID_MAX
-        self.lists_told: dict[int, Records] = {}  # by their digests, the latest last
-        self.lives_met = 0  # how often a peer has come with a start, an instance or an epoch that was new
+        self.lists_told: dict[int, Records] = {}  # digest -> recently sent member list, oldest first
+        self.lives_met = 0  # handshakes that showed a new incarnation, instance or epoch
 
     # -- effects
     def send(self, link: Link, message: Message) -> None:
@@ -75,10 +75,10 @@ class Core:
         self.effects.append(Notify(event, details))
 
     def hang_up(self, link: Link, reason: str) -> None:
-        """Tell the transport to end a link.  The engine's own book-keeping is `Engine.drop`."""
+        """Ask the transport to close a link. `Sessions.drop` calls this and also updates the engine's state."""
         self.effects.append(Disconnect(link.number, reason))
 
-    # -- who and where
+    # -- members and peers
     def me(self) -> MemberRecord | None:
         return self.store.members().get(self.store.node)
 
@@ -98,7 +98,7 @@ class Core:
         return record is not None and record.state == EVICTED
 
     def is_out(self, node: str, epoch: int) -> bool:
-        """Whether `node`, at that epoch, has been evicted or is an old copy from before it came back."""
+        """Return whether `node` was evicted at `epoch`, or has rejoined at a later one."""
         record = self.record(node)
         return record is not None and (epoch < record.epoch or (epoch == record.epoch and record.state == EVICTED))
 
@@ -109,42 +109,43 @@ class Core:
         return self.members_counted() <= self.settings.full_mesh_max
 
     def links_wanted(self) -> int:
-        """Links that a node dials for in a cluster in which not all are linked; 0 in smaller ones."""
+        """Return how many links a node aims for in a partial mesh, or 0 if every node dials every other."""
         all_linked = self.members_counted() <= ALL_LINKED * self.settings.full_mesh_max
         return 0 if all_linked else LINKS * self.settings.fan_out
 
     def whole(self) -> bool:
-        """Whether this node may push, serve and take."""
+        """Return whether this node is a bootstrapped member of a cluster, and so may push, serve and receive."""
         return self.state in states.WHOLE and self.store.cluster() != 0
 
     def ready_links(self) -> list[Link]:
         return [link for link in self.links.values() if link.state == states.READY]
 
     def ready_peers(self) -> list[Peer]:
-        """Peers with a ready link, in name order: chance must not depend on the order of arrival."""
+        """Return the peers with a ready link, sorted so that random choices do not depend on arrival order."""
         return sorted((peer for peer in self.peers.values() if peer.link is not None), key=lambda peer: peer.node)
 
     def partners(self) -> list[Peer]:
-        """Members with a ready link: who may be pushed to and pulled from."""
+        """Return the members with a ready link: the candidates for pushes and pulls."""
         return [peer for peer in self.ready_peers() if self.is_member(peer.node)]
 
     def peer(self, node: str) -> Peer:
-        """The peer of that name, from the first word of it on."""
+        """Return the peer with this name, creating it on first use."""
         peer = self.peers.get(node)
         if peer is None:
             peer = self.peers[node] = Peer(node, self.settings.heartbeat_interval, self.now)
         return peer
 
     def forget(self, peer: Peer) -> None:
-        """A stranger has gone: names that anybody may make up are not kept."""
+        """Drop all state of a disconnected non-member. Anyone can invent names, so they must not accumulate."""
         self.peers.pop(peer.node, None)
         self.replica.heard.pop(peer.node, None)
         self.replica.forget(peer.node)
 
     def _unhear(self, node: str, epoch: int) -> None:
-        """RULE: what a node had announced before it got in anew never counts, even once this one holds it all.
+        """RULE: version vectors that a node reported before it rejoined never count, even once they are covered here.
 
-        What it has announced since stays: it is seldom told again, and may have come before the news (a full disk).
+        Vectors of the new epoch are kept. They are rarely resent, and may arrive before the new record is stored (when
+        the disk is full).
         """
         peer = self.peers.get(node)
         if peer is not None and peer.epoch < epoch:
@@ -154,7 +155,7 @@ class Core:
         return peer.detector.phi(self.now, self.lateness.since(peer.detector.last, self.now))
 
     def reachable(self) -> list[str]:
-        """Members that a ready link leads to and that are not suspected."""
+        """Return the members that have a ready link and are not suspected."""
         limit = self.settings.suspect_phi
         return [peer.node for peer in self.partners() if self.phi(peer) < limit]
 
@@ -171,13 +172,13 @@ class Core:
             if bucket in author.uncounted and covers(clock, author.synced.get(bucket, {})):
                 self.count_synced(author, bucket)
 
-    # -- member lists by their digests
+    # -- member lists sent as digests
     def list_to(self, link: Link, records: Records, digest: int) -> Records:
-        """A list to be told: nothing of it when the far end has announced the same one."""
+        """Return the records to send on a link: none if the peer has reported a list with the same digest."""
         return () if digest and link.members_digest == digest else records
 
     def list_told(self) -> Roster:
-        """The member list, which is about to be told: from then on it may come back as a digest."""
+        """Return the member list for sending, and cache it, because a peer may refer to it by digest later."""
         roster = self.replica.roster()
         self.lists_told.pop(roster.digest, None)
         self.lists_told[roster.digest] = roster.records
@@ -186,40 +187,40 @@ class Core:
         return roster
 
     def list_from(self, records: Records, digest: int) -> Records | None:
-        """A list as it was told: when by its digest alone, the one held here, now or lately; None if that is another.
+        """Return a received member list, resolving a bare digest to the current or a recent list; None if unknown.
 
-        Clocks of others are seldom passed on again: without the list they would wait whenever it has changed meanwhile.
+        Relayed version vectors are rarely resent. Without the cache they would be unusable after every list change.
         """
         if records or not digest:
             return records
         roster = self.replica.roster()
         return roster.records if roster.digest == digest else self.lists_told.get(digest)
 
-    # -- chance
+    # -- randomness
     def jitter(self, seconds: float) -> float:
-        """Half to one and a half of `seconds`."""
+        """Return a random duration between 0.5 and 1.5 times `seconds`."""
         return seconds * self.rng.uniform(0.5, 1.5)
 
     def some(self, peers: Iterable[Peer], count: int) -> list[Peer]:
-        """Up to `count` of them, by chance."""
+        """Return a random sample of at most `count` peers."""
         pool = list(peers)
         return pool if len(pool) <= count else self.rng.sample(pool, count)
 
     def next_transfer(self) -> int:
-        """The next id.  Greater than all of earlier starts: a late copy of their Pull must not pass for the latest."""
+        """Return a transfer id above those of earlier incarnations, so that their delayed Pulls are seen as stale."""
         self.transfers_begun = max(self.transfers_begun, (self.store.start << IDS_OF_A_START) % ID_MAX) + 1
         return self.transfers_begun
 
-    # -- telling
+    # -- reporting
     def tell_members(self, records: Iterable[MemberRecord], besides: Link | None = None) -> None:
-        """Pass member records on at once, to every ready link but the one they came from."""
+        """Send member records on every ready link except `besides`."""
         news = tuple(records)
         for link in self.ready_links():
             if link is not besides:
                 self.send(link, MembersUpdate(members=news))
 
     def count(self, error: CrdtsyncError, who: str = "") -> None:
-        """A refusal or trouble: log line and counter."""
+        """Log and count an error. `who` is the peer that caused it, if any."""
         self.counters[error.counter] += 1
         fields = {"error": error.counter, "peer": who}
         log.warning("%s: %s%s", self.store.node, f"from {who}: " if who else "", error, extra=fields)

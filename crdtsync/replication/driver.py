@@ -1,4 +1,4 @@
-"""Applies effects in order: the same few lines under Node and under the simulator."""
+"""Carries out the engine's effects in order. `Node` and the simulator share this code."""
 
 from __future__ import annotations
 
@@ -18,19 +18,19 @@ class Network(Protocol):
 
 
 class Driver:
-    """Carries effects out.  Not thread-safe: one thread drives an engine."""
+    """Applies effects to a network and a store. Not thread-safe: one thread drives an engine."""
 
     def __init__(
         self, network: Network, flush: Callable[[], None], notify: Callable[[str, dict[str, Any]], None]
     ) -> None:
-        """`flush` makes the store durable; `notify` is told of events."""
+        """`flush` makes the store durable. `notify` receives each event's name and details."""
         self.network, self.flush, self.notify = network, flush, notify
 
     def apply(self, effects: Iterable[Effect]) -> None:
-        """Carry out one list of `Engine.take_effects()`.
+        """Carry out one result of `Engine.take_effects()`.
 
-        An error of `flush` goes to the caller and the rest of the list is not carried out: what follows a Persist may
-        only be said of what is on disk.  Peers then see a silent link, and everything is said anew on the next one.
+        An error from `flush` propagates and the remaining effects are dropped, because messages after a Persist assume
+        durable state. Peers then see a silent link, and everything is resent on the next one.
         """
         for effect in effects:
             if isinstance(effect, Send):

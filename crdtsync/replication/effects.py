@@ -1,4 +1,4 @@
-"""What the engine wants done: plain values, to be applied in order by `driver.Driver`."""
+"""The engine's output: plain values that `driver.Driver` carries out in order."""
 
 from __future__ import annotations
 
@@ -10,34 +10,35 @@ from crdtsync.replication.messages import Message
 
 
 class Send(msgspec.Struct, frozen=True):
-    """Put a message on a link.  A link that is gone swallows it: its end is told by `link_down`."""
+    """Send a message on a link. A closed link drops it silently; `link_down` reports the closure."""
 
     link: int
     message: Message
 
 
 class Connect(msgspec.Struct, frozen=True):
-    """Dial an address; `link_up` or `connect_failed` follows."""
+    """Dial an address. The transport replies with `link_up` or `connect_failed`."""
 
     address: str
 
 
 class Disconnect(msgspec.Struct, frozen=True):
-    """End a link after what was sent on it.  The engine has forgotten it already."""
+    """Close a link after its queued messages are sent. The engine has already forgotten the link."""
 
     link: int
     reason: str
 
 
 class Persist(msgspec.Struct, frozen=True):
-    """Make everything so far durable before the effects that follow."""
+    """Make the store durable before carrying out the effects that follow."""
 
 
 class Notify(msgspec.Struct, frozen=True):
-    """Something that the embedding program may want to know.
+    """An event for the embedding program.
 
-    Events: state (state, reason), peer_up, peer_down (node, reason), member (node, state), skew (node, seconds),
-    refused (address, code, text, hint), below_floor (bucket, node), repaired (bucket, rows), rescued (bucket, rows).
+    Events and their details: state (state, reason), peer_up (node), peer_down (node, reason), member (node, state),
+    skew (node, seconds), refused (address, code, text, hint), below_floor (bucket, node), repaired (bucket, rows),
+    rescued (bucket, rows), eviction (node, refused), withstood (reason).
     """
 
     event: str

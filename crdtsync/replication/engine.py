@@ -1,8 +1,7 @@
-"""The engine: five verbs around the parts; time, randomness and the store are passed in, effects are handed out.
+"""The replication engine: constructs the components, and routes messages and timers to them.
 
-Parts, and what they may know: `core` is shared; `sessions` and `dialer` keep links; `membership` and `entry` keep the
-member list and this node's place in it; `transfers` moves rows; `gossip` and `announcer` decide when; `collection`,
-`repair` and `tokens` look after the rest.  The rules themselves are in `replica`.
+Components are constructed in dependency order, and each is given the earlier ones that it calls. One that must reach a
+later component is given a bound method of the engine. The package docstring explains how to drive the engine.
 """
 
 from __future__ import annotations
@@ -38,17 +37,17 @@ from crdtsync.replication.sync.repair import Repair
 from crdtsync.replication.sync.transfers import Asked, Transfers
 from crdtsync.replication.validate import check
 
-FAULT_PAUSE = 1.0  # s that a bucket is not pulled from a peer whose rows made no sense
+FAULT_PAUSE = 1.0  # seconds that a bucket is not pulled from a peer that sent invalid rows
 Handler = Callable[[Link, Peer, Any], None]
 
 
 class Engine:
-    """One node's replication.  Single-threaded: the caller drives it from one thread."""
+    """The replication state machine of one node. Not thread-safe: drive it from one thread."""
 
     def __init__(
         self, store: ReplicaStore, settings: Config, rng: Random, now: float, wall_ms: int, address: str = ""
     ) -> None:
-        """`now`: s on any clock that only grows; `wall_ms`: ms since the epoch; `address`: what others dial."""
+        """`now` is monotonic seconds, `wall_ms` is Unix time in milliseconds, and `address` is what peers dial."""
         core = self.core = Core(store, settings, rng, now, wall_ms, address or settings.advertise or settings.listen)
         self.dialer = Dialer(core)
         self.sessions = Sessions(
@@ -77,9 +76,9 @@ class Engine:
         self._parts = (
             self.sessions, self.dialer, self.entry, self.membership, self.eviction, self.absence, self.gossip,
             self.announcer, self.repair, self.collection, self.compatibility,
-            self.transfers,  # last: what the others send leaves first
+            self.transfers,  # last, so that the other components' messages go out before bulk data
         )  # fmt: skip
-        self._dues = [part.due for part in self._parts]  # asked after every event
+        self._dues = [part.due for part in self._parts]  # polled after every event
         self._asked_to_wake: float | None = None
         self._handlers: dict[type[m.Message], Handler] = {
             m.Announce: self.announcer.heard,
@@ -98,7 +97,7 @@ class Engine:
         self._begin()
 
     def _begin(self) -> None:
-        """What this start begins as, by what is on its disk."""
+        """Choose the initial node state from what is on disk."""
         core, store = self.core, self.core.store
         if core.settings.new_cluster and store.cluster():
             self._found_anew()
@@ -107,16 +106,17 @@ class Engine:
             if core.settings.join:
                 self.entry.begin(states.JOINING, "the directory belongs to no cluster yet")
         elif mine is None or mine.state in (JOINING, LEFT):
-            self.entry.begin(states.JOINING, "it has left, or had not joined to the end")
+            self.entry.begin(states.JOINING, "it has left, or had not finished joining")
         elif mine.state == EVICTED:
-            self.entry.begin(states.STARTING_OVER, "it was evicted, or is below a floor")
+            self.entry.begin(states.STARTING_OVER, "it was evicted, or is behind the GC horizon")
         else:
             self.membership.advertise()
 
     def _found_anew(self) -> None:
-        """A cluster from what a backup held, or a node that is out; who else was a member joins again.
+        """Apply `new_cluster`: found a cluster from a restored backup or a removed node. Other members must rejoin.
 
-        Raises MembershipMisuse among members: the setting may be a left-over, and would put them out at each start.
+        Raises MembershipMisuse if this node is one of several members. The setting may have been left on by mistake,
+        and would then evict the others at every restart.
         """
         core, store = self.core, self.core.store
         mine = core.me() or MemberRecord(node=store.node, epoch=1, state=JOINING)
@@ -131,12 +131,12 @@ class Engine:
         elif members := ", ".join(sorted(record.node for record in others if record.state == MEMBER)):
             raise MembershipMisuse(
                 f"new_cluster is set, but the cluster of this directory has other members: {members}.",
-                hint="Take it out to go on with them.  For a cluster apart, restore a backup with --new-cluster.",
+                hint="Unset it to stay with them. For a separate cluster, restore a backup with --new-cluster.",
             )
 
-    # -- the five verbs
+    # -- the event loop
     def receive(self, link: int, message: m.Message, now: float, wall_ms: int) -> None:
-        """A message has come over a link.  Whatever it holds: no exception for a peer's fault, no state change."""
+        """Handle a message from a link. An invalid message neither raises nor changes replicated state."""
         self._time(now, wall_ms)
         known = self.core.links.get(link)
         if known is None:
@@ -150,7 +150,7 @@ class Engine:
             self._trouble(known, message, trouble)
 
     def tick(self, now: float, wall_ms: int) -> None:
-        """Time has passed: do whatever is due."""
+        """Run the timers that are due."""
         self.core.lateness.ran(self._asked_to_wake, now)
         self._asked_to_wake = None
         self._time(now, wall_ms)
@@ -161,93 +161,93 @@ class Engine:
                 self.core.count(trouble)
 
     def local(self, now: float, buckets: Iterable[str] = ()) -> None:
-        """Something was written here, in `buckets` (none named: anywhere)."""
+        """Schedule a push after a local write to `buckets`. If none are given, any bucket may have changed."""
         self.core.now = max(self.core.now, now)
         self.gossip.local(tuple(buckets) or self.core.store.buckets())
 
     def next_wakeup(self) -> float | None:
-        """When to call `tick` next, at the latest."""
+        """Return the time by which `tick` must be called next."""
         self._asked_to_wake = min([due() for due in self._dues])
         return self._asked_to_wake
 
     def take_effects(self) -> list[Effect]:
-        """What is to be done, in order; see `driver.Driver`."""
+        """Return and clear the pending effects, in order; see `driver.Driver`."""
         effects, self.core.effects = self.core.effects, []
         return effects
 
     # -- links
     def link_up(self, link: int, address: str, outgoing: bool, now: float, node: str = "") -> None:
-        """A connection stands, by our dialling (`outgoing`) or theirs; `node`: who is there, by its certificate."""
+        """Handle a new connection. `outgoing` means this node dialed; `node` is the name in the peer's certificate."""
         self.core.now = max(self.core.now, now)
         self.sessions.link_up(link, address, outgoing, node)
 
     def link_down(self, link: int, now: float) -> None:
-        """A connection is gone."""
+        """Handle a closed connection."""
         self.core.now = max(self.core.now, now)
         self.sessions.link_down(link)
 
     def connect_failed(self, address: str, now: float) -> None:
-        """Nobody answers at an address."""
+        """Handle a failed attempt to dial an address."""
         self.core.now = max(self.core.now, now)
         self.core.counters["connects_failed"] += 1
         self.dialer.failed(address)
 
     def set_address(self, address: str) -> None:
-        """The address that others are to dial is known now (the port was chosen by the system)."""
+        """Set the address that peers dial, once the operating system has chosen the port."""
         self.core.address = address
         self.membership.advertise()
 
-    # -- what the node asks
+    # -- operations for the node
     @property
     def state(self) -> str:
-        """member, joining, starting_over, leaving, left or superseded."""
+        """The node state: member, joining, starting_over, leaving, left or superseded."""
         return self.core.state
 
     @property
     def writable(self) -> bool:
-        """Whether local writes may go ahead; to be looked at under the store's lock."""
+        """Whether local writes are allowed. Read it under the store's lock."""
         return self.core.state in (states.MEMBER, states.SUPERSEDED)
 
     def leave(self, now: float) -> None:
-        """Leave in good order; MembershipMisuse when that is not possible.  Done when `state` is "left"."""
+        """Begin to leave gracefully, which ends when `state` is "left". Raises MembershipMisuse if not possible."""
         self.core.now = max(self.core.now, now)
         with self.core.store.lock:
             self.membership.leave()
         self.gossip.everything()
 
     def found(self, now: float) -> None:
-        """Belong to a cluster from now on, with this node as its first member, unless it belongs to one already."""
+        """Create a cluster with this node as its first member, unless it already belongs to one."""
         self.core.now = max(self.core.now, now)
         self.membership.found()
         self.core.persist()
 
     def join(self, addresses: Sequence[str], now: float) -> list[str]:
-        """Dial these, too; a node in no cluster, or that has left its own, asks to be let in through them.
+        """Add seed addresses. A node that has no cluster, or has left it, joins through them.
 
-        Gives the addresses that were not known.  Raises MembershipMisuse while it is leaving, and when superseded.
+        Return the addresses that are new. Raises MembershipMisuse if the node is leaving or superseded.
         """
         core = self.core
         core.now = max(core.now, now)
         if core.state in (states.LEAVING, states.SUPERSEDED):
-            raise MembershipMisuse(f"The node is {core.state}; it can join once it is not.")
+            raise MembershipMisuse(f"The node cannot join while it is {core.state}.")
         fresh = self.dialer.add_seeds(addresses)
         if core.state == states.LEFT or (core.state == states.MEMBER and core.store.cluster() == 0):
-            with core.store.lock:  # a writer looks at the state under this lock
+            with core.store.lock:  # writers check the state under this lock
                 self.entry.begin(states.JOINING, "join() was called")
             self._out()
         return fresh
 
     def met(self, addresses: Iterable[str]) -> bool:
-        """Whether there is a link to somebody met at one of them, or one of them is this node's own."""
+        """Return whether one of the seed addresses led to a peer that is linked now, or to this node itself."""
         there = {self.core.store.node, *(peer.node for peer in self.core.ready_peers())}
         return any(self.dialer.seeds.get(address) in there for address in addresses)
 
     def entered(self) -> tuple[str, int]:
-        """How far this node is on its way in: its sponsor, "" without one, and a number that grows with what comes."""
+        """Return the bootstrap's progress: the sponsor, or "" if there is none, and a counter that grows with work."""
         return self.entry.sponsor, self.transfers.taken + self.compatibility.steps
 
     def give_up_joining(self, addresses: Iterable[str], now: float) -> bool:
-        """Nobody has answered `join`: forget these addresses, and be as before; False when a sponsor was found."""
+        """Cancel `join` and forget these addresses. Return False, changing nothing, if a sponsor has been found."""
         self.core.now = max(self.core.now, now)
         if self.core.state == states.MEMBER or self.entry.give_up():
             self.dialer.drop_seeds(addresses)
@@ -255,24 +255,24 @@ class Engine:
         return False
 
     def evict(self, node: str, force: bool, now: float) -> None:
-        """Propose to stop waiting for a member; QuorumMissing unless more than half are in reach.  `force`: do so.
+        """Propose to evict a member, or with `force` evict it without a vote.
 
-        How the votes went is told by the notice "eviction".
+        The "eviction" notification reports the outcome. Raises QuorumMissing if no majority is reachable for the vote.
         """
         self.core.now = max(self.core.now, now)
         self.eviction.evict(node, force)
 
     def reachable(self) -> list[str]:
-        """Names of the other members in reach."""
+        """Return the names of the other reachable members."""
         return self.core.reachable()
 
     def close(self, now: float) -> None:
-        """Begin to close: push what peers lack.  `drained` tells when that is done; then `bye`."""
+        """Begin shutdown by pushing what peers lack. Poll `drained`, then call `bye`."""
         self.core.now = max(self.core.now, now)
         self.gossip.everything()
 
     def drained(self) -> bool:
-        """Whether some member in reach is known to have everything, or none is in reach."""
+        """Return whether some linked member is known to have all local events, or no member is linked."""
         store, partners = self.core.store, self.core.partners()
         return not partners or any(
             all(not missing(peer.clock.get(bucket, {}), store.clock(bucket)) for bucket in store.buckets())
@@ -280,22 +280,22 @@ class Engine:
         )
 
     def bye(self, now: float) -> None:
-        """Say goodbye on every link."""
+        """Send Bye on every link and close it."""
         self.core.now = max(self.core.now, now)
         for link in list(self.core.links.values()):
             self.core.send(link, m.Bye(reason="closing"))
             self.sessions.drop(link, "closing")
 
     def token_lost(self, bucket: str, clock: m.Clock) -> bool:
-        """Whether some event of `clock` is known to be nowhere; see `tokens.Tokens`."""
+        """Return whether some event in `clock` is known to be lost; see `lost_events`."""
         return self.tokens.lost(bucket, clock)
 
     def lost(self, clocks: Mapping[str, m.Clock]) -> bool:
-        """`token_lost` over the clocks of several buckets."""
+        """Return whether `token_lost` is true for any of these buckets."""
         return any(self.tokens.lost(bucket, clock) for bucket, clock in clocks.items())
 
     def status(self) -> dict[str, Any]:
-        """Plain values; see `status.snapshot`."""
+        """Return the status report as plain values; see `status.snapshot`."""
         return snapshot(self.core, self.transfers, self.collection, self.entry, self.absence)
 
     # -- dispatch
@@ -317,7 +317,7 @@ class Engine:
 
     def _part(self, link: Link, peer: Peer, part: m.Part) -> None:
         if part.node != peer.node:
-            raise BadTransfer(f"{peer.node} sends a part in the name of {part.node}.")
+            raise BadTransfer(f"{peer.node} sent a chunk in the name of {part.node}.")
         if part.rows.size() >= BULK:
             link.moved_at = self.core.now
         if part.push:
@@ -326,7 +326,7 @@ class Engine:
             self.transfers.part(link, peer, part)
 
     def _heard_with(self, part: m.Part, peer: Peer, link: Link) -> None:
-        """The announcement that a transfer brings with its claim; it counts like any other."""
+        """Process the member list and durable vector in a pull's last chunk, like those of a heartbeat."""
         records = self.core.list_from(part.members, part.members_digest)
         if records is None:
             return
@@ -417,7 +417,7 @@ class Engine:
         self.announcer.joined()
 
     def _out(self) -> None:
-        """This node starts over: forget what was heard and what was under way."""
+        """Discard peers' version vectors and pending work when a bootstrap begins."""
         self.gossip.out()
         self.core.replica.announced.clear()
         self.collection.forget()
@@ -425,14 +425,14 @@ class Engine:
 
     # -- faults
     def _fault(self, link: Link, message: m.Message, fault: PeerFault) -> None:
-        """What a peer sent makes no sense: count it, tell it, and end what it was part of."""
+        """Handle an invalid message: count it, and abort its transfer or refuse the link."""
         core = self.core
         core.counters["peer_faults"] += 1
         core.count(fault, link.peer.node if link.peer is not None else link.address)
         if isinstance(message, m.Part) and isinstance(fault, BadTransfer) and link.peer is not None:
             asked = self.transfers.asked.get(message.bucket)
             if not message.push and asked is not None and (asked.link, asked.pull.transfer) == (link, message.transfer):
-                self.transfers.give_up(asked, "bad")  # not a time-out later: nothing else of the bucket comes before
+                self.transfers.give_up(asked, "bad")  # now, because the pull blocks the bucket until it times out
             link.peer.hold[message.bucket] = core.now + FAULT_PAUSE
             if message.push and link.number in core.links:
                 core.send(link, m.Abort(transfer=message.transfer, push=True, code="bad", text=fault.message))
@@ -440,7 +440,7 @@ class Engine:
             self.sessions.refuse(link, "fault", fault.message)
 
     def _trouble(self, link: Link, message: m.Message, trouble: EnvironmentFault) -> None:
-        """Our own disk or memory stands in the way: nothing is taken in for now."""
+        """Handle a local fault, such as a full disk, by aborting the incoming transfer as "busy"."""
         core = self.core
         core.count(trouble)
         if not isinstance(message, m.Part):

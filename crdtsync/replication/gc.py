@@ -1,4 +1,4 @@
-"""When dead rows are collected, and who holds it up."""
+"""Schedules tombstone garbage collection, and tracks which members delay it."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from crdtsync.replication.sync.lag import Key, Lags
 
 
 class Collection:
-    """Collects each bucket now and then; the store looks at its rows only when something has moved."""
+    """Runs garbage collection on each bucket periodically. The store scans rows only if something has changed."""
 
     def __init__(self, core: Core) -> None:
         self.core = core
         self.collect_at = core.now + core.jitter(core.settings.collect_interval)
-        self.results: dict[str, Collected] = {}  # of the last look
-        self.since: dict[tuple[str, str], float] = {}  # (bucket, member) -> since when it holds collection up
+        self.results: dict[str, Collected] = {}  # bucket -> result of the last run
+        self.since: dict[tuple[str, str], float] = {}  # (bucket, member) -> when the member began to delay GC
         self.lags = Lags()
 
     def due(self) -> float:
@@ -45,7 +45,7 @@ class Collection:
         self._blame(bucket)
 
     def _blame(self, bucket: str) -> None:
-        """Who has not yet said that it holds what I have on my disk, and since when."""
+        """Record which members have not yet reported everything that is durable here, and since when."""
         core = self.core
         synced, announced = core.store.synced_clock(bucket), core.replica.announced.get(bucket, {})
         others = [name for name in core.replica.roster().counted if name != core.store.node]
@@ -53,7 +53,7 @@ class Collection:
         self.since = late | {key: at for key, at in self.since.items() if key[0] != bucket or key in late}
 
     def _mark(self) -> None:
-        """Note where this node stands, and look who lags behind."""
+        """Sample the local version vectors and update the lag of every peer and bucket."""
         core, frontiers = self.core, self.core.replica.frontiers
         self.lags.take(core.now, {bucket: core.store.clock(bucket) for bucket in core.store.buckets()})
         followed: set[Key] = {("peer", node) for node in core.peers} | {("frontier", name) for name in frontiers}
@@ -64,25 +64,25 @@ class Collection:
             self.frontier_age(bucket)
 
     def lag_of(self, peer: Peer) -> float:
-        """Seconds for which a peer is known to have lacked something of ours, without a break."""
+        """Return the seconds for which a peer has continuously lacked some local event."""
         return self.lags.seconds(("peer", peer.node), self.core.now, lambda mark: mark.held_by(peer.clock))
 
     def frontier_age(self, bucket: str) -> float:
-        """Seconds since when there has been something in a bucket that some member may not have on its disk."""
+        """Return the age in seconds of the oldest event in a bucket that some member may not have on disk."""
         stable = self.core.replica.frontiers[bucket]
         return self.lags.seconds(
             ("frontier", bucket), self.core.now, lambda mark: covers(stable, mark.clocks.get(bucket, {}))
         )
 
     def forget(self) -> None:
-        """This node starts over."""
+        """Discard all results, because this node is beginning a bootstrap."""
         self.results.clear()
         self.since.clear()
         self.core.replica.frontiers.clear()
         self.lags.clear()
 
     def status(self) -> dict[str, Any]:
-        """Per bucket: rows that wait, members that they wait for and for how many seconds, age of the frontier."""
+        """Return, per bucket, the waiting tombstones, the members they wait for (in seconds) and the frontier's age."""
         waiting: dict[str, Any] = {}
         for bucket, result in self.results.items():
             names = {name: self.core.now - since for (b, name), since in self.since.items() if b == bucket}

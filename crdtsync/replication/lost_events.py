@@ -1,4 +1,4 @@
-"""Whether a token waits in vain: it names events that their author lost before anyone else saw them."""
+"""Detects tokens that can never be satisfied, because their author lost an event before any other node saw it."""
 
 from __future__ import annotations
 
@@ -7,28 +7,28 @@ from crdtsync.membership.records import counted
 from crdtsync.replication.context import Core
 from crdtsync.replication.messages import Clock
 
-TOKENS_REMEMBERED = 1024  # questions about tokens kept, oldest dropped
+TOKENS_REMEMBERED = 1024  # queries kept; the oldest is dropped first
 
 
 class Tokens:
-    """Remembers when a missing event was first asked for, since every member must have answered after that.
+    """Records when each missing event was first queried. Every member must reply after that for it to count as lost.
 
-    RULE: an answer is an announcement that its author sent after it had heard one of ours from after the question.  One
-    that was on its way already may be from before the author took, or wrote, the event (simulator, seed 800691).
-    RULE: a question is asked anew when the members change or one of them begins another life.  It may have handed the
-    event, which it no longer has, to one that had answered before.
+    RULE: a reply is a heartbeat that acknowledges one that this node sent after the query. A heartbeat that was already
+    in flight may predate its author's receiving or writing the event.
+    RULE: a query restarts when the member list changes or a member restarts. That member may have passed the event to a
+    node that had already replied, and then lost it.
     """
 
     def __init__(self, core: Core) -> None:
         self.core = core
-        self.asked_at: dict[tuple[str, int, int], int] = {}  # seq of our latest announcement then
-        self.asked_of = (0, 0)  # digest of the member list, and lives met, that the questions were asked of
+        self.asked_at: dict[tuple[str, int, int], int] = {}  # (bucket, actor, seq) -> heartbeat seq at the first query
+        self.asked_of = (0, 0)  # member list digest and `lives_met` for which the queries are valid
 
     def lost(self, bucket: str, clock: Clock) -> bool:
-        """True once it is known that some event of `clock` is nowhere.
+        """Return True once some event in `clock` is known to exist on no node.
 
-        Its actor writes no more (it is not the current one of any member), every member has answered since the
-        question was first asked, and nobody's clock covers the event, or keeps silent about it until rows are repaired.
+        That requires that no member still writes under the event's actor, that every member has replied since the first
+        query, and that no member covers the event or is withholding its vector until corrupt rows are repaired.
         """
         beyond = missing(self.core.store.clock(bucket), clock)
         return any(self._gone(bucket, actor, seq) for actor, seq in beyond.items())
@@ -39,7 +39,7 @@ class Tokens:
         if not core.whole() and core.store.cluster() != 0:
             return False
         if actor == core.store.actor():
-            return True  # mine, and beyond what I have written: it was never an event
+            return True  # this node's actor, beyond what it has written: the event never existed
         for name in counted(core.store.members()):
             if name == core.store.node:
                 continue

@@ -1,7 +1,7 @@
-"""Messages between nodes, as plain values.  transport/ turns them into frames and back; nothing else does.
+"""The messages between nodes, as plain values. Only `crdtsync.transport` encodes and decodes them.
 
-Clocks are {actor id: seq}.  `start` is the sender's incarnation: it only grows over the starts of one directory, and
-messages of an earlier start are dropped once a later one has been heard.
+A `Clock` is a version vector, {actor id: seq}. `start` is the sender's incarnation, which increases each time its data
+directory is opened. Messages from an earlier incarnation are dropped once a later one has been seen.
 """
 
 from __future__ import annotations
@@ -16,75 +16,75 @@ PROTOCOL_MIN = PROTOCOL_MAX = 1
 
 
 class Message(msgspec.Struct, frozen=True, kw_only=True):
-    """Base of all messages."""
+    """The base class of all messages."""
 
 
 class Hello(Message, frozen=True):
-    """First message on every link, both ways; the link carries nothing else before both are accepted."""
+    """The first message in each direction. A link carries nothing else until both Hellos are accepted."""
 
     node: str
-    cluster: int  # 64-bit id; 0: none yet
-    start: int  # incarnation: grows with every start of the directory
-    instance: int  # random per start: tells two live copies of one directory apart
-    actor: int  # 64-bit id that this start writes under; 0: none minted yet
-    address: str  # where others reach the sender
-    state: str  # "member", "joining" (wants a sponsor), "starting_over"
+    cluster: int  # 64-bit id; 0 if the sender has no cluster yet
+    start: int  # incarnation
+    instance: int  # random per incarnation; distinguishes two live copies of one directory
+    actor: int  # 64-bit id that this incarnation writes under; 0 if none is assigned yet
+    address: str  # the sender's advertised address
+    state: str  # "member", "joining" (wants a sponsor) or "starting_over" (full resync)
     protocol_min: int = PROTOCOL_MIN
     protocol_max: int = PROTOCOL_MAX
     kinds: tuple[int, ...] = (0, 1, 2, 3)  # row kinds the sender can hold
     settings: dict[str, int] = {}  # ClusterSettings, by name
     wall_ms: int = 0  # sender's wall clock
     members: tuple[MemberRecord, ...] = ()
-    members_digest: int = 0  # of the sender's list, see membership/records.py; 0: none told
-    zstd: bool = False  # the sender takes compressed parts: said and heeded by transports (transport/compression.py)
+    members_digest: int = 0  # of the sender's list (see membership/records.py); 0 if not given
+    zstd: bool = False  # the sender accepts compressed chunks; set and read only by transport/compression.py
     features: tuple[str, ...] = ()  # types and value encodings that the sender can read; see datatypes/features.py
 
 
 class Refuse(Message, frozen=True):
-    """The link is refused or ended; `code` is stable, `text` is for people."""
+    """Rejects or closes a link. `code` is stable, and `text` is for humans."""
 
     code: str  # see replication/links/handshake.py
     text: str
     hint: str = ""
-    start: int = 0  # with "old_start": the later start that has been heard
+    start: int = 0  # with "old_start": the later incarnation that has been seen
 
 
 class BucketClocks(msgspec.Struct, frozen=True):
-    """One bucket in an announcement; deltas against what was sent before on this link unless `whole`."""
+    """One bucket's version vectors in a heartbeat. Unless `whole`, only the entries changed since the last one."""
 
     bucket: str
     clock: Clock  # everything the author holds
-    synced: Clock  # what is on the author's disk: the only thing collection may count
+    synced: Clock  # what is on the author's disk; only this counts for garbage collection
     whole: bool = True
 
 
 class Announce(Message, frozen=True):
-    """A heartbeat: the author's clocks with the author's member list.  May be passed on by others.
+    """A heartbeat, with its author's version vectors and member list. Other nodes may relay it.
 
-    Clocks that outgrow a frame go in several messages, each with a `seq` of its own; only the last one answers.
+    Vectors that exceed a frame are split over several messages, each with its own `seq`. Only the last sets `answers`.
     """
 
     node: str  # author
     start: int
     actor: int
     wall_ms: int
-    seq: int  # grows per start; an older announcement than one already heard is dropped
-    answers: int = 0  # seq of the receiver's announcement that the author heard last; 0: none, or passed on
-    members: tuple[MemberRecord, ...] = ()  # the author's list; left out to who has announced a list of that digest
-    members_digest: int = 0  # of the author's list, see membership/records.py; 0: none told
+    seq: int  # increases within an incarnation; a heartbeat older than one already received is dropped
+    answers: int = 0  # acknowledges the receiver's latest heartbeat by its seq; 0 if none, or if relayed
+    members: tuple[MemberRecord, ...] = ()  # the author's list; omitted if the receiver reported the same digest
+    members_digest: int = 0  # of the author's list (see membership/records.py); 0 if not given
     buckets: tuple[BucketClocks, ...] = ()
-    features_digest: int = 0  # of the nodes whose features the author knows; 0: a version without features
+    features_digest: int = 0  # of the nodes whose features the author knows; 0 from a version without features
 
 
 class JoinRequest(Message, frozen=True):
-    """A node without a cluster asks to be let in; the answer is JoinAccept or Refuse."""
+    """Asks a member to sponsor the sender. The reply is JoinAccept or Refuse."""
 
     node: str
     address: str
 
 
 class JoinAccept(Message, frozen=True):
-    """The sponsor counts the joiner, durably, from before it sent this."""
+    """Confirms that the sponsor has durably recorded the joiner."""
 
     cluster: int
     members: tuple[MemberRecord, ...]
@@ -92,24 +92,27 @@ class JoinAccept(Message, frozen=True):
 
 
 class JoinDone(Message, frozen=True):
-    """The joiner holds every bucket whole, durably."""
+    """Reports that the joiner has every bucket complete and on disk."""
 
     node: str
-    epoch: int  # at which it was let in
+    epoch: int  # the epoch at which it was admitted
 
 
 class Pull(Message, frozen=True):
-    """Ask for everything beyond `clock` in one bucket."""
+    """An anti-entropy request for everything in one bucket that `clock` does not cover."""
 
-    transfer: int  # id chosen by the asker, unique per link and start
+    transfer: int  # id chosen by the requester, unique per link and incarnation
     bucket: str
     clock: Clock
-    scan_from: bytes | None = None  # resume of a long transfer: object prefix after which to go on
-    scan_clock: Clock = {}  # T0 of the long transfer that is resumed or, without `scan_from`, that this one is to end
+    scan_from: bytes | None = None  # to resume a snapshot transfer: the object prefix to continue after
+    scan_clock: Clock = {}  # T0 of the snapshot to resume or, without `scan_from`, to complete
 
 
 class Part(Message, frozen=True):
-    """One part of a transfer, or a piece of one (see replication/sync/fragments.py).  The last one carries the claim."""
+    """One chunk of a transfer, or a fragment of a chunk (see sync/fragments.py).
+
+    The last chunk of a delta carries the sender's version vector.
+    """
 
     transfer: int
     bucket: str
@@ -117,25 +120,25 @@ class Part(Message, frozen=True):
     node: str  # sender
     start: int  # sender's incarnation
     number: int  # 0, 1, 2 ... within the transfer
-    base: Clock  # clock that the transfer builds on, of a scan the T0 of an earlier one; in part 0, empty in the others
+    base: Clock  # chunk 0 only: the vector that the delta builds on; in a snapshot, the T0 of an earlier one
     rows: PackedRows
     last: bool
-    target: Clock = {}  # sender's clock at the one state that was read; last part only
-    floor: Clock = {}  # last part only; of a scan every part
-    stamp_floor: int = 0  # last part only
-    synced: Clock = {}  # sender's announcement, last part only
-    members: tuple[MemberRecord, ...] = ()  # last part only; left out as in an announcement
-    members_digest: int = 0  # last part of a pull only
-    scan: bool = False  # a part of a long transfer: rows come in key order, the claim comes by a later plain transfer
-    scan_clock: Clock = {}  # T0, in every part of a scan; one that builds on a `base` brings what has changed since
-    scan_next: bytes = b""  # where the scan goes on after this part
-    writers: dict[int, str] = {}  # part 0 only: actor id -> node name, for the actors that `base` does not have
+    target: Clock = {}  # last chunk only: the sender's version vector in the state that was read
+    floor: Clock = {}  # the sender's GC horizon; last chunk only, but every chunk of a snapshot
+    stamp_floor: int = 0  # last chunk only
+    synced: Clock = {}  # last chunk only: the sender's durable version vector
+    members: tuple[MemberRecord, ...] = ()  # last chunk only; omitted as in a heartbeat
+    members_digest: int = 0  # last chunk of a pull only
+    scan: bool = False  # a snapshot chunk: rows are in key order, and a later delta brings `target`
+    scan_clock: Clock = {}  # T0, in every snapshot chunk; a snapshot with a `base` has only the changes since then
+    scan_next: bytes = b""  # where the snapshot continues after this chunk
+    writers: dict[int, str] = {}  # chunk 0 only: actor id -> node name, for the actors that `base` does not have
 
 
 class Credit(Message, frozen=True):
-    """The receiver has taken parts up to `number`; the sender may have `window` more in flight.
+    """Acknowledges chunks up to `number`, and allows `window` more in flight.
 
-    Of a pull the last part is confirmed only when the transfer was large (`peers.BULK`); a push always is.
+    A push is always acknowledged. The last chunk of a pull is acknowledged only if the pull was large (`peers.BULK`).
     """
 
     transfer: int
@@ -145,42 +148,42 @@ class Credit(Message, frozen=True):
 
 
 class Abort(Message, frozen=True):
-    """Either side gives a transfer up; nothing of it has been or will be applied."""
+    """Cancels a transfer, from either side. Nothing of it has been or will be applied."""
 
     transfer: int
-    push: bool  # True: a push of the receiver of this message is meant; it pulls or resends as it sees fit
+    push: bool  # True if it refers to a push by this message's receiver, which may then pull or resend
     code: str  # "stale_base", "below_floor", "busy", "bad", "gone", "catching_up", "features"
     text: str = ""
 
 
 class RepairRequest(Message, frozen=True):
-    """Ask for single rows, whatever the clocks say; answered only by a member whose clock covers `clock`."""
+    """Requests specific rows to repair. Only a member whose version vector covers `clock` supplies them."""
 
     bucket: str
     clock: Clock
-    keys: PackedRows  # keys only: images are empty
+    keys: PackedRows  # keys only; the encoded rows are empty
 
 
 class RepairReply(Message, frozen=True):
-    """Rows asked for by a RepairRequest, as they are; keys without a row do not exist here."""
+    """The rows for a RepairRequest, as stored. A key without a row does not exist on the sender."""
 
     bucket: str
     clock: Clock
-    keys: PackedRows  # the keys that were asked for
+    keys: PackedRows  # the requested keys; empty if the sender cannot help
     rows: PackedRows
 
 
 class MembersUpdate(Message, frozen=True):
-    """Member records that changed: sent at once, not only with the next heartbeat."""
+    """Changed member records, sent at once instead of with the next heartbeat."""
 
     members: tuple[MemberRecord, ...]
 
 
 class Bye(Message, frozen=True):
-    """The sender closes in good order; it has pushed what it could.  With an epoch it asks to be recorded as left."""
+    """Announces a graceful close or, with an epoch, asks the receiver to record that the sender has left."""
 
     reason: str
-    epoch: int = 0  # of the sender who leaves; a late copy must not count for another epoch or start
+    epoch: int = 0  # of the leaving sender; with `start`, keeps a delayed copy from applying to a later one
     start: int = 0
 
 

@@ -1,17 +1,17 @@
-"""Links and peers: what is known of each, and the tables of states they go through.
+"""In-memory state of links and peers, and the link and node state machines.
 
-A link is one connection; a peer is one node, whatever links it has had.  Everything here is volatile.
-Clocks are values: joined by `merged`, never changed, and shared where they are equal.
+A link is one connection. A peer is one node, across all the links it has had. Version vectors are immutable here: they
+are joined with `merged`, and equal ones are shared.
 
     link    greeting --hello accepted--> ready
-            greeting --refused, time-out, down--> closed
+            greeting --refused, timeout, down--> closed
             ready --down, silent, replaced by another link, fault, bye--> closed
 
-    node    founder of a cluster, or restarted          member
-            empty or private with join=, or has left    joining --> member
-            evicted, or below a floor                   starting_over --> member
+    node    founder of a cluster, or restarted             member
+            no cluster and join= is set, or has left       joining --> member
+            evicted, or behind a GC horizon                starting_over --> member
             member --leave()--> leaving --> left
-            any --a later start of this node is alive--> superseded
+            any --a later incarnation of this node is alive--> superseded
 """
 
 from __future__ import annotations
@@ -41,16 +41,16 @@ NODE_STATES: dict[str, frozenset[str]] = {
     LEFT: frozenset(),
     SUPERSEDED: frozenset(),
 }
-WHOLE = frozenset({MEMBER, LEAVING})  # states in which a node may push, serve and take
-BULK = 128 * 1024  # bytes of rows that what follows on a link may have to wait for noticeably
-LATER_KEPT = 16  # announcements of others about a later start of a peer than that of its link
-SKEW_SAMPLES = 8  # announcements of which the promptest tells how a peer's clock stands to ours
+WHOLE = frozenset({MEMBER, LEAVING})  # states in which a node may push, serve and receive
+BULK = 128 * 1024  # bytes of rows that noticeably delay later messages on a link
+LATER_KEPT = 16  # relayed heartbeats kept from a later incarnation than the one on a peer's link
+SKEW_SAMPLES = 8  # heartbeats over which clock skew is estimated; the least delayed one is used
 
 
 def step(table: dict[str, frozenset[str]], old: str, new: str) -> str:
-    """`new`, when the table allows it after `old`."""
+    """Return `new` if `table` allows the transition from `old`. Raises InvariantViolated otherwise."""
     if new not in table[old]:
-        raise InvariantViolated(f"No way leads from {old} to {new}.")
+        raise InvariantViolated(f"Invalid state transition from {old} to {new}.")
     return new
 
 
@@ -59,28 +59,28 @@ class Link:
 
     def __init__(self, number: int, address: str, outgoing: bool, now: float, node: str = "") -> None:
         self.number, self.address, self.outgoing, self.opened = number, address, outgoing, now
-        self.node = node  # whose certificate the far end has shown; "" without TLS
+        self.node = node  # the node name in the peer's certificate; "" without TLS
         self.state = GREETING
-        self.peer: Peer | None = None  # once ready
-        self.told: dict[str, tuple[Clock, Clock]] = {}  # bucket -> clocks that the far end has been told
-        # Author -> its start and epoch, and the clocks of that time that have been passed on, by bucket.
+        self.peer: Peer | None = None  # set once the link is ready
+        self.told: dict[str, tuple[Clock, Clock]] = {}  # bucket -> vectors sent in heartbeats on this link
+        # Author -> (its incarnation and epoch, the vectors relayed for those, by bucket).
         self.passed_on: dict[str, tuple[tuple[int, int], dict[str, Clock]]] = {}
-        self.pulled: dict[str, int] = {}  # bucket -> latest transfer that the far end has asked for
+        self.pulled: dict[str, int] = {}  # bucket -> id of the peer's latest pull
         self.announcements = 0
-        self.members_digest = 0  # of the list that the far end has announced last; 0: none, or it cannot tell
-        self.features_digest = 0  # likewise of the features in that list
-        self.withheld: dict[str, float] = {}  # bucket with rows that the far end cannot read -> not offered before
-        self.greeted = ""  # what the far end's Hello said of itself
-        self.sponsored = 0  # epoch at which the far end was let in over it; 0: it has not asked
-        self.moved_at = float("-inf")  # when some of BULK last got through: what follows has had to wait
+        self.members_digest = 0  # of the member list that the peer last reported; 0 if unknown
+        self.features_digest = 0  # the same for the features in that list
+        self.withheld: dict[str, float] = {}  # bucket that the peer cannot read -> earliest time to offer it again
+        self.greeted = ""  # the node state in the peer's Hello
+        self.sponsored = 0  # epoch at which the peer was admitted over this link; 0 if it has not asked
+        self.moved_at = float("-inf")  # when bulk data last made progress, which delays other messages
 
     def become(self, state: str) -> None:
-        """Move on in LINK_STATES."""
+        """Move to `state`, which LINK_STATES must allow."""
         self.state = step(LINK_STATES, self.state, state)
 
 
 class Push(NamedTuple):
-    """A push that has not been answered."""
+    """An unacknowledged push."""
 
     claim: Clock
     sent_at: float
@@ -88,49 +88,49 @@ class Push(NamedTuple):
 
 
 class Peer:
-    """One other node, as far as it has been heard of, directly or through others."""
+    """What is known about another node, directly or through relays."""
 
     def __init__(self, node: str, heartbeat_interval: float, now: float) -> None:
         self.node = node
         self.start = self.instance = self.actor = 0
-        self.epoch = 0  # of its member record, as it has last shown it itself
-        self.state = ""  # what it says of itself: when its link began, or since
-        self.transfer_bytes_max = 0  # its setting; 0: an older version, which does not tell
+        self.epoch = 0  # of its member record, as it last reported
+        self.state = ""  # its node state, from its Hello or a later heartbeat
+        self.transfer_bytes_max = 0  # its setting; 0 from an older version that does not send it
         self.features: tuple[str, ...] = ()  # from its Hello
-        self.lacks: frozenset[str] = frozenset()  # features of this node that are not among them
+        self.lacks: frozenset[str] = frozenset()  # features that this node has and the peer does not
         self.link: Link | None = None  # the ready link
         self.detector = Detector(heartbeat_interval, now)
         self.skew_ms = 0
-        self.skews: deque[int] = deque(maxlen=SKEW_SAMPLES)  # ms that its clock seemed to be ahead, lately
-        self.last_announce: Announce | None = None  # to be passed on: its identity and member list
-        self.clocks_as_of = self.list_as_of = (0, 0)  # start and seq of its latest clocks, and of its latest list
-        self.since = (0, 0)  # of the first announcement that has shown its epoch: what is older may be of another
-        self.synced: dict[str, Clock] = {}  # what it has announced as being on its disk
-        self.uncounted: set[str] = set()  # buckets whose announcement I could not count yet
+        self.skews: deque[int] = deque(maxlen=SKEW_SAMPLES)  # recent samples of its clock's lead, in ms
+        self.last_announce: Announce | None = None  # kept for relaying its identity and member list
+        self.clocks_as_of = self.list_as_of = (0, 0)  # (incarnation, seq) of its latest vectors and latest list
+        self.since = (0, 0)  # of the first heartbeat in its current epoch; older ones may be from another epoch
+        self.synced: dict[str, Clock] = {}  # its reported durable version vectors
+        self.uncounted: set[str] = set()  # buckets whose durable vector does not count for GC yet
         self.clock: dict[str, Clock] = {}  # what it is known to hold
-        self.silent: set[str] = set()  # buckets that it has and makes no claims about: rows of theirs are damaged
-        self.announce_seq = 0  # of the latest announcement of this start of its, on whatever link
-        self.word = (0, 0)  # start and seq of its latest announcement, from whomever
-        self.heard_of = 0.0  # when one that was news came through others
-        self.later: deque[tuple[Link, Announce]] = deque(maxlen=LATER_KEPT)  # of a later start, while a link stands
+        self.silent: set[str] = set()  # buckets for which it reports no vector because they have corrupt rows
+        self.announce_seq = 0  # of the latest heartbeat of its current incarnation, on any link
+        self.word = (0, 0)  # (incarnation, seq) of its latest heartbeat, direct or relayed
+        self.heard_of = 0.0  # when a new relayed heartbeat last arrived
+        self.later: deque[tuple[Link, Announce]] = deque(maxlen=LATER_KEPT)  # deferred until the old link closes
         self.new_session(now)
 
     def new_session(self, now: float) -> None:
-        """A link is ready, or gone: nothing is in flight, and belief falls back to knowledge."""
-        self.announced = False  # it has told its clocks on this link
-        self.answered = 0  # seq of the announcement of ours that it had heard when it sent its latest one
+        """Reset the per-link state when a link opens or closes. Nothing is in flight any more."""
+        self.announced = False  # whether it has sent a heartbeat on this link
+        self.answered = 0  # seq of this node's latest heartbeat that it has acknowledged
         self.believed: dict[str, Clock] = dict(self.clock)
         self.flight: dict[str, dict[int, Push]] = {}  # bucket -> transfer -> push
-        self.flight_bytes = 0  # of all of them
-        self.waiting: set[str] = set()  # buckets with more to push once there is credit
-        self.held: set[str] = set()  # buckets with much to push once less is on its way
-        self.paused: dict[str, float] = {}  # bucket -> no pushes before
-        self.hold: dict[str, float] = {}  # bucket -> no pulls before
-        self.unsure_until = float("-inf")  # others' pushes have not reached it: do not count on them
+        self.flight_bytes = 0  # total over all pushes in flight
+        self.waiting: set[str] = set()  # buckets to push again once there is credit
+        self.held: set[str] = set()  # buckets with a large push, deferred until less is in flight
+        self.paused: dict[str, float] = {}  # bucket -> earliest time of the next push
+        self.hold: dict[str, float] = {}  # bucket -> earliest time of the next pull
+        self.unsure_until = float("-inf")  # until then, do not assume that other nodes' pushes reach it
         self.detector.heard(now)
 
     def forget(self, now: float) -> None:
-        """It has come back in a later life, or started over: it may hold less than it said."""
+        """Discard what it reported. After a restart or a resync it may hold less."""
         self.clock, self.synced, self.uncounted, self.last_announce = {}, {}, set(), None
         self.clocks_as_of = self.list_as_of = self.since = (0, 0)
         self.silent = set()
@@ -138,11 +138,11 @@ class Peer:
         self.new_session(now)
 
     def begins_anew(self) -> None:
-        """It is in at a later epoch, or on its way: what it had announced before may be gone."""
+        """Discard its version vectors, because it is rejoining or has rejoined at a later epoch."""
         self.clock, self.synced, self.uncounted, self.since = {}, {}, set(), (0, 0)
 
     def shows(self, epoch: int, as_of: tuple[int, int]) -> None:
-        """It announces as of an epoch: what it announces from there on is of that one."""
+        """Record the epoch shown by heartbeat `as_of`. Later heartbeats belong to that epoch."""
         if epoch > self.epoch:
             self.epoch = epoch
             self.begins_anew()
@@ -150,41 +150,41 @@ class Peer:
             self.since = as_of
 
     def listed(self) -> bool:
-        """Whether its list is known as of its latest clocks: before that, none of them may count."""
+        """Return whether its member list is as recent as its vectors. Until then the vectors must not count for GC."""
         return self.list_as_of >= self.clocks_as_of
 
     def start_heard(self) -> int:
-        """The start that its latest announcement was made in."""
+        """Return the incarnation of its latest heartbeat."""
         return self.last_announce.start if self.last_announce is not None else self.start
 
     def holds(self, bucket: str, clock: Clock) -> None:
-        """It is known to hold `clock`."""
+        """Record that it is known to hold `clock`."""
         self.clock[bucket] = merged(self.clock.get(bucket, {}), clock)
         self.believe(bucket, clock)
 
     def believe(self, bucket: str, clock: Clock) -> None:
-        """It will hold `clock` if all that is on its way arrives."""
+        """Record that it will hold `clock` once everything in flight has arrived."""
         self.believed[bucket] = merged(self.believed.get(bucket, {}), clock)
 
     def disbelieve(self, bucket: str) -> None:
-        """Something has not arrived: fall back to what is known."""
+        """Fall back to what it is known to hold, because something sent to it did not arrive."""
         self.believed[bucket] = self.clock.get(bucket, {})
         self.flight_bytes -= sum(push.size for push in self.flight.pop(bucket, {}).values())
 
     def pushed(self, bucket: str, transfer: int, push: Push) -> None:
-        """A push is on its way to it."""
+        """Record a push in flight."""
         self.believe(bucket, push.claim)
         self.flight.setdefault(bucket, {})[transfer] = push
         self.flight_bytes += push.size
 
     def took(self, bucket: str, transfer: int) -> None:
-        """It has applied a push that was on its way."""
+        """Record that it has acknowledged a push."""
         push = self.flight[bucket].pop(transfer)
         self.flight_bytes -= push.size
         self.holds(bucket, push.claim)
 
     def told(self, clocks: BucketClocks) -> None:
-        """It has announced the clocks of a bucket itself."""
+        """Record the version vectors that it reported for a bucket."""
         bucket = clocks.bucket
         if not (clocks.clock or clocks.synced or clocks.whole):
             self.silent.add(bucket)
@@ -196,6 +196,6 @@ class Peer:
             self.clock[bucket] = merged(self.clock.get(bucket, {}), clocks.clock)
             self.synced[bucket] = merged(self.synced.get(bucket, {}), clocks.synced)
         if self.synced[bucket] == self.clock[bucket]:
-            self.synced[bucket] = self.clock[bucket]  # held once
+            self.synced[bucket] = self.clock[bucket]  # share one dict
         self.believe(bucket, self.clock[bucket])
         self.uncounted.add(bucket)

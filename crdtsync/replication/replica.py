@@ -1,15 +1,16 @@
-"""The rules of replication, and nothing else: what a replica may send, must refuse, may count and may forget.
+"""The safety rules of replication: what a replica may send, must reject, may count as stable and may collect.
 
-One `Replica` over one `ReplicaStore`; every rule of the protocol is one method, without links, timers or peers, so
-that a test can drive it step by step beside the executable model.  `engine.Engine` decides when to call what.
+`Replica` wraps one store. Each protocol rule is one method, without links, timers or peers, so that tests can run it in
+lockstep with the executable model (tests/system/model). `engine.Engine` decides when to call what.
 
-    open_transfer  everything a clock lacks, read from one state, in parts
-    push           the same as one part, opened on the clock that the peer is believed to have
-    receive        stage a part; with the last one apply rows and claim together, or refuse the whole
-    hear           count an announcement, once this replica holds what it covers
-    collect        forget dead rows that every member is known to have seen
+    open_transfer  read the delta for a version vector from one consistent state, in chunks
+    push           the same as a single chunk, for the vector that the peer is assumed to have
+    receive        stage a chunk; on the last one, apply rows and version vector atomically or reject the delta
+    hear           count a member's durable vector for GC, once this replica covers it
+    collect        garbage-collect the tombstones that every member is known to have
 
-Damaged buckets make no claims: `open_transfer`, `open_scan` and `push` give None for them, and `receive` refuses.
+A bucket with quarantined rows is not replicated: `open_transfer`, `open_scan` and `push` return None for it, and
+`receive` rejects it.
 """
 
 from __future__ import annotations
@@ -30,35 +31,33 @@ from crdtsync.replication.sync.fragments import Pieces, cut, is_piece, pieces_by
 from crdtsync.rows.packed import NO_ROWS, PackedRows
 
 # Verdicts of `receive`.
-STAGED = "staged"  # taken; more parts follow
-APPLIED = "applied"  # rows and claim are in
-EARLIER_START = "earlier_start"  # from a life of the sender that has ended
-STALE_BASE = "stale_base"  # builds on events that I lack: drop it, pull instead
-BELOW_FLOOR = "below_floor"  # the sender has forgotten deletions that I never saw: I must start over
-OLD_NEWS = "old_news"  # the claim does not cover what I have forgotten: a late message, or the sender must start over
-DAMAGED = "damaged"  # a row is set aside here: nothing is taken in before it is repaired
-EVICTED_SENDER = "evicted"  # from a node that was evicted, or from its time before it came back
-SHORT = (
-    "short"  # the claim that ends a scan does not cover all that it has staged (parts are read later): it is dropped
-)
+STAGED = "staged"  # accepted; more chunks follow
+APPLIED = "applied"  # the rows and the version vector are applied
+EARLIER_START = "earlier_start"  # from an earlier incarnation of the sender
+STALE_BASE = "stale_base"  # builds on events that this replica lacks: drop it and pull instead
+BELOW_FLOOR = "below_floor"  # the sender collected tombstones that this replica never saw: do a full resync
+OLD_NEWS = "old_news"  # the sender is behind the local GC horizon: a delayed message, or the sender must resync
+DAMAGED = "damaged"  # the bucket has quarantined rows and accepts nothing until they are repaired
+EVICTED_SENDER = "evicted"  # from an evicted node, or from before it rejoined
+SHORT = "short"  # a snapshot's final delta does not cover all staged rows, which were read later: it is dropped
 
-MORE = b"\0"  # where changes since a scan go on: they come in no order, and are not resumed
-FIRST_ONLY: dict[str, Any] = {"base": {}, "writers": {}}  # fields that are empty after part 0
+MORE = b"\0"  # placeholder resume point for catch-up chunks, which are unordered and cannot be resumed
+FIRST_ONLY: dict[str, Any] = {"base": {}, "writers": {}}  # fields that are empty after chunk 0
 
 
 class Outgoing:
-    """One transfer being served: everything was read from one state; parts are handed out one by one."""
+    """A delta being sent. It was read from one consistent state, and is handed out chunk by chunk."""
 
     def __init__(self, first: Part, columns: Iterable[PackedRows], claim: dict[str, Any], settings: Config) -> None:
-        self._first, self._settings = first, settings  # the constant fields of every part
+        self._first, self._settings = first, settings  # `first` has the fields common to all chunks
         self._columns = deque(rows for rows in columns if rows.count) or deque([NO_ROWS])
-        self._claim = claim  # the fields that come with the last part
+        self._claim = claim  # the fields that only the last chunk carries
         self.bucket, self.target = first.bucket, claim["target"]
-        self.number = 0  # of the next part
+        self.number = 0  # of the next chunk
         self.done = False
 
     def next_part(self, rows_max: int = 0) -> Part:
-        """The next part; `rows_max` (tests) splits columns further.  Not to be called once `done`."""
+        """Return the next chunk. Tests pass `rows_max` to split further. Must not be called once `done`."""
         rows = self._columns.popleft()
         if 0 < rows_max < rows.count:
             rows, rest = split_rows(rows, rows_max)
@@ -73,33 +72,33 @@ class Outgoing:
 
 
 class Scan:
-    """One long transfer being served: rows in key order, each part from durable state that covers `scan_clock`."""
+    """A snapshot being sent: rows in key order, each chunk read from a durable state that covers `scan_clock`."""
 
     def __init__(self, store: ReplicaStore, first: Part, after: bytes, settings: Config) -> None:
         self._store, self._first, self._after, self._settings = store, first, after, settings
-        self._read: deque[PackedRows] = deque()  # pieces of the last stretch that have not been sent
+        self._read: deque[PackedRows] = deque()  # unsent fragments of the last key range read
         self.bucket, self.target = first.bucket, first.scan_clock
         self.number = 0
         self.done = False
 
     def close(self) -> None:
-        """No more of it is wanted."""
+        """Release the resources of the transfer."""
 
     def _read_on(self, part_bytes: int) -> tuple[PackedRows, bytes]:
-        """The next stretch, and where to go on (b"": the end)."""
+        """Return the next key range's rows and the resume point, which is b"" at the end."""
         return self._store.scan(self.bucket, self._after, part_bytes)
 
     def next_part(self, rows_max: int = 0) -> Part:
-        """The next stretch of keys.  The claim comes by a plain transfer from `scan_clock`, after the last part."""
+        """Return the next chunk. After the last one, the receiver pulls a delta from `scan_clock` to finish."""
         if not self._read:
-            # A scan is split between objects only: one object at a time.
+            # A snapshot is split only between objects, so `rows_max` means one object per chunk.
             part_bytes = 1 if rows_max else self._settings.part_bytes
             rows, self._after = self._read_on(part_bytes)
             self._read.extend(cut(rows, self._settings))
         rows = self._read.popleft()
-        goes_on = b"" if self._read else self._after  # told once the stretch is whole
+        goes_on = b"" if self._read else self._after  # sent only with the range's last fragment
         self.done = not self._read and not self._after
-        floor = self._store.floor(self.bucket)  # after reading: it covers whatever is missing from these rows
+        floor = self._store.floor(self.bucket)  # read after the rows, so it covers any tombstone missing from them
         fields = {"number": self.number, "last": self.done, "scan_next": goes_on, "floor": floor}
         fields |= FIRST_ONLY if self.number else {}
         self.number += 1
@@ -107,10 +106,10 @@ class Scan:
 
 
 class Changes(Scan):
-    """What has changed since a scan, where that is too much for the transfer that would end it.
+    """A catch-up round: the changes since a staged snapshot, when they are too large for the final delta.
 
-    It is staged over the scan, which is then one of a later clock.  While a bucket is written to, each round is shorter
-    than the one before, as long as the link is faster than the writers; scanning anew would take as long every time.
+    They are staged on top of the snapshot and advance its T0. While the link is faster than the writers, each round is
+    shorter than the last. Repeating the snapshot would take equally long every time.
     """
 
     def __init__(
@@ -128,33 +127,33 @@ class Changes(Scan):
 
 
 class Incoming:
-    """What has been staged of one transfer."""
+    """The staged state of one incoming transfer."""
 
     def __init__(self, joining: bool = False) -> None:
-        self.joining = joining  # of a node that gets in: events that the sender has never heard of are its own
-        self.rows: list[Any] = []  # in memory: results of ReplicaStore.stage
-        self.base: Clock = {}  # the clock that part 0 builds on
-        self.pieces = Pieces()  # of a part that is too large for one message
+        self.joining = joining  # during bootstrap, events unknown to the sender are this node's own
+        self.rows: list[Any] = []  # results of the store's `stage`, in memory
+        self.base: Clock = {}  # the version vector that the transfer builds on, from chunk 0
+        self.pieces = Pieces()  # for a chunk that is too large for one message
         self.bytes = 0
-        self.scan_clock: Clock | None = None  # T0, when a scan was staged on disk before
+        self.scan_clock: Clock | None = None  # T0 of the snapshot staged on disk, if any
 
 
 class Replica:
-    """Rules over a store.  Volatile: announcements and starts heard are lost by a crash and heard again."""
+    """The protocol rules over one store. Peers' vectors and incarnations are not persisted; heartbeats restore them."""
 
     def __init__(
         self, store: ReplicaStore, settings: Config, on_forget: Callable[[str, int], None] | None = None
     ) -> None:
         """`on_forget` is called with the arguments of every `forget`."""
         self.store, self.settings, self._on_forget = store, settings, on_forget
-        self.announced: dict[str, dict[str, Clock]] = {}  # bucket -> member -> its synced clock, once I hold all of it
-        self.frontiers: dict[str, Clock] = {}  # bucket -> what was stable at its last collection
-        self.heard: dict[str, int] = {}  # node -> latest start heard from
+        self.announced: dict[str, dict[str, Clock]] = {}  # bucket -> member -> durable vector, once covered here
+        self.frontiers: dict[str, Clock] = {}  # bucket -> stable version vector at the last collection
+        self.heard: dict[str, int] = {}  # node -> latest incarnation seen
         self.last_applied = Applied()
         self._roster = Roster({})
 
     def roster(self) -> Roster:
-        """The member list as it is now."""
+        """Return the current member list."""
         members = self.store.members()
         if members is not self._roster.members:
             self._roster = Roster(members)
@@ -162,15 +161,15 @@ class Replica:
 
     # -- sending
     def serves(self, bucket: str) -> bool:
-        """Whether claims may be made for a bucket: not while a row of it is set aside."""
+        """Return whether a bucket may be sent to peers, which it may not while it has quarantined rows."""
         return not self.store.damaged(bucket)
 
     def open_transfer(
         self, bucket: str, their_clock: Clock, transfer: int = 0, push: bool = False, bytes_max: int = 0
     ) -> Outgoing | None:
-        """Everything beyond `their_clock`; None when that is too much at once (scan instead) or the bucket is damaged.
+        """Return the delta for `their_clock`, or None if it is too large (use a snapshot) or the bucket is corrupt.
 
-        A push is one part: None when it would pass `part_bytes`, or less if `bytes_max` says so.
+        A push must fit one chunk of `bytes_max` bytes, which defaults to `part_bytes`.
         """
         cap = bytes_max or (self.settings.part_bytes if push else self.settings.transfer_bytes_max)
         part_bytes = self.settings.cluster.part_bytes_max if push else self.settings.part_bytes
@@ -182,28 +181,28 @@ class Replica:
         return self.outgoing(bucket, their_clock, transfer, push, answer)
 
     def answering(self, bucket: str, their_clock: Clock, bytes_max: int) -> Generator[None, None, Answer | None]:
-        """What `open_transfer` reads, in turns, so that pushes do not wait for all of it.  To be finished or closed."""
+        """Read what `open_transfer` reads, in time slices so that pushes are not delayed. Exhaust or close it."""
         if not self.serves(bucket):
             return None
         return (yield from self.store.answering(bucket, their_clock, self.settings.part_bytes, bytes_max))
 
     def outgoing(self, bucket: str, their_clock: Clock, transfer: int, push: bool, answer: Answer) -> Outgoing:
-        """The transfer of what has been read beyond `their_clock`."""
+        """Wrap a delta that was read for `their_clock` as an outgoing transfer."""
         first = self._part(bucket, transfer, push, dict(their_clock), answer.target)
         return Outgoing(first, answer.parts, self._claim(answer), self.settings)
 
     def push(self, bucket: str, believed: Clock, transfer: int = 0, bytes_max: int = 0) -> Part | None:
-        """One part with everything beyond what the peer is believed to have; None when that is too much for a push."""
+        """Return the delta for `believed` as a single chunk, or None if it is too large for a push."""
         outgoing = self.open_transfer(bucket, believed, transfer, push=True, bytes_max=bytes_max)
         if outgoing is None:
             return None
         part = outgoing.next_part()
-        return part if part.last else None  # the first of several pieces: pushes have no credits for more
+        return part if part.last else None  # a push has no flow control, so it cannot be fragmented
 
     def open_scan(
         self, bucket: str, after: bytes = b"", scan_clock: Clock | None = None, transfer: int = 0
     ) -> Scan | None:
-        """A long transfer from `after` on; None when resuming one whose `scan_clock` is not on this disk."""
+        """Open a snapshot from `after`. Return None if the bucket is corrupt or `scan_clock` is not durable."""
         with self.store.lock:
             synced = self.store.synced_clock(bucket)
             if not self.serves(bucket) or (scan_clock is not None and not covers(synced, scan_clock)):
@@ -213,7 +212,7 @@ class Replica:
             return Scan(self.store, first, after, self.settings)
 
     def open_changes(self, bucket: str, scan_clock: Clock, transfer: int = 0) -> Changes | None:
-        """What has changed since a scan that is staged; None when this replica does not hold all of that."""
+        """Open a catch-up round for a staged snapshot. Return None if this replica does not cover `scan_clock`."""
         if not self.serves(bucket) or not scan_clock or not covers(self.store.clock(bucket), scan_clock):
             return None
         clock, parts = self.store.changes(bucket, scan_clock, self.settings.part_bytes)
@@ -221,7 +220,7 @@ class Replica:
         return Changes(self.store, first, parts, self.settings)
 
     def _part(self, bucket: str, transfer: int, push: bool, base: Clock, reaches: Clock, **fields: Any) -> Part:
-        """Part 0, without rows, of a transfer from `base` to `reaches`.  It names the actors new to the receiver."""
+        """Return chunk 0, without rows, of a transfer from `base` to `reaches`. It names the writers of new actors."""
         store = self.store
         writers = {actor: node for actor in reaches.keys() - base.keys() if (node := store.node_of(actor))}
         return Part(
@@ -241,16 +240,16 @@ class Replica:
 
     # -- receiving
     def later_start(self, node: str, start: int) -> bool:
-        """Note that `node` was heard in life `start`; False for a message of an earlier life than one heard before."""
+        """Record incarnation `start` of `node`. Return False if a later one has already been seen."""
         if start < self.heard.get(node, 0):
             return False
         self.heard[node] = start
         return True
 
     def receive(self, part: Part, staged: Incoming) -> str:
-        """Stage a part of a plain transfer; with the last one apply the whole of it, or refuse it.  Gives a verdict.
+        """Stage a chunk of a delta and return a verdict. The last chunk applies or rejects the entire delta.
 
-        Raises BadTransfer when rows or claim are malformed.  Nothing is changed unless the verdict is APPLIED.
+        Raises BadTransfer if rows or vectors are malformed. No rows change unless the verdict is APPLIED.
         """
         if not self.later_start(part.node, part.start):
             return EARLIER_START
@@ -258,7 +257,7 @@ class Replica:
         return self.apply(part, staged) if part.last else STAGED
 
     def _begin(self, part: Part, staged: Incoming) -> None:
-        """Keep what only part 0 carries."""
+        """Keep the fields that only chunk 0 carries."""
         if part.number == 0:
             staged.base = part.base
             if part.writers:
@@ -271,60 +270,61 @@ class Replica:
             staged.rows.append(self._checked(part.bucket, rows))
 
     def _whole(self, part: Part, staged: Incoming) -> PackedRows:
-        """The rows that a part completes."""
+        """Return the rows that this chunk completes, reassembling fragments."""
         staged.bytes += part.rows.size()
         return staged.pieces.take(part.rows, pieces_bytes_max(self.settings))
 
     def _checked(self, bucket: str, rows: PackedRows) -> Any:
-        """Rows, decoded.  Raises BadTransfer; Overloaded while a checkpoint has to make room for more.
+        """Decode and validate rows. Raises BadTransfer, or Overloaded while the store waits for a checkpoint.
 
-        Local writers wait for that; whoever receives also serves and answers, and has to say that it is busy instead.
+        Local writers block in that case. The engine must stay responsive, so it reports "busy" instead.
         """
         if not self.store.has_room():
-            raise Overloaded("Too much waits for a checkpoint: nothing is taken in before it is written.")
+            raise Overloaded("Too much data is waiting for a checkpoint. Transfers resume once it is written.")
         return self.store.stage(bucket, rows)
 
     def clock(self, bucket: str) -> Clock:
-        """What counts as held: nothing of a bucket that was given up for a member's state."""
+        """Return a bucket's effective version vector, which is empty if the bucket is marked for replacement."""
         return {} if self.store.given_up(bucket) else self.store.clock(bucket)
 
     def takes(self, bucket: str) -> bool:
-        """Whether transfers are taken in: not while a row is set aside, unless all of the bucket will be replaced."""
+        """Return whether a bucket accepts transfers. A corrupt one does only if it is marked for replacement."""
         return self.serves(bucket) or self.store.given_up(bucket)
 
     def apply(self, part: Part, staged: Incoming) -> str:
-        """Apply a transfer that is whole; `part` is its last one."""
+        """Apply a completely staged delta and return the verdict. `part` is its last chunk."""
         with self.store.lock:
             verdict = self.judge(part, staged) if self.takes(part.bucket) else DAMAGED
             at_once = staged.scan_clock is None and not self.store.given_up(part.bucket)
             if verdict != APPLIED or at_once:
                 return verdict if verdict != APPLIED else self._install(part, staged)
-        # The end of a scan takes long, and local writes go on.  They only raise the clock, so the verdict holds.
+        # Installing a snapshot is slow, so the lock is released. Local writes only advance the version vector, which
+        # keeps the verdict valid.
         return self._install(part, staged)
 
     def judge(self, part: Part, staged: Incoming) -> str:
-        """APPLIED when a transfer may be applied as things are; else why not.  BadTransfer for a crowd of actors."""
+        """Return APPLIED if the delta may be applied now, else the reason. Raises BadTransfer for too many actors."""
         if self._from_evicted(part.node, part.members):
             return EVICTED_SENDER
         clock = self.clock(part.bucket)
         most = self.settings.actors_per_part_max
         if len(clock) + len(part.target) > most and len(clock.keys() | part.target.keys()) > most:
-            raise BadTransfer(f"The claim brings the actors beyond {most}: the clock could not be told to anybody.")
+            raise BadTransfer(f"The delta would raise the number of actors above {most}, the limit for a message.")
         held = clock
         if staged.scan_clock is not None:
             if self.store.staging(part.bucket) != (staged.scan_clock, b""):
-                return STALE_BASE  # the scan that this would end has been dropped
-            # RULE: what ends a scan brings all since T0, also what I hold.  A counter that I had reset meanwhile, and
-            # whose dead row I had collected, came back from the scan with its value from before.
+                return STALE_BASE  # the snapshot that this delta would complete has been dropped
+            # RULE: the final delta of a snapshot must bring everything since T0, even events held here. Otherwise a
+            # counter that was reset and collected here meanwhile would return from the snapshot with its old value.
             held = staged.scan_clock
         if not covers(held, staged.base):
             return STALE_BASE
         if not clock or (staged.joining and _strangers(clock, part)):
-            # RULE: rows that were staged before a deletion do not count once that has been collected
+            # RULE: rows staged before a deletion are invalid once its tombstone has been collected
             return APPLIED if staged.scan_clock is None or covers(held, part.floor) else STALE_BASE
         below = not covers(clock, part.floor)
         if not covers(part.target, self.store.floor(part.bucket)):
-            # RULE: of two that are each below the other's floor, the greater name starts over
+            # RULE: if two nodes are each behind the other's GC horizon, the one with the higher name resyncs
             return BELOW_FLOOR if below and self.store.node > part.node else OLD_NEWS
         return BELOW_FLOOR if below else APPLIED
 
@@ -333,7 +333,7 @@ class Replica:
         try:
             if store.given_up(bucket):
                 self.last_applied = store.replace(bucket, staged.rows, *claim, part.synced)
-                # RULE: an announcement counts once I hold all of it; the new clock may lie below those heard
+                # RULE: a peer's vector counts only while it is covered here, and the new local vector may be lower
                 self.announced.pop(bucket, None)
             elif staged.scan_clock is None:
                 self.last_applied = store.apply(bucket, staged.rows, *claim)
@@ -346,10 +346,10 @@ class Replica:
         return APPLIED
 
     def receive_repair(self, keys: PackedRows, rows: PackedRows, part: Part, staged: Incoming) -> str:
-        """The last part of a pull that ends a repair: mend damaged rows and apply the transfer at once.
+        """Handle the last chunk of a repair's pull: repair the corrupt rows and apply the delta atomically.
 
-        `rows` are what the same member has under `keys`, whatever the clocks say; they may hold events beyond my
-        clock, which `part` then claims.
+        `rows` are the same member's current rows for `keys`. They may contain events beyond the local version vector,
+        which the vector in `part` then covers.
         """
         if not self.later_start(part.node, part.start):
             return EARLIER_START
@@ -362,7 +362,7 @@ class Replica:
             return self._install(part, staged)
 
     def receive_scan(self, part: Part, staged: Incoming) -> str:
-        """Stage a part of a scan on disk.  After the last one, pull from `scan_clock` into `staged`."""
+        """Stage a snapshot chunk on disk. After the last one, the caller pulls a delta from `scan_clock`."""
         if not self.later_start(part.node, part.start):
             return EARLIER_START
         if not self.takes(part.bucket):
@@ -372,11 +372,11 @@ class Replica:
         t0, resume = (since, b"") if since else (part.scan_clock, part.scan_next)
         if clock and not covers(clock, part.floor) and not (staged.joining and _strangers(clock, part)):
             return BELOW_FLOOR
-        # A sender that has collected beyond T0 misses a removed row whose removal is not claimed.
+        # If the sender has collected beyond T0, a deleted row is missing without any delta reporting its deletion.
         if not covers(join(clock, t0), part.floor):
             return STALE_BASE
         if since and self.store.staging(part.bucket) != (since, b""):
-            return STALE_BASE  # the scan whose changes these are has been dropped
+            return STALE_BASE  # the snapshot that these changes build on has been dropped
         rows = self._whole(part, staged)
         if not is_piece(part.rows):
             checked = self._checked(part.bucket, rows) if rows.count else None
@@ -386,11 +386,12 @@ class Replica:
             staged.scan_clock = part.scan_clock
         return STAGED
 
-    # -- announcements and collection
+    # -- stability and garbage collection
     def hear(self, bucket: str, node: str, synced: Clock, members: Iterable[MemberRecord] = ()) -> bool:
-        """Count what `node` has on its disk, once my own clock covers it: then nothing concurrent can still arrive.
+        """Count the durable vector of `node` for GC if the local vector covers it, and return whether it counts.
 
-        Its author's member list is merged first, so whoever counts the clock also waits for whoever joined there.
+        Once it is covered, no concurrent event of that node can still arrive. The node's member list is merged first,
+        so a replica that counts the vector also waits for every joiner that the node has admitted.
         """
         records = tuple(members)
         self.merge_members(records)
@@ -401,7 +402,7 @@ class Replica:
         return True
 
     def _from_evicted(self, node: str, theirs: Iterable[MemberRecord]) -> bool:
-        """Whether `node`, as its own member list shows it, has been evicted or has come back since."""
+        """Return whether `node`, at the epoch in its own list `theirs`, was evicted or has rejoined since."""
         mine = self.store.members().get(node)
         if mine is None:
             return False
@@ -409,7 +410,7 @@ class Replica:
         return epoch < mine.epoch or (epoch == mine.epoch and mine.state == EVICTED)
 
     def merge_members(self, records: Iterable[MemberRecord]) -> list[MemberRecord]:
-        """Join member records; gives those that were news.  A node that joined anew has announced nothing yet."""
+        """Merge member records and return those that changed. A rejoined node's earlier vectors are dropped."""
         mine = self.store.members()
         joined = (join_records(mine.get(record.node), record) for record in records)
         news = [record for record in joined if record is not mine.get(record.node)]
@@ -421,28 +422,28 @@ class Replica:
         return news
 
     def forget(self, node: str, epoch: int = 0) -> None:
-        """Drop a node's announcements: it may have come back, at a later epoch if one is told, with less than those."""
+        """Drop a node's reported vectors, because it may return with less. `epoch` is its new epoch, if known."""
         for clocks in self.announced.values():
             clocks.pop(node, None)
         if self._on_forget is not None:
             self._on_forget(node, epoch)
 
     def stable(self, bucket: str) -> Clock:
-        """What every member is known to have on its disk."""
+        """Return the stable version vector: what every member and joiner is known to have on disk."""
         store, announced = self.store, self.announced.get(bucket, {})
         names = {*self.roster().counted, store.node}
         synced = store.synced_clock(bucket)
         return stable([synced if name == store.node else announced.get(name, {}) for name in names], synced)
 
     def collect(self, bucket: str, now_stamp: int) -> Collected:
-        """Forget dead rows whose whole context is stable; `now_stamp`: a deleted register waits until it is past."""
+        """Collect causally stable tombstones. A deleted register also waits until `now_stamp` passes its stamp."""
         with self.store.lock:
             frontier = self.frontiers[bucket] = self.stable(bucket)
             return self.store.collect(bucket, frontier, now_stamp)
 
 
 def split_rows(rows: PackedRows, count: int) -> tuple[PackedRows, PackedRows]:
-    """The first `count` rows and the rest, under one actor table."""
+    """Split rows into the first `count` and the rest, both with the same actor table."""
     plain = rows_unpack(rows.count, rows.keys, rows.images, len(rows.actors))
     same = {position: position for position in range(len(rows.actors))}
     halves = []
@@ -453,7 +454,7 @@ def split_rows(rows: PackedRows, count: int) -> tuple[PackedRows, PackedRows]:
 
 
 def _strangers(clock: Clock, part: Part) -> bool:
-    """Whether a joiner's rows are from before any peer, so that neither side has met anything of the other's."""
+    """Return whether a joiner shares no actor with the sender, so its rows predate any replication between them."""
     return not any(actor in part.target or actor in part.floor or actor in part.scan_clock for actor in clock)
 
 

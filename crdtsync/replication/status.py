@@ -1,4 +1,4 @@
-"""One snapshot of the engine as plain values: what status() shows, metrics export and people read."""
+"""The engine's status report as plain values, for `status()` and the metrics."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from crdtsync.replication.sync.transfers import Transfers
 def snapshot(
     core: Core, transfers: Transfers, collection: Collection, entry: Entry, absence: Absence
 ) -> dict[str, Any]:
-    """Members, peers, transfers, collection and damage, as of now."""
+    """Return the current state of members, peers, transfers, garbage collection and corrupt rows."""
     store = core.store
     lacking = missing_features(store.members().values(), store.features, store.node)
     return {
@@ -66,13 +66,13 @@ def _peer(core: Core, peer: Peer) -> dict[str, Any]:
     alarm = abs(peer.skew_ms) > settings.max_clock_skew_alarm * 1000
     return {
         "state": state, "phi": phi, "address": peer.link.address if peer.link is not None else "",
-        "lag": lag,  # events that it lacks of ours
-        "behind": behind,  # events that we lack of its
+        "lag": lag,  # local events that the peer lacks
+        "behind": behind,  # the peer's events that this node lacks
         "last_heard": core.now - peer.detector.last, "skew": peer.skew_ms / 1000, "skew_alarm": alarm,
         "pushes_in_flight": sum(len(flight) for flight in peer.flight.values()),
     }  # fmt: skip
 
 
 def events(beyond: Clock, held: Clock) -> int:
-    """How many events lie between two clocks."""
+    """Return the number of events by which the entries of `beyond` exceed `held`."""
     return sum(seq - held.get(actor, 0) for actor, seq in beyond.items())

@@ -1,8 +1,8 @@
-"""Every incoming message is judged before anything is done with it: types are right, contents are hostile.
+"""Stateless validation of every incoming message. The codecs guarantee field types, but the values are untrusted.
 
-`check` raises a PeerFault: BadFrame for what no node says, BadRecord for members and announcements, BadTransfer for
-rows and claims.  What depends on the state of a conversation (unknown transfers, parts out of order, starts that
-decrease) is judged where that state lives.
+`check` raises a PeerFault: BadRecord for member records and heartbeats, BadTransfer for rows and their version vectors,
+and BadFrame for anything else. Checks that need state (unknown transfers, chunks out of order, decreasing incarnations)
+are made by the component that has the state.
 """
 
 from __future__ import annotations
@@ -23,37 +23,37 @@ SEQ_MAX = 2**63 - 1
 ID_MAX = 2**64 - 1
 NAME_BYTES_MAX = 255
 BUCKET_BYTES_MAX = 64
-SCAN_KEY_BYTES_MAX = 66_560  # a row key: see the bound of rows_unpack
+SCAN_KEY_BYTES_MAX = 66_560  # the longest row key; see the bound in rows_unpack
 NUMBER_MAX = 2**31
-ABSENCE_MAX = 10**9  # s
+ABSENCE_MAX = 10**9  # seconds
 WINDOW_MAX = 1024
 
 Fault = type[PeerFault]
 
 
 def check(message: m.Message, settings: Config) -> None:
-    """Raise a PeerFault when `message` is not one that a correct node sends."""
+    """Raise a PeerFault if no correct node could have sent `message`."""
     _CHECKS[type(message)](message, settings)
 
 
 def _range(fault: Fault, what: str, value: int, low: int, high: int) -> None:
     if not low <= value <= high:
-        raise fault(f"{what} is {value}; it may be {low} to {high}.")
+        raise fault(f"{what} is {value}; it must be between {low} and {high}.")
 
 
 def check_name(fault: Fault, what: str, name: str, bytes_max: int = NAME_BYTES_MAX) -> None:
-    """Names are 1 to `bytes_max` bytes of UTF-8 without NUL."""
+    """Raise `fault` unless `name` is 1 to `bytes_max` bytes of UTF-8 without NUL."""
     try:
         size = len(name.encode())
     except UnicodeEncodeError as error:
         raise fault(f"{what} is not UTF-8.") from error
     if not 1 <= size <= bytes_max or "\0" in name:
-        raise fault(f"{what} of {size} bytes; it may have 1 to {bytes_max}, without NUL.")
+        raise fault(f"{what} has {size} bytes; it must have 1 to {bytes_max}, without NUL.")
 
 
 def _clock(fault: Fault, what: str, clock: m.Clock, settings: Config) -> None:
     if len(clock) > settings.actors_per_part_max:
-        raise fault(f"{what} names {len(clock)} actors.")
+        raise fault(f"{what} has {len(clock)} actors, more than actors_per_part_max.")
     if clock:
         for actor in (min(clock), max(clock)):
             _range(fault, f"an actor of {what}", actor, 1, ID_MAX)
@@ -71,7 +71,7 @@ def _members(members: Iterable[MemberRecord], settings: Config) -> None:
     for record in members:
         check_name(BadRecord, "a member's name", record.node)
         _range(BadRecord, "an epoch", record.epoch, 1, SEQ_MAX)
-        _range(BadRecord, "a start", record.start, 0, SEQ_MAX)
+        _range(BadRecord, "an incarnation", record.start, 0, SEQ_MAX)
         _range(BadRecord, "a revision", record.revision, 0, SEQ_MAX)
         if record.state not in RANK or len(record.address) > NAME_BYTES_MAX or record.node in seen:
             raise BadRecord(f"The record of member {record.node!r} is not well formed.")
@@ -79,7 +79,7 @@ def _members(members: Iterable[MemberRecord], settings: Config) -> None:
             _ballot(record.ballot)
         seen.add(record.node)
     if len(seen) > settings.records_max:
-        raise BadRecord(f"{len(seen)} members, where members_max is {settings.members_max}.")
+        raise BadRecord(f"A member list has {len(seen)} records, but members_max is {settings.members_max}.")
 
 
 def _ballot(ballot: Ballot) -> None:
@@ -93,49 +93,49 @@ def _ballot(ballot: Ballot) -> None:
 
 def _rows(rows: PackedRows, settings: Config) -> None:
     if len(rows.actors) > settings.actors_per_part_max or rows.size() > settings.cluster.part_bytes_max + 2**20:
-        raise BadTransfer(f"A part of {rows.size()} bytes and {len(rows.actors)} actors.")
+        raise BadTransfer(f"A chunk with {rows.size()} bytes and {len(rows.actors)} actors is too large.")
     _range(BadTransfer, "a count of rows", rows.count, 0, len(rows.keys))
     if list(rows.actors) != sorted(set(rows.actors)) or (rows.actors and not 1 <= rows.actors[0] <= rows.actors[-1]):
-        raise BadTransfer("The actors of a part do not ascend.")
+        raise BadTransfer("The actor ids of a chunk are not positive and ascending.")
     if rows.actors and rows.actors[-1] > ID_MAX:
-        raise BadTransfer("An actor of a part is beyond 64 bits.")
+        raise BadTransfer("An actor id in a chunk exceeds 64 bits.")
 
 
 def _hello(message: m.Hello, settings: Config) -> None:
     check_name(BadFrame, "a node's name", message.node)
     for what in ("cluster", "instance", "actor"):
         _range(BadFrame, what, getattr(message, what), 0, ID_MAX)
-    _range(BadFrame, "a start", message.start, 0, SEQ_MAX)
+    _range(BadFrame, "an incarnation", message.start, 0, SEQ_MAX)
     _range(BadFrame, "a wall clock", message.wall_ms, 0, SEQ_MAX)
     if message.state not in ("member", "joining", "starting_over"):
-        raise BadFrame(f"A node in the state {message.state!r}.")
+        raise BadFrame(f"A Hello has the unknown state {message.state!r}.")
     if len(message.address) > NAME_BYTES_MAX or len(message.kinds) > 256 or len(message.settings) > 256:
-        raise BadFrame("A Hello beyond all bounds.")
+        raise BadFrame("A Hello's address, kinds or settings exceed their size limit.")
     _members(message.members, settings)
 
 
 def _refuse(message: m.Refuse, settings: Config) -> None:
     _text("A refusal", message.code + message.text + message.hint, 16_384)
-    _range(BadFrame, "a start", message.start, 0, SEQ_MAX)
+    _range(BadFrame, "an incarnation", message.start, 0, SEQ_MAX)
 
 
 def _announce(message: m.Announce, settings: Config) -> None:
     check_name(BadRecord, "an author's name", message.node)
-    _range(BadRecord, "a start", message.start, 0, SEQ_MAX)
+    _range(BadRecord, "an incarnation", message.start, 0, SEQ_MAX)
     _range(BadRecord, "an actor", message.actor, 0, ID_MAX)
-    _range(BadRecord, "an announcement's number", message.seq, 0, SEQ_MAX)
+    _range(BadRecord, "a heartbeat's seq", message.seq, 0, SEQ_MAX)
     _range(BadRecord, "a wall clock", message.wall_ms, 0, SEQ_MAX)
     _members(message.members, settings)
     if len({clocks.bucket for clocks in message.buckets}) != len(message.buckets):
-        raise BadRecord("An announcement names a bucket twice.")
+        raise BadRecord("A heartbeat lists a bucket twice.")
     if len(message.buckets) > settings.buckets_max:
-        raise BadRecord(f"An announcement of {len(message.buckets)} buckets.")
+        raise BadRecord(f"A heartbeat lists {len(message.buckets)} buckets, more than buckets_max.")
     for clocks in message.buckets:
         check_name(BadRecord, "a bucket's name", clocks.bucket, BUCKET_BYTES_MAX)
-        _clock(BadRecord, "an announcement", clocks.clock, settings)
-        _clock(BadRecord, "an announcement", clocks.synced, settings)
+        _clock(BadRecord, "a heartbeat", clocks.clock, settings)
+        _clock(BadRecord, "a heartbeat", clocks.synced, settings)
         if clocks.whole and not covers(clocks.clock, clocks.synced):
-            raise BadRecord("An announcement has more on disk than in all.")
+            raise BadRecord("A heartbeat's durable version vector is ahead of its version vector.")
 
 
 def _join_request(message: m.JoinRequest, settings: Config) -> None:
@@ -147,7 +147,7 @@ def _join_accept(message: m.JoinAccept, settings: Config) -> None:
     _range(BadRecord, "a cluster", message.cluster, 1, ID_MAX)
     _members(message.members, settings)
     if len(set(message.buckets)) > settings.buckets_max or len(set(message.buckets)) != len(message.buckets):
-        raise BadRecord(f"A sponsor with {len(message.buckets)} buckets.")
+        raise BadRecord(f"JoinAccept lists too many or duplicate buckets ({len(message.buckets)}).")
     for bucket in message.buckets:
         check_name(BadRecord, "a bucket's name", bucket, BUCKET_BYTES_MAX)
 
@@ -161,17 +161,17 @@ def _pull(message: m.Pull, settings: Config) -> None:
     _range(BadTransfer, "a transfer's id", message.transfer, 0, SEQ_MAX)
     check_name(BadTransfer, "a bucket's name", message.bucket, BUCKET_BYTES_MAX)
     _clock(BadTransfer, "a pull", message.clock, settings)
-    _clock(BadTransfer, "a scan", message.scan_clock, settings)
+    _clock(BadTransfer, "a snapshot", message.scan_clock, settings)
     if message.scan_from is not None and len(message.scan_from) > SCAN_KEY_BYTES_MAX:
-        raise BadTransfer("A scan goes on after a key that cannot be.")
+        raise BadTransfer("A snapshot's resume key is too long.")
 
 
 def _part(message: m.Part, settings: Config) -> None:
     check_name(BadTransfer, "a sender's name", message.node)
     check_name(BadTransfer, "a bucket's name", message.bucket, BUCKET_BYTES_MAX)
     _range(BadTransfer, "a transfer's id", message.transfer, 0, SEQ_MAX)
-    _range(BadTransfer, "a part's number", message.number, 0, NUMBER_MAX)
-    _range(BadTransfer, "a start", message.start, 0, SEQ_MAX)
+    _range(BadTransfer, "a chunk's number", message.number, 0, NUMBER_MAX)
+    _range(BadTransfer, "an incarnation", message.start, 0, SEQ_MAX)
     _range(BadTransfer, "a stamp floor", message.stamp_floor, 0, STAMP_FLOOR_LAST)
     _rows(message.rows, settings)
     for what in ("base", "target", "floor", "synced", "scan_clock"):
@@ -180,11 +180,11 @@ def _part(message: m.Part, settings: Config) -> None:
     if message.writers:
         _writers(message.writers, settings)
     if message.push and (message.number or not message.last or message.scan):
-        raise BadTransfer("A push is one part.")
+        raise BadTransfer("A push must be a single delta chunk.")
     if message.last and is_piece(message.rows):
-        raise BadTransfer("A transfer ends before the rows of its images.")
+        raise BadTransfer("A transfer ends with a fragment.")
     if message.number and message.base:
-        raise BadTransfer("A base after the first part.")
+        raise BadTransfer("Only the first chunk may have a base.")
     if message.scan:
         _scan_part(message)
     else:
@@ -199,24 +199,24 @@ def _writers(writers: dict[int, str], settings: Config) -> None:
 
 def _scan_part(message: m.Part) -> None:
     if message.target or message.synced or message.members:
-        raise BadTransfer("A part of a scan makes a claim.")
+        raise BadTransfer("A snapshot chunk has fields that only a delta may have.")
     goes_on = bool(message.scan_next) or is_piece(message.rows)
     if len(message.scan_next) > SCAN_KEY_BYTES_MAX or message.last == goes_on:
-        raise BadTransfer("A part of a scan does not say where it goes on.")
+        raise BadTransfer("A snapshot chunk has a missing or invalid resume key.")
 
 
 def _plain_part(message: m.Part) -> None:
     if message.scan_clock or message.scan_next:
-        raise BadTransfer("A part of a plain transfer goes on like a scan.")
+        raise BadTransfer("A delta chunk has fields that only a snapshot may have.")
     if not message.last and (message.target or message.floor or message.stamp_floor or message.synced):
-        raise BadTransfer("A claim before the last part.")
+        raise BadTransfer("Only the last chunk may carry the sender's version vectors.")
     if not covers(message.target, message.floor) or not covers(message.target, message.synced):
-        raise BadTransfer("A transfer has forgotten or synced more than it claims.")
+        raise BadTransfer("A delta's GC horizon or durable vector is ahead of its version vector.")
 
 
 def _credit(message: m.Credit, settings: Config) -> None:
     _range(BadTransfer, "a transfer's id", message.transfer, 0, SEQ_MAX)
-    _range(BadTransfer, "a part's number", message.number, 0, NUMBER_MAX)
+    _range(BadTransfer, "a chunk's number", message.number, 0, NUMBER_MAX)
     _range(BadTransfer, "a window", message.window, 1, WINDOW_MAX)
 
 
@@ -243,9 +243,9 @@ def _members_update(message: m.MembersUpdate, settings: Config) -> None:
 
 
 def _bye(message: m.Bye, settings: Config) -> None:
-    _text("A farewell", message.reason)
+    _text("A Bye's reason", message.reason)
     _range(BadRecord, "an epoch", message.epoch, 0, SEQ_MAX)
-    _range(BadRecord, "a start", message.start, 0, SEQ_MAX)
+    _range(BadRecord, "an incarnation", message.start, 0, SEQ_MAX)
 
 
 _CHECKS: dict[type[m.Message], Callable[[Any, Config], None]] = {

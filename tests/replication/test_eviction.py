@@ -289,7 +289,7 @@ def test_a_start_that_has_been_overtaken_neither_evicts_nor_votes() -> None:
     cluster, nodes = mesh(5)
     mine = nodes[0].store.members()["n0"]
     nodes[0].store.put_members([msgspec.structs.replace(mine, start=mine.start + 1)])
-    with pytest.raises(MembershipMisuse, match="n0 has been started later elsewhere"):
+    with pytest.raises(MembershipMisuse, match="n0 has a newer incarnation elsewhere"):
         evict(nodes[0], nodes[4])
     nodes[0].engine.eviction.propose_absent("n4", 60)
     assert not nodes[0].engine.eviction.busy()

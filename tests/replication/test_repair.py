@@ -110,7 +110,7 @@ def test_the_last_member_does_not_give_way_to_an_older_state_until_its_operator_
     cluster.heal()
     cluster.run(60.0)
     assert (a.engine.state, b.engine.state) == ("member", "starting_over")
-    assert "n0 has damaged rows" in [details["text"] for event, details in b.events if event == "refused"]
+    assert "n0 has corrupt rows" in [details["text"] for event, details in b.events if event == "refused"]
     a.kill()
     empty = cluster.node("n0")
     empty.start(join=(b.address,))

@@ -1,12 +1,12 @@
-"""Evicting members that nobody hears: `cluster.evict_after`, voted for like an operator's word (`eviction`).
+"""Automatic eviction of silent members (`cluster.evict_after`), by the same vote as a manual eviction.
 
-A member proposes to put out one that it has not heard for `evict_after` seconds, and says so in the ballot; a voter
-agrees when it has not heard it for as long either.  Otherwise it passes on what it has heard last, and the proposer
-takes the proposal back.  So no clock decides alone, and no minority at all.
+A member proposes to evict a peer that it has not heard from for `evict_after` seconds, and puts that duration in the
+ballot. A voter agrees only if it has observed the same silence. Otherwise it relays the victim's latest heartbeat, and
+the proposer withdraws. So neither one node's clock nor a minority can evict a member.
 
-RULE: silence counts only while this node listens: while its loop runs, and more than half of all counted are in reach.
-After a start, a pause or a time of being cut off it begins anew: whoever it has not heard since may have been heard by
-all others.  Time is the engine's, which only grows; no wall clock is asked.
+RULE: silence counts only while this node is listening, that is, while its loop runs and it reaches a majority of the
+counted nodes. The count restarts after a restart, a pause or a partition, because the other nodes may have heard the
+member meanwhile. Only the engine's monotonic time is used.
 """
 
 from __future__ import annotations
@@ -20,38 +20,39 @@ from crdtsync.replication.cluster.eviction import VOTES_TIMEOUT, Eviction
 from crdtsync.replication.context import NEVER, Core, log
 from crdtsync.replication.links.heartbeat import Announcer
 
-GAP_MAX = 60.0  # s, and a fifth of evict_after, that this node may be cut off or not run before silence counts anew:
-# links of TLS nodes are made anew every connection_age_max, and peers restart
-TURN = 2 * VOTES_TIMEOUT  # s that each member gives those of lesser names to propose first
-RETRY_MAX = 600.0  # s, and a tenth of evict_after, between proposals that are not carried
+# Seconds (at most a fifth of evict_after) that this node may be partitioned or paused before the count restarts. Short
+# gaps are normal: TLS links are reopened every connection_age_max, and peers restart.
+GAP_MAX = 60.0
+TURN = 2 * VOTES_TIMEOUT  # seconds that a member waits per reachable lower-named member before it proposes
+RETRY_MAX = 600.0  # seconds between failed proposals; at most a tenth of evict_after
 
-Heard = tuple[int, float, float]  # epoch of the record, when it was last heard itself, when through others
+Heard = tuple[int, float, float]  # epoch of the record, time last heard directly, time last heard via a relay
 
 
 class Silence:
-    """Since when a member has not been heard, in s of listening and by the engine's clock."""
+    """The start of a member's silence, in seconds of listening (`listened`) and in engine time (`now`)."""
 
     def __init__(self, heard: Heard, listened: float, now: float) -> None:
         self.heard, self.listened, self.now = heard, listened, now
 
 
 class Absence:
-    """Listens, proposes, and judges the proposals of others."""
+    """Measures the silence of members, proposes evictions and checks the proposals of other nodes."""
 
     def __init__(self, core: Core, eviction: Eviction, announcer: Announcer) -> None:
         self.core, self.eviction, self.announcer = core, eviction, announcer
-        self.after = core.settings.cluster.evict_after  # s; 0: nobody is evicted for being away
+        self.after = core.settings.cluster.evict_after  # seconds; 0 disables automatic eviction
         self.gap = min(GAP_MAX, self.after / 5) if self.after else GAP_MAX
-        self.every = min(core.settings.heartbeat_interval, self.gap / 4)  # s between looks
+        self.every = min(core.settings.heartbeat_interval, self.gap / 4)  # seconds between checks
         self.look_at = self.looked = core.now
-        self.listened = self.deaf = 0.0  # s of listening in all; s out of reach of more than half, without a break
+        self.listened = self.deaf = 0.0  # total seconds of listening; consecutive seconds without a majority
         self.silences: dict[str, Silence] = {}
-        self.retry_at: dict[str, float] = {}  # member -> not to be proposed before
-        self.disputed: dict[Ballot, tuple[int, int]] = {}  # proposals declined -> the word passed on against them
+        self.retry_at: dict[str, float] = {}  # member -> earliest time of the next proposal
+        self.disputed: dict[Ballot, tuple[int, int]] = {}  # declined proposal -> heartbeat relayed against it
 
-    # -- listening
+    # -- measuring silence
     def _listen(self) -> None:
-        """Silence goes on by the time since the last look, or begins anew."""
+        """Add the time since the last check to every silence, or restart the count."""
         core = self.core
         passed, self.looked = core.now - self.looked, core.now
         if passed > self.gap:
@@ -62,7 +63,7 @@ class Absence:
         else:
             self.deaf += passed
             if self.deaf > self.gap:
-                self._anew("does not reach more than half of the members", first=self.deaf - passed <= self.gap)
+                self._anew("cannot reach a majority of the members", first=self.deaf - passed <= self.gap)
         members = core.store.members()
         others = [r for r in members.values() if r.state == MEMBER and r.node != core.store.node]
         self.silences = {record.node: self._silence(record) for record in others}
@@ -73,9 +74,9 @@ class Absence:
         return core.whole() and 2 * (len(core.reachable()) + 1) > len(counted(core.store.members()))
 
     def _anew(self, why: str, first: bool) -> None:
-        if self.after and first:  # told once for each time of being cut off
+        if self.after and first:  # log once per partition
             self.core.counters["absences_counted_anew"] += 1
-            log.info("%s: counts the absence of others anew: it %s", self.core.store.node, why)
+            log.info("%s: restarting the evict_after timers because this node %s", self.core.store.node, why)
         self.silences.clear()
 
     def _silence(self, record: MemberRecord) -> Silence:
@@ -88,7 +89,7 @@ class Absence:
         )
 
     def silent(self, node: str) -> float:
-        """Seconds of listening for which a member has not been heard."""
+        """Return the seconds of listening since a member was last heard."""
         silence = self.silences.get(node)
         peer = self.core.peers.get(node)
         if silence is None or (peer is not None and peer.link is not None):
@@ -98,15 +99,15 @@ class Absence:
 
     # -- voting
     def agrees(self, ballot: Ballot) -> bool:
-        """Whether to vote for a proposal, as far as absence is its reason."""
+        """Return whether to vote for a proposal. An operator's proposal needs no silence."""
         if not ballot.absent:
             return True
         if self.core.now - self.looked > self.gap:
-            return False  # just back from a pause, and not yet at its first look
+            return False  # just resumed from a pause, which `_listen` has not seen yet
         return bool(self.after) and self.silent(ballot.victim) >= max(self.after, ballot.absent)
 
     def _answer(self) -> None:
-        """Vote for proposals that have come early; tell those apart from that whom they name has been heard."""
+        """Vote for proposals that arrived early and are now due, and dispute the others."""
         core = self.core
         asked = absences(core.store.members(), core.store.node)
         if any(self.agrees(ballot) for ballot in asked):
@@ -117,13 +118,13 @@ class Absence:
                 self._dispute(ballot)
 
     def _dispute(self, ballot: Ballot) -> None:
-        """Pass on what its victim has said last: news to the proposer if it has not heard that much."""
+        """Relay the victim's latest heartbeat. If it is new to the proposer, the proposer withdraws."""
         core, author = self.core, self.core.peers.get(ballot.victim)
         if ballot not in self.disputed:
             core.counters["absences_disputed"] += 1
             silent = self.silent(ballot.victim)
             log.warning(
-                "%s: does not vote to evict %s, as %s proposed: it has missed it for %.1f s of %d s",
+                "%s: not voting to evict %s (proposed by %s): silent here for %.1f s of the required %d s",
                 core.store.node, ballot.victim, ballot.proposer, silent, ballot.absent,
             )  # fmt: skip
         word = author.word if author is not None else (0, 0)
@@ -146,22 +147,23 @@ class Absence:
             if due and core.now >= self.retry_at.get(node, 0.0):
                 self.retry_at[node] = core.now + core.jitter(max(2 * TURN, min(self.after / 10, RETRY_MAX)))
                 core.counters["absences_proposed"] += 1
-                log.warning("%s: proposes to evict %s, unheard for %d s", core.store.node, node, self.after)
+                log.warning("%s: proposing to evict %s, silent for %d s", core.store.node, node, self.after)
                 self.eviction.propose_absent(node, self.after)
                 return
 
     def _withdraw(self) -> None:
-        """RULE: whoever is heard before the votes are counted stays."""
+        """RULE: a member that is heard before the vote completes is not evicted."""
         victim = self.eviction.absent_sought()
         if victim and self.silent(victim) < self.after:
             self.core.counters["absences_withdrawn"] += 1
             self.eviction.withdraw(f"{victim} has been heard")
 
-    # -- telling
+    # -- status
     def status(self, node: str) -> dict[str, Any]:
-        """{absent: s since it was last heard, or None; evicted_in: s until its eviction is proposed, or None}.
+        """Return the `absent` and `evicted_in` status fields of a member, in seconds.
 
-        Of another member that is not linked; while this node does not listen nobody is due.
+        `absent` is the time since it was last heard, and `evicted_in` the time until its eviction is proposed. Both are
+        None for this node and for linked peers. `evicted_in` is also None while this node is not listening.
         """
         silence = self.silences.get(node)
         peer = self.core.peers.get(node)
@@ -171,9 +173,9 @@ class Absence:
         last = max(silence.heard[1:]) or silence.now
         return {"absent": self.core.now - last, "evicted_in": due}
 
-    # -- time
+    # -- timers
     def due(self) -> float:
-        return self.look_at if self.after else NEVER  # for `status` alone it looks when anything is due
+        return self.look_at if self.after else NEVER  # if disabled, other timers' ticks are enough for `status`
 
     def tick(self) -> None:
         if self.core.now < self.look_at:

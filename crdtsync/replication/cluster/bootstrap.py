@@ -1,13 +1,13 @@
-"""Getting in: joining through a sponsor, and starting over when this node turns out to be out.
+"""Bootstrap: joining a cluster through a sponsor, and the full resync of a node that was removed.
 
-A joiner asks one member after the other until one counts it (durably, before it answers), takes every bucket from that
-sponsor alone, says so, and is a member once the sponsor has recorded it.  Until then it writes nothing, sends nothing
-and takes nothing else.  When the sponsor is gone for good it starts afresh with another.
+A joiner asks one member after another until one durably records it as joining. It pulls every bucket from that sponsor
+alone and sends JoinDone. It becomes a member when the sponsor has recorded that. Until then it accepts no writes,
+serves nothing and takes no data from other nodes. If the sponsor disappears, it restarts with another.
 
-Starting over is joining with a past: every bucket is given up, and can be read until the sponsor's state of it is
-whole; then rows that the sponsor does not have on its disk go to a rescue file, its state takes the bucket's place, and
-what is written afterwards has a new actor.  What must survive a crash in between is with the buckets given up, and in
-the member record of this node in its own store: EVICTED must start over, JOINING goes on from what is whole.
+A full resync is a join by a node that has state. Every bucket is marked for replacement, and stays readable until the
+sponsor's copy is complete. Then the rows that the sponsor does not have on disk go to a rescue file, the sponsor's copy
+replaces the bucket, and later writes use a new actor. Progress survives a crash in the buckets' marks and in this
+node's own member record: EVICTED restarts the resync, and JOINING resumes it after the completed buckets.
 """
 
 from __future__ import annotations
@@ -38,15 +38,15 @@ from crdtsync.replication.messages import Hello, JoinAccept, JoinDone, JoinReque
 from crdtsync.replication.peers import Link, Peer
 from crdtsync.replication.sync.transfers import Asked, Transfers
 
-ANSWER_TIMEOUT = 2.0  # s until another member is asked instead
-SPONSOR_PATIENCE = 5.0  # s that a sponsor may be gone before another is sought
-LAST_PATIENCE = 5.0  # s that nobody must be left in the cluster before one that is out stays in
-STEP = 0.05  # s between looks at how the entry goes
-PULLS_AT_ONCE = 4  # buckets taken from the sponsor side by side
+ANSWER_TIMEOUT = 2.0  # seconds before another member is asked
+SPONSOR_PATIENCE = 5.0  # seconds that a sponsor may be unreachable before it is replaced
+LAST_PATIENCE = 5.0  # seconds that the cluster must have no members before an evicted node reinstates itself
+STEP = 0.05  # seconds between bootstrap steps
+PULLS_AT_ONCE = 4  # buckets pulled from the sponsor concurrently
 
 
 class Entry:
-    """The way of this node into its cluster, the first time or again."""
+    """The state machine that takes this node from joining or resyncing to membership."""
 
     def __init__(
         self,
@@ -64,45 +64,45 @@ class Entry:
         self.core, self.sessions, self.dialer, self.transfers = core, sessions, dialer, transfers
         self.compatibility, self.membership = compatibility, membership
         self.on_out, self.on_joined = on_out, on_joined
-        self.sponsor = ""  # who counts this node
+        self.sponsor = ""  # the member that recorded this node as joining
         self.sponsor_seen = core.now
-        self.through = ""  # whom to ask before all others
+        self.through = ""  # the member to ask first
         self.asked, self.asked_at = "", NEVER
-        self.pending: set[str] = set()  # buckets not yet whole
-        self.done_at = NEVER  # when to say (again) that everything is whole
+        self.pending: set[str] = set()  # buckets not yet received completely
+        self.done_at = NEVER  # when to send or resend JoinDone
         self.step_at = NEVER
-        self.refused: dict[str, float] = {}  # member -> not to be asked before
-        self.lists: dict[str, tuple[MemberRecord, ...]] = {}  # what others that start over said in their Hello
-        self.intact: list[str] = []  # who could stay when nobody is left to start over from
-        self.alone_since = NEVER  # since when it is they
+        self.refused: dict[str, float] = {}  # member -> earliest time to ask it again
+        self.lists: dict[str, tuple[MemberRecord, ...]] = {}  # member lists from the Hellos of other resyncing nodes
+        self.intact: list[str] = []  # nodes that could reinstate themselves if no member is left
+        self.alone_since = NEVER  # when that list last changed
 
-    # -- beginning
+    # -- starting and cancelling
     def begin(self, state: str, reason: str) -> None:
-        """Enter `state`: joining, or starting over."""
+        """Enter `state`, which is JOINING or STARTING_OVER."""
         core = self.core
         core.state = state
         self.transfers.begin_bootstrap()
         self.step_at = core.now
         core.counters[state] += 1
         core.notify("state", state=state, reason=reason)
-        self._afresh()  # last: a full disk may end it
+        self._afresh()  # last, because it can fail on a full disk
 
     def start_over(self, reason: str, through: str = "") -> None:
-        """This node is out, or below a floor: take a member's state, and save first what that member does not have.
+        """Begin a full resync: take a member's state, after rescuing the rows that the member lacks.
 
-        `through`: the member to ask first, whose floor this node is below.
+        `through` is the member to ask first, normally the one whose GC horizon this node is behind.
         """
         core, mine = self.core, self.core.me()
         if core.state not in (states.MEMBER, states.LEAVING) or mine is None:
             return
-        log.error("%s: must start over: %s", core.store.node, reason)
+        log.error("%s: starting a full resync: %s", core.store.node, reason)
         try:
-            with core.store.lock:  # a writer looks at the state under this lock
+            with core.store.lock:  # writers check the state under this lock
                 states.step(states.NODE_STATES, core.state, states.STARTING_OVER)
                 core.store.put_members([msgspec.structs.replace(mine, state=EVICTED)])
                 self.begin(states.STARTING_OVER, reason)
         finally:
-            if core.state == states.STARTING_OVER:  # over links that stay nobody would let it in: they know a member
+            if core.state == states.STARTING_OVER:  # peers on existing links see a member and would not sponsor it
                 self.through = through
                 core.persist()
                 self.on_out()
@@ -113,10 +113,10 @@ class Entry:
         """Begin a full resync from `peer`, which has collected tombstones that this node never saw."""
         self.core.counters["below_floor"] += 1
         self.core.notify("below_floor", bucket=bucket, node=peer.node)
-        self.start_over(f"below the floor of {peer.node} in bucket {bucket!r}", through=peer.node)
+        self.start_over(f"behind the GC horizon of {peer.node} in bucket {bucket!r}", through=peer.node)
 
     def give_up(self) -> bool:
-        """Stop joining and be what this node was before, unless a sponsor has been found; whether it has stopped."""
+        """Cancel a join that has no sponsor yet and restore the previous state. Return whether it was cancelled."""
         core, mine = self.core, self.core.me()
         if core.state != states.JOINING or self.sponsor or (mine is not None and mine.state == JOINING):
             return False
@@ -124,24 +124,24 @@ class Entry:
             core.state = states.LEFT if mine is not None and mine.state == LEFT else states.MEMBER
         self.transfers.end_bootstrap()
         self.step_at = NEVER
-        self.asked, self.asked_at = "", NEVER  # an answer that comes late is to nobody's question
-        for link in list(core.links.values()):  # whoever counts it all the same sees it gone, and forgets it
-            self.sessions.drop(link, "has given up joining")
-        core.notify("state", state=core.state, reason="nobody let it in")
+        self.asked, self.asked_at = "", NEVER  # a late JoinAccept is ignored
+        for link in list(core.links.values()):  # a member that recorded this node anyway will expire it
+            self.sessions.drop(link, "join cancelled")
+        core.notify("state", state=core.state, reason="no member accepted the join")
         return True
 
     def _afresh(self) -> None:
-        """No sponsor: what is staged of a snapshot counts for nothing."""
+        """Forget the sponsor, and discard the transfers and staged snapshots of this attempt."""
         store = self.core.store
         self.sponsor, self.asked, self.asked_at, self.done_at = "", "", NEVER, NEVER
         self.pending = set()
         for asked in list(self.transfers.asked.values()):
-            self.transfers.give_up(asked, "starting afresh")
+            self.transfers.give_up(asked, "join restarted")
         for bucket in store.staged_buckets():
             store.drop_scan(bucket)
 
     def hello(self, link: Link, hello: Hello) -> None:
-        """A member may know others, too."""
+        """Learn other members, or the list of another resyncing node, from a Hello."""
         if hello.state == states.MEMBER:
             self.dialer.hint(hello.members)
             self.told_list(hello.node, hello.members)
@@ -158,7 +158,7 @@ class Entry:
         able = [
             peer for peer in core.ready_peers()
             if peer.state == states.MEMBER and peer.announced and self.refused.get(peer.node, 0.0) <= core.now
-            and not core.is_out(peer.node, peer.epoch)  # nothing is taken from it: two may have evicted each other
+            and not core.is_out(peer.node, peer.epoch)  # two nodes may have evicted each other
         ]  # fmt: skip
         self.asked, self.asked_at = "", NEVER
         for peer in [peer for peer in able if peer.node == self.through] or core.some(able, 1):
@@ -168,23 +168,23 @@ class Entry:
         self._last_resort(bool(able))
 
     def _keeps_rows(self) -> bool:
-        """Whether this node's rows come along into the cluster, instead of being replaced by the sponsor's."""
+        """Return whether this node brings its rows into the cluster, instead of replacing them with the sponsor's."""
         mine = self.core.me()
         return not self.core.store.cluster() or (mine is not None and mine.state == JOINING)
 
     def _last_resort(self, able: bool) -> None:
-        """RULE: where all are out, one of those that can reach each other stays: the least name that is able to.
+        """RULE: if all nodes are evicted, the eligible node with the lowest name among those linked reinstates itself.
 
-        Nobody is put out by votes without somebody being left; but `force` asks nobody.
+        Votes always leave a member, but forced evictions may not.
         """
         core, intact = self.core, [] if able else self._all_out()
-        if intact != self.intact:  # also when the one that stays has hung up: it greets anew
+        if intact != self.intact:  # also changes when the reinstated node disconnects to handshake again
             self.intact, self.alone_since = intact, core.now
         if intact and core.now >= self.alone_since + LAST_PATIENCE * (1 + intact.index(core.store.node)):
             self._stay()
 
     def _all_out(self) -> list[str]:
-        """Who could stay, in name order: linked, out, with its state intact; nobody while somebody may be in."""
+        """Return the sorted linked, evicted nodes with intact state, or [] if any node may still be a member."""
         core = self.core
         mine = core.me()
         damaged = any(core.store.damaged(bucket) for bucket in core.store.buckets())
@@ -195,7 +195,7 @@ class Entry:
         members = core.store.members()
         for records in said.values():
             members = join_members(members, records)
-        # Who gets in lets nobody in.  One that is a member in the records has lost its disk, or has an old copy.
+        # A bootstrapping node cannot sponsor. If its record says MEMBER, it has lost its disk or runs from an old copy.
         entering = {peer.node for peer in core.ready_peers() if peer.state in (states.JOINING, states.STARTING_OVER)}
         entering.add(core.store.node)
         if any(record.state == MEMBER and record.node not in entering for record in members.values()):
@@ -206,34 +206,34 @@ class Entry:
     def _stay(self) -> None:
         core = self.core
         top = max((r.epoch for records in self.lists.values() for r in records if r.node == core.store.node), default=0)
-        # first: a full disk may end it
-        self.membership.stand(top, "all members are out, and this one is the first that stays")
+        # First, because it can fail on a full disk.
+        self.membership.stand(top, "all members were evicted, and this node is the first eligible one")
         with core.store.lock:
             core.state = states.step(states.NODE_STATES, core.state, states.MEMBER)
         self.transfers.end_bootstrap()
         self.step_at, self.intact = NEVER, []
-        core.notify("state", state=core.state, reason="nobody was left to start over from")
+        core.notify("state", state=core.state, reason="no member was left to resync from")
         self.on_joined()
 
     def accepted(self, link: Link, peer: Peer, accept: JoinAccept) -> None:
-        """A sponsor counts this node: take its state."""
+        """Handle JoinAccept: the sponsor has recorded this node, so start pulling its state."""
         core, store = self.core, self.core.store
         if not self._waiting() or self.sponsor or peer.node != self.asked:
             core.counters["joins_unasked"] += 1
             return
         mine = next((record for record in accept.members if record.node == store.node), None)
         if mine is None or mine.state != JOINING or (store.cluster() not in (0, accept.cluster)):
-            raise BadRecord("A sponsor that does not count its joiner, or is of another cluster.")
-        if mine.start != store.start:  # an earlier start of this node had asked: its attempt is not this one's
+            raise BadRecord("JoinAccept does not list this node as joining, or is from another cluster.")
+        if mine.start != store.start:  # this answers the request of an earlier incarnation
             core.counters["joins_unasked"] += 1
             return
         before = core.me()
         if before is not None and (before.epoch, RANK[before.state]) > (mine.epoch, RANK[JOINING]):
-            # Let in at an epoch that is over: the sponsor does not know how far this node has come, and would give the
-            # same one again.  A new Hello tells.
+            # The sponsor does not know this node's latest epoch and would assign the same stale one again. Reconnecting
+            # sends it a new Hello with the current record.
             core.counters["joins_outdated"] += 1
             self.asked, self.asked_at = "", NEVER
-            self.sessions.drop(link, "let in at an epoch that is over")
+            self.sessions.drop(link, "admitted at a stale epoch")
             return
         if not self._keeps_rows():
             self._give_up_state()
@@ -250,7 +250,7 @@ class Entry:
         self.step_at = core.now
 
     def _give_up_state(self) -> None:
-        """Nothing that is held here counts any more, and every bucket can be read until the sponsor's is whole."""
+        """Mark every bucket for replacement. Each stays readable until the sponsor's copy is complete."""
         for bucket in self.core.store.buckets():
             self._give_up_bucket(bucket)
         self.core.store.new_actor()
@@ -262,23 +262,23 @@ class Entry:
         self.core.replica.announced.pop(bucket, None)
 
     def _let_go(self) -> None:
-        """Buckets that the sponsor does not have: its state of them is that there is nothing."""
+        """Empty the marked buckets that the sponsor does not have."""
         store = self.core.store
         for bucket in store.buckets():
             if store.given_up(bucket):
                 self._replaced(bucket, store.replace(bucket, [], {}, {}, 0, {}).rescued)
 
     def _replaced(self, bucket: str, rows: int) -> None:
-        """The sponsor's state has taken a bucket's place; so many rows had been here alone."""
+        """Report the number of rows that were rescued when a bucket was replaced."""
         core = self.core
         core.counters["rows_rescued"] += rows
         if rows:
             log.warning("%s: %d rows of bucket %r are in the rescue file", core.store.node, rows, bucket)
             core.notify("rescued", bucket=bucket, rows=rows)
 
-    # -- taking its state
+    # -- pulling the sponsor's state
     def step(self) -> None:
-        """One look at how far the entry is."""
+        """Advance the bootstrap by one step."""
         core = self.core
         if not self.sponsor:
             self._ask()
@@ -287,11 +287,11 @@ class Entry:
         mine = core.me()
         if mine is None or mine.state not in (JOINING, MEMBER):
             self._afresh()
-        elif peer.link is not None and peer.state == states.MEMBER:  # one that is out itself serves nobody
+        elif peer.link is not None and peer.state == states.MEMBER:  # a sponsor that was itself removed serves nothing
             self.sponsor_seen = core.now
             self._go_on(peer, mine.epoch)
         elif core.now - self.sponsor_seen > SPONSOR_PATIENCE:
-            log.warning("%s: sponsor %s is gone; starting afresh", core.store.node, self.sponsor)
+            log.warning("%s: sponsor %s is unreachable; restarting the join", core.store.node, self.sponsor)
             core.counters["sponsors_lost"] += 1
             self.refused[self.sponsor] = core.now + SPONSOR_PATIENCE
             self._afresh()
@@ -302,7 +302,7 @@ class Entry:
         core = self.core
         free = PULLS_AT_ONCE - len(self.transfers.asked)
         for bucket in sorted(self.pending - set(self.transfers.asked))[: max(free, 0)]:
-            if core.store.damaged(bucket) and not core.store.given_up(bucket):  # else what is staged would go, too
+            if core.store.damaged(bucket) and not core.store.given_up(bucket):  # marking twice drops staged data
                 self._give_up_bucket(bucket)
             self.transfers.pull(bucket, sponsor)
         if not self.pending and sponsor.link is not None and core.now >= self.done_at:
@@ -312,7 +312,7 @@ class Entry:
             core.send(sponsor.link, JoinDone(node=core.store.node, epoch=epoch))
 
     def applied(self, asked: Asked, part: Part) -> None:
-        """A bucket is whole."""
+        """Handle the completed pull of a bucket."""
         bucket, store = part.bucket, self.core.store
         self._replaced(bucket, self.core.replica.last_applied.rescued)
         alone = [actor for actor in asked.pull.clock if actor not in part.target]
@@ -324,12 +324,12 @@ class Entry:
         self.step_at = self.core.now
 
     def failed(self, asked: Asked, code: str) -> None:
-        """A bucket was not taken; below the sponsor's floor it is given up for the sponsor's."""
+        """Handle a failed pull. A bucket behind the sponsor's GC horizon is marked for replacement."""
         if code == verdicts.BELOW_FLOOR and self.core.store.clock(asked.pull.bucket):
             self._give_up_bucket(asked.pull.bucket)
 
     def heard(self, link: Link, peer: Peer, records: tuple[MemberRecord, ...]) -> None:
-        """Records that reach a joiner: only what its sponsor says of it matters."""
+        """Handle member records during bootstrap. Only the sponsor's record of this node matters."""
         core = self.core
         mine = core.me()
         told = next((record for record in records if record.node == core.store.node), None)
@@ -337,30 +337,36 @@ class Entry:
             return
         if told.epoch != mine.epoch:
             if not self.pending and self.done_at != NEVER:
-                # Its answer to JoinDone is of another attempt: it counts this one no more (its disk was set back), or
-                # never did (another sponsor answered late).  Without a new one this node would ask for ever.
-                log.warning("%s: known to its sponsor at epoch %d; starting afresh", core.store.node, told.epoch)
+                # The reply to JoinDone is about another attempt. The sponsor has forgotten this one (its disk was
+                # rolled back) or never knew it (another sponsor replied late). Without a restart, JoinDone would repeat
+                # forever.
+                log.warning(
+                    "%s: the sponsor has this node at epoch %d; restarting the join", core.store.node, told.epoch
+                )
                 self._afresh()
             return
         if told.state == MEMBER and not self.pending and self.done_at != NEVER:
             self._in(told, records)
         elif told.state in (EXPIRED, LEFT, EVICTED):
-            log.warning("%s: expired at its sponsor; starting afresh", core.store.node)
+            log.warning("%s: the sponsor has expired this join; restarting it", core.store.node)
             self._afresh()
 
     def told_list(self, author: str, records: Iterable[MemberRecord]) -> None:
-        """The whole list of a member.  A sponsor whose word of an end was lost would turn every pull away, for ever."""
+        """Check the sponsor's complete member list, and restart if this attempt is not in it.
+
+        The update that ended the attempt may have been lost, and the sponsor would then refuse every pull forever.
+        """
         mine, name = self.core.me(), self.core.store.node
         told = next((record for record in records if record.node == name), None)
         if mine is None or mine.state != JOINING or author != self.sponsor or not records:
             return
-        # The sponsor may have another disk than before, or have heard of a later attempt through another one.
+        # The sponsor may have a different disk now, or have learned of a later attempt through another member.
         if told is None or told.epoch != mine.epoch or told.state in (EXPIRED, LEFT, EVICTED):
-            log.warning("%s: its sponsor does not count it at epoch %d; starting afresh", name, mine.epoch)
+            log.warning("%s: the sponsor does not list this node at epoch %d; restarting the join", name, mine.epoch)
             self._afresh()
 
     def _in(self, told: MemberRecord, records: tuple[MemberRecord, ...]) -> None:
-        """The sponsor has recorded this node as a member."""
+        """Become a member, now that the sponsor has recorded this node as one."""
         core, store = self.core, self.core.store
         mine = MemberRecord(store.node, told.epoch, MEMBER, core.address, store.start, features=store.features)
         with store.lock:
@@ -370,21 +376,21 @@ class Entry:
         core.tell_members([mine])
         self.transfers.end_bootstrap()
         self.step_at = NEVER
-        log.info("%s: is a member of cluster %016x", store.node, store.cluster())
+        log.info("%s: joined cluster %016x", store.node, store.cluster())
         core.counters["joined"] += 1
-        core.notify("state", state=core.state, reason=f"let in by {self.sponsor}")
+        core.notify("state", state=core.state, reason=f"admitted by {self.sponsor}")
         self.dialer.changed()
         self.on_joined()
 
     def _waiting(self) -> bool:
         return self.core.state in (states.JOINING, states.STARTING_OVER)
 
-    # -- time
+    # -- timers
     def due(self) -> float:
-        return self.step_at if self._waiting() else NEVER  # superseded on its way in, it takes no step any more
+        return self.step_at if self._waiting() else NEVER  # a node superseded during bootstrap takes no more steps
 
     def tick(self) -> None:
         if self._waiting() and self.core.now >= self.step_at:
-            self.step_at = self.core.now + ANSWER_TIMEOUT  # should a full disk end this step
+            self.step_at = self.core.now + ANSWER_TIMEOUT  # the retry time if this step fails on a full disk
             self.step()
             self.step_at = self.asked_at + ANSWER_TIMEOUT if self.asked else self.core.now + STEP

@@ -1,14 +1,14 @@
 """Keeps rows away from nodes that lack the features to read them (see datatypes/features.py).
 
-The store refuses such writes while a member lacks the feature.  That leaves three cases, which are handled here:
+The store refuses such writes while a member lacks the feature. That leaves three cases, which are handled here:
 
-- A node asks to join a cluster that holds such rows.  The sponsor searches its rows before it counts the joiner.
-- A node that would bring such rows along is about to join a cluster.  It searches its rows before it asks.
-- The rows exist all the same: a member was downgraded, or the writer had not yet heard of a joiner.  Every part sent to
-  a peer with fewer features is checked.  A joiner is refused.  A member keeps its link, so that its own writes still
-  spread, and receives nothing more of that bucket until it is upgraded.
+- A node asks to join a cluster that holds such rows. The sponsor searches its rows before it records the joiner.
+- A node that would bring such rows along is about to join a cluster. It searches its rows before it asks.
+- The rows exist anyway, because a member was downgraded or the writer had not yet heard of a joiner. Every chunk sent
+  to a peer with fewer features is checked. A joiner is refused. A member keeps its link, so that its own writes still
+  spread, but receives no more of that bucket until it is upgraded.
 
-Where all nodes have the same features, no row is ever looked at.
+If all nodes have the same features, no row is inspected.
 """
 
 from __future__ import annotations
@@ -25,19 +25,19 @@ from crdtsync.replication.peers import Link, Peer
 from crdtsync.replication.store_protocol import ReplicaStore
 from crdtsync.rows.packed import PackedRows
 
-CODE = "features"  # of the Refuse and the Abort
-STEP_BYTES = 32 * 1024  # of rows searched in one step, so that pushes leave in between
-BUCKET_BYTES = 1024  # what a bucket counts for in a step, at least
-STEP_PAUSE = 0.0002  # s between two steps, in which other threads run
-SEARCHES_MAX = 4  # running or remembered: one for each version that tries to join
-REUSE = 10  # a result is reused for this many times as long as its search took, since a refused node keeps trying,
-REUSE_MIN = 0.25  # and at least for this many s, in which the waiting joiner looks again
-ANSWER_WITHIN = 1.5  # s after which a joiner may have asked another member; it will repeat its request
-WITHHOLD = 30.0  # s before a bucket is offered again to a member that could not read it
+CODE = "features"  # the code in Refuse and Abort
+STEP_BYTES = 32 * 1024  # rows searched per step, so that pushes can be sent between steps
+BUCKET_BYTES = 1024  # minimum charge per bucket against STEP_BYTES
+STEP_PAUSE = 0.0002  # seconds between steps, to let other threads run
+SEARCHES_MAX = 4  # running or cached searches; each version that tries to join needs one
+REUSE = 10  # a result is cached for this multiple of the search time, since a refused node keeps retrying
+REUSE_MIN = 0.25  # minimum seconds in the cache, long enough for a waiting joiner to check again
+ANSWER_WITHIN = 1.5  # seconds after which a joiner may have asked another member; it will repeat its request
+WITHHOLD = 30.0  # seconds before a bucket is offered again to a member that could not read it
 
 
 class Search:
-    """A search of all buckets, in steps, for a row that needs one of some features."""
+    """An incremental search of all buckets for a row that needs one of the given features."""
 
     def __init__(self, store: ReplicaStore, features: frozenset[str], now: float) -> None:
         self._store, self._features, self._began = store, features, now
@@ -47,11 +47,11 @@ class Search:
 
     @property
     def done(self) -> bool:
-        """Whether `need` is the result."""
+        """Whether the search has finished, so that `need` is its result."""
         return self.expires != NEVER
 
     def step(self, now: float) -> None:
-        """Search some more rows.  Raises RowDamaged."""
+        """Search the next batch of rows. Raises RowDamaged."""
         left = STEP_BYTES
         while self._buckets and self.need is None and left > 0:
             rows, self._after = self._store.scan(self._buckets[-1], self._after, left)
@@ -65,20 +65,20 @@ class Search:
 
 
 class Compatibility:
-    """Decides who may join whom, and what may be sent to a peer with fewer features."""
+    """Decides which joins are allowed, and what may be sent to a peer with fewer features."""
 
     def __init__(self, core: Core, sessions: Sessions, expire: Callable[[MemberRecord], None]) -> None:
-        """`expire` stops counting a joiner."""
+        """`expire` marks a joiner as expired in the member list."""
         self.core, self.sessions, self._expire = core, sessions, expire
         self.searches: dict[frozenset[str], Search] = {}
-        self.steps = 0  # of all searches: progress, for a caller that waits to join
-        self._waiting: dict[Link, tuple[float, Callable[[], None]]] = {}  # join requests: deadline, how to resume
+        self.steps = 0  # total over all searches; shows progress to a caller that is waiting to join
+        self._waiting: dict[Link, tuple[float, Callable[[], None]]] = {}  # join requests: deadline, continuation
         self._step_at = core.now
 
     def admits(self, link: Link, peer: Peer, resume: Callable[[], None]) -> bool:
-        """Whether a joiner can read all that is here; if not, it is refused.
+        """Return whether a joiner can read all local rows, and refuse it if not.
 
-        False as well while that is not known yet.  `resume` is then called if the search ends soon enough.
+        Also return False while the search is running. `resume` is then called if the search ends soon enough.
         """
         if not peer.lacks:
             return True
@@ -90,9 +90,9 @@ class Compatibility:
         return search is not None and search.need is None
 
     def may_bring_rows(self, link: Link, sponsor: Peer) -> bool:
-        """Whether all members that `sponsor` lists can read this node's rows; if not, the link is refused.
+        """Return whether all members that `sponsor` lists can read this node's rows, and refuse the link if not.
 
-        False as well while that is not known yet.
+        Also return False while the search is running.
         """
         store = self.core.store
         listed = sponsor.last_announce.members if sponsor.last_announce is not None else ()
@@ -107,7 +107,7 @@ class Compatibility:
         return search is not None and search.need is None
 
     def withholds(self, link: Link, peer: Peer, bucket: str, rows: PackedRows) -> bool:
-        """Whether these rows of a bucket must not be sent to a peer.  May end the link."""
+        """Return whether these rows of a bucket must not be sent to a peer. May close the link."""
         core = self.core
         if link.withheld.get(bucket, core.now) > core.now:
             return True
@@ -115,7 +115,7 @@ class Compatibility:
         if need is None:
             return False
         if peer.state != states.MEMBER and not core.is_member(peer.node):
-            self.searches.pop(peer.lacks, None)  # it missed this row
+            self.searches.pop(peer.lacks, None)  # the cached search missed this row
             self._refuse_joiner(link, peer, need)
         else:
             link.withheld[bucket] = core.now + WITHHOLD
@@ -128,11 +128,11 @@ class Compatibility:
         text = f"the cluster holds {need.describe()}, which {peer.node!r} cannot read: upgrade crdtsync on it"
         self.sessions.refuse(link, CODE, text)
         record = self.core.record(peer.node)
-        if record is not None and record.state == JOINING:  # while it is counted, it blocks writes and collection
+        if record is not None and record.state == JOINING:  # a joiner blocks such writes, and GC, until it expires
             self._expire(record)
 
     def _search(self, features: frozenset[str]) -> Search | None:
-        """The finished search for these features; None while it runs or waits for room."""
+        """Return the finished search for these features, or None while it is running or waiting for a slot."""
         self.searches = {key: search for key, search in self.searches.items() if search.expires > self.core.now}
         if features not in self.searches and len(self.searches) < SEARCHES_MAX:
             self.searches[features] = Search(self.core.store, features, self.core.now)
@@ -141,14 +141,14 @@ class Compatibility:
         return search if search is not None and search.done else None
 
     def _step(self, features: frozenset[str]) -> None:
-        search = self.searches.pop(features)  # one that fails is dropped; the next request starts it again
+        search = self.searches.pop(features)  # a search that raises is dropped; the next request restarts it
         search.step(self.core.now)
         self.searches[features] = search
         self.steps += 1
         self._step_at = self.core.now + STEP_PAUSE
 
     def lost(self, link: Link) -> None:
-        """A link is gone."""
+        """Drop the join request of a closed link."""
         self._waiting.pop(link, None)
 
     def _running(self) -> frozenset[str] | None:

@@ -1,8 +1,8 @@
-"""Putting members out: by votes (membership/votes.py), or by an operator's force.
+"""Eviction of members, by majority vote (membership/votes.py) or forced by an operator.
 
-The proposer's record carries the proposal to everybody; whoever may vote for it does so in its own record, durably
-before it tells; the proposer counts what it hears.  So votes travel as all member records do, and need no answer.
-A proposal that is not carried in time is taken back.
+A proposal spreads in its proposer's member record. A voter writes its vote durably into its own record before sending
+it, and the proposer counts the votes in its member list. Votes therefore need no messages of their own. A proposal that
+does not pass in time is withdrawn.
 """
 
 from __future__ import annotations
@@ -30,23 +30,23 @@ from crdtsync.replication.cluster.membership import Membership
 from crdtsync.replication.context import NEVER, Core, log
 from crdtsync.replication.validate import NAME_BYTES_MAX
 
-VOTES_TIMEOUT = 5.0  # s until a proposal that is not carried is taken back: a vote takes a round trip and a sync
+VOTES_TIMEOUT = 5.0  # seconds until a proposal is withdrawn; a vote takes one round trip and one fsync
 
 
 class Eviction:
-    """Proposes, votes, counts."""
+    """Proposes evictions, votes on them and counts the votes."""
 
     def __init__(self, core: Core, membership: Membership, agrees: Callable[[Ballot], bool]) -> None:
         """`agrees` returns whether this node is willing to vote for a proposal."""
         self.core, self.membership, self.agrees = core, membership, agrees
-        self.victim, self.epoch, self.until = "", 0, NEVER  # of the proposal under way
-        self.absent = 0  # s for which its victim has not been heard, when that is why; 0: an operator's word
+        self.victim, self.epoch, self.until = "", 0, NEVER  # of this node's open proposal
+        self.absent = 0  # the victim's silence in seconds for an automatic eviction; 0 if an operator asked
 
-    # -- an operator's word
+    # -- manual eviction
     def evict(self, node: str, force: bool) -> None:
-        """Ask the members to stop waiting for one that will not come back; `force` does not ask.
+        """Propose to evict a member that will not return. With `force`, evict it without a vote.
 
-        How it ends is told by the notice "eviction".
+        The "eviction" notification reports the outcome. Raises MembershipMisuse or QuorumMissing.
         """
         core = self.core
         record = core.record(node)
@@ -55,7 +55,7 @@ class Eviction:
         if core.state != states.MEMBER:
             raise MembershipMisuse(f"{core.store.node} is {core.state} and cannot evict.")
         if self._outdated():
-            raise MembershipMisuse(f"{core.store.node} has been started later elsewhere: this start cannot evict.")
+            raise MembershipMisuse(f"{core.store.node} has a newer incarnation elsewhere, so this one cannot evict.")
         if force:
             self._put_out(record)
             return
@@ -63,7 +63,7 @@ class Eviction:
         reached = {name for name in core.reachable() if name != node} | {core.store.node}
         total = len(counted(core.store.members()))
         if 2 * len(reached) <= total:
-            raise QuorumMissing(f"{len(reached)} of {total} members are in reach; an eviction needs more than half.")
+            raise QuorumMissing(f"{len(reached)} of {total} members are reachable; an eviction needs more than half.")
         self._begin(record, 0)
 
     def _begin(self, record: MemberRecord, absent: int) -> None:
@@ -72,33 +72,33 @@ class Eviction:
         self.core.counters["evictions_proposed"] += 1
         self._propose()
 
-    # -- absence
+    # -- automatic eviction
     def propose_absent(self, node: str, absent: int) -> None:
-        """Ask the members to put out one that has not been heard for `absent` seconds; they judge by themselves."""
+        """Propose to evict a member that has been silent for `absent` seconds. Each voter checks this itself."""
         record = self.core.record(node)
         if record is not None and not self.busy() and not self._outdated():
             self._begin(record, absent)
 
     def busy(self) -> bool:
-        """Whether a proposal of this node is under way."""
+        """Return whether this node has an open proposal."""
         return self.until != NEVER
 
     def absent_sought(self) -> str:
-        """Whom this node proposes to evict because it is away; "" for nobody."""
+        """Return the victim of this node's open automatic proposal, or "" if there is none."""
         return self.victim if self.busy() and self.absent else ""
 
     def withdraw(self, text: str) -> None:
-        """Take the proposal under way back."""
+        """Withdraw the open proposal, with `text` as the reason."""
         self._take_back(text)
 
     def _may_ask(self) -> None:
         bound = binding(self.core.store.members(), self.core.store.node)
         if bound is not None:
             text = f"{self.core.store.node} has voted to evict {bound.victim}, as {bound.proposer} proposed"
-            raise QuorumMissing(f"{text}; how that ended is not known yet.")
+            raise QuorumMissing(f"{text}; the outcome is not known yet.")
 
     def _outdated(self) -> bool:
-        """Whether a later start of this node is on record: what this one writes into it would be dropped."""
+        """Return whether the list has a later incarnation of this node, whose record would override this one's."""
         mine = self.core.me()
         return mine is not None and mine.start > self.core.store.start
 
@@ -107,24 +107,24 @@ class Eviction:
         self.membership.put(propose(members, self._mine(members), self.victim, self.absent))
 
     def _mine(self, members: Members) -> MemberRecord:
-        """My record as this start would write it."""
+        """Return this node's record with the current incarnation and address."""
         core = self.core
         return msgspec.structs.replace(members[core.store.node], start=core.store.start, address=core.address)
 
     def victim_sought(self) -> str:
-        """Whom this node proposes to evict at present; "" for nobody."""
+        """Return the victim of this node's open proposal, or "" if there is none."""
         return self.victim if self.until != NEVER else ""
 
-    # -- looking at the list
+    # -- reacting to the member list
     def look(self) -> None:
-        """The list has changed: vote, or count."""
+        """Vote, or count the votes, after the member list has changed."""
         core = self.core
         members = core.store.members()
         mine = members.get(core.store.node)
         if not core.whole() or mine is None or mine.state != MEMBER:
-            self._settle("this node was put out itself")
+            self._settle("this node is no longer a member")
         elif self._outdated():
-            self._settle(f"a later start of {mine.node} is known")
+            self._settle(f"{mine.node} has a newer incarnation")
         elif self.until != NEVER:
             self._count(members, proposal(members, mine.node))
         elif core.state == states.MEMBER:
@@ -135,28 +135,28 @@ class Eviction:
         if not core.replica.roster().bound:
             return
         ballot = electable(members, core.store.node, self.agrees)
-        # RULE: only who could let others in votes: of who is left, more than half can be started over from.
+        # RULE: only a node that could sponsor may vote, so a majority of the remaining nodes can serve a resync.
         if ballot is None or not all(core.replica.serves(bucket) for bucket in core.store.buckets()):
             return
-        log.info("%s: votes to evict %s, as %s proposed", core.store.node, ballot.victim, ballot.proposer)
+        log.info("%s: voting to evict %s (proposed by %s)", core.store.node, ballot.victim, ballot.proposer)
         core.counters["ballots_cast"] += 1
         self.membership.put(with_ballot(self._mine(members), ballot))
 
     def _count(self, members: Members, ballot: Ballot | None) -> None:
         victim = members[self.victim]
-        if victim.epoch != self.epoch:  # who was meant is out already
-            self._take_back(f"{self.victim} has come back since")
+        if victim.epoch != self.epoch:  # the intended victim has already been removed
+            self._take_back(f"{self.victim} has rejoined since")
         elif victim.state not in (JOINING, MEMBER):
             self._take_back("" if victim.state == EVICTED else f"{self.victim} is {victim.state}")
         elif ballot is None or ballot.config != config_of(members):
-            self._propose()  # another list than the votes were for
+            self._propose()  # the configuration has changed, so the votes are void
         elif carried(members, ballot):
             self._put_out(victim)
         elif hopeless(members, ballot) and self._outranked(members):
             self._take_back(self._tally(members))
 
     def _outranked(self, members: Members) -> bool:
-        """Whether somebody of a lesser name proposes, too: of proposals in each other's way its has the first try."""
+        """Return whether a node with a lower name also has a proposal. In a conflict the lower name goes first."""
         return any(proposal(members, name) is not None for name in members if name < self.core.store.node)
 
     def _tally(self, members: Members) -> str:
@@ -168,7 +168,7 @@ class Eviction:
         return f"{text}{' (bound by another vote: ' + ', '.join(others) + ')' if others else ''}."
 
     def heard(self, author: str, records: Iterable[MemberRecord]) -> None:
-        """A whole list of `author`: who voted for a proposal that it has given up is free again."""
+        """Release this node's vote if the complete member list of its proposer, `author`, shows the proposal closed."""
         members = self.core.store.members()
         mine = members.get(self.core.store.node)
         if mine is None or mine.ballot is None or mine.ballot.proposer != author or author == mine.node:
@@ -177,24 +177,24 @@ class Eviction:
         if own is not None and given_up(own, mine.ballot):
             self.membership.put(with_ballot(self._mine(members), None))
 
-    # -- ends
+    # -- outcomes
     def _put_out(self, record: MemberRecord) -> None:
         core = self.core
         core.counters["evictions"] += 1
         if record.node == self.absent_sought():
             core.counters["absences_evicted"] += 1
-            log.warning("%s: %s is evicted: unheard for %d s", core.store.node, record.node, self.absent)
+            log.warning("%s: %s is evicted: silent for %d s", core.store.node, record.node, self.absent)
         core.replica.forget(record.node)
         own, out = core.me(), msgspec.structs.replace(record, state=EVICTED)
         if own is not None and record.node == self.victim_sought():
             self._end(out, with_ballot(own, None))
-        else:  # a proposal under way is asked for anew: another list
+        else:  # this changes the configuration, so an open proposal is renewed
             self.membership.put(out)
         self._tell(record.node, "")
 
     def _end(self, *records: MemberRecord) -> None:
-        """Record how the proposal under way has ended.  Where a full disk has no room for that it is open still."""
-        self.until = NEVER  # first: the list is looked at again
+        """Record the outcome of the open proposal. If the disk is full, the proposal stays open."""
+        self.until = NEVER  # first, because `put` calls back into `look`
         try:
             self.membership.put(*records)
         except EnvironmentFault:
@@ -217,7 +217,7 @@ class Eviction:
             log.warning("%s: %s is not evicted: %s", core.store.node, victim, text)
         core.notify("eviction", node=victim, refused=text)
 
-    # -- time
+    # -- timers
     def due(self) -> float:
         return self.until
 
@@ -226,4 +226,4 @@ class Eviction:
             if self.core.whole():
                 self._take_back(self._tally(self.core.store.members()))
             else:
-                self._settle("this node was put out itself")
+                self._settle("this node is no longer a member")

@@ -1,7 +1,7 @@
-"""Who is in: member records and what follows from news of them; sponsoring, leaving, standing by one's membership.
+"""Maintenance of the member list: merging records, sponsoring joiners and leaving gracefully.
 
-Records are versioned per node (membership/records.py) and joined wherever two lists meet.  What this node must do when it
-is itself out, or not yet in, is `entry.Entry`; how members are put out is `eviction.Eviction`.
+Records are versioned per node (membership/records.py) and merged whenever a list arrives. This node's own join or full
+resync is in `bootstrap`, and the removal of other members is in `eviction`.
 """
 
 from __future__ import annotations
@@ -23,15 +23,15 @@ from crdtsync.replication.messages import Bye, Hello, JoinAccept, JoinDone, Join
 from crdtsync.replication.peers import Link, Peer
 from crdtsync.replication.validate import SEQ_MAX
 
-EXPIRY_LOOK = 1.0  # s between looks for joiners that have expired
-RENEWED = 10  # times in `joining_expiry` that who sees a joiner tells the others so
-ASK_AGAIN = 1.0  # s until an unanswered question is put to another member
-REST = 2.0  # heartbeats for which a leaver rests, and then takes in again; twice as long each time, up to
-REST_MAX = 64.0  # so many: collection waits for what it has not taken in
+EXPIRY_LOOK = 1.0  # seconds between checks for expired joiners
+RENEWED = 10  # times per `joining_expiry` that a node linked to a joiner renews the joiner's record
+ASK_AGAIN = 1.0  # seconds before an unanswered leave request goes to another member
+REST = 2.0  # heartbeats for which a leaving node pauses, then resumes, its intake; doubles each round
+REST_MAX = 64.0  # upper bound of that pause, because GC waits for what the node has not received
 
 
 class Membership:
-    """Keeps the member list.  `told_out` is called when the list says that this node is no longer what it thought."""
+    """Owns the member list and acts on changes to it."""
 
     def __init__(
         self,
@@ -52,15 +52,15 @@ class Membership:
         """
         self.core, self.sessions, self.dialer, self.compatibility = core, sessions, dialer, compatibility
         self.told_out, self.on_change, self.on_list = told_out, on_change, on_list
-        self.sponsoring: dict[str, tuple[int, float]] = {}  # joiner -> its epoch, when there was last news of it
-        self.look_at = core.now  # when to look for joiners that have expired
-        self.leavers: dict[str, tuple[int, int]] = {}  # who has asked to be recorded as having left -> epoch, start
-        self.ask_at = NEVER  # while leaving: when to ask (another) member to record it
-        self.resting, self.rest, self.turn_at = False, REST, NEVER  # see `takes_in`; for so many heartbeats, until then
+        self.sponsoring: dict[str, tuple[int, float]] = {}  # joiner -> its epoch, time of its last update
+        self.look_at = core.now  # when to check for expired joiners
+        self.leavers: dict[str, tuple[int, int]] = {}  # node that asked to leave -> its epoch and incarnation
+        self.ask_at = NEVER  # while leaving: when to send the next leave request
+        self.resting, self.rest, self.turn_at = False, REST, NEVER  # see `takes_in`: paused?, heartbeats, next toggle
         self._look_after_joiners()
 
     def _look_after_joiners(self) -> None:
-        """Whoever lets them in may be gone: let those expire that nobody sees any more."""
+        """Start the expiry timer of every known joiner, because its sponsor may be gone."""
         for record in self.core.store.members().values():
             seen = self.sponsoring.get(record.node, (0, 0.0))[0] == record.epoch
             if record.state == JOINING and record.node != self.core.store.node and not seen:
@@ -68,22 +68,22 @@ class Membership:
 
     # -- records
     def merge(self, records: Iterable[MemberRecord], link: Link | None = None, author: str = "") -> None:
-        """Join records into the list, pass news on, and do what follows from them.
+        """Merge records into the list, forward those that are new, and act on them.
 
-        `author`: whose whole list they are; nobody's when they are only some records.
+        `author` names the node whose complete list this is. It is empty for a partial update.
         """
         core = self.core
         if not core.whole():
             return
         mine, before = core.me(), core.store.members()
-        if records is core.replica.roster().records:  # the list held here
+        if records is core.replica.roster().records:  # identical to the local list
             if author:
                 self.on_list(author, records)
                 self.on_change()
             return
         names = {record.node for record in records} | set(before)
         if len(names) > core.settings.records_max:
-            raise BadRecord(f"A list that brings the members to {len(names)}.")
+            raise BadRecord(f"A member list would raise the number of records to {len(names)}, above the limit.")
         own = [record for record in records if record.node == core.store.node]
         news = core.replica.merge_members(record for record in records if record.node != core.store.node)
         if news:
@@ -99,7 +99,7 @@ class Membership:
             self.on_change()
 
     def _follow(self, record: MemberRecord, before: MemberRecord | None) -> None:
-        """What news of another node brings about."""
+        """Act on a changed record of another node."""
         core = self.core
         if before is None or (before.epoch, before.state) != (record.epoch, record.state):
             log.info("%s: %s is %s (epoch %d)", core.store.node, record.node, record.state, record.epoch)
@@ -112,19 +112,19 @@ class Membership:
         elif record.node in self.sponsoring:
             self.sponsoring[record.node] = (record.epoch, core.now)
         if before is not None and (record.state in (LEFT, EVICTED) or before.epoch < record.epoch):
-            self._look_after_joiners()  # it may have been their sponsor
+            self._look_after_joiners()  # the node may have been sponsoring them
         if peer is None or peer.link is None:
             return
         if record.state == EVICTED and peer.epoch <= record.epoch:
-            self.sessions.refuse(peer.link, "evicted", f"{record.node} was evicted", "It starts over.")
+            self.sessions.refuse(peer.link, "evicted", f"{record.node} was evicted", "It must do a full resync.")
 
     def _about_me(self, mine: MemberRecord, theirs: MemberRecord) -> None:
-        """Others know something of this node: that it is out, or an address from another of its starts."""
+        """Act on a peer's record of this node, which may say that it was removed or has another incarnation."""
         if theirs.version() <= mine.version():
             return
         if theirs.epoch == mine.epoch and theirs.state == MEMBER:
-            return  # told by a later start of this node: `Sessions` settles which of the two goes on
-        # RULE: that it left is about one start.  A later one, whose disk had lost that, has written since.
+            return  # written by a later incarnation; the handshake decides which of the two continues
+        # RULE: a LEFT record applies to one incarnation. A later one that lost the record may have written since.
         if self.core.state == states.LEAVING and (theirs.epoch, theirs.state, theirs.start) == (
             mine.epoch, LEFT, self.core.store.start,
         ):  # fmt: skip
@@ -133,12 +133,12 @@ class Membership:
             self._left()
         else:
             self.core.counters["told_out"] += 1
-            # Kept as evicted: the one state from which a restart goes on with starting over.
+            # Store it as EVICTED, the only state from which a restart resumes the full resync.
             self.core.store.put_members([msgspec.structs.replace(theirs, state=EVICTED)])
-            self.told_out(f"others say {theirs.state} at epoch {theirs.epoch}")
+            self.told_out(f"peers list this node as {theirs.state} at epoch {theirs.epoch}")
 
     def put(self, *records: MemberRecord) -> None:
-        """Record something new, durably, before anybody is told; several records reach each peer together."""
+        """Store records durably, then send them to every peer in one message."""
         core, before = self.core, self.core.store.members()
         core.store.put_members(records)
         for record in records:
@@ -146,7 +146,7 @@ class Membership:
             if known is not None and known.epoch < record.epoch:
                 core.replica.forget(record.node, record.epoch)
         core.persist()
-        core.tell_members(core.store.members()[record.node] for record in records)  # as stored: with their features
+        core.tell_members(core.store.members()[record.node] for record in records)  # as stored, with their features
         for record in records:
             if record.node != core.store.node:
                 self._follow(record, before.get(record.node))
@@ -154,22 +154,22 @@ class Membership:
         self.on_change()
 
     def advertise(self) -> None:
-        """Put this start and its address into my own record."""
+        """Write the current incarnation, address and features into this node's record."""
         core, mine = self.core, self.core.me()
         if mine is None or mine.state != MEMBER:
             return
         record = msgspec.structs.replace(mine, address=core.address, start=core.store.start)
         if mine.start != core.store.start and mine.ballot is not None and mine.ballot.proposer == mine.node:
-            record = with_ballot(record, None)  # RULE: a proposal does not outlive the start that made it
+            record = with_ballot(record, None)  # RULE: a proposal does not outlive its incarnation
         record = msgspec.structs.replace(record, features=core.store.features)
         if record != mine and record.version() > mine.version():
             core.store.put_members([record])
             core.tell_members([record])
 
     def contradicted(self, hello: Hello) -> None:
-        """Somebody who was evicted here greets as a member.  When it says the same of this node, the lesser name stays.
+        """Handle a Hello from an evicted node. If the two nodes have evicted each other, the lower name stays.
 
-        Votes cannot contradict each other; `force` can, and so can votes that were lost with a disk.
+        Votes cannot conflict in this way, but forced evictions can, and so can votes that were lost with a disk.
         """
         mine = self.core.me()
         theirs = next((record for record in hello.members if record.node == self.core.store.node), None)
@@ -179,9 +179,9 @@ class Membership:
             self.stand(theirs.epoch, f"{hello.node}, which was evicted, says that {mine.node} was")
 
     def stand(self, epoch: int, reason: str) -> None:
-        """Stay a member all the same, at an epoch above all that was heard: nobody else is left, or would be.
+        """Remain a member despite an eviction, at an epoch above `epoch`, because no member would be left otherwise.
 
-        Nothing is at risk: who is below a floor finds out from claims, whatever the records say, and starts over.
+        This is safe. Whatever the records say, a node behind a GC horizon detects that from deltas and resyncs.
         """
         core, mine = self.core, self.core.me()
         if mine is None or max(epoch, mine.epoch) >= SEQ_MAX:
@@ -196,35 +196,36 @@ class Membership:
         core.persist()
         core.notify("withstood", reason=reason)
         self.dialer.changed()
-        for link in list(core.links.values()):  # greeted anew, everybody counts it anew
-            self.sessions.drop(link, "a member at a new epoch")
+        for link in list(core.links.values()):  # a new handshake makes every peer see the new epoch
+            self.sessions.drop(link, "reinstated at a new epoch")
 
     def hello(self, link: Link, hello: Hello) -> None:
-        """A link is ready: its Hello brought a member list, to be believed when its sender is in."""
+        """Merge the member list in a Hello, if its sender is a member of this cluster."""
         if hello.state == states.MEMBER and hello.cluster and hello.cluster == self.core.store.cluster():
             self.merge(hello.members, link, author=hello.node)
 
     def says_it_left(self, hello: Hello, record: MemberRecord) -> None:
-        """A node that this one knows says that it has left.  RULE: on that, and on nothing else, its word counts.
+        """Merge a known node's own report that it has left.
 
-        A member had recorded it, or it would not say so; that member may have lost its disk since, or have gone back to
-        an older copy, and nobody else be left who knows.  A record of a later epoch, in which it is in again, stands.
+        RULE: this is the only record accepted from a non-member. A member must have recorded the departure, but may
+        since have lost or rolled back its disk, leaving no other copy. A record of a later epoch still takes
+        precedence.
         """
         if hello.cluster and hello.cluster == self.core.store.cluster() and self.core.record(record.node) is not None:
             self.merge((record,))
 
     # -- sponsoring
     def asked_to_sponsor(self, link: Link, peer: Peer, request: JoinRequest) -> None:
-        """Let a node in: count it, durably, before it can take the snapshot that it starts from."""
+        """Handle JoinRequest. The joiner is recorded durably before it can pull its initial snapshot."""
         core, store = self.core, self.core.store
         if request.node != peer.node:
-            raise BadRecord(f"{peer.node} asks to let {request.node} in.")
+            raise BadRecord(f"{peer.node} sent a JoinRequest for another node, {request.node}.")
         if peer.state == states.MEMBER:
-            core.counters["joins_outdated"] += 1  # who must get in again greets anew: this was asked before it was in
+            core.counters["joins_outdated"] += 1  # a delayed request: a real rejoin starts with a new Hello
             return
         known = core.record(peer.node)
         if not self._lets_in() or any(not core.replica.serves(bucket) for bucket in store.buckets()):
-            why = "has damaged rows" if self._lets_in() else f"is {core.state}"
+            why = "has corrupt rows" if self._lets_in() else f"is {core.state}"
             self.sessions.refuse(link, "busy", f"{store.node} {why}", "Ask another member.")
             return
         if known is None and len(store.members()) >= core.settings.members_max:
@@ -234,11 +235,11 @@ class Membership:
         if not self.compatibility.admits(link, peer, lambda: self.asked_to_sponsor(link, peer, request)):
             return
         self.found()
-        # Every attempt has an epoch of its own, above all that either has heard of: late word about an earlier
-        # attempt (that it expired, say) then cannot throw the node out again.  A request that comes twice is one
-        # attempt: the joiner holds on to the first answer, and would not know itself under the epoch of the second.
-        # RULE: over another link it is a new attempt.  The joiner may have been told meanwhile that it is out at the
-        # epoch of the first, and would turn that down for ever.
+        # Each attempt gets an epoch above any that either side knows, so a delayed record of an earlier attempt (its
+        # expiry, say) cannot remove the node. A duplicated request is the same attempt, because the joiner keeps the
+        # first reply and would not recognize the epoch of a second.
+        # RULE: a request on another link is a new attempt. The joiner may have learned meanwhile that it was removed at
+        # the first epoch, and would reject that epoch forever.
         epoch = max(known.epoch if known is not None else 0, peer.epoch) + 1
         if known is not None and (known.state, known.epoch) == (JOINING, link.sponsored):
             epoch = known.epoch
@@ -253,9 +254,9 @@ class Membership:
         core.send(link, accept)
 
     def _lets_in(self) -> bool:
-        """Whether to be a sponsor.  A leaver is one only where nobody else can be: it leaves once somebody is in.
+        """Return whether this node may sponsor. A leaving node does so only if no other member can.
 
-        Else it would wait for a member to record that it leaves, and all others for a member to let them in.
+        Otherwise it would wait for a member to record its departure while all other nodes wait for a sponsor.
         """
         core = self.core
         if core.state != states.LEAVING:
@@ -265,7 +266,7 @@ class Membership:
         return members <= entering | {core.store.node}
 
     def found(self) -> None:
-        """A node that nobody has joined yet becomes the first member of a new cluster."""
+        """Create a cluster with this node as its first member, unless it already belongs to one."""
         core, store = self.core, self.core.store
         if store.cluster() == 0:
             store.publish(core.rng.getrandbits(64) | 1)
@@ -273,39 +274,40 @@ class Membership:
             store.put_members([MemberRecord(store.node, 1, MEMBER, core.address, store.start, features=store.features)])
 
     def joined(self, link: Link, peer: Peer, done: JoinDone) -> None:
-        """A joiner holds everything.  It is a member when its sponsor says so: before, it may still expire."""
+        """Handle JoinDone by recording the joiner as a member. Until then the joiner can still expire."""
         core = self.core
         record = core.record(peer.node)
         if done.node != peer.node or record is None:
-            raise BadRecord(f"{peer.node} says that {done.node} has joined.")
-        if record.state == JOINING and record.epoch == done.epoch:  # else it is late word of an earlier attempt
-            self.put(msgspec.structs.replace(record, state=MEMBER, revision=0))  # from here on its own
+            raise BadRecord(f"{peer.node} sent an unexpected JoinDone for {done.node}.")
+        if record.state == JOINING and record.epoch == done.epoch:  # otherwise it is from an earlier attempt
+            # the member owns `revision` from now on
+            self.put(msgspec.structs.replace(record, state=MEMBER, revision=0))
         else:
             core.send(link, MembersUpdate(members=(record,)))
 
     def _expire(self) -> None:
-        """Forget joiners that never became whole: collection waits for them."""
+        """Expire joiners that never finished, because they block garbage collection."""
         core = self.core
         for node, (epoch, seen) in list(self.sponsoring.items()):
             peer, record = core.peers.get(node), core.record(node)
             if record is None or record.state != JOINING or record.epoch != epoch:
                 del self.sponsoring[node]
             elif peer is not None and peer.link is not None:
-                # RULE: whoever sees it tells the others, which may have no link to it, and no way to make one.
+                # RULE: a node linked to the joiner renews its record, since other nodes may be unable to reach it.
                 if core.now - seen > core.settings.joining_expiry / RENEWED:
                     self.put(msgspec.structs.replace(record, revision=record.revision + 1))
             elif core.now - seen > core.settings.joining_expiry and self._in_touch():
                 self.expire(record)
 
     def expire(self, joiner: MemberRecord) -> None:
-        """Stop counting a joiner."""
+        """Mark a joiner as expired, so that it is no longer counted."""
         self.core.counters["joiners_expired"] += 1
         self.put(msgspec.structs.replace(joiner, state=EXPIRED))
 
     def _in_touch(self) -> bool:
-        """Whether more than half of the members are in reach: who is cut off may not have heard that a joiner is in.
+        """Return whether a majority is reachable. A partitioned node may have missed that a joiner became a member.
 
-        Where not all are linked, as many are enough as a node dials for.
+        In a partial mesh, the number of links that a node aims for is enough.
         """
         core = self.core
         members = [record for record in core.store.members().values() if record.state == MEMBER]
@@ -314,41 +316,41 @@ class Membership:
 
     # -- leaving
     def leave(self) -> None:
-        """Leave in good order: write nothing more, push until a member has everything on its disk, be recorded."""
+        """Begin to leave: stop writes, push until a member has everything on disk, then ask to be removed."""
         core = self.core
         if core.state == states.MEMBER and core.store.cluster() == 0:
             raise MembershipMisuse("There is no cluster to leave: no peer has been met yet.")
         if core.state != states.MEMBER:
             raise MembershipMisuse(f"{core.store.node} is {core.state} and cannot leave.")
         if len([name for name in counted(core.store.members()) if core.is_member(name)]) < 2:
-            raise MembershipMisuse("The last member cannot leave.", hint="Close it; its directory is the cluster.")
+            raise MembershipMisuse("The last member cannot leave.", hint="Close the node instead.")
         core.state = states.step(states.NODE_STATES, core.state, states.LEAVING)
         core.notify("state", state=core.state, reason="leave() was called")
         self.ask_at = self.turn_at = core.now
         self.resting, self.rest = False, REST / 2
 
     def takes_in(self) -> bool:
-        """Whether to take in what others write: a leaver rests now and then, so that a member can catch up with it.
+        """Return whether to accept remote writes. A leaving node pauses periodically so that a member can catch up.
 
-        Beside steady writes nobody would ever hold all that it does.  But where all are leaving, the others leave
-        through one that takes in what they have.
+        Under steady writes, no member would otherwise ever cover this node's version vector. The pause is not
+        permanent, because if all members are leaving, one of them must receive the data of the others.
         """
         return not (self.resting and self.core.state == states.LEAVING)
 
     def _turn(self) -> None:
-        """Rest, or take in again."""
+        """Pause or resume the intake of remote writes."""
         self.resting = not self.resting
         if self.resting:
             self.rest = min(2 * self.rest, REST_MAX)
         self.turn_at = self.core.now + self.rest * self.core.settings.heartbeat_interval
 
     def _ask_to_leave(self) -> None:
-        """Ask a member whose disk holds everything of mine to record that I have left."""
+        """Ask a member that has all local events on disk to record this node's departure."""
         core, store = self.core, self.core.store
         self.ask_at = core.now + ASK_AGAIN / 10
         mine = core.me()
         if mine is None or binding(store.members(), store.node) is not None:
-            return  # RULE: who is bound by a vote does not leave before it knows how that ended
+            return  # RULE: a node bound by a vote does not leave before it knows the outcome
         able = [
             peer for peer in core.partners()
             if all(covers(peer.synced.get(bucket, {}), store.clock(bucket)) for bucket in store.buckets())
@@ -359,11 +361,13 @@ class Membership:
                 core.send(peer.link, Bye(reason="leaving", epoch=mine.epoch, start=store.start))
 
     def leaves(self, link: Link, peer: Peer, bye: Bye) -> None:
-        """A member asks to be recorded as having left.  A leaver does not do so for another: both may count on it.
+        """Handle a member's request to leave.
 
-        Where all are leaving, all but one can: through that one.
-        RULE: it asks for one start in one epoch.  A late copy would put out who has stayed, or end a later leave before
-        anybody has its last writes.
+        A leaving node does not record another's departure, because each could be relying on the other to keep the data.
+        If all members are leaving, the one with the lowest name stays and records the rest.
+
+        RULE: a request is valid for one incarnation in one epoch. A delayed copy could otherwise remove a node that has
+        stayed, or complete a later leave before any member has the node's last writes.
         """
         core = self.core
         record = core.record(peer.node)
@@ -381,11 +385,11 @@ class Membership:
             core.send(link, MembersUpdate(members=(record,)))
 
     def _is_last(self) -> bool:
-        """Whether all members are leaving, and this is the one that the others leave through: the least name."""
+        """Return whether all members are leaving and this node has the lowest name, so the others leave through it."""
         core = self.core
         others = [r for r in core.store.members().values() if r.state == MEMBER and r.node != core.store.node]
-        # RULE: who is in again since does not leave.  It may have recorded that this one has left, which would go with
-        # what the others leave to it.
+        # RULE: a node that has rejoined since its request is not leaving. It may have recorded this node's departure,
+        # and the data that the others hand to this node would then be lost.
         starts = {node: peer.start for node, peer in core.peers.items()}
         leaving = all(self.leavers.get(r.node) == (r.epoch, starts.get(r.node)) for r in others)
         return leaving and all(core.store.node < r.node for r in others)
@@ -400,9 +404,10 @@ class Membership:
             core.send(link, Bye(reason="left"))
             self.sessions.drop(link, "left")
 
-    # -- time
+    # -- timers
     def due(self) -> float:
-        asking = self.ask_at if self.core.state == states.LEAVING else NEVER  # evicted while leaving: it starts over
+        # a node evicted while leaving resyncs instead
+        asking = self.ask_at if self.core.state == states.LEAVING else NEVER
         return min(asking, self.look_at if self.sponsoring else NEVER)
 
     def tick(self) -> None:

@@ -1,8 +1,8 @@
-"""Whom to dial and when: seeds and members without a ready link, with jittered exponential backoff.
+"""Decides which addresses to dial and when: seeds and unlinked members, with jittered exponential backoff.
 
-Members find each other transitively: every member record carries an address, and one seed leads to all of them.  In
-clusters above four times `full_mesh_max` a node keeps a few links of its own making, to its neighbours in name order
-and to others by chance, and tries all in turn as long as it has too few.
+Discovery is transitive: every member record has an address, so one seed leads to all members. Above four times
+`full_mesh_max` members, a node dials only a few: its neighbours in name order and some random others. While it has too
+few links, it tries all members in turn.
 """
 
 from __future__ import annotations
@@ -17,57 +17,57 @@ from crdtsync.replication import peers as states
 from crdtsync.replication.context import ALL_LINKED, LINKS, NEVER, Core
 from crdtsync.replication.peers import Link
 
-FIRST_DELAY = 0.05  # s: the backoff begins here and doubles up to reconnect_max
-YIELD_DELAY = 0.1  # s that the greater name waits, so that two nodes seldom dial each other at once
-DEPARTED_DELAY = 60.0  # s, at most, between dials to who has left: whoever is there may know no way to us
-TRIES_MAX = 30  # that are counted: by then the backoff stands at its bound, whatever that is
-BRIEF_FEW = 3  # links in a row that did not last, after which the next one is still made at once: connections break
-SOUGHT = 2.0  # times connect_timeout for which a member is sought that was asked for
-FORGET_DIAL = 2.0  # times connect_timeout after which a dial without an answer is taken for failed
-ALONE = 60.0  # s that an address is left alone which leads to who is linked; twice as long each time, up to
-ALONE_MAX = 3600.0  # s: each dial there ends a good link
+FIRST_DELAY = 0.05  # seconds; the backoff starts here and doubles up to reconnect_max
+YIELD_DELAY = 0.1  # seconds that the higher-named node waits, so that two nodes rarely dial each other at once
+DEPARTED_DELAY = 60.0  # maximum seconds between dials to a departed node, whose successor may not know this node
+TRIES_MAX = 30  # cap on the failure count; by then the backoff has reached any configurable limit
+BRIEF_FEW = 3  # consecutive short-lived links that are tolerated before backing off, since connections do break
+SOUGHT = 2.0  # multiple of connect_timeout for which `seek` keeps dialing a member
+FORGET_DIAL = 2.0  # multiple of connect_timeout after which an unanswered dial counts as failed
+ALONE = 60.0  # seconds before redialing an address that led to a linked peer; doubles each time
+ALONE_MAX = 3600.0  # upper bound of that delay; each such dial replaces a healthy link
 
 
 class Target:
-    """One address and how dialling it has gone."""
+    """An address to dial, with its backoff state."""
 
     def __init__(self, address: str, node: str, next_at: float, tries: int = 0) -> None:
         self.address, self.node, self.next_at = address, node, next_at
         self.tries = tries
-        self.vain = False  # no link came of it last time
-        self.left = False  # whoever answered there last said that it has left
+        self.vain = False  # the last dial produced no link
+        self.left = False  # the node that last answered said that it has left
         self.dialling_since: float | None = None
 
     def trying(self) -> bool:
-        """Whether it is not known yet how this time will end."""
+        """Return whether the outcome of the current attempt is still unknown."""
         return not self.vain or self.dialling_since is not None
 
 
 class Dialer:
-    """Keeps a link, or an attempt at one, to everybody who should have one."""
+    """Keeps a link, or an attempt to make one, to every node that should be linked."""
 
     def __init__(self, core: Core) -> None:
         self.core = core
-        self.seeds: dict[str, str] = dict.fromkeys(core.settings.join, "")  # address -> node met there
-        self.hints: dict[str, str] = {}  # address -> node, by the lists of members while this node gets in
+        self.seeds: dict[str, str] = dict.fromkeys(core.settings.join, "")  # address -> node found there
+        self.hints: dict[str, str] = {}  # address -> node, from member lists received during bootstrap
         mine = core.me()
-        self.was = mine.address if mine is not None else ""  # where this node was before: another may be there now
-        # Address -> who answered there, this node itself perhaps; for how many s it is left alone, and until when.
+        self.was = mine.address if mine is not None else ""  # this node's previous address; another may have it now
+        # Address -> (node that answered, possibly this one; seconds to avoid the address; end of that period).
         self.led: dict[str, tuple[str, float, float]] = {}
-        self.look_at = NEVER  # when the first of them need not be left alone any longer
+        self.look_at = NEVER  # when the first of those periods ends
         self.targets: dict[str, Target] = {}
-        self.brief: dict[str, int] = {}  # node -> links to it in a row that were gone at once
-        self.dialled: dict[str, float] = {}  # address -> when it last was, the latest last
-        self.sought: dict[str, float] = {}  # node -> until when it is dialled, links enough or not
-        self.many = False  # whether there are more others than everybody dials
+        self.brief: dict[str, int] = {}  # node -> number of consecutive short-lived links
+        self.dialled: dict[str, float] = {}  # address -> time of the last dial, oldest first
+        self.sought: dict[str, float] = {}  # node -> time until which it is dialed even if there are enough links
+        self.many = False  # whether the cluster is too large to dial every member
         self._stale = True
 
     def changed(self) -> None:
-        """Members, addresses or links have changed."""
+        """Note that members, addresses or links have changed."""
         self._stale = True
 
     def hint(self, members: Iterable[MemberRecord]) -> None:
-        """Others that a joiner may try besides its own seeds."""
+        """Add members that a joiner may dial in addition to its seeds."""
         for record in members:
             useful = record.state == MEMBER and record.address and record.node != self.core.store.node
             if useful and len(self.hints) < self.core.settings.members_max:
@@ -75,10 +75,10 @@ class Dialer:
         self._stale = True
 
     def add_seeds(self, addresses: Sequence[str]) -> list[str]:
-        """Addresses to be dialled as those of `join`; gives those that were not known."""
+        """Add seed addresses, as in the `join` setting. Return those that are new."""
         fresh = [address for address in addresses if address not in self.seeds]
         self.seeds.update(dict.fromkeys(fresh, ""))
-        for address in addresses:  # they are asked for now, however long they had been left alone
+        for address in addresses:  # an explicit request overrides any backoff
             self.led.pop(address, None)
             if address in self.targets:
                 self.targets[address].next_at = self.core.now
@@ -86,43 +86,43 @@ class Dialer:
         return fresh
 
     def moved(self, record: MemberRecord) -> None:
-        """A member has started: it may be where another answered before."""
+        """Allow dialing the address of a restarted member, even if another node answered there before."""
         self.led.pop(record.address, None)
 
     def seek(self, node: str) -> bool:
-        """Dial a member for a while, links enough or not; whether nobody answers where it should be."""
+        """Dial a member for a while, even if there are enough links. Return whether its address is unreachable."""
         core, record = self.core, self.core.record(node)
         before = self.sought.get(node, 0.0)
         self.sought[node] = core.now + SOUGHT * core.settings.connect_timeout
         if before <= core.now:
             if record is not None:
-                self.led.pop(record.address, None)  # it may be there again
+                self.led.pop(record.address, None)  # the member may be back at this address
             self._refresh()
         target = self.targets.get(record.address) if record is not None else None
         return target is None or target.vain
 
     def drop_seeds(self, addresses: Iterable[str]) -> None:
-        """The end of `add_seeds`, and of what was heard by them."""
+        """Undo `add_seeds`, and forget the hints learned through the seeds."""
         self.hints.clear()
         for address in addresses:
             self.seeds.pop(address, None)
         self._stale = True
 
-    # -- what became of a dial
+    # -- outcomes of a dial
     def answered(self, address: str) -> None:
-        """A link that we dialled is up."""
+        """Note that an outgoing connection has opened."""
         target = self.targets.get(address)
         if target is not None:
             target.dialling_since = None
-            target.next_at = self.core.now + self.core.settings.connect_timeout  # by then it has met somebody or failed
+            target.next_at = self.core.now + self.core.settings.connect_timeout  # the handshake has ended by then
 
     def met(self, link: Link, node: str) -> None:
-        """A link is ready, or has led to this node itself."""
+        """Note that a link has completed its handshake with `node`, which may be this node itself."""
         if node == self.core.store.node and link.address in self.seeds:
-            self.seeds[link.address] = node  # which ends `join`: see `Engine.met`
+            self.seeds[link.address] = node  # this completes `join`; see `Engine.met`
         if link.outgoing and not self._of_no_use(node):
             before, alone, _ = self.led.get(link.address, ("", 0.0, 0.0))
-            # A name for all nodes leads to another one each time: that is no news.
+            # A load-balanced seed leads to a different node each time, so that does not reset the delay.
             alone = min(2 * alone, ALONE_MAX) if before and (before == node or link.address in self.seeds) else ALONE
             self.led[link.address] = node, alone, self.core.now + alone
             if link.address in self.seeds:
@@ -133,24 +133,24 @@ class Dialer:
         self._stale = True
 
     def _of_no_use(self, node: str) -> bool:
-        """Whether an address that led there is tried again soon: a name for all nodes may lead elsewhere then.
+        """Return whether to redial soon an address that led to `node`. A load balancer may pick another node then.
 
-        To itself, that is, while it has no link; while this node gets in, to whomever, unless it has met a member.
+        A member redials if it reached itself and has no links. A bootstrapping node redials until it finds a member.
         """
         if self.core.whole():
             return node == self.core.store.node and not self.core.ready_peers()
         return not self._has_way_in()
 
     def _has_way_in(self) -> bool:
-        """Whether there is a link to a member, which may let this node in."""
+        """Return whether there is a link to a member, which could sponsor this node."""
         return any(peer.state == states.MEMBER for peer in self.core.ready_peers())
 
     def ended(self, link: Link, node: str) -> None:
-        """A link that was ready is gone.  When several in a row do not last, further ones are made ever more seldom.
+        """Note that a ready link has closed, and back off after several short-lived links in a row.
 
-        The two may find the same fault with each other each time, whoever of them dials.
+        The two nodes may hit the same error on every link, whichever of them dials.
         """
-        known = {*self.core.store.members(), *self.seeds.values(), *self.hints.values()}  # others may make up names
+        known = {*self.core.store.members(), *self.seeds.values(), *self.hints.values()}  # anyone can invent a name
         self.brief = {name: count for name, count in self.brief.items() if name in known}
         if self.core.now >= link.opened + self.core.settings.reconnect_max:
             self.brief.pop(node, None)
@@ -159,40 +159,40 @@ class Dialer:
             self.targets.pop(link.address, None)
 
     def met_left(self, address: str) -> None:
-        """Who answered there says that it has left."""
+        """Note that the node at this address said that it has left."""
         if address in self.targets:
             self.targets[address].left = True
 
     def failed(self, address: str) -> None:
-        """Nobody answered at an address, or the link did not become ready: wait longer."""
+        """Back off after a dial or its handshake has failed."""
         target = self.targets.get(address)
         if target is not None:
             departed = self._departed(target) and self.core.whole() and self.core.ready_peers()
             target.next_at = self.core.now + self._backoff(target.tries, DEPARTED_DELAY if departed else 0.0)
             target.tries = min(target.tries + 1, TRIES_MAX)
             target.dialling_since, target.vain = None, True
-            self._stale = True  # nobody may want it any more: it was kept for as long as it was being dialled
+            self._stale = True  # the target may have been kept only because the dial was pending
 
     def _backoff(self, tries: int, least: float = 0.0) -> float:
-        """s to wait after so many dials that came to nothing."""
+        """Return the seconds to wait after `tries` failed dials."""
         delay = min(FIRST_DELAY * 2**tries, self.core.settings.reconnect_max)
         return max(delay, least) * self.core.rng.uniform(0.5, 1.0)
 
     def _departed(self, target: Target) -> bool:
-        """Whether whoever was at that address has left, by its own word or by the member list, or was only heard of."""
+        """Return whether the node at a target has left, by its own report or the member list, or is only a hint."""
         if target.address not in self.seeds and not self.core.is_counted(target.node):
             return True
         there = {record.state for record in self.core.store.members().values() if record.address == target.address}
         return target.left or there == {LEFT}
 
-    # -- time
+    # -- timers
     def due(self) -> float:
-        if self._stale:  # worked out here: a round of the engine for that alone would cost more
+        if self._stale:  # refresh here, which is cheaper than an extra engine tick
             self._refresh()
         return min(self.look_at, *map(self._due_at, self.targets.values()), NEVER)
 
     def tick(self) -> None:
-        """Dial whatever is due."""
+        """Dial the targets that are due."""
         if self._stale or self.look_at <= self.core.now:
             self._refresh()
         for target in list(self.targets.values()):
@@ -216,14 +216,14 @@ class Dialer:
         return target.next_at
 
     def _pending(self, address: str) -> bool:
-        """A link that we dialled there is still greeting."""
+        """Return whether an outgoing link to the address is still in its handshake."""
         return any(
             link.outgoing and link.address == address and link.state == states.GREETING
             for link in self.core.links.values()
         )
 
     def _refresh(self) -> None:
-        """Work out whom a link is missing to."""
+        """Recompute the addresses to dial."""
         self._stale, self.look_at = False, NEVER
         wanted = self._wanted()
         gone = [t for t in self.targets.values() if t.address not in wanted and t.dialling_since is None]
@@ -236,10 +236,10 @@ class Dialer:
                 wait = self.core.jitter(YIELD_DELAY if node and node < self.core.store.node else 0.0)
                 wait = self._backoff(tries) if tries else wait
                 next_at = self.core.now + wait
-                if vain:  # it takes their turn: else a thousand that are gone would make room for each other at once
+                if vain:  # inherit a failed target's backoff, or many dead nodes would be dialed in a tight loop
                     next_at, tries = max(next_at, vain[-1].next_at), max(tries, vain.pop().tries)
                 self.targets[address] = Target(address, node, next_at, tries)
-        # Who had left may be back, or be the only one who is still where it was.
+        # A departed node may have rejoined, or be the only node still at its old address.
         alone, soon = not self.core.ready_peers(), self.core.now + self.core.settings.reconnect_max
         for address, target in self.targets.items():
             if alone or self.core.is_counted(wanted.get(address, "")):
@@ -250,51 +250,50 @@ class Dialer:
         if core.state in (states.LEFT, states.SUPERSEDED):
             return {}
         linked = {peer.node for peer in core.ready_peers()}
-        if core.whole():  # who has been met is known to the member list from then on
+        if core.whole():  # once linked, a node is known through the member list
             self.hints = {address: node for address, node in self.hints.items() if node not in linked}
         others = dict(self.hints)
         if core.state not in (states.JOINING, states.STARTING_OVER) or core.store.cluster():
-            out = core.state == states.STARTING_OVER  # whoever is left may be out as well
+            out = core.state == states.STARTING_OVER  # every remaining node may be evicted too
             wanted = (JOINING, MEMBER, EVICTED) if out else (JOINING, MEMBER)
             members = [r for r in core.store.members().values() if r.state in wanted and r.node != core.store.node]
             others |= {record.address: record.node for record in members if record.address}
-            # Who is gone may have had the address of another: nobody is dialled where somebody is linked.
+            # A vanished node may share its address with a linked one. Never dial the address of a linked node.
             others |= {record.address: record.node for record in members if record.address and record.node in linked}
         counted = set(core.replica.roster().counted) - {core.store.node}
-        if self.was and counted and not linked:  # without other members only a copy's original can be there
+        if self.was and counted and not linked:  # with no other members, only the original of a copy can be there
             others.setdefault(self.was, "")
         alone = self._left_alone(linked)
         addresses = self._few({address: node for address, node in others.items() if address not in alone}, linked)
-        # RULE: a name for all nodes may lead to others than those that it has led to.  Else parts of a cluster whose
-        # members have all moved would never meet again.
+        # RULE: keep dialing a load-balanced seed, which may lead to other nodes than before. Otherwise partitions of a
+        # cluster whose members have all changed address would never reconnect.
         apart = core.whole() and not (self._next_to() if self.many else counted) <= linked
         for address, node in self.seeds.items():
-            # Whoever was met there may have been evicted, have moved, or have come back since: a node that gets in
-            # knows no members yet, and one without any link may know none by their present addresses.
-            # An evicted one that has evicted us in turn dials us as little as we would dial it.
+            # The node found at a seed may since have been evicted, moved or rejoined. A bootstrapping node knows no
+            # members yet, and a node without links may know only stale addresses. Two nodes that have evicted each
+            # other would never dial each other except through a seed.
             missed = core.is_counted(node) or core.is_evicted(node) or not core.whole() or not linked
             if not node or (missed and (node not in linked or (apart and address not in others))):
                 addresses.setdefault(address, node)
         return {address: node for address, node in addresses.items() if address not in alone}
 
     def _left_alone(self, linked: set[str]) -> set[str]:
-        """Addresses that lead to this node, or to who is linked: each new link would take the place of the good one.
+        """Return the addresses that lead to this node or a linked peer. Dialing them would replace a healthy link.
 
-        RULE: not for ever.  Whoever should be there may be back, and know no way to anybody.
+        RULE: the exclusion expires. The node that belongs at the address may be back and know no other address.
         """
         core = self.core
         self.led = {at: led for at, led in self.led.items() if led[0] in linked or led[0] == core.store.node}
         until = {at: led[2] for at, led in self.led.items() if led[2] > core.now}
         self.look_at = min(until.values(), default=NEVER)
-        entering = not core.whole() and self._has_way_in()  # then a new link would end what is under way, however long
+        entering = not core.whole() and self._has_way_in()  # a new link would abort the bootstrap's transfers
         return {core.address, *(self.led if entering else until)}
 
     def _few(self, others: dict[str, str], linked: set[str]) -> dict[str, str]:
-        """Who has no link: in small clusters all of them; above that, as many as bring the links to a few.
+        """Choose unlinked nodes to dial: all of them in a small cluster, otherwise enough to reach the link target.
 
-        RULE: besides, everybody looks for the next one in name order, and for the one before, through all that lie
-        between it and those that it is linked to.  Else parts of a cluster that were cut off from each other, and in
-        which everybody has links enough, would never meet again.
+        RULE: every node also dials its successor and predecessor in name order, trying all nodes up to the nearest
+        linked one. Otherwise partitions in which every node has enough links would never reconnect.
         """
         addresses = {address: node for address, node in others.items() if node not in linked}
         self.many = len(others) >= ALL_LINKED * self.core.settings.full_mesh_max
@@ -309,7 +308,7 @@ class Dialer:
         return {address: addresses[address] for address in few}
 
     def _ways(self, missed: dict[str, str], linked: set[str]) -> tuple[list[str], list[str]]:
-        """Addresses of the members after this one in name order up to the first with a link, and of those before it."""
+        """Return the addresses of this node's ring successors, and of its predecessors, up to the first linked one."""
         after = [name for name in self._ring() if name in missed or name in linked]
         before = reversed(after)
         return (
@@ -318,18 +317,18 @@ class Dialer:
         )
 
     def _next_to(self) -> set[str]:
-        """The members before and after this one in name order.  Of parts of a cluster, some have theirs in another."""
+        """Return this node's two ring neighbours. In a partitioned cluster, some node has one in another partition."""
         ring = self._ring()
         return {*ring[:1], *ring[-1:]}
 
     def _ring(self) -> list[str]:
-        """The other members in name order, beginning behind this one."""
+        """Return the other counted nodes in name order, starting after this node and wrapping around."""
         names = self.core.replica.roster().counted
         own = bisect_right(names, self.core.store.node)
         return [name for name in names[own:] + names[:own] if name != self.core.store.node]
 
     def _some(self, addresses: list[str], count: int, chance: Callable[[], float] = lambda: 0.0) -> list[str]:
-        """So many of them: those that are being tried, then who never was, or not for the longest time."""
+        """Choose up to `count` addresses: first those being tried, then those least recently dialed."""
         trying = [one for one in addresses if one in self.targets and self.targets[one].trying()]
         rest = [address for address in addresses if address not in trying] if len(trying) < count else []
         longest = nsmallest(count - len(trying), rest, key=lambda one: (self.dialled.get(one, 0.0), chance()))

@@ -1,8 +1,7 @@
-"""Failure detection: phi accrual over the arrival of heartbeats, more patient while we ourselves are late.
+"""Phi accrual failure detection over heartbeat arrival times, corrected for local stalls.
 
-After Hayashibara et al., "The phi accrual failure detector", with the logistic approximation of the normal tail that
-Akka uses.  A peer that seems silent because this process did not get to run is not suspected: the lateness of our own
-loop is taken off the silence.
+This follows Hayashibara et al., "The phi accrual failure detector", with Akka's logistic approximation of the normal
+tail. Time in which this process did not run is subtracted from a peer's silence, so a local stall causes no suspicion.
 """
 
 from __future__ import annotations
@@ -10,33 +9,33 @@ from __future__ import annotations
 import math
 from collections import deque
 
-WINDOW = 100  # intervals remembered
-LATENESS_HALF_LIFE = 10.0  # s: how long a stall of ours is held in our own disfavour
-LATENESS_KEPT = 5.0  # s: the most that counts against a peer that was heard since
-LATENESS_NOTICED = 0.05  # s: less is ordinary scheduling
+WINDOW = 100  # heartbeat intervals kept
+LATENESS_HALF_LIFE = 10.0  # seconds; the allowance for a local stall decays at this rate
+LATENESS_KEPT = 5.0  # maximum allowance in seconds for a peer that has been heard since the stall
+LATENESS_NOTICED = 0.05  # seconds; shorter delays are ordinary scheduling
 
 
 class Detector:
-    """Suspicion of one peer: phi is -log10 of the chance that a peer alive would have been silent for so long."""
+    """The suspicion level of one peer: phi is -log10 of the probability that a live peer is silent for this long."""
 
     def __init__(self, interval: float, now: float) -> None:
-        """`interval`: s between heartbeats."""
+        """`interval` is the expected time between heartbeats, in seconds."""
         self.expected, self.last = interval, now
         self._intervals: deque[float] = deque([interval], maxlen=WINDOW)
         self._beat = now
 
     def heartbeat(self, now: float) -> None:
-        """A heartbeat came."""
+        """Record the arrival of a heartbeat."""
         self._intervals.append(min(now - self._beat, 10 * self.expected))
         self._beat = now
         self.heard(now)
 
     def heard(self, now: float) -> None:
-        """Anything came: the peer is there."""
+        """Record the arrival of any message, which shows that the peer is alive."""
         self.last = max(self.last, now)
 
     def phi(self, now: float, lateness: float = 0.0) -> float:
-        """Suspicion, 0 and up; `lateness`: s for which our own loop did not run."""
+        """Return the suspicion level, 0 or more. `lateness` is the seconds for which the local loop did not run."""
         count = len(self._intervals)
         mean = max(sum(self._intervals) / count, self.expected)
         variance = sum((interval - mean) ** 2 for interval in self._intervals) / count
@@ -48,15 +47,15 @@ class Detector:
 
 
 class Lateness:
-    """How far behind its own schedule this process runs; a stall is remembered and fades."""
+    """Tracks how far this process runs behind its own timers. The record of a stall decays over time."""
 
     def __init__(self) -> None:
         self._stall, self._at = 0.0, 0.0
-        self._woken = 0.0  # when a stall that LATENESS_KEPT does not cover was last over, be it less than `_stall`
+        self._woken = 0.0  # end of the last stall longer than LATENESS_KEPT, even if it was shorter than `_stall`
         self.worst = 0.0
 
     def ran(self, due: float | None, now: float) -> None:
-        """The loop ran at `now`; it had asked to be woken at `due`."""
+        """Record that the loop ran at `now` after asking to be woken at `due`."""
         late = 0.0 if due is None else now - due
         if late > LATENESS_KEPT:
             self._woken = now
@@ -65,13 +64,13 @@ class Lateness:
             self.worst = max(self.worst, late)
 
     def since(self, heard: float, now: float) -> float:
-        """s to take off the silence of a peer that was last heard at `heard`.
+        """Return the seconds to subtract from the silence of a peer that was last heard at `heard`.
 
-        A machine that has slept for hours must not take dead links for living ones for minutes.
+        The cap keeps a machine that has slept for hours from treating dead links as alive for minutes.
         """
         late = self.current(now)
         return late if heard < self._woken else min(late, LATENESS_KEPT)
 
     def current(self, now: float) -> float:
-        """s for which this process may be behind."""
+        """Return the seconds by which this process may currently be behind."""
         return self._stall * 0.5 ** ((now - self._at) / LATENESS_HALF_LIFE) if self._stall else 0.0

@@ -1,18 +1,20 @@
-"""Links from their first word to their end: the handshake, two links to one peer, two lives of one node.
+"""The life cycle of links: handshake, duplicate links to one peer, and fencing of old incarnations.
 
-Both sides open with Hello and judge the other's by the table `_JUDGES`; a Refuse names the rule by a stable code:
+Both sides send Hello and check the other's with the functions in `_JUDGES`. A Refuse names the failed check by a stable
+code:
 
-    protocol, kinds, settings   the two cannot understand each other
-    cluster                     they belong to different clusters, or neither to any
-    evicted, left               the other is out, and can read so in our Hello's member list: it starts over or rejoins.
-                                Or it says itself that it has left, to whoever dials it, and is believed
-    superseded                  a later start of that node is alive: it stops gossiping
-    actor                       somebody else writes under its actor: one of the two is a copy of a running process
-    name_taken                  an empty directory asks to join under the name of a living member
-    old_start                   a later start of that node has been heard, but is gone: it counts on from there
-    identity                    its certificate is that of another node
-    features                    a joiner cannot read the cluster's rows, or a member the joiner's: see `compatibility`
-    fault                       something it said makes no sense
+    protocol, kinds, settings   the nodes are incompatible
+    cluster                     they belong to different clusters, or neither belongs to one
+    evicted, left               the peer was removed; it sees that in our Hello's member list, and resyncs or rejoins
+                                ("left" also answers a peer that itself reports having left, which is believed)
+    superseded                  a later incarnation of the peer is alive; the peer stops replicating
+    actor                       another node writes under the peer's actor; one of them is a clone of a live process
+    name_taken                  a node with an empty directory wants to join under the name of a live member
+    old_start                   a later incarnation of the peer was seen but is gone; the peer takes a higher number
+    identity                    the peer's certificate belongs to another node
+    features                    a joiner cannot read the cluster's rows, or a member the joiner's; see `compatibility`
+    busy                        this node cannot admit the peer now
+    fault                       the peer sent an invalid message
 """
 
 from __future__ import annotations
@@ -30,14 +32,14 @@ from crdtsync.replication.links.dialer import Dialer
 from crdtsync.replication.messages import PROTOCOL_MAX, PROTOCOL_MIN, Hello, Refuse
 from crdtsync.replication.peers import Link, Peer
 
-KINDS = (0, 1, 2, 3)  # row kinds that this version holds
-TOLD = "transfer_bytes_max"  # a setting that goes with those of the cluster, and need not be equal
-DOUBLE_WINDOW = 2.0  # s between two links to one peer within which both sides may have dialled at once
-PATIENCE = 4.0  # times connect_timeout + reconnect_max in which a later start that is alive would have come back
+KINDS = (0, 1, 2, 3)  # row kinds that this version supports
+TOLD = "transfer_bytes_max"  # sent along with the cluster settings, but may differ between nodes
+DOUBLE_WINDOW = 2.0  # seconds; opposite links to one peer opened within this time count as a simultaneous dial
+PATIENCE = 4.0  # multiple of connect_timeout + reconnect_max within which a live incarnation would reconnect
 
 
 class Refusal(NamedTuple):
-    """Why a Hello is not taken; the fields are those of `Refuse`."""
+    """The reason for rejecting a Hello. The fields are those of `Refuse`."""
 
     code: str
     text: str
@@ -46,7 +48,7 @@ class Refusal(NamedTuple):
 
 
 class Sessions:
-    """Opens, judges and ends links.  `on_ready` and `on_lost` tell the other parts."""
+    """Opens links, checks handshakes and closes links."""
 
     def __init__(
         self,
@@ -67,12 +69,12 @@ class Sessions:
         """
         self.core, self.dialer = core, dialer
         self.on_ready, self.on_lost, self.on_evicted, self.on_left = on_ready, on_lost, on_evicted, on_left
-        self.greeting: dict[int, Link] = {}  # links that are not ready yet, the oldest first
-        self.gossiped = False  # whether anybody has accepted this start
-        self.heard_start = 0  # the latest start of this node that others have heard of
-        self.called_old: tuple[float, float] | None = None  # since when, and when last, others have called it old
+        self.greeting: dict[int, Link] = {}  # links that are not ready yet, oldest first
+        self.gossiped = False  # whether any peer has accepted this incarnation
+        self.heard_start = 0  # the latest incarnation of this node that peers have seen
+        self.called_old: tuple[float, float] | None = None  # first and latest time of an "old_start" refusal
 
-    # -- beginning
+    # -- opening
     def link_up(self, number: int, address: str, outgoing: bool, node: str = "") -> None:
         core = self.core
         link = core.links[number] = self.greeting[number] = Link(number, address, outgoing, core.now, node)
@@ -87,7 +89,7 @@ class Sessions:
         core, store = self.core, self.core.store
         out = core.state in (states.JOINING, states.STARTING_OVER)
         members, left = core.list_told().records, core.state == states.LEFT
-        if left:  # its own record says so, to whoever still counts it: all that knew may have lost their disks
+        if left:  # send only its own LEFT record; every node that knew of the departure may have lost its disk
             members = tuple(record for record in members if record.node == store.node)
         return Hello(
             node=store.node, cluster=store.cluster(), start=store.start, instance=store.instance, actor=store.actor(),
@@ -98,13 +100,13 @@ class Sessions:
         )  # fmt: skip
 
     def hello(self, link: Link, hello: Hello) -> None:
-        """The far end's Hello.  Of two on one link the one of the earlier start is a late copy."""
+        """Handle the peer's Hello. Of two on one link, the one from the earlier incarnation is a delayed copy."""
         if link.state != states.GREETING:
             self.core.counters["hellos_repeated"] += 1
             self.spoken(link, hello.node, hello.start)
             return
         stranger = self._judge_identity(link, hello)
-        if stranger is not None:  # before anything that it says counts
+        if stranger is not None:  # first, before trusting anything in the Hello
             self.refuse(link, *stranger)
             return
         store = self.core.store
@@ -122,27 +124,28 @@ class Sessions:
         self._accept(link, hello)
 
     def spoken(self, link: Link, node: str, start: int) -> None:
-        """`node` has spoken as of `start` over its own link.  Later than its Hello said: that was a late copy.
+        """Close the link if its peer shows a later incarnation than its Hello did, so the Hello was a delayed copy.
 
-        Everything of its present start would else be dropped as another start's for as long as the link stands, and
-        collection would wait for it.
+        Otherwise all messages of the current incarnation would be dropped while the link lasts, which would block GC.
         """
         peer = link.peer
         if peer is not None and peer.node == node and start > peer.start:
             self.core.counters["hellos_outdated"] += 1
-            log.warning("%s: %s greeted as start %d and is start %d", self.core.store.node, node, peer.start, start)
-            self.drop(link, "greeted by an earlier start")
+            log.warning(
+                "%s: %s sent the Hello of incarnation %d but is now %d", self.core.store.node, node, peer.start, start
+            )
+            self.drop(link, "Hello from an earlier incarnation")
 
     def _note_my_start(self, hello: Hello) -> None:
-        """An old copy of a directory, or one begun anew, sees that others have heard of a later start of this node."""
+        """Note the incarnation that peers have on record for this node. It is higher after a restore or a wipe."""
         mine = [record.start for record in hello.members if record.node == self.core.store.node]
         self.heard_start = max([self.heard_start, *mine])
 
     def accepted(self) -> None:
-        """The far end has gone on after our Hello: nobody it knows of is a later, living start of this node.
+        """Note that a peer continued after our Hello, so it knows of no later, live incarnation of this node.
 
-        Counting on from what others have heard is for the time before that only: two copies alive at once would else
-        outbid each other for ever.
+        This is the only time that the incarnation number is raised to match the peers' records without a refusal. Two
+        live copies would otherwise outbid each other forever.
         """
         if not self.gossiped:
             self.gossiped = True
@@ -151,19 +154,19 @@ class Sessions:
 
     def _raise_start(self, start: int) -> None:
         store = self.core.store
-        log.warning("%s: start %d is not later than start %d, heard by others", store.node, store.start, start)
+        log.warning("%s: raising incarnation %d above %d, which peers have seen", store.node, store.start, start)
         store.raise_start(start)
         self.called_old = None
         self.core.counters["start_raised"] += 1
         self.core.persist()
         for link in list(self.core.links.values()):
-            self.drop(link, "counting on from a later start")
+            self.drop(link, "incarnation raised")
 
-    # -- judging; each gives a Refusal or None
+    # -- checks; each returns a Refusal or None
     def _judge_identity(self, link: Link, hello: Hello) -> Refusal | None:
-        """Nobody speaks in the name of another node than its certificate is for."""
+        """Require the node name to match the certificate."""
         if link.node and link.node != hello.node:
-            text = f"the certificate is for node {link.node!r}, and the name told is {hello.node!r}"
+            text = f"the certificate is for node {link.node!r}, but the node calls itself {hello.node!r}"
             return Refusal("identity", text, "Give every node the certificate that was made for it.")
         return None
 
@@ -190,7 +193,7 @@ class Sessions:
         return None
 
     def _judge_life(self, link: Link, hello: Hello) -> Refusal | None:
-        """Of two lives of one node the later one counts; the earlier, if it is alive, is told."""
+        """Fence old incarnations: the later of two wins, and the earlier is refused if it is still running."""
         core = self.core
         alive = core.peers.get(hello.node)
         twin = hello.node == core.store.node
@@ -198,16 +201,16 @@ class Sessions:
             hello.cluster == 0
             and alive is not None
             and alive.link is not None
-            and alive.instance != hello.instance  # itself, dialling again: its link is replaced
+            and alive.instance != hello.instance  # the same instance is only redialing; its link is replaced
         ):
             return Refusal("name_taken", f"a node named {hello.node} is alive", "Give every node a name of its own.")
         if hello.cluster == 0 and not self._is_gone(link, hello.node):
-            return Refusal("busy", f"whether {hello.node} is gone has to be seen first")
+            return Refusal("busy", f"still checking whether the member {hello.node} is gone")
         if twin:
             if (hello.start, hello.instance) > (core.store.start, core.store.instance):
                 self.superseded()
                 return Refusal("old_start", "")
-            return Refusal("superseded", "this node is the later start", f"{hello.start}:{hello.instance}")
+            return Refusal("superseded", "this node is the later incarnation", f"{hello.start}:{hello.instance}")
         peer = core.peers.get(hello.node)
         if peer is None:
             return None
@@ -216,33 +219,33 @@ class Sessions:
             return None
         if mine > known and hello.start >= core.replica.heard.get(hello.node, 0):
             if peer.link is not None:
-                self.refuse(peer.link, "superseded", "a later start has come", f"{known[0]}:{known[1]}")
+                self.refuse(peer.link, "superseded", "a later incarnation has connected", f"{known[0]}:{known[1]}")
             return None
         if peer.link is not None and core.phi(peer) < core.settings.suspect_phi:
-            return Refusal("superseded", "a later start is alive", f"{hello.start}:{hello.instance}")
+            return Refusal("superseded", "a later incarnation is alive", f"{hello.start}:{hello.instance}")
         heard = max(core.replica.heard.get(hello.node, 0), peer.start)
-        text = f"start {heard} of this node has been heard"
+        text = f"incarnation {heard} of this node has already been seen"
         return Refusal("old_start", text, f"{hello.start}:{hello.instance}", heard)
 
     def _is_gone(self, link: Link, node: str) -> bool:
-        """Whether nobody is known to be alive as a member whose name an empty directory greets by.
+        """Return whether no live member is known under the name that a node with an empty directory uses.
 
-        RULE: one that has no link to this node is dialled first.  In a large cluster others have one.
+        RULE: a member without a link to this node is dialed first. In a large cluster it may be linked only to others.
         """
         core, peer, record = self.core, self.core.peers.get(node), self.core.record(node)
         if record is None or not core.whole() or not core.is_counted(node):
             return True
-        if peer is not None and peer.link is not None:  # it is the one that greets, and dials again
+        if peer is not None and peer.link is not None:  # the linked peer is the sender, redialing
             return True
         return (link.outgoing and link.address == record.address) or self.dialer.seek(node)
 
     def _judge_actor(self, link: Link, hello: Hello) -> Refusal | None:
-        """Nobody writes under an actor that somebody else is writing under: one of the two is a copy of a process."""
+        """Refuse a peer that writes under another node's actor. One of the two is a clone of a running process."""
         core = self.core
         writers = {peer.actor: peer.node for peer in core.ready_peers()} | {core.store.actor(): core.store.node}
         if hello.actor and writers.get(hello.actor, hello.node) != hello.node:
             text = f"{writers[hello.actor]} writes under the same actor"
-            return Refusal("actor", text, "Start one of the two again.")
+            return Refusal("actor", text, "Restart one of the two nodes.")
         return None
 
     def _judge_membership(self, link: Link, hello: Hello) -> Refusal | None:
@@ -250,39 +253,39 @@ class Sessions:
         if hello.state == states.MEMBER and own is not None and own.state == RECORD_LEFT:
             self.on_left(hello, own)
             self.dialer.met_left(link.address)
-            return Refusal("left", f"{hello.node} says that it has left", "It joins again.")
+            return Refusal("left", f"{hello.node} says that it has left", "It must join again.")
         if hello.state != states.MEMBER or self.core.state in (states.JOINING, states.STARTING_OVER):
             return None
         epoch = own.epoch if own is not None else 0
         record = self.core.record(hello.node)
         if self.core.is_out(hello.node, epoch):
             self.on_evicted(hello)
-            text = f"{hello.node} was evicted, or is a copy from before it came back"
-            return Refusal("evicted", text, "It starts over.")
+            text = f"{hello.node} was evicted, or is a copy from before it rejoined"
+            return Refusal("evicted", text, "It must do a full resync.")
         if record is not None and record.state == RECORD_LEFT and epoch <= record.epoch:
-            return Refusal("left", f"{hello.node} has left", "It joins again.")
+            return Refusal("left", f"{hello.node} has left", "It must join again.")
         return None
 
-    # -- the outcome
+    # -- accepting and refusing
     def _accept(self, link: Link, hello: Hello) -> None:
         core = self.core
         peer = core.peer(hello.node)
         if peer.link is not None:
             loser = self._lesser(peer.link, link, hello.node)
-            if loser is link:  # first: else it would be dialled there again, until the better link had gone
+            if loser is link:  # first, or the address would be redialed until the winning link is replaced
                 self.dialer.met(link, hello.node)
             self.drop(loser, "two links to one peer")
             if loser is link:
                 return
-            core.peers[hello.node] = peer  # a stranger was forgotten with its old link
+            core.peers[hello.node] = peer  # closing the old link forgot the peer if it is not a member
         core.replica.later_start(hello.node, hello.start)
         own = next((record for record in hello.members if record.node == hello.node), None)
         epoch = own.epoch if own is not None else 0
         if (peer.start, peer.instance) != (hello.start, hello.instance):
             peer.announce_seq = 0
         else:
-            # An epoch only grows within one life.  A Hello that was sent before its sender was let in must not take a
-            # joiner, whose link was replaced meanwhile, back: its sponsor would not know its JoinDone.
+            # An incarnation's epoch never decreases. A Hello sent before the peer was admitted must not lower the epoch
+            # of a joiner whose link was replaced, or the sponsor would not recognize its JoinDone.
             epoch = max(epoch, peer.epoch)
         if (peer.start, peer.instance, peer.epoch) != (hello.start, hello.instance, epoch):
             core.lives_met += 1
@@ -303,10 +306,10 @@ class Sessions:
         self.on_ready(link, hello)
 
     def _lesser(self, old: Link, new: Link, node: str) -> Link:
-        """The link to give up: both sides must choose the same.
+        """Return which of two links to one peer to close. Both sides must choose the same one.
 
-        Dialled at once by both: the one that the greater name dialled.  Otherwise the older one: whoever dials again
-        has lost it already.
+        After a simultaneous dial, close the link that the higher name dialed. Otherwise close the older link, because a
+        node that redials has already lost it.
         """
         if old.outgoing == new.outgoing or abs(new.opened - old.opened) > DOUBLE_WINDOW:
             return old
@@ -314,7 +317,7 @@ class Sessions:
         return theirs if self.core.store.node < node else ours
 
     def refuse(self, link: Link, code: str, text: str, hint: str = "", start: int = 0) -> None:
-        """End a link with a reason."""
+        """Send Refuse and close the link. If `text` is empty, only count the refusal and close."""
         self.core.counters["refused_" + code] += 1
         if text:
             log.info("%s: link %d refused: %s: %s", self.core.store.node, link.number, code, text)
@@ -324,12 +327,12 @@ class Sessions:
         self.drop(link, code)
 
     def refused(self, link: Link, message: Refuse) -> None:
-        """The far end has ended the link with a reason."""
+        """Handle a Refuse from the peer."""
         core, store = self.core, self.core.store
         core.counters["refused_by_peer_" + (message.code if message.code in CODES else "other")] += 1
         log.warning("%s: refused at %s: %s: %s", store.node, link.address, message.code, message.text)
         core.notify("refused", address=link.address, code=message.code, text=message.text, hint=message.hint)
-        about_me = message.hint == f"{store.start}:{store.instance}"  # else it was meant for an earlier life
+        about_me = message.hint == f"{store.start}:{store.instance}"  # otherwise it is for an earlier incarnation
         if message.code == "superseded" and about_me:
             self.superseded()
         elif message.code == "old_start" and about_me and (not self.gossiped or self._outlived()):
@@ -338,11 +341,11 @@ class Sessions:
             self.drop(link, "refused")
 
     def _outlived(self) -> bool:
-        """Whether the later start that others have heard of is gone for good.
+        """Return whether the later incarnation that peers have seen is gone for good.
 
-        Once a member has taken this start, it counts on only after others have called it old for longer than a later
-        start, if it were alive, would be away: that one is linked again by then, and they say "superseded" instead.
-        Two living copies would else outbid each other.
+        Once a member has accepted this incarnation, it raises its number only after being refused as old for longer
+        than a live incarnation would need to reconnect. Peers would then say "superseded" instead. Without this wait,
+        two live copies would outbid each other.
         """
         core, config = self.core, self.core.settings
         patience = PATIENCE * (config.connect_timeout + config.reconnect_max)
@@ -353,20 +356,20 @@ class Sessions:
         return core.now - since > patience
 
     def superseded(self) -> None:
-        """A later start of this node is alive: stop gossiping.  Reads and writes go on, here only."""
+        """Stop replicating, because a later incarnation of this node is alive. Local reads and writes continue."""
         core = self.core
         if core.state in (states.SUPERSEDED, states.LEFT):
             return
         core.state = states.step(states.NODE_STATES, core.state, states.SUPERSEDED)
-        log.error("%s: a later start of this node is alive; this one stops gossiping", core.store.node)
+        log.error("%s: a later incarnation of this node is alive; this one stops replicating", core.store.node)
         core.counters["superseded"] += 1
-        core.notify("state", state=core.state, reason="a later start of this node is alive")
+        core.notify("state", state=core.state, reason="a later incarnation of this node is alive")
         for link in list(core.links.values()):
             self.drop(link, "superseded")
 
-    # -- ending
+    # -- closing
     def drop(self, link: Link, reason: str) -> None:
-        """End a link from this side."""
+        """Close a link from this side."""
         if self.core.links.get(link.number) is link:
             self.core.hang_up(link, reason)
             self.lost(link, reason)
@@ -377,7 +380,7 @@ class Sessions:
             self.lost(link, "down")
 
     def lost(self, link: Link, reason: str) -> None:
-        """A link is gone, whoever ended it."""
+        """Clean up after a link has closed, whichever side closed it."""
         core = self.core
         del core.links[link.number]
         greeted, peer = link.state == states.READY, link.peer
@@ -395,18 +398,18 @@ class Sessions:
             if core.record(peer.node) is None:
                 core.forget(peer)
 
-    # -- time
+    # -- timers
     def due(self) -> float:
         oldest = next(iter(self.greeting.values()), None)
         return NEVER if oldest is None else oldest.opened + self.core.settings.connect_timeout
 
     def tick(self) -> None:
-        """End links that never got ready."""
+        """Close links whose handshake has timed out."""
         for link in list(self.greeting.values()):
-            limit = link.opened + self.core.settings.connect_timeout  # as in `due`: no rounding apart from it
+            limit = link.opened + self.core.settings.connect_timeout  # same sum as in `due`, so it rounds the same
             if self.core.now >= limit:
                 self.core.counters["handshake_timeouts"] += 1
-                self.drop(link, "no greeting")
+                self.drop(link, "handshake timed out")
 
 
 CODES = frozenset({

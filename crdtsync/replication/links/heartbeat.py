@@ -1,10 +1,12 @@
-"""Heartbeats: clocks told to every link, as changes; the author's member list always with them; skew and suspicion.
+"""Heartbeats (`Announce` messages), which carry a node's version vectors and member list on every link.
 
-An announcement is what failure detection, lag, pulls and collection live on.  Its author's member list is left out
-where the far end has announced a list of the same digest.  A clock entry stands for itself, so a
-lost change leaves the receiver with less than the truth, never more, and every WHOLE_EVERY-th announcement is whole.
-What does not fit into a frame goes in several messages: a bucket that one does not name is as it was.
-Announcements of others are passed on, with their author's member list, so that a partial mesh can collect, too.
+Failure detection, clock skew, lag, anti-entropy and garbage collection all depend on them.
+
+- The member list is replaced by its digest if the peer has reported the same list.
+- Only changed vector entries are sent. Each entry is absolute, so a lost heartbeat makes the receiver underestimate,
+  never overestimate. Every `WHOLE_EVERY`th heartbeat is complete.
+- A heartbeat too large for a frame is split into several messages. A bucket that a message omits is unchanged.
+- Other nodes' heartbeats are relayed with their author's member list, so that GC also works in a partial mesh.
 """
 
 from __future__ import annotations
@@ -26,18 +28,18 @@ from crdtsync.replication.messages import Announce, BucketClocks, Clock
 from crdtsync.replication.peers import Link, Peer
 from crdtsync.replication.sync.gossip import Gossip
 
-WHOLE_EVERY = 16  # announcements on a link of which one is whole
-PASS_ON_EVERY = 4  # heartbeats between rounds of passing on, where everybody is linked to everybody
-AUTHORS_MAX = 64  # announcements of others passed on to one peer in one round,
-ENTRIES_MAX = 512  # and entries of their clocks after which no more follow
-ENTRY_BYTES = 20  # an actor and its seq take at most in a frame
+WHOLE_EVERY = 16  # one in this many heartbeats on a link is complete
+PASS_ON_EVERY = 4  # heartbeats between relay rounds in a full mesh
+AUTHORS_MAX = 64  # authors relayed to one peer per round
+ENTRIES_MAX = 512  # vector entries after which a relay round to one peer stops
+ENTRY_BYTES = 20  # maximum encoded size of an actor and its seq
 
 NOTHING: tuple[Clock, Clock] = ({}, {})
-Clocks = dict[str, tuple[Clock, Clock]]  # bucket -> (everything held, what is on disk)
+Clocks = dict[str, tuple[Clock, Clock]]  # bucket -> (version vector, durable version vector)
 
 
 class Announcer:
-    """Tells clocks and hears them."""
+    """Sends, receives and relays heartbeats."""
 
     def __init__(
         self, core: Core, sessions: Sessions, dialer: Dialer, membership: Membership, entry: Entry, gossip: Gossip
@@ -47,28 +49,29 @@ class Announcer:
         self.beat_at = core.now + core.jitter(core.settings.heartbeat_interval)
         self.beats = 0
 
-    # -- telling
+    # -- sending
     def ready(self, link: Link) -> None:
-        """A link has become ready: tell it everything at once."""
+        """Send a complete heartbeat on a link that has just become ready."""
         self._announce(link, self._clocks(), whole=True)
 
     def _clocks(self) -> Clocks:
-        """Clocks of all buckets, empty ones of those that make no claims now; none before this node is whole."""
+        """Return the vectors of all buckets: empty ones for corrupt buckets, and no buckets during bootstrap."""
         core, store = self.core, self.core.store
         if not core.whole():
             return {}
         return {bucket: self._pair(bucket) if core.replica.serves(bucket) else ({}, {}) for bucket in store.buckets()}
 
     def _pair(self, bucket: str) -> tuple[Clock, Clock]:
-        """Everything held, and what of it is on disk.
+        """Return a bucket's version vector and its durable version vector.
 
-        What is on disk is read first: writers and the flusher go on, and whoever has more there than in all is refused.
+        The durable one is read first. Writers and the flusher keep running, and peers reject a heartbeat whose durable
+        vector is ahead of the other.
         """
         synced = self.core.store.synced_clock(bucket)
         return self.core.store.clock(bucket), synced
 
     def _announce(self, link: Link, clocks: Clocks, whole: bool) -> None:
-        """One announcement; nothing but its time of day when nothing has changed: the heartbeat."""
+        """Send one heartbeat, with the vectors that changed or, if `whole`, all of them."""
         told = {bucket: pair for bucket, pair in clocks.items() if whole or link.told.get(bucket) != pair}
         portions = self._portions([self._change(link, bucket, *pair, whole) for bucket, pair in told.items()])
         link.told.update(told)
@@ -77,7 +80,7 @@ class Announcer:
             self._send(link, portion, last=portion is portions[-1])
 
     def _portions(self, changes: Iterable[BucketClocks]) -> list[list[BucketClocks]]:
-        """Clocks as they fit into frames, at least one; half of each frame is left for the member list."""
+        """Split vectors into one or more groups that each fit a frame, leaving half of it for the member list."""
         most = self.core.settings.message_bytes_max // 2 // ENTRY_BYTES
         portions: list[list[BucketClocks]] = [[]]
         entries = 0
@@ -90,7 +93,7 @@ class Announcer:
         return portions
 
     def _send(self, link: Link, changes: Iterable[BucketClocks], last: bool) -> None:
-        """One message of an announcement.  Only the last one answers: by then the far end knows all of our clocks."""
+        """Send one message of a heartbeat. Only the last acknowledges, since the peer then has all the vectors."""
         core, store = self.core, self.core.store
         core.announce_seq += 1
         out, roster = core.state in (states.JOINING, states.STARTING_OVER), core.list_told()
@@ -107,7 +110,7 @@ class Announcer:
         core.send(link, announce)
 
     def _change(self, link: Link, bucket: str, clock: Clock, synced: Clock, whole: bool) -> BucketClocks:
-        if not clock:  # said all the same: who waits for an event must not take it for lost, since it may be here
+        if not clock:  # still list the bucket, or a peer could declare lost an event that may be here
             return BucketClocks(bucket, {}, {}, whole=False)
         if whole or not link.told.get(bucket, NOTHING)[0]:
             return BucketClocks(bucket, clock, synced, whole=True)
@@ -115,7 +118,7 @@ class Announcer:
         return BucketClocks(bucket, missing(before, clock), missing(before_synced, synced), whole=False)
 
     def _told_at_once(self) -> None:
-        """Peers that gossip wants to know of a bucket's clock now."""
+        """Send the vectors that `Gossip` wants peers to learn before the next regular heartbeat."""
         wanted: dict[int, set[str]] = {}
         for unaware, bucket in self.gossip.announce_to:
             wanted.setdefault(unaware.number, set()).add(bucket)
@@ -126,13 +129,13 @@ class Announcer:
             if link is not None and link.state == states.READY:
                 self._announce(link, {b: pair for b, pair in clocks.items() if b in buckets}, whole=False)
 
-    # -- hearing
+    # -- receiving
     def heard(self, link: Link, peer: Peer, announce: Announce) -> None:
-        """An announcement, from its author or passed on."""
+        """Handle a heartbeat, either from its author or relayed."""
         core, direct = self.core, announce.node == peer.node
         author = core.peers.get(announce.node)
         if author is not None:
-            self._take_up(author)  # first: once this has been heard it would be outdated
+            self._take_up(author)  # first, because this heartbeat would make them stale
         fault = self._impossible(announce, author)
         records = core.list_from(announce.members, announce.members_digest)
         if records:
@@ -141,7 +144,7 @@ class Announcer:
             core.counters["self_addressed"] += 1
         elif fault and direct:
             raise BadRecord(fault)
-        elif fault:  # whoever passed it on could not know
+        elif fault:  # the relaying peer could not have known
             core.counters["announcements_impossible"] += 1
         elif direct:
             self._heard_directly(link, peer, announce)
@@ -151,21 +154,21 @@ class Announcer:
             core.counters["announcements_unknown"] += 1
 
     def _impossible(self, announce: Announce, author: Peer | None) -> str:
-        """Why nobody who is right can announce this; "" when it may be so.  What is kept of it stays bounded, too."""
+        """Return why no correct node could send this heartbeat, or "" if it is plausible. Also bounds memory use."""
         store, settings = self.core.store, self.core.settings
         own, known = store.actor(), author.clock if author is not None else {}
         if own and announce.actor == own:
             return f"{announce.node} writes under the actor of {store.node}."
         if announce.answers > self.core.announce_seq:
-            return f"{announce.node} answers announcement {announce.answers}, which {store.node} has not sent."
+            return f"{announce.node} acknowledges heartbeat {announce.answers}, which {store.node} has not sent."
         for clocks in announce.buckets:
             told = max(clocks.clock.get(own, 0), clocks.synced.get(own, 0)) if own else 0
             if told and told > store.clock(clocks.bucket).get(own, 0):
-                return f"An announcement names event {told} of our own actor, which we never wrote."
+                return f"A heartbeat includes event {told} of this node's actor, which this node never wrote."
             if len(known.get(clocks.bucket, {})) + len(clocks.clock) > 2 * settings.actors_per_part_max:
-                return f"Announcements name more than {settings.actors_per_part_max} actors."
+                return f"Heartbeats list more than {settings.actors_per_part_max} actors."
         if len(known) + len(announce.buckets) > 2 * settings.buckets_max:
-            return f"Announcements name more than {settings.buckets_max} buckets."
+            return f"Heartbeats list more than {settings.buckets_max} buckets."
         return ""
 
     def _heard_directly(self, link: Link, peer: Peer, announce: Announce) -> None:
@@ -183,20 +186,20 @@ class Announcer:
         if own is not None:
             peer.shows(own.epoch, (announce.start, announce.seq))
         if own is not None and own.state == MEMBER:
-            peer.state = states.MEMBER  # it was getting in when the link began
+            peer.state = states.MEMBER  # it was bootstrapping when the link opened
         elif not announce.members and not announce.members_digest:
             if link.greeted == states.MEMBER and core.record(peer.node) is not None:
-                # Its Hello was a late copy from before it was out: it would never be let in again.
+                # The Hello was a delayed copy from before the peer's removal. On this link it could never rejoin.
                 core.counters["hellos_outdated"] += 1
-                self.sessions.drop(link, "greeted as a member, and is none")
+                self.sessions.drop(link, "stale Hello: no longer a member")
                 return
-            peer.state = link.greeted  # it still is: an announcement from before it was out came late
+            peer.state = link.greeted  # still bootstrapping; a heartbeat from before its removal came late
         if not core.whole():
             self._told_to_joiner(peer, announce)
             return
         first, peer.announced = not peer.announced, True
         self._count(peer, link, announce)
-        if peer.link is not link:  # its member list has told us that it is out
+        if peer.link is not link:  # merging its member list closed the link
             return
         for clocks in announce.buckets:
             self.gossip.heard(peer, clocks.bucket)
@@ -204,7 +207,7 @@ class Announcer:
             self.gossip.everything()
 
     def _told_to_joiner(self, peer: Peer, announce: Announce) -> None:
-        """A joiner notes clocks and member lists, and counts nothing."""
+        """Record a heartbeat's vectors and member list during bootstrap, without counting them for GC."""
         peer.announced = True
         if _listed(announce):
             peer.last_announce = announce
@@ -214,7 +217,7 @@ class Announcer:
         peer.uncounted.clear()
 
     def joined(self) -> None:
-        """This node is whole: what was noted counts now, and everybody is told."""
+        """After bootstrap, count the recorded heartbeats and send a complete one on every link."""
         for peer in self.core.ready_peers():
             link, noted = peer.link, peer.last_announce
             if link is None:
@@ -229,12 +232,12 @@ class Announcer:
         self.gossip.everything()
 
     def _heard_of(self, author: Peer, link: Link, announce: Announce) -> None:
-        """An announcement passed on by another."""
+        """Handle a relayed heartbeat."""
         core = self.core
         if author.link is not None and announce.start > author.start:
             author.later.append((link, announce))
         elif author.link is None and core.replica.later_start(announce.node, announce.start):
-            if announce.start > author.word[0]:  # its directory may have gone back: it may hold less than it had said
+            if announce.start > author.word[0]:  # a restarted node may have lost events that it had reported
                 core.replica.forget(author.node)
                 author.begins_anew()
             if (announce.start, announce.seq) > author.word:
@@ -243,19 +246,18 @@ class Announcer:
             if (announce.start, announce.seq) < author.since:
                 core.counters["announcements_outdated"] += 1
             elif announce.buckets and self._author_in(announce) is None:
-                # RULE: clocks that are passed on count only with a list that tells their author's epoch.  They may be
-                # from before it got in anew; what is lost by that is passed on again.
+                # RULE: relayed vectors count only with a member list that shows their author's epoch, because they may
+                # predate a rejoin. Vectors dropped here are relayed again later.
                 core.counters["announcements_unlisted"] += 1
             elif announce.buckets:
                 self._count(author, link, announce)
-            else:  # a mere word of it (`pass_word`), with a list that may be older
+            else:  # only a sign of life (`pass_word`), with a member list that may be old
                 self.membership.merge(announce.members, link, author=announce.node)
 
     def _take_up(self, author: Peer) -> None:
-        """What others have told of a later start of a peer counts once its old link is gone.
+        """Process the relayed heartbeats of a peer's later incarnation, once the old link has closed.
 
-        A machine that has lost its power may be back before that link is known to be dead, and who has told something
-        once does not soon tell it again.
+        A machine that lost power may be back before that link is known to be dead, and relays do not repeat soon.
         """
         while author.later and author.link is None and self.core.whole():
             link, announce = author.later.popleft()
@@ -265,10 +267,10 @@ class Announcer:
                 self.core.count(fault, author.node)
 
     def _count(self, author: Peer, link: Link, announce: Announce) -> None:
-        """Merge the author's member list, then its clocks.
+        """Merge the author's member list, then its version vectors.
 
-        RULE: a list that was left out, since its digest was that of a list held here, and is so no more, comes with one
-        of the next announcements: until then the clocks do not count.
+        RULE: if the list came as a digest that is no longer known here, the vectors do not count until a later
+        heartbeat brings the list.
         """
         core, listed = self.core, _listed(announce)
         own = self._author_in(announce)
@@ -277,14 +279,14 @@ class Announcer:
         if listed:
             try:
                 self.membership.merge(announce.members, link, author=announce.node)
-            except EnvironmentFault:  # a full disk; the clocks may be told no more, and this is an answer
+            except EnvironmentFault:  # a full disk; keep the vectors, since they may not be resent and this is an ack
                 self._note(author, announce)
                 raise
         elif announce.members_digest:
             core.counters["announcements_unlisted"] += 1
         if core.is_out(author.node, own.epoch if own is not None else author.epoch):
             return
-        if announce.actor and core.is_counted(author.node):  # the only source for a version that names no writers
+        if announce.actor and core.is_counted(author.node):  # the only source for versions without `Part.writers`
             core.store.name_actors({announce.actor: author.node})
         if listed and (announce.start, announce.seq) >= author.list_as_of:
             author.last_announce, author.list_as_of = announce, (announce.start, announce.seq)
@@ -293,14 +295,14 @@ class Announcer:
             core.count_synced(author, bucket)
 
     def _author_in(self, announce: Announce) -> MemberRecord | None:
-        """The author's record in its own list."""
+        """Return the author's own record from the heartbeat's member list."""
         roster = self.core.replica.roster()
         if announce.members is roster.records:
             return roster.members.get(announce.node)
         return next((record for record in announce.members if record.node == announce.node), None)
 
     def _note(self, author: Peer, announce: Announce) -> None:
-        """Note the clocks of an announcement."""
+        """Record the version vectors of a heartbeat."""
         if announce.buckets:
             author.clocks_as_of = max(author.clocks_as_of, (announce.start, announce.seq))
         for clocks in announce.buckets:
@@ -309,7 +311,7 @@ class Announcer:
     def _skew(self, peer: Peer, wall_ms: int) -> None:
         core, settings = self.core, self.core.settings
         peer.skews.append(wall_ms - core.wall_ms)
-        # An announcement that was late makes its author's clock look slow, never fast: the greatest is nearest.
+        # Delay only makes the author's clock look slow, so the greatest sample is the most accurate.
         before, peer.skew_ms = abs(peer.skew_ms), max(peer.skews)
         for name, limit in (("alarm", settings.max_clock_skew_alarm), ("warn", settings.max_clock_skew_warn)):
             if abs(peer.skew_ms) > limit * 1000:
@@ -319,11 +321,11 @@ class Announcer:
                     core.notify("skew", node=peer.node, seconds=peer.skew_ms / 1000)
                 return
 
-    # -- passing on
+    # -- relaying
     def _pass_on(self) -> None:
-        """Tell peers what others have announced since they were last told.
+        """Relay to peers what other nodes have reported since the last round.
 
-        Now and then all of one author is told anew: the far end may have had to drop it, or have forgotten it since.
+        Occasionally one author is resent in full, because the peer may have dropped or forgotten its vectors.
         """
         core = self.core
         names = core.replica.roster().counted
@@ -343,7 +345,7 @@ class Announcer:
                         break
 
     def pass_word(self, link: Link, author: Peer) -> None:
-        """Tell that an author has been heard, whether or not its clocks are news."""
+        """Relay an author's latest heartbeat without vectors, as a sign of life."""
         last = author.last_announce
         if last is not None:
             self.core.counters["announcements_passed_on"] += 1
@@ -352,7 +354,7 @@ class Announcer:
             self.core.send(link, msgspec.structs.replace(last, seq=seq, answers=0, members=members, buckets=()))
 
     def _pass_on_to(self, link: Link, author: Peer) -> int:
-        """Tell what an author has announced since this link was last told of it: so many entries of clocks."""
+        """Relay an author's vector entries that are new on this link, and return their number."""
         life, passed_on = (author.start_heard(), author.epoch), link.passed_on.get(author.node)
         if passed_on is None or passed_on[0] != life:
             passed_on = link.passed_on[author.node] = life, {}
@@ -370,7 +372,7 @@ class Announcer:
             self.core.send(link, msgspec.structs.replace(last, answers=0, members=members, buckets=tuple(portion)))
         return sum(len(clocks.synced) for clocks in changes)
 
-    # -- time
+    # -- timers
     def due(self) -> float:
         return self.core.now if self.gossip.announce_to else self.beat_at
 
@@ -391,7 +393,7 @@ class Announcer:
             self._take_up(author)
 
     def _suspect(self) -> None:
-        """End links to peers that are silent beyond doubt; the dialer tries anew."""
+        """Close the links to peers whose phi has reached `suspect_phi`. The dialer reconnects."""
         for peer in self.core.ready_peers():
             if self.core.phi(peer) >= self.core.settings.suspect_phi and peer.link is not None:
                 self.core.counters["peers_suspected"] += 1
@@ -399,5 +401,5 @@ class Announcer:
 
 
 def _listed(announce: Announce) -> bool:
-    """Whether its author's list is in it.  Who is not in tells none: its word vouches for no clocks from before."""
+    """Return whether a heartbeat has its author's list. A non-member sends none, so it validates no older vectors."""
     return bool(announce.members)

@@ -1,4 +1,4 @@
-"""What is read for those who ask: in turns, and once for all who lack the same of the same state."""
+"""Time-sliced delta reads, shared by peers that pull with the same version vector."""
 
 from __future__ import annotations
 
@@ -10,42 +10,42 @@ from crdtsync.rows.packed import Answer
 
 
 class Reading:
-    """Everything beyond a clock, on its way into memory, or there as long as somebody is sent it."""
+    """One delta being read into memory, and kept there while any peer is being sent it."""
 
     def __init__(self, replica: Replica, bucket: str, clock: Clock, bytes_max: int) -> None:
-        """Of more than `bytes_max` bytes nothing is kept."""
+        """A delta larger than `bytes_max` bytes is discarded."""
         self._replica, self.bucket, self.clock, self._bytes_max = replica, bucket, clock, bytes_max
         self._turns: Generator[None, None, Answer | None] | None = None
-        self._as_of: tuple[Clock, Clock, int] = {}, {}, 0  # what there was when it began
-        self.large = False  # one turn was not enough
+        self._as_of: tuple[Clock, Clock, int] = {}, {}, 0  # the bucket's state when the read began
+        self.large = False  # one time slice was not enough
         self.done = False
-        self.answer: Answer | None = None  # still None when it is done: it is too much, or the bucket makes no claims
+        self.answer: Answer | None = None  # stays None if the delta is too large or the bucket is corrupt
         self.bytes = 0  # of its rows
 
     @property
     def under_way(self) -> bool:
-        """Whether it has begun and goes on."""
+        """Whether the read is in progress."""
         return self._turns is not None
 
     @property
     def waits(self) -> bool:
-        """Whether it has been put off."""
+        """Whether the read has been deferred."""
         return self.large and not self.under_way and not self.done
 
     def serves(self, bucket: str, clock: Clock, bytes_max: int) -> bool:
-        """Whether it brings what reading that anew would."""
-        # RULE: an answer is never of a state from before it was asked for: a repair counts on that
+        """Return whether this read gives the same result as a new read with these arguments would."""
+        # RULE: a delta never reflects a state older than its request. Repair depends on this.
         if (bucket, clock, bytes_max) != (self.bucket, self.clock, self._bytes_max):
             return False
         return not (self.under_way or self.done) or self._as_of == self._state()
 
     def _state(self) -> tuple[Clock, Clock, int]:
-        """What there is now, and what of it has been forgotten."""
+        """Return the bucket's current version vector, GC horizon and stamp floor."""
         store = self._replica.store
         return store.clock(self.bucket), store.floor(self.bucket), store.stamp_floor(self.bucket)
 
     def turn(self) -> None:
-        """Read some more.  Raises what the store does; then the next turn begins anew."""
+        """Read for one time slice. If the store raises, the error propagates and the next call restarts the read."""
         if self._turns is None:
             self._as_of = self._state()
             self._turns = self._replica.answering(self.bucket, self.clock, self._bytes_max)
@@ -60,7 +60,7 @@ class Reading:
             raise
 
     def put_off(self) -> None:
-        """Let go of what has been read so far."""
+        """Discard an unfinished read."""
         if self._turns is not None:
             self._turns.close()
             self._turns = None

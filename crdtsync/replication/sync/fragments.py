@@ -1,8 +1,8 @@
-"""What is too large for a part travels in pieces, which a receiver puts together before it looks at any row.
+"""Fragmentation of oversized chunks. The receiver reassembles a chunk before it decodes any row.
 
-All values that members have set at the same time in one mvregister are one row, so a row may be larger than a part.
-Such a part's column of images goes ahead, in parts that hold nothing else; the part that ends them names the rows.
-The row is not taken apart by its values instead: merged one by one into what is here, they would not give the same.
+All concurrent values of a multi-value register form one row, so a row can exceed the chunk limit. The encoded rows of
+such a chunk are sent first, as fragments, and a final message carries the keys. The row cannot be split by value
+instead, because merging its values one at a time gives a different result.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from crdtsync.rows.packed import NO_ROWS, PackedRows
 
 
 def cut(rows: PackedRows, settings: Config) -> list[PackedRows]:
-    """The rows as they are, or pieces of `part_bytes` when they are more than `cluster.part_bytes_max`."""
+    """Return `[rows]`, or fragments of `part_bytes` if the rows exceed `cluster.part_bytes_max`."""
     most = settings.cluster.part_bytes_max
     if rows.size() <= most:
         return [rows]
@@ -23,34 +23,34 @@ def cut(rows: PackedRows, settings: Config) -> list[PackedRows]:
 
 
 def is_piece(rows: PackedRows) -> bool:
-    """Whether these are images of rows that a later part names."""
+    """Return whether this is a fragment: bytes of encoded rows whose keys follow in a later message."""
     return rows.count == 0 and bool(rows.images)
 
 
 def pieces_bytes_max(settings: Config) -> int:
-    """Bytes that may wait for the part that ends them: a value of every member in one row, and what shares its part."""
+    """Return the reassembly limit in bytes: a row with one value per member, plus the rest of its chunk."""
     return settings.members_max * settings.cluster.value_bytes_max + settings.cluster.part_bytes_max
 
 
 class Pieces:
-    """Images that have come ahead of their rows, in memory."""
+    """An in-memory buffer of fragments that are waiting for their keys."""
 
     def __init__(self) -> None:
         self.bytes = 0
         self._images: list[bytes] = []
 
     def take(self, rows: PackedRows, bytes_max: int) -> PackedRows:
-        """The rows of a part, whole; none while more of them is to come.  Raises BadTransfer beyond `bytes_max`."""
+        """Return the complete rows, or none if more fragments follow. Raises BadTransfer above `bytes_max`."""
         if is_piece(rows):
             self.bytes += len(rows.images)
             if self.bytes > bytes_max:
-                raise BadTransfer(f"A part in pieces of more than {bytes_max} bytes.")
+                raise BadTransfer(f"A fragmented chunk has more than {bytes_max} bytes.")
             self._images.append(rows.images)
             return NO_ROWS
         if not self._images:
             return rows
         if not rows.count:
-            raise BadTransfer("Pieces of a part end without its rows.")
+            raise BadTransfer("A fragmented chunk ends without its rows.")
         images = b"".join([*self._images, rows.images])
         self._images, self.bytes = [], 0
         return PackedRows(rows.actors, rows.count, rows.keys, images)

@@ -1,14 +1,16 @@
-"""Spreading news: pushes of fresh writes, announcements of clocks, pulls by whoever is behind.
+"""Dissemination: pushing new writes, advertising version vectors, and pulling when behind.
 
-Up to `full_mesh_max` members everybody pushes what it wrote to everybody, and takes for granted that the others do the
-same: events received by push are believed to be everywhere, until a peer turns out to lack them.  Above that a writer
-pushes to `fan_out` members by chance, whoever moved forward tells `fan_out` others its clock, and who is behind pulls.
-There a push takes nothing along that others wrote: several would bring the same, so a peer that lacks that is told, and
-pulls.  Telling and pulling again wait a moment for more: what they cost grows with the members, not with the news.
+Up to `full_mesh_max` members, every node pushes its writes to every other. Events received by push are therefore
+assumed to have reached all peers, until one turns out to lack them.
 
-Nothing is sent to whom it is known to be at: `Peer.believed` is the clock that a peer has or will have once everything
-on its way arrives.  A push that arrives before its base is parked for a moment, since the base is mostly on its way.
-While much is on its way to a peer, small pushes still leave; larger ones are held back until half of it has arrived.
+In larger clusters a writer pushes to `fan_out` random members. A node that has advanced sends its version vector to
+`fan_out` others, and those that are behind pull. A push then never includes other nodes' events, because several
+senders would duplicate them. Advertisements and pulls are rate-limited, since their cost grows with the number of
+members and not with the amount of new data.
+
+Nothing is sent twice: `Peer.believed` is the vector that a peer will have once everything in flight has arrived. A push
+that arrives before its base waits briefly in the reorder buffer, since the base is usually in flight. While much data
+is in flight to a peer, small pushes continue, and larger ones wait until half of it has arrived.
 """
 
 from __future__ import annotations
@@ -30,18 +32,20 @@ from crdtsync.replication.sync.reorder_buffer import Parked, Parking
 from crdtsync.replication.sync.transfers import UNSURE, Asked, Transfers
 from crdtsync.rows.packed import NO_ROWS
 
-GRACE_MESH = 0.02  # s that a push may take to arrive before its events are pulled: in a mesh it is on its way
-GRACE_FAN_OUT = 0.002  # s: in a large cluster most news comes by pull
-PUSH_TIMEOUT = 3.0  # s without an answer after which a push counts as lost
-PACE = 0.15  # of pull_interval: between two pulls of a bucket, and two rounds of telling, in clusters of
-AGAIN = 16  # buckets at a time that were held back and are read again: most may have to be held back once more
-PACED = 100  # members and more; in smaller ones in proportion, and none where everybody pushes to everybody
-SMALL = 16 * 1024  # bytes of rows in a push that leaves while much is on its way, as long as that is not twice too much
-BULK_PAUSE = 0.5  # s that a peer which should pull is not tried with a push again
+GRACE_MESH = 0.02  # seconds to wait for a push before pulling its events; in a full mesh it is probably in flight
+GRACE_FAN_OUT = 0.002  # the same in a large cluster, where most events arrive by pull
+PUSH_TIMEOUT = 3.0  # seconds after which an unacknowledged push counts as lost
+# The minimum time between pulls of a bucket, and between advertisements, is PACE * pull_interval in clusters of PACED
+# or more members. It is proportionally less in smaller clusters, and zero in a full mesh.
+PACE = 0.15
+PACED = 100
+AGAIN = 16  # deferred buckets that are retried at a time; most may have to be deferred again
+SMALL = 16 * 1024  # bytes of rows allowed per push while the data in flight is between one and two times its limit
+BULK_PAUSE = 0.5  # seconds without pushes to a peer that should pull instead
 
 
 class Gossip:
-    """When to push, to whom, and when to pull."""
+    """Decides when to push, to which peers, and when to pull."""
 
     def __init__(
         self, core: Core, compatibility: Compatibility, membership: Membership, transfers: Transfers, entry: Entry
@@ -52,21 +56,21 @@ class Gossip:
         self.push_at, self.last_push = NEVER, float("-inf")
         self.behind: dict[str, tuple[float, str]] = {}  # bucket -> when to pull, from whom
         self.parked = Parking(core.settings.parked_bytes_max)
-        self.news: dict[str, str] = {}  # bucket -> whom it came from: to be told to others
+        self.news: dict[str, str] = {}  # bucket with a vector to advertise -> node that the change came from
         self.tell_at, self.last_told = NEVER, float("-inf")
         self.pulled_at: dict[str, float] = {}  # bucket -> when it was last pulled
         self.pull_at = core.now + core.jitter(core.settings.pull_interval)
-        self.announce_to: list[tuple[Link, str]] = []  # links to be told one bucket's clock at once: for `Announcer`
+        self.announce_to: list[tuple[Link, str]] = []  # (link, bucket) that `Announcer` must advertise now
 
     # -- pushing
     def local(self, buckets: Iterable[str]) -> None:
-        """Something was written here, in these buckets."""
+        """Schedule a push of these buckets."""
         self.dirty.update(buckets)
-        if self.dirty and self.push_at == NEVER and self.core.links:  # whoever comes is given everything
+        if self.dirty and self.push_at == NEVER and self.core.links:  # a peer that connects later gets everything
             self.push_at = max(self.core.now, self.last_push + self.core.settings.push_delay)
 
     def everything(self) -> None:
-        """A peer has become ready to be pushed to."""
+        """Schedule a push of all buckets."""
         self.local(self.core.store.buckets())
 
     def _flush(self) -> None:
@@ -82,7 +86,7 @@ class Gossip:
     def _push(self, bucket: str) -> None:
         core = self.core
         clock = core.store.clock(bucket)
-        made: list[tuple[Clock, int, Part | None]] = []  # one part serves all peers that are believed to have the same
+        made: list[tuple[Clock, int, Part | None]] = []  # peers with the same assumed vector share one chunk
         for peer in self._targets():
             believed = peer.believed.get(bucket, {})
             if covers(believed, clock) or not self._may_push(peer, bucket):
@@ -94,7 +98,7 @@ class Gossip:
             part = next((part for base, bound, part in made if base == believed and bound == most), NO_PART)
             if part is NO_PART:
                 part = core.replica.push(bucket, believed, core.next_transfer(), most)
-                if part is not None:  # heartbeats announce; a push is as small as can be
+                if part is not None:  # keep pushes small; heartbeats carry these fields
                     part = msgspec.structs.replace(part, members=(), members_digest=0, synced={})
                 made.append((believed, most, part))
             if part is None and most:
@@ -103,12 +107,12 @@ class Gossip:
                 self._push_to(peer, bucket, part)
 
     def _most(self, peer: Peer) -> int:
-        """Bytes of rows that a push may have while much is on its way to this peer; 0: little is, no special bound."""
+        """Return the size limit in bytes for a push to a congested peer, or 0 if it is not congested."""
         under_way, bound = self.transfers.under_way(peer), self.transfers.under_way_max()
         return 0 if under_way < bound else SMALL if under_way < 2 * bound else 1
 
     def _more_than_own(self, believed: Clock, clock: Clock) -> bool:
-        """Whether a peer lacks events of others, too."""
+        """Return whether a peer also lacks events that other nodes wrote."""
         own = self.core.store.actor()
         return any(actor != own for actor in missing(believed, clock))
 
@@ -129,18 +133,18 @@ class Gossip:
         assert peer.link is not None
         if part is not None and peer.lacks and self.compatibility.withholds(peer.link, peer, bucket, part.rows):
             part = None
-        if part is None:  # too much for a push, or the bucket makes no claims: let it pull
+        if part is None:  # too large for a push, or the bucket is corrupt: let the peer pull
             peer.paused[bucket] = core.now + BULK_PAUSE
             self.announce_to.append((peer.link, bucket))
             return
         peer.pushed(bucket, part.transfer, Push(part.target, core.now, part.rows.size()))
         core.counters["pushes"] += 1
         core.counters["rows_sent"] += part.rows.count
-        core.counters["row_bytes_sent"] += part.rows.size()  # "bytes_sent" is the transport's: all of it
+        core.counters["row_bytes_sent"] += part.rows.size()  # "bytes_sent" is the transport's total
         core.send(peer.link, part)
 
     def credit(self, peer: Peer, credit: Credit) -> None:
-        """A push has arrived and is applied."""
+        """Handle the acknowledgement of a push."""
         self.transfers.moves(peer)
         for bucket, flight in peer.flight.items():
             if credit.transfer in flight:
@@ -151,7 +155,7 @@ class Gossip:
                 return
 
     def aborted(self, peer: Peer, abort: Abort) -> None:
-        """A push was refused."""
+        """Handle the rejection of a push."""
         for bucket, flight in peer.flight.items():
             if abort.transfer in flight:
                 self.core.counters["pushes_refused"] += 1
@@ -163,15 +167,15 @@ class Gossip:
                 return
 
     def go_on(self, peer: Peer) -> None:
-        """Less may be on its way to a peer: push what was held back for that."""
+        """Retry the pushes deferred for a peer, if enough of the data in flight has arrived."""
         if peer.held and self.transfers.under_way(peer) <= self.transfers.under_way_max() // 2:
             some = sorted(peer.held)[:AGAIN]
             peer.held.difference_update(some)
             self.local(some)
 
-    # -- taking pushes
+    # -- receiving pushes
     def pushed(self, link: Link, peer: Peer, part: Part) -> None:
-        """A push of a peer: one part, applied at once, parked, or refused."""
+        """Handle a peer's push, which is one chunk: apply it, buffer it or reject it."""
         core, bucket = self.core, part.bucket
         too_many = bucket not in core.store.buckets() and len(core.store.buckets()) >= core.settings.buckets_max
         asked = self.transfers.asked.get(bucket)
@@ -212,24 +216,24 @@ class Gossip:
         self.seek(part.bucket, peer, self._grace())
 
     def _unpark(self, bucket: str) -> None:
-        """The clock has moved: what waited for its base may have it now."""
+        """Retry the buffered pushes of a bucket whose version vector has advanced."""
         waiting = self.parked.take(bucket)
         for number, (link, peer, part, staged) in enumerate(waiting):
             verdict = self.core.replica.apply(part, staged)
             if verdict != verdicts.STALE_BASE:
                 self.parked.put_back(bucket, waiting[:number] + waiting[number + 1 :])
-                self._judge(link, peer, part, staged, verdict)  # comes back here when it was applied
+                self._judge(link, peer, part, staged, verdict)  # calls back here if the push was applied
                 return
         self.parked.put_back(bucket, waiting)
 
     def refuse_parked(self, bucket: str) -> None:
-        """What waited has waited in vain."""
+        """Reject all buffered pushes of a bucket."""
         for parked in self.parked.take(bucket):
             self._refuse(parked.link, parked.part, verdicts.STALE_BASE)
 
-    # -- having moved forward
+    # -- after applying a delta
     def moved(self, part: Part, source: Peer, by_push: bool) -> None:
-        """A transfer was applied: what its sender has is known, and others may want to know."""
+        """Record the sender's version vector after applying its delta, and spread the change if necessary."""
         core, bucket = self.core, part.bucket
         source.holds(bucket, part.target)
         mesh = core.full_mesh()
@@ -273,32 +277,32 @@ class Gossip:
         return self.core.jitter(GRACE_MESH if self.core.full_mesh() else GRACE_FAN_OUT)
 
     def heard(self, peer: Peer, bucket: str) -> None:
-        """A peer has announced a clock: pull if, after a grace for pushes on their way, it still has more."""
+        """Schedule a pull if a peer's heartbeat shows it ahead, after a grace period for pushes in flight."""
         if not covers(self.core.store.clock(bucket), peer.clock.get(bucket, {})):
             self.seek(bucket, peer, self._grace())
 
     def seek(self, bucket: str, peer: Peer, delay: float) -> None:
-        """Pull a bucket from `peer` in a while, unless somebody brings it before."""
+        """Schedule a pull from `peer` in `delay` seconds. It is skipped if the events arrive before then."""
         if bucket in self.transfers.asked:
-            return  # when that transfer has ended, however it did, there is another look
+            return  # the bucket is checked again when that transfer ends
         due = max(self.core.now + delay, self.pulled_at.get(bucket, float("-inf")) + self._pace())
         before, node = self.behind.get(bucket, (NEVER, ""))
         if due < before or self._frees(node, peer.node):
             self.behind[bucket] = (due, peer.node)
 
     def _frees(self, node: str, other: str) -> bool:
-        """Whether one peer has been asked for as much as it serves, and another one has not."""
+        """Return whether `node` is at its limit of concurrent pulls and `other` is not."""
         full = self.transfers.asked_enough()
         return node in full and other not in full
 
     def look(self, bucket: str) -> None:
-        """A transfer has ended: somebody may still have more."""
+        """Schedule another pull after a transfer, if some peer is still ahead."""
         clock = self.core.store.clock(bucket)
         ahead = [peer for peer in self.core.partners() if not covers(clock, peer.clock.get(bucket, {}))]
         for peer in ahead:
             self.seek(bucket, peer, self._grace())
         if not ahead and not self.parked.of(bucket):
-            self.behind.pop(bucket, None)  # somebody has brought it before
+            self.behind.pop(bucket, None)  # the events have arrived by another route
 
     def _pull_due(self) -> None:
         full = self.transfers.asked_enough()
@@ -310,9 +314,9 @@ class Gossip:
             full = self.transfers.asked_enough()
 
     def _pull(self, bucket: str, node: str) -> None:
-        """Pull from `node`, or from anybody else who has more."""
+        """Pull from `node`, or from any other peer that is ahead."""
         core = self.core
-        # what is not pulled now is seen again at the next announcement
+        # A pull skipped here is scheduled again by the next heartbeat.
         wanted = core.whole() and self.membership.takes_in()
         if not wanted or bucket in self.transfers.asked or not core.replica.serves(bucket):
             return
@@ -335,12 +339,12 @@ class Gossip:
         self.refuse_parked(bucket)
 
     def applied(self, asked: Asked, part: Part) -> None:
-        """A pull of ours has brought what it should."""
+        """Handle a pull that has been applied."""
         self.moved(part, asked.peer, by_push=False)
         self.refuse_parked(part.bucket)
 
     def failed(self, asked: Asked, code: str) -> None:
-        """A pull of ours has failed: try another peer, or this one again after a while."""
+        """Handle a failed pull: schedule a retry, or resync if this node is behind the peer's GC horizon."""
         bucket = asked.pull.bucket
         self.refuse_parked(bucket)
         if code == verdicts.BELOW_FLOOR:
@@ -349,19 +353,19 @@ class Gossip:
             self.seek(bucket, asked.peer, self.core.jitter(self.core.settings.heartbeat_interval / 4))
 
     def out(self) -> None:
-        """This node starts over: nothing that waited here means anything any more."""
+        """Discard all pending work, because this node is beginning a bootstrap."""
         self.dirty.clear()
         self.behind.clear()
         self.parked.clear()
         self.news.clear()
         self.push_at = self.tell_at = NEVER
 
-    # -- time
+    # -- timers
     def due(self) -> float:
         return min(self.push_at, self.tell_at, self.pull_at, self._pulls_due() if self.behind else NEVER)
 
     def _pulls_due(self) -> float:
-        """When to pull next; who has been asked for enough is asked again when one of its transfers has ended."""
+        """Return the time of the next pull, ignoring peers at their limit until one of their transfers ends."""
         full = self.transfers.asked_enough()
         return min((due for due, node in self.behind.values() if node not in full), default=NEVER)
 
@@ -369,7 +373,7 @@ class Gossip:
         now = self.core.now
         if self.pull_at <= now:
             self.pull_at = now + self.core.jitter(self.core.settings.pull_interval)
-            self._repair()  # first: what it finds is pushed and pulled in this round
+            self._repair()  # first, so that what it finds is pushed and pulled in this tick
         if self.push_at <= now:
             self._flush()
         if self.tell_at <= now:
@@ -377,7 +381,7 @@ class Gossip:
         self._pull_due()
 
     def _repair(self) -> None:
-        """What no message has brought: pushes that were lost, and one peer by chance that has more."""
+        """Run a periodic anti-entropy round: detect lost pushes, and pull from one random peer if it is ahead."""
         core = self.core
         for peer in core.partners():
             self._miss_pushes(peer)
@@ -390,7 +394,7 @@ class Gossip:
                     self.seek(bucket, peer, 0.0)
 
     def _miss_pushes(self, peer: Peer) -> None:
-        """Count pushes as lost that have not been answered for long: for longer where much is on its way."""
+        """Treat long-unacknowledged pushes as lost. The timeout is longer while bulk data is in flight."""
         patience = PUSH_TIMEOUT if self.transfers.under_way(peer) < BULK else self.transfers.patience()
         moved_at = peer.link.moved_at if peer.link is not None else NEVER
         for bucket, flight in list(peer.flight.items()):

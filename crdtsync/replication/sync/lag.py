@@ -1,7 +1,7 @@
-"""How long others have lagged behind: marks of where this node stood, compared with what they are known to hold.
+"""Replication lag in seconds, estimated from timestamped samples (marks) of the local version vectors.
 
-A mark is taken at every collection at which something has moved.  The oldest mark that somebody does not hold is older
-than the oldest event that he lacks, by the time between two marks at most.
+A mark is taken at each GC run if the vectors have changed. Lag is the age of the oldest mark that a peer does not
+cover, which is accurate to the interval between two marks.
 """
 
 from __future__ import annotations
@@ -13,55 +13,55 @@ from typing import NamedTuple
 from crdtsync.clocks.vector import covers
 from crdtsync.replication.messages import Clock
 
-MARKS = 64  # marks kept beside those that somebody lags behind
+MARKS = 64  # recent marks kept, in addition to those that a lagging peer refers to
 
 Clocks = Mapping[str, Clock]  # by bucket
-Key = tuple[str, str]  # what is followed: ("peer", node) or ("frontier", bucket)
+Key = tuple[str, str]  # what is tracked: ("peer", node) or ("frontier", bucket)
 
 
 class Mark(NamedTuple):
-    """Where this node stood at a moment."""
+    """The local version vectors at one moment."""
 
     at: float
     clocks: Clocks
 
     def held_by(self, clocks: Clocks) -> bool:
-        """Whether `clocks` cover it."""
+        """Return whether `clocks` cover this mark."""
         for bucket, clock in self.clocks.items():
             held = clocks.get(bucket, {})
-            if held != clock and not covers(held, clock):  # most often they are equal, which is seen at once
+            if held != clock and not covers(held, clock):  # equality is the common case, and cheaper to test
                 return False
         return True
 
 
 class Lags:
-    """The marks, and for everybody who is followed the oldest one that he does not hold."""
+    """The marks and, for each tracked key, the oldest mark that it does not cover."""
 
     def __init__(self) -> None:
         self._marks: list[Mark] = []
         self._oldest: dict[Key, Mark] = {}
 
     def take(self, now: float, clocks: dict[str, Clock]) -> None:
-        """Note where this node stands, if it has moved."""
+        """Add a mark if the version vectors have changed."""
         last = self._marks[-1] if self._marks else None
         if last is not None and last.clocks == clocks:
             return
-        if last is not None and not last.held_by(clocks):  # it has started over, or its private actor has an id now
+        if last is not None and not last.held_by(clocks):  # after a resync, or when the private actor got its id
             self.clear()
         self._marks.append(Mark(now, clocks))
         del self._marks[:-MARKS]
 
     def clear(self) -> None:
-        """Begin anew."""
+        """Discard all marks."""
         self._marks.clear()
         self._oldest.clear()
 
     def keep(self, followed: set[Key]) -> None:
-        """Forget everybody else."""
+        """Stop tracking all keys except `followed`."""
         self._oldest = {key: mark for key, mark in self._oldest.items() if key in followed}
 
     def seconds(self, key: Key, now: float, holds: Callable[[Mark], bool]) -> float:
-        """How long he has lacked something without a break, 0 for nothing; to be asked at least once between marks."""
+        """Return the seconds for which `key` has continuously lagged, or 0. Call it at least once between marks."""
         if not self._marks or holds(self._marks[-1]):
             self._oldest.pop(key, None)
             return 0.0

@@ -1,4 +1,4 @@
-"""Pushes that came before what they build on: kept for a moment, bounded by number and by bytes."""
+"""A short-term buffer for pushes that arrived before their base, bounded by count and by bytes."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from crdtsync.replication.messages import Part
 from crdtsync.replication.peers import Link, Peer
 from crdtsync.replication.replica import Incoming
 
-PARKED_MAX = 64  # pushes per bucket that may wait
+PARKED_MAX = 64  # buffered pushes per bucket
 
 
 class Parked(NamedTuple):
-    """A push that waits."""
+    """A buffered push."""
 
     link: Link
     peer: Peer
@@ -22,7 +22,7 @@ class Parked(NamedTuple):
 
 
 class Parking:
-    """What waits, by bucket, in the order of arrival."""
+    """Buffered pushes by bucket, in order of arrival."""
 
     def __init__(self, bytes_max: int) -> None:
         """`bytes_max` bounds the rows of all buckets together."""
@@ -30,7 +30,7 @@ class Parking:
         self._waiting: dict[str, list[Parked]] = {}
 
     def add(self, parked: Parked) -> list[Parked]:
-        """Let a push wait; gives what has to go for it: the oldest of its bucket, at last itself."""
+        """Buffer a push. Return the pushes displaced by it, oldest of its bucket first, possibly including itself."""
         bucket = parked.part.bucket
         waiting = self._waiting.setdefault(bucket, [])
         waiting.append(parked)
@@ -44,27 +44,27 @@ class Parking:
         return gone
 
     def take(self, bucket: str) -> list[Parked]:
-        """Everything that waits in a bucket, which is then empty."""
+        """Remove and return the buffered pushes of a bucket."""
         waiting = self._waiting.pop(bucket, [])
         self.bytes -= sum(parked.part.rows.size() for parked in waiting)
         return waiting
 
     def put_back(self, bucket: str, parked: Iterable[Parked]) -> None:
-        """Let go on waiting what was taken, behind what has come since."""
+        """Put back pushes returned by `take`, behind any that have arrived since."""
         waiting = list(parked)
         if waiting:
             self._waiting.setdefault(bucket, []).extend(waiting)
             self.bytes += sum(parked.part.rows.size() for parked in waiting)
 
     def of(self, bucket: str) -> list[Parked]:
-        """What waits in a bucket."""
+        """Return the buffered pushes of a bucket."""
         return self._waiting.get(bucket, [])
 
     def most(self) -> int:
-        """The greatest number of pushes that wait in one bucket."""
+        """Return the greatest number of pushes buffered for one bucket."""
         return max(map(len, self._waiting.values()), default=0)
 
     def clear(self) -> None:
-        """Nothing waits any more."""
+        """Discard all buffered pushes."""
         self._waiting.clear()
         self.bytes = 0

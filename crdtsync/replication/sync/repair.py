@@ -1,9 +1,9 @@
-"""Damaged rows: fetched again from a member that has everything they had; failing that, the node starts over.
+"""Repair of corrupt rows from a member that covers their events. If no member can help, the node resyncs.
 
-A bucket with rows set aside makes no claims and takes nothing in.  A repair is a pull whose answer also holds the rows,
-as that member has them, applied with its claim: rows alone could bring events beyond our clock into our rows, and
-merging into a row that is not there would read what is missing as removed.  So: ask for the rows, then pull from the
-same member, then mend and apply at once.  Keys and rows have to fit into one part: who has more damage starts over.
+A bucket with quarantined rows neither sends nor receives deltas. A repair requests the rows, pulls a delta from the
+same member, and then applies both atomically. The rows alone could contain events beyond the local version vector. The
+delta alone would be merged into absent rows, whose missing content would be read as deleted. Keys and rows must fit
+into one chunk; more corruption than that requires a full resync.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from crdtsync.replication.peers import Link, Peer
 from crdtsync.replication.sync.transfers import Asked, Transfers
 from crdtsync.rows.packed import NO_ROWS
 
-LOOK_EVERY = 0.5  # s between looks for damage, at the least
-ANSWER_TIMEOUT = 5.0  # s that a member has to answer
-GIVE_UP_AFTER = 10.0  # s that every other member must have been in reach and unable before this node starts over
+LOOK_EVERY = 0.5  # minimum seconds between checks for corrupt rows
+ANSWER_TIMEOUT = 5.0  # seconds that a member has to reply
+GIVE_UP_AFTER = 10.0  # seconds for which every other member must have been unable to help before this node resyncs
 
 
 class Attempt:
-    """Asking one member for the damaged rows of one bucket."""
+    """One request to one member for the corrupt rows of one bucket."""
 
     def __init__(self, link: Link, peer: Peer, request: RepairRequest, now: float) -> None:
         self.link, self.peer, self.request, self.began = link, peer, request, now
@@ -33,17 +33,17 @@ class Attempt:
 
 
 class Repair:
-    """Looks for damaged rows and mends them."""
+    """Repairs this node's corrupt rows, and answers the repair requests of peers."""
 
     def __init__(self, core: Core, transfers: Transfers, entry: Entry) -> None:
         self.core, self.transfers, self.entry = core, transfers, entry
         self.look_at = core.now
         self.attempts: dict[str, Attempt] = {}
-        self.unable: dict[str, dict[str, float]] = {}  # bucket -> member -> since when it cannot help
+        self.unable: dict[str, dict[str, float]] = {}  # bucket -> member -> when it first could not help
 
-    # -- asking
+    # -- requesting
     def due(self) -> float:
-        return self.look_at if self.unable else NEVER  # for new damage it looks when anything is due: a heartbeat
+        return self.look_at if self.unable else NEVER  # other timers' ticks are enough to notice new corruption
 
     def tick(self) -> None:
         core = self.core
@@ -63,7 +63,7 @@ class Repair:
         core = self.core
         attempt = self.attempts.get(bucket)
         if attempt is not None:
-            # A pull may take long, and `Transfers` gives up one that does not move.
+            # A pull may take long, and `Transfers` aborts one that stalls.
             waits = core.now < attempt.began + ANSWER_TIMEOUT or self._is_coming(bucket, attempt)
             if waits and attempt.peer.link is attempt.link:
                 return
@@ -87,14 +87,14 @@ class Repair:
         self._consider(bucket, unable)
 
     def _is_coming(self, bucket: str, attempt: Attempt) -> bool:
-        """Whether the pull that ends a repair is under way."""
+        """Return whether the pull that completes a repair is in progress."""
         asked = self.transfers.asked.get(bucket)
         return attempt.reply is not None and asked is not None and asked.link is attempt.link
 
     def _consider(self, bucket: str, unable: dict[str, float]) -> None:
-        """Start over when every other member has been asked and none has what the rows had.
+        """Begin a full resync if every other member has been asked and none could help.
 
-        Where not all are linked, what any of them has reaches those who are linked here: they are enough.
+        In a partial mesh the linked members are enough, because they receive whatever any other member has.
         """
         core = self.core
         others = [name for name in core.store.members() if core.is_member(name) and name != core.store.node]
@@ -102,17 +102,17 @@ class Repair:
         if 0 < core.links_wanted() <= len(linked):
             others = linked
         if others and all(core.now - unable.get(name, core.now) > GIVE_UP_AFTER for name in others):
-            self.entry.start_over(f"no member can repair the damaged rows of bucket {bucket!r}")
+            self.entry.start_over(f"no member can repair the corrupt rows of bucket {bucket!r}")
 
     # -- answering
     def requested(self, link: Link, peer: Peer, request: RepairRequest) -> None:
-        """Give the rows if everything they had is here and they fit into a part; else say so with an empty reply."""
+        """Reply with the rows if their events are covered here and they fit one chunk, and with no keys otherwise."""
         core, store = self.core, self.core.store
         with store.lock:
             clock: Clock = store.clock(request.bucket)
             able = covers(clock, request.clock)
             room = core.settings.cluster.part_bytes_max - request.keys.size()
-            try:  # also while other rows are damaged here, or this node starts over: who asks may have no other copy
+            try:  # even if other rows are corrupt or this node is resyncing, as this may be the only copy
                 rows = store.rows_at(request.bucket, request.keys, room) if able else None
             except RowDamaged:
                 able, rows = False, None
@@ -124,11 +124,11 @@ class Repair:
 
     def _too_large(self, bucket: str) -> None:
         self.core.counters["repairs_too_large"] += 1
-        log.warning("%s: damaged rows of bucket %r are too many for a repair", self.core.store.node, bucket)
+        log.warning("%s: bucket %r has too many corrupt rows for a repair", self.core.store.node, bucket)
 
-    # -- mending
+    # -- applying
     def replied(self, link: Link, peer: Peer, reply: RepairReply) -> None:
-        """The rows, or word that they cannot be had there."""
+        """Handle a RepairReply, which has the rows or says that the member cannot help."""
         attempt = self.attempts.get(reply.bucket)
         if attempt is None or attempt.link is not link or attempt.reply is not None:
             self.core.counters["unknown_repair"] += 1
@@ -140,14 +140,14 @@ class Repair:
             return
         if reply.keys != attempt.request.keys or not covers(reply.clock, attempt.request.clock):
             del self.attempts[reply.bucket]
-            raise BadTransfer("A repair answers another question than was asked.")
-        if reply.rows.count == reply.keys.count:  # what was collected there is only known to be gone with its claim
+            raise BadTransfer("A repair reply does not match its request.")
+        if reply.rows.count == reply.keys.count:  # a row that the member collected needs the delta to confirm it
             self.core.store.repair(reply.bucket, reply.keys, reply.rows)
             if not self.core.store.damaged(reply.bucket):
                 del self.attempts[reply.bucket]
                 self._mended(reply)
                 return
-        if reply.bucket in attempt.peer.silent or attempt.peer.state != states.MEMBER:  # it makes no claims either
+        if reply.bucket in attempt.peer.silent or attempt.peer.state != states.MEMBER:  # it cannot serve a delta
             unable.setdefault(attempt.peer.node, self.core.now)
             del self.attempts[reply.bucket]
             return
@@ -156,7 +156,7 @@ class Repair:
             del self.attempts[reply.bucket]
 
     def install(self, part: Part, asked: Asked) -> str:
-        """What a pull's part leads to: with the last part of a repair, rows are mended and its claim applied."""
+        """Stage or apply a chunk of a pull. The last chunk of a repair's pull also repairs the rows."""
         replica, attempt = self.core.replica, self.attempts.get(part.bucket)
         if attempt is None or attempt.reply is None or attempt.link is not asked.link:
             return replica.receive(part, asked.incoming)
@@ -178,17 +178,17 @@ class Repair:
         core, bucket, count = self.core, reply.bucket, reply.keys.count
         self.unable.pop(bucket, None)
         core.counters["rows_repaired"] += count
-        log.warning("%s: %d damaged rows of bucket %r are mended", core.store.node, count, bucket)
+        log.warning("%s: repaired %d corrupt rows of bucket %r", core.store.node, count, bucket)
         core.notify("repaired", bucket=bucket, rows=count)
 
     def failed(self, asked: Asked, code: str) -> None:
-        """A pull has failed.  One that should have ended a repair was a scan: no member that far ahead can help."""
+        """Handle a failed pull. A member that answers a repair's pull with a snapshot is too far ahead to help."""
         attempt = self.attempts.get(asked.pull.bucket)
         if code == verdicts.DAMAGED and attempt is not None and attempt.link is asked.link:
             self.unable.setdefault(asked.pull.bucket, {}).setdefault(attempt.peer.node, self.core.now)
             del self.attempts[asked.pull.bucket]
 
     def lost(self, link: Link) -> None:
-        """A link is gone, with the answers that were to come on it."""
+        """Drop the attempts that were waiting on a closed link."""
         for bucket in [bucket for bucket, attempt in self.attempts.items() if attempt.link is link]:
             del self.attempts[bucket]

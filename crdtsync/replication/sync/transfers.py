@@ -1,17 +1,18 @@
-"""Transfers under way: served ones with credits, asked-for ones with time-outs, one inbound per bucket at a time.
+"""Pulls in progress: outbound ones with credit-based flow control, and inbound ones (one per bucket) with timeouts.
 
-The rules of what a transfer may do are `replica.Replica`'s.  Here: who is asked, what is in flight, what is given up.
-A difference too large to be read at once is served as a scan (a long transfer): rows in key order from durable state,
-each part on its own, staged on the receiver's disk, resumable at (last key, T0) with any member whose disk covers T0,
-and ended by a plain transfer from T0.
+`replica.Replica` decides what a transfer may do. This module tracks what is in flight and what to abort.
 
-What is on its way to one peer, pushes and parts together, is bounded far below what the transport queues before it cuts
-a link; nobody asks one peer for more buckets than it serves at a time.  A transfer of BULK is confirmed to its end, and
-counts as served until then; a smaller one is over for its sender with the last part.
+A delta too large to read at once is served as a snapshot transfer (a scan). Its rows are read from durable state in key
+order, chunk by chunk, and staged on the receiver's disk. It can resume at (last key, T0) from any member whose durable
+vector covers T0, and a delta from T0 completes it.
 
-What is served is in memory from the first part to the last.  So those who lack the same share it, and beyond
-`served_bytes_max` who lacks more than a part waits, first come, first served, until others have been sent theirs.
-Each leaves as much room as it takes, since its link may be slow.
+The data in flight to one peer, pushes included, is kept far below the queue size at which the transport closes a link.
+A node never pulls more buckets from one peer than a peer serves concurrently. A transfer of at least `BULK` bytes keeps
+its slot until the last chunk is acknowledged. A smaller one ends for the sender when that chunk is sent.
+
+A delta stays in memory from its first chunk to its last, so peers with the same version vector share it. Above
+`served_bytes_max`, pulls of more than one chunk wait in arrival order until others finish. A peer gets more memory only
+while it leaves as much free as it uses, because its link may be slow.
 """
 
 from __future__ import annotations
@@ -33,73 +34,74 @@ from crdtsync.replication.sync.delta_cache import Reading
 from crdtsync.replication.sync.fragments import Pieces, is_piece, pieces_bytes_max
 from crdtsync.rows.packed import NO_ROWS
 
-HOLD_AFTER_FAILURE = 0.2  # s that a peer is not asked again for a bucket after a transfer from it failed
-UNSURE = 5.0  # s during which a peer that lacked what others should have pushed to it gets their events from here, too
-TURN_PAUSE = 0.0002  # s between two turns of serving, in which other threads run
-TURN_LATE = 0.005  # s that a turn is put off at most while there is something to push
-# This part of send_queue_bytes_max may be on its way to one peer; then only small pushes follow.  By default as much as
-# credit_parts of one transfer: on a slow link gRPC's probes wait behind it, and a late answer ends the link.
+HOLD_AFTER_FAILURE = 0.2  # seconds before a bucket is pulled again from a peer after a failure
+UNSURE = 5.0  # seconds for which a peer that missed other nodes' pushes also gets their events from this node
+TURN_PAUSE = 0.0002  # seconds between time slices of serving, to let other threads run
+TURN_LATE = 0.005  # maximum seconds that a time slice is delayed in favour of pushes
+# Once send_queue_bytes_max / `UNDER_WAY` bytes are in flight to a peer, only small pushes follow. By default that
+# equals credit_parts chunks of one transfer. On a slow link gRPC's keepalive pings queue behind this data, and a late
+# reply closes the link.
 UNDER_WAY = 32
-STAGED_OVER = 4  # times transfer_bytes_max that a sender may send before it is taken for mad
+STAGED_OVER = 4  # multiple of transfer_bytes_max above which an incoming delta is rejected as invalid
 
 
 class Served:
-    """A transfer that a peer has asked for: being opened, or sent as far as there is credit for."""
+    """A peer's pull that this node is serving: it is being read, or sent as credit allows."""
 
     def __init__(self, link: Link, peer: Peer, pull: Pull, shared: Clock, window: int, now: float) -> None:
-        """`shared` is what the peer holds of what we hold."""
+        """`shared` is the part of the local version vector that the peer also holds."""
         self.link, self.peer, self.bucket, self.transfer = link, peer, pull.bucket, pull.transfer
-        self.scan_clock = pull.scan_clock  # of a scan that the peer has staged whole, or that goes on
-        # Not who lacks all that we hold, or has nothing but a scan.  A scan brings the one no more rows than it lacks,
-        # and what has changed since its own the other: both are sent from the disk.
+        self.scan_clock = pull.scan_clock  # T0 of the snapshot that the peer has staged or is resuming
+        # A peer that has nothing, or only a staged snapshot, need not wait for memory. A snapshot or a catch-up round
+        # sends it no more rows than it lacks, and both are streamed from disk.
         self.needs_room = bool(shared) and not pull.scan_clock
-        self.reading: Reading | None = None  # of what is sent, until the last part
-        self.source: Outgoing | Scan | None = None  # once it is open
-        self.allowed = window  # parts below this number may be sent
-        self.under_way: dict[int, int] = {}  # part that was sent and not confirmed -> bytes of its rows
-        self.bytes = 0  # of rows, in all parts sent
-        self.pieces = Pieces()  # for a peer with fewer features: sent, and to be checked once their rows are complete
+        self.reading: Reading | None = None  # the delta, held until its last chunk is sent
+        self.source: Outgoing | Scan | None = None  # set once the transfer is open
+        self.allowed = window  # chunks below this number may be sent
+        self.under_way: dict[int, int] = {}  # number of an unacknowledged chunk -> bytes of its rows
+        self.bytes = 0  # of rows, in all chunks sent
+        self.pieces = Pieces()  # reassembles sent fragments, to check them for a peer with fewer features
         self.moved_at = now
 
     @property
     def parts(self) -> int:
-        """How many have been sent."""
+        """The number of chunks sent."""
         return 0 if self.source is None else self.source.number
 
     @property
     def done(self) -> bool:
-        """Whether all of it has been sent."""
+        """Whether every chunk has been sent."""
         return self.source is not None and self.source.done
 
     @property
     def waits(self) -> bool:
-        """Whether it has been put off until there is room in memory for what there is to be read."""
+        """Whether the read is deferred until memory is available."""
         return self.source is None and self.reading is not None and self.reading.waits
 
     def has_turn(self) -> bool:
-        """Whether something can be done for it now."""
+        """Return whether the transfer has something to read, or credit to send a chunk."""
         return self.source is None or (self.parts < self.allowed and not self.done)
 
 
 class Asked:
-    """A transfer that we have asked for."""
+    """A pull that this node has requested."""
 
     def __init__(self, link: Link, peer: Peer, pull: Pull, incoming: Incoming, now: float) -> None:
         self.link, self.peer, self.pull, self.incoming = link, peer, pull, incoming
-        self.expected = 0  # number of the next part
-        self.ahead: dict[int, Part] = {}  # parts that overtook others, within the window
-        self.heard = peer.announce_seq  # what the sender had announced last
-        self.scan = False  # the sender has answered with a scan
+        self.expected = 0  # number of the next chunk
+        self.ahead: dict[int, Part] = {}  # chunks that arrived out of order, within the window
+        self.heard = peer.announce_seq  # the sender's latest heartbeat when the pull began
+        self.scan = False  # whether the sender replied with a snapshot
         self.moved_at = self.began = now
 
     @property
     def in_memory(self) -> int:
-        """Bytes of rows that it keeps in memory; whole parts of scans are on the disk."""
+        """The bytes of rows held in memory. Complete snapshot chunks are on disk and do not count."""
         return self.incoming.pieces.bytes if self.scan else self.incoming.bytes
 
 
 class Transfers:
-    """Both ends of every pull.  `on_applied` and `on_failed` are told how ours went."""
+    """Both ends of every pull: requesting and serving."""
 
     def __init__(
         self,
@@ -118,12 +120,12 @@ class Transfers:
         """
         self.core, self.compatibility = core, compatibility
         self.install, self.on_applied, self.on_failed = install, on_applied, on_failed
-        self.served: dict[tuple[int, int], Served] = {}  # (link, id)
-        self.asked: dict[str, Asked] = {}  # bucket
-        self.taken = 0  # parts of them that brought something further, since the start
-        self._furthest: dict[str, int] = {}  # bucket -> number of the last part that any plain transfer of it got to
-        self._turn_at = core.now  # when something is next done for one of `served`
-        self.joining = False  # the pulls of a node that gets in: from its sponsor alone, and straight to the table
+        self.served: dict[tuple[int, int], Served] = {}  # by (link, transfer id)
+        self.asked: dict[str, Asked] = {}  # by bucket
+        self.taken = 0  # total of received chunks that made progress
+        self._furthest: dict[str, int] = {}  # bucket -> the last chunk number that counted as progress
+        self._turn_at = core.now  # time of the next slice of serving
+        self.joining = False  # whether pulls are part of a bootstrap: from the sponsor only, straight to the row table
 
     def begin_bootstrap(self) -> None:
         """Treat the pulls from now on as those of a node that is joining or resyncing."""
@@ -133,9 +135,9 @@ class Transfers:
         """Treat the pulls from now on as ordinary anti-entropy."""
         self.joining = False
 
-    # -- asking
+    # -- requesting
     def pull(self, bucket: str, peer: Peer) -> bool:
-        """Ask `peer` for everything beyond what is held; False when that makes no sense now."""
+        """Request from `peer` everything that this node lacks. Return False if that is not possible now."""
         core, store = self.core, self.core.store
         if bucket in self.asked or peer.link is None or not peer.announced or peer.hold.get(bucket, 0.0) > core.now:
             return False
@@ -154,11 +156,11 @@ class Transfers:
         return True
 
     def staged_bytes(self) -> int:
-        """Bytes of rows that unfinished transfers keep in memory."""
+        """Return the bytes of rows that unfinished pulls hold in memory."""
         return sum(asked.in_memory for asked in self.asked.values())
 
     def _pull_afresh(self, bucket: str, peer: Peer, scan_clock: Clock) -> bool:
-        """A scan is staged that this peer cannot go on with; give it up only when nobody in reach can."""
+        """Drop a staged snapshot that `peer` cannot resume and pull again, unless another member can resume it."""
         others = (other for other in self.core.partners() if other is not peer and not self.joining)
         if any(covers(other.clock.get(bucket, {}), scan_clock) for other in others):
             return False
@@ -187,12 +189,12 @@ class Transfers:
         core.send(peer.link, pull)
 
     def asked_enough(self) -> set[str]:
-        """Peers that have been asked for as much as one serves at the same time: more would be turned away."""
+        """Return the peers at their limit of concurrent pulls, which would reject another."""
         counts = Counter(asked.peer.node for asked in self.asked.values())
         return {node for node, count in counts.items() if count >= self.core.settings.transfers_out_max}
 
     def part(self, link: Link, peer: Peer, part: Part) -> None:
-        """A part of what was asked for.  Parts that overtake each other are put in order, within the window."""
+        """Handle a chunk of a pull. Chunks that arrive out of order are reordered within the window."""
         asked = self.asked.get(part.bucket)
         if asked is None or asked.link is not link or asked.pull.transfer != part.transfer:
             self.core.counters["unknown_transfer"] += 1
@@ -202,7 +204,7 @@ class Transfers:
             return
         if part.number > asked.expected + self.core.settings.credit_parts:
             self.give_up(asked, "bad")
-            raise BadTransfer(f"Part {part.number} came when {asked.expected} was due.")
+            raise BadTransfer(f"Chunk {part.number} arrived when chunk {asked.expected} was expected.")
         asked.ahead[part.number] = part
         while self.asked.get(part.bucket) is asked and asked.expected in asked.ahead:
             self._take(asked, asked.ahead.pop(asked.expected))
@@ -232,7 +234,7 @@ class Transfers:
             self._confirm(asked, part)
 
     def _note_progress(self, asked: Asked, part: Part, verdict: str) -> None:
-        """What is staged in memory is lost with its transfer: coming again it is no progress."""
+        """Count a chunk as progress, unless an earlier failed attempt had already staged it in memory."""
         if verdict == verdicts.STAGED and not asked.scan and part.number <= self._furthest.get(part.bucket, -1):
             return
         if verdict in (verdicts.APPLIED, verdicts.STAGED):
@@ -244,7 +246,7 @@ class Transfers:
         self.core.send(asked.link, Credit(transfer=part.transfer, push=False, number=part.number, window=window))
 
     def _is_too_much(self, asked: Asked, part: Part) -> bool:
-        """Whether a part would pass `staged_bytes_max`.  A transfer that is alone goes on, or none would ever end."""
+        """Return whether a chunk would exceed `staged_bytes_max`. A lone transfer may, or it could never finish."""
         on_disk = part.scan and not is_piece(part.rows)
         if on_disk or not any(other is not asked and other.in_memory for other in self.asked.values()):
             return False
@@ -257,37 +259,37 @@ class Transfers:
         if part.node != asked.peer.node or part.scan != asked.scan:
             raise BadTransfer("A transfer changes its sender or its kind.")
         if asked.incoming.bytes > STAGED_OVER * core.settings.transfer_bytes_max and not part.scan:
-            raise BadTransfer(f"A transfer of more than {asked.incoming.bytes} bytes at once.")
+            raise BadTransfer(f"A delta of more than {asked.incoming.bytes} bytes is too large.")
         if not part.scan:
             if part.number == 0 and part.base != asked.pull.clock:
-                raise BadTransfer("A transfer builds on another clock than was asked for.")
+                raise BadTransfer("A delta builds on a different version vector than was requested.")
             return self.install(part, asked)
         if part.number == 0 and asked.pull.scan_from is not None and part.scan_clock != asked.pull.scan_clock:
-            raise BadTransfer("A scan was resumed at another clock than was asked for.")
+            raise BadTransfer("A snapshot resumed at a different version vector than was requested.")
         if part.base and (asked.pull.scan_from is not None or part.base != asked.pull.scan_clock):
-            raise BadTransfer("Changes since another scan than the one that is staged.")
+            raise BadTransfer("A catch-up round does not build on the staged snapshot.")
         if part.number == 0:
-            asked.peer.holds(part.bucket, part.scan_clock)  # which it may not have told yet
+            asked.peer.holds(part.bucket, part.scan_clock)  # its heartbeats may not have reported this yet
             core.counters["scans_followed_up"] += bool(part.base)
         return core.replica.receive_scan(part, asked.incoming)
 
     def _end_scan(self, asked: Asked) -> None:
-        """All rows of a scan are staged: the plain transfer that brings the claim."""
+        """Pull the delta that completes a fully staged snapshot."""
         del self.asked[asked.pull.bucket]
         self._ask(asked.pull.bucket, asked.peer, self.core.store.staging(asked.pull.bucket))
 
     def _applied(self, asked: Asked, part: Part) -> None:
         core, bucket = self.core, part.bucket
         del self.asked[bucket]
-        if asked.heard == asked.peer.announce_seq:  # else it may have told of more since
-            asked.peer.clock.pop(bucket, None)  # what it really has, whatever late messages had said:
+        if asked.heard == asked.peer.announce_seq:  # otherwise it may have reported more since
+            asked.peer.clock.pop(bucket, None)  # `target` is authoritative; delayed messages may have overstated it
         asked.peer.holds(bucket, part.target)
         core.counters["rows_received"] += core.replica.last_applied.rows
         core.counters["conflicts"] += core.replica.last_applied.conflicts
         self.on_applied(asked, part)
 
     def give_up(self, asked: Asked, code: str, tell: bool = True) -> None:
-        """A transfer of ours has failed; nothing of it is applied.  A staged scan stays, to be gone on with."""
+        """Abort a pull without applying any of it. A staged snapshot is kept for resuming, unless it is stale."""
         core, bucket = self.core, asked.pull.bucket
         if self.asked.get(bucket) is not asked:
             return
@@ -302,14 +304,14 @@ class Transfers:
 
     # -- serving
     def serve(self, link: Link, peer: Peer, pull: Pull) -> None:
-        """A peer asks for everything beyond its clock."""
+        """Handle a peer's Pull."""
         core = self.core
         if pull.transfer <= link.pulled.get(pull.bucket, 0):
-            # Served twice under one id, from two states, its parts would mix: rows of the first, claim of the second.
+            # Serving one id twice, from two states, could mix the rows of the first with the vector of the second.
             core.counters["pulls_repeated"] += 1
             return
         for key in [k for k, one in self.served.items() if one.link is link and one.bucket == pull.bucket]:
-            self._drop(key)  # who asks anew has given up what it asked for before
+            self._drop(key)  # a new pull replaces the peer's earlier one
         if not core.whole() or not core.is_counted(peer.node) or self._has_enough(peer):
             core.send(link, Abort(transfer=pull.transfer, push=False, code="busy"))
             return
@@ -317,8 +319,8 @@ class Transfers:
             core.send(link, Abort(transfer=pull.transfer, push=False, code="features"))
             return
         if not core.is_member(peer.node):
-            core.persist()  # what a joiner's rescue is measured against must be on this disk
-        elif pull.scan_from is None and not pull.scan_clock:  # else its clock is that of a scan
+            core.persist()  # the joiner rescues only rows that are not durable here
+        elif pull.scan_from is None and not pull.scan_clock:  # otherwise `clock` is a snapshot's T0
             self._learn(peer, pull)
         link.pulled[pull.bucket] = pull.transfer
         shared = _meet(pull.clock, core.store.clock(pull.bucket))
@@ -336,8 +338,8 @@ class Transfers:
             self._turn(served)
 
     def _reading(self, pull: Pull, peer: Peer) -> Reading:
-        """What is asked for: the same as for somebody else, if that is so."""
-        # RULE: no more at once than the receiver takes: it would refuse that, ask again and get the same.
+        """Return the read for a pull, sharing an existing one if it gives the same delta."""
+        # RULE: never exceed the receiver's limit. It would reject the delta, pull again and get the same one.
         own = self.core.settings.transfer_bytes_max
         most = min(own, peer.transfer_bytes_max or own)
         readings = (served.reading for served in self.served.values() if served.reading is not None)
@@ -345,60 +347,60 @@ class Transfers:
         return next(same, None) or Reading(self.core.replica, pull.bucket, pull.clock, most)
 
     def served_bytes(self, peer: Peer | None = None) -> int:
-        """Bytes of rows that wait in memory to be sent, to one peer or to all; what several are sent counts once."""
+        """Return the bytes of rows held in memory for one peer or for all. A shared delta counts once."""
         readings = {served.reading for served in self.served.values() if peer is None or served.peer is peer}
         return sum(reading.bytes for reading in readings if reading)
 
     def _has_room(self) -> bool:
-        """Whether much may be read now: one thing at a time, as that takes more memory than its rows."""
+        """Return whether a large read may begin. Only one runs at a time, as it needs more memory than its result."""
         reads = any(served.reading is not None and served.reading.under_way for served in self.served.values())
         return not reads and self.served_bytes() < self.core.settings.served_bytes_max
 
     def _has_its_share(self, peer: Peer) -> bool:
-        """Whether there is no room for more to this peer: it would take more than it leaves."""
+        """Return whether a peer already uses at least as much of `served_bytes_max` as remains free."""
         return self.served_bytes() + self.served_bytes(peer) >= self.core.settings.served_bytes_max
 
     def _may_turn(self, served: Served, room: bool) -> bool:
-        """Whether something may be done for it: what is being read is read to its end, as others wait for that."""
+        """Return whether a transfer may get a time slice. A read in progress always may, because others wait for it."""
         if served.source is None and served.reading is not None and served.reading.under_way:
             return True
         return (not served.waits or self._goes_on(served, room)) and self._may_feed(served.peer)
 
     def _goes_on(self, served: Served, room: bool) -> bool:
-        """Whether one that has been put off need not wait any longer: without room, some are sent it from the disk."""
+        """Return whether a deferred transfer can continue, either in memory or streamed from disk."""
         if served.needs_room:
             return room and not self._has_its_share(served.peer)
         return room or self._has_its_share(served.peer)
 
     def _has_enough(self, peer: Peer) -> bool:
-        """Whether a peer has to ask again later: all places are taken, and it has one.  Who has none gets one."""
+        """Return whether a peer must retry later: all slots are taken and it has one. A peer with none gets one."""
         taken = len(self.served) >= self.core.settings.transfers_out_max
         return taken and any(served.peer is peer for served in self.served.values())
 
     def _may_feed(self, peer: Peer) -> bool:
-        """Whether a part may follow to a peer: little is on its way to it, or nothing but pushes.
+        """Return whether a chunk may be sent to a peer: little is in flight to it, or only pushes are.
 
-        Those may have been parked there, until the very transfer that this is about has brought what they build on.
+        Those pushes may be waiting in the peer's reorder buffer for the base that this very transfer brings.
         """
         parts = any(served.under_way for served in self.served.values() if served.peer is peer)
         return not parts or self.under_way(peer) < self.under_way_max()
 
     def under_way(self, peer: Peer) -> int:
-        """Bytes of rows, in pushes and parts, that were sent to a peer and that it has not confirmed."""
+        """Return the unacknowledged bytes of rows sent to a peer, in pushes and pulls."""
         parts = (size for served in self.served.values() if served.peer is peer for size in served.under_way.values())
         return peer.flight_bytes + sum(parts)
 
     def under_way_max(self) -> int:
-        """Bytes on their way to one peer at which nothing large follows."""
-        return max(self.core.settings.send_queue_bytes_max // UNDER_WAY, 1)  # whatever it is, one thing may leave
+        """Return the bytes in flight to one peer at which large sends stop."""
+        return max(self.core.settings.send_queue_bytes_max // UNDER_WAY, 1)  # at least 1, so that something can be sent
 
     def moves(self, peer: Peer) -> None:
-        """A peer confirms something: to be called while that still counts as being under way."""
+        """Record progress on a link with bulk data in flight. Call it before removing the acknowledged data."""
         if peer.link is not None and self.under_way(peer) >= BULK:
             peer.link.moved_at = self.core.now
 
     def _learn(self, peer: Peer, pull: Pull) -> None:
-        """A pull tells the asker's true clock, and whether the pushes of others reach it."""
+        """Learn from a pull the peer's actual version vector, and whether other nodes' pushes reach it."""
         bucket = pull.bucket
         peer.holds(bucket, _meet(pull.clock, self.core.store.clock(bucket)))
         if not peer.flight.get(bucket) and not covers(pull.clock, peer.believed.get(bucket, {})):
@@ -406,12 +408,12 @@ class Transfers:
             peer.unsure_until = self.core.now + UNSURE
 
     def _turn(self, served: Served) -> None:
-        """Read some more of what is to be sent, or send a part.
+        """Run one time slice of a transfer: read more of its delta, or send a chunk.
 
-        In turns, since pushes leave between them: all of a large transfer takes a hundred milliseconds and more.
+        A large transfer takes 100 ms or more in total, and slicing lets pushes go out in between.
         """
         key = served.link.number, served.transfer
-        self.served[key] = self.served.pop(key)  # behind the others
+        self.served[key] = self.served.pop(key)  # move to the back of the queue
         served.moved_at = self.core.now
         try:
             if served.source is None:
@@ -424,7 +426,7 @@ class Transfers:
         self._turn_at = self.core.now + TURN_PAUSE
 
     def _opened(self, served: Served) -> Outgoing | Scan | None:
-        """What is to be sent, once it has been read, and then its first part is; None before."""
+        """Continue the read. When it is done, send the first chunk and return the source; until then return None."""
         replica, reading = self.core.replica, served.reading
         assert reading is not None
         if not reading.done:
@@ -449,7 +451,7 @@ class Transfers:
         return source
 
     def _feed(self, served: Served, source: Outgoing | Scan) -> None:
-        """Send the next part."""
+        """Send the next chunk."""
         core = self.core
         part = source.next_part()
         if served.peer.lacks:
@@ -461,7 +463,7 @@ class Transfers:
             members = core.list_to(served.link, part.members, part.members_digest)
             part = msgspec.structs.replace(part, members=members)
         core.counters["rows_sent"] += part.rows.count
-        core.counters["row_bytes_sent"] += part.rows.size()  # "bytes_sent" is the transport's: all of it
+        core.counters["row_bytes_sent"] += part.rows.size()  # "bytes_sent" is the transport's total
         core.send(served.link, part)
         served.under_way[part.number] = part.rows.size()
         served.bytes += part.rows.size()
@@ -474,28 +476,28 @@ class Transfers:
                 served.peer.paused.pop(source.bucket, None)
 
     def _refuse(self, served: Served, code: str) -> None:
-        """Serve it no longer, and say so: whoever asked asks nobody else before."""
+        """Stop serving a transfer and send Abort, so that the requester can try another peer at once."""
         if self._drop((served.link.number, served.transfer)):
             self.core.send(served.link, Abort(transfer=served.transfer, push=False, code=code))
 
     def _drop(self, key: tuple[int, int]) -> bool:
-        """Serve it no longer; whether it was."""
+        """Stop serving a transfer. Return whether it was being served."""
         served = self.served.pop(key, None)
         if served is None:
             return False
         if served.reading is not None and all(one.reading is not served.reading for one in self.served.values()):
-            served.reading.put_off()  # nobody else waits for it
+            served.reading.put_off()  # no other transfer shares the read
         if isinstance(served.source, Scan):
             served.source.close()
         return True
 
     def credit(self, link: Link, credit: Credit) -> None:
-        """A receiver has taken parts up to a number."""
+        """Handle the acknowledgement of chunks up to `credit.number`."""
         served = self.served.get((link.number, credit.transfer))
         if served is None:
             return
         if credit.number >= served.parts:
-            raise BadTransfer(f"Credit for part {credit.number}, which was not sent.")
+            raise BadTransfer(f"Credit for chunk {credit.number}, which was not sent.")
         window = min(credit.window, self.core.settings.credit_parts)
         served.allowed = max(served.allowed, credit.number + 1 + window)
         served.moved_at = self.core.now
@@ -505,30 +507,30 @@ class Transfers:
             self._drop((link.number, credit.transfer))
 
     def aborted(self, link: Link, abort: Abort) -> None:
-        """The other end gives a pull up, as server or as asker."""
+        """Handle the peer's Abort of a pull, in either direction."""
         served = self._drop((link.number, abort.transfer))
         for asked in list(self.asked.values()):
             if asked.link is link and asked.pull.transfer == abort.transfer:
-                if served:  # started in the same ms, both ends may count alike: whichever was meant, both begin anew
+                if served:  # nodes started in the same ms can use the same id, so abort both directions
                     self.core.send(link, Abort(transfer=abort.transfer, push=False, code="gone"))
                 if abort.code == "stale_base" and asked.pull.scan_from is not None:
                     self._drop_scan(asked.pull.bucket)
                 self.give_up(asked, abort.code, tell=False)
 
     def serving(self, peer: Peer, bucket: str) -> bool:
-        """Whether a transfer of that bucket is being sent to `peer`."""
+        """Return whether a transfer of this bucket is being sent to `peer`."""
         return any(one.peer is peer and one.bucket == bucket and not one.done for one in self.served.values())
 
-    # -- ends
+    # -- closed links and timers
     def lost(self, link: Link, peer: Peer) -> None:
-        """A link is gone, and what was under way on it."""
+        """Abort all transfers on a closed link."""
         for key in [key for key in self.served if key[0] == link.number]:
             self._drop(key)
         for asked in [asked for asked in self.asked.values() if asked.link is link]:
             self.give_up(asked, "link lost", tell=False)
 
     def patience(self) -> float:
-        """s for which a transfer may not move."""
+        """Return the seconds for which a transfer may stall."""
         return 2 * self.core.settings.connect_timeout
 
     def due(self) -> float:
@@ -539,24 +541,24 @@ class Transfers:
         return min(self._turn_at, patience) if self._next_turn() is not None else patience
 
     def _late_at(self, served: Served) -> float:
-        """When it is given up.  Who waits for room is told before it gives up itself: others may have it by then."""
+        """Return a transfer's deadline. One waiting for memory is refused early, so its requester can try elsewhere."""
         return served.moved_at + self.patience() / 2 if served.waits else _moved_at(served) + self.patience()
 
     def _next_turn(self) -> Served | None:
-        """Whose turn it is."""
+        """Return the transfer that gets the next time slice, if any."""
         ready = [served for served in self.served.values() if served.has_turn()]
         room = any(served.waits for served in ready) and self._has_room()
         return next((served for served in ready if self._may_turn(served, room)), None)
 
     def tick(self) -> None:
-        """Do something for whom it is the turn of; give up what has not moved for long."""
+        """Run the next time slice, and abort stalled transfers."""
         turn = self._next_turn() if self._turn_at <= self.core.now else None
         if turn is not None and (not self.core.effects or self._turn_at + TURN_LATE <= self.core.now):
             self._turn(turn)
         self._give_up_late()
 
     def _give_up_late(self) -> None:
-        now, patience = self.core.now, self.patience()  # summed as in `due`: no rounding apart from it
+        now, patience = self.core.now, self.patience()  # same sums as in `due`, so they round the same
         for asked in [asked for asked in self.asked.values() if _moved_at(asked) + patience <= now]:
             self.core.counters["transfer_timeouts"] += 1
             self.give_up(asked, "gone")
@@ -566,13 +568,13 @@ class Transfers:
 
 
 def _moved_at(one: Asked | Served) -> float:
-    """When a transfer last moved, or much on its link that it may have had to wait for.
+    """Return when a transfer last made progress, or bulk data that it may be queued behind did.
 
-    What has been sent to its end waits for a word alone, which may never come.
+    A transfer that is fully sent waits only for an acknowledgement that may never come, so the link does not count.
     """
     return one.moved_at if isinstance(one, Served) and one.done else max(one.moved_at, one.link.moved_at)
 
 
 def _meet(x: Clock, y: Clock) -> Clock:
-    """What both hold: a peer's claim to events that I have never heard of is no reason to ask it for them now."""
+    """Return the pointwise minimum of two vectors, so that events unknown here do not trigger a pull from the peer."""
     return {actor: min(seq, y[actor]) for actor, seq in x.items() if actor in y}
