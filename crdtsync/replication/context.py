@@ -22,10 +22,10 @@ from crdtsync.replication.store_protocol import ReplicaStore
 log = logging.getLogger("crdtsync.replication")
 NEVER = float("inf")
 Records = tuple[MemberRecord, ...]
-LISTS_TOLD = 16  # sent member lists to cache; must cover the changes that can happen while a heartbeat is in flight
+LISTS_CACHED = 16  # sent member lists to cache; must cover the changes that can happen while a heartbeat is in flight
 ALL_LINKED = 4  # up to this multiple of full_mesh_max members, every node dials every other
 LINKS = 4  # in larger clusters a node aims for this multiple of fan_out links
-IDS_OF_A_START = 20  # bits of id space per incarnation; incarnations count ms, and no node uses a million ids per ms
+ID_BITS_PER_START = 20  # bits of id space per incarnation; incarnations count ms, and no node uses a million ids per ms
 ID_MAX = 2**63 - 1
 
 
@@ -38,7 +38,7 @@ class Random(Protocol):
     def sample(self, population: Any, k: int) -> list[Any]: ...
 
 
-class Core:
+class Context:
     """Shared state and helpers. Components call each other directly, and emit all their effects through this class."""
 
     def __init__(
@@ -46,19 +46,19 @@ class Core:
     ) -> None:
         self.store, self.settings, self.rng = store, settings, rng
         self.now, self.wall_ms, self.address = now, wall_ms, address
-        self.replica = Replica(store, settings, on_forget=self._unhear)
+        self.replica = Replica(store, settings, on_forget=self._reset_peer_clocks)
         self.state = states.MEMBER
         self.peers: dict[str, Peer] = {}
         self.links: dict[int, Link] = {}
         self.effects: list[Effect] = []
         self.counters: Counter[str] = Counter()
         self.lateness = Lateness()
-        self.transfers_begun = rng.getrandbits(40)  # the last transfer id used
+        self.last_transfer_id = rng.getrandbits(40)  # the last transfer id used
         # Sequence number of this node's latest heartbeat on any link. It exceeds those of earlier incarnations, so that
         # a delayed acknowledgement of one of theirs is not mistaken for a current one.
-        self.announce_seq = (store.start << IDS_OF_A_START) % ID_MAX
-        self.lists_told: dict[int, Records] = {}  # digest -> recently sent member list, oldest first
-        self.lives_met = 0  # handshakes that showed a new incarnation, instance or epoch
+        self.announce_seq = (store.start << ID_BITS_PER_START) % ID_MAX
+        self.lists_sent: dict[int, Records] = {}  # digest -> recently sent member list, oldest first
+        self.incarnations_seen = 0  # handshakes that showed a new incarnation, instance or epoch
 
     # -- effects
     def send(self, link: Link, message: Message) -> None:
@@ -74,8 +74,8 @@ class Core:
     def notify(self, event: str, **details: Any) -> None:
         self.effects.append(Notify(event, details))
 
-    def hang_up(self, link: Link, reason: str) -> None:
-        """Ask the transport to close a link. `Sessions.drop` calls this and also updates the engine's state."""
+    def disconnect(self, link: Link, reason: str) -> None:
+        """Ask the transport to close a link. `Handshake.drop` calls this and also updates the engine's state."""
         self.effects.append(Disconnect(link.number, reason))
 
     # -- members and peers
@@ -113,9 +113,9 @@ class Core:
         all_linked = self.members_counted() <= ALL_LINKED * self.settings.full_mesh_max
         return 0 if all_linked else LINKS * self.settings.fan_out
 
-    def whole(self) -> bool:
+    def is_active(self) -> bool:
         """Return whether this node is a bootstrapped member of a cluster, and so may push, serve and receive."""
-        return self.state in states.WHOLE and self.store.cluster() != 0
+        return self.state in states.ACTIVE_STATES and self.store.cluster() != 0
 
     def ready_links(self) -> list[Link]:
         return [link for link in self.links.values() if link.state == states.READY]
@@ -141,7 +141,7 @@ class Core:
         self.replica.heard.pop(peer.node, None)
         self.replica.forget(peer.node)
 
-    def _unhear(self, node: str, epoch: int) -> None:
+    def _reset_peer_clocks(self, node: str, epoch: int) -> None:
         """RULE: version vectors that a node reported before it rejoined never count, even once they are covered here.
 
         Vectors of the new epoch are kept. They are rarely resent, and may arrive before the new record is stored (when
@@ -149,7 +149,7 @@ class Core:
         """
         peer = self.peers.get(node)
         if peer is not None and peer.epoch < epoch:
-            peer.begins_anew()
+            peer.reset_clocks()
 
     def phi(self, peer: Peer) -> float:
         return peer.detector.phi(self.now, self.lateness.since(peer.detector.last, self.now))
@@ -162,7 +162,7 @@ class Core:
     # -- the peers' durable version vectors
     def count_synced(self, author: Peer, bucket: str) -> None:
         """Count a peer's durable vector for GC, if its member list is current and the local vector covers it."""
-        if author.listed() and self.replica.hear(bucket, author.node, author.synced.get(bucket, {})):
+        if author.list_is_current() and self.replica.hear(bucket, author.node, author.synced.get(bucket, {})):
             author.uncounted.discard(bucket)
 
     def clock_advanced(self, bucket: str) -> None:
@@ -173,20 +173,20 @@ class Core:
                 self.count_synced(author, bucket)
 
     # -- member lists sent as digests
-    def list_to(self, link: Link, records: Records, digest: int) -> Records:
+    def list_for_link(self, link: Link, records: Records, digest: int) -> Records:
         """Return the records to send on a link: none if the peer has reported a list with the same digest."""
         return () if digest and link.members_digest == digest else records
 
-    def list_told(self) -> Roster:
+    def list_to_send(self) -> Roster:
         """Return the member list for sending, and cache it, because a peer may refer to it by digest later."""
         roster = self.replica.roster()
-        self.lists_told.pop(roster.digest, None)
-        self.lists_told[roster.digest] = roster.records
-        if len(self.lists_told) > LISTS_TOLD:
-            del self.lists_told[next(iter(self.lists_told))]
+        self.lists_sent.pop(roster.digest, None)
+        self.lists_sent[roster.digest] = roster.records
+        if len(self.lists_sent) > LISTS_CACHED:
+            del self.lists_sent[next(iter(self.lists_sent))]
         return roster
 
-    def list_from(self, records: Records, digest: int) -> Records | None:
+    def resolve_list(self, records: Records, digest: int) -> Records | None:
         """Return a received member list, resolving a bare digest to the current or a recent list; None if unknown.
 
         Relayed version vectors are rarely resent. Without the cache they would be unusable after every list change.
@@ -194,25 +194,25 @@ class Core:
         if records or not digest:
             return records
         roster = self.replica.roster()
-        return roster.records if roster.digest == digest else self.lists_told.get(digest)
+        return roster.records if roster.digest == digest else self.lists_sent.get(digest)
 
     # -- randomness
     def jitter(self, seconds: float) -> float:
         """Return a random duration between 0.5 and 1.5 times `seconds`."""
         return seconds * self.rng.uniform(0.5, 1.5)
 
-    def some(self, peers: Iterable[Peer], count: int) -> list[Peer]:
+    def sample(self, peers: Iterable[Peer], count: int) -> list[Peer]:
         """Return a random sample of at most `count` peers."""
         pool = list(peers)
         return pool if len(pool) <= count else self.rng.sample(pool, count)
 
     def next_transfer(self) -> int:
         """Return a transfer id above those of earlier incarnations, so that their delayed Pulls are seen as stale."""
-        self.transfers_begun = max(self.transfers_begun, (self.store.start << IDS_OF_A_START) % ID_MAX) + 1
-        return self.transfers_begun
+        self.last_transfer_id = max(self.last_transfer_id, (self.store.start << ID_BITS_PER_START) % ID_MAX) + 1
+        return self.last_transfer_id
 
     # -- reporting
-    def tell_members(self, records: Iterable[MemberRecord], besides: Link | None = None) -> None:
+    def broadcast_members(self, records: Iterable[MemberRecord], besides: Link | None = None) -> None:
         """Send member records on every ready link except `besides`."""
         news = tuple(records)
         for link in self.ready_links():

@@ -17,24 +17,24 @@ from crdtsync.errors import BadTransfer, EnvironmentFault, MembershipMisuse, Pee
 from crdtsync.membership.records import EVICTED, JOINING, LEFT, MEMBER, Ballot, MemberRecord
 from crdtsync.replication import messages as m
 from crdtsync.replication import peers as states
-from crdtsync.replication.cluster.auto_evict import Absence
-from crdtsync.replication.cluster.bootstrap import Entry
+from crdtsync.replication.cluster.auto_evict import AutoEviction
+from crdtsync.replication.cluster.bootstrap import Bootstrap
 from crdtsync.replication.cluster.compatibility import Compatibility
 from crdtsync.replication.cluster.eviction import Eviction
 from crdtsync.replication.cluster.membership import Membership
-from crdtsync.replication.context import Core, Random
+from crdtsync.replication.context import Context, Random
 from crdtsync.replication.effects import Effect
-from crdtsync.replication.gc import Collection
+from crdtsync.replication.gc import GarbageCollector
 from crdtsync.replication.links.dialer import Dialer
-from crdtsync.replication.links.handshake import Sessions
-from crdtsync.replication.links.heartbeat import Announcer
+from crdtsync.replication.links.handshake import Handshake
+from crdtsync.replication.links.heartbeat import Heartbeats
 from crdtsync.replication.lost_events import Tokens
 from crdtsync.replication.peers import BULK, Link, Peer
 from crdtsync.replication.status import snapshot
 from crdtsync.replication.store_protocol import ReplicaStore
 from crdtsync.replication.sync.gossip import Gossip
 from crdtsync.replication.sync.repair import Repair
-from crdtsync.replication.sync.transfers import Asked, Transfers
+from crdtsync.replication.sync.transfers import RequestedPull, Transfers
 from crdtsync.replication.validate import check
 
 FAULT_PAUSE = 1.0  # seconds that a bucket is not pulled from a peer that sent invalid rows
@@ -48,59 +48,60 @@ class Engine:
         self, store: ReplicaStore, settings: Config, rng: Random, now: float, wall_ms: int, address: str = ""
     ) -> None:
         """`now` is monotonic seconds, `wall_ms` is Unix time in milliseconds, and `address` is what peers dial."""
-        core = self.core = Core(store, settings, rng, now, wall_ms, address or settings.advertise or settings.listen)
+        core = self.core = Context(store, settings, rng, now, wall_ms, address or settings.advertise or settings.listen)
         self.dialer = Dialer(core)
-        self.sessions = Sessions(
+        self.handshake = Handshake(
             core, self.dialer,
-            on_ready=self._ready, on_lost=self._lost, on_evicted=self._evicted_greeted, on_left=self._peer_left,
+            on_ready=self._link_ready, on_lost=self._link_lost,
+            on_evicted=self._evicted_greeted, on_left=self._peer_left,
         )  # fmt: skip
-        self.compatibility = Compatibility(core, self.sessions, expire=self._expire_joiner)
+        self.compatibility = Compatibility(core, self.handshake, expire=self._expire_joiner)
         self.membership = Membership(
-            core, self.sessions, self.dialer, self.compatibility,
+            core, self.handshake, self.dialer, self.compatibility,
             told_out=self._removed, on_change=self._members_changed, on_list=self._list_merged,
         )  # fmt: skip
         self.eviction = Eviction(core, self.membership, agrees=self._agrees)
         self.transfers = Transfers(
-            core, self.compatibility, install=self._install, on_applied=self._applied, on_failed=self._failed
+            core, self.compatibility, install=self._install, on_applied=self._pull_applied, on_failed=self._pull_failed
         )
-        self.entry = Entry(
-            core, self.sessions, self.dialer, self.compatibility, self.membership, self.transfers,
-            on_out=self._out, on_joined=self._joined,
+        self.entry = Bootstrap(
+            core, self.handshake, self.dialer, self.compatibility, self.membership, self.transfers,
+            on_resync=self._reset_for_bootstrap, on_joined=self._joined,
         )  # fmt: skip
         self.gossip = Gossip(core, self.compatibility, self.membership, self.transfers, self.entry)
-        self.announcer = Announcer(core, self.sessions, self.dialer, self.membership, self.entry, self.gossip)
-        self.absence = Absence(core, self.eviction, self.announcer)
-        self.collection = Collection(core)
+        self.heartbeats = Heartbeats(core, self.handshake, self.dialer, self.membership, self.entry, self.gossip)
+        self.auto_eviction = AutoEviction(core, self.eviction, self.heartbeats)
+        self.gc = GarbageCollector(core)
         self.repair = Repair(core, self.transfers, self.entry)
-        self.tokens = Tokens(core)
-        self._parts = (
-            self.sessions, self.dialer, self.entry, self.membership, self.eviction, self.absence, self.gossip,
-            self.announcer, self.repair, self.collection, self.compatibility,
+        self.lost_events = Tokens(core)
+        self._components = (
+            self.handshake, self.dialer, self.entry, self.membership, self.eviction, self.auto_eviction, self.gossip,
+            self.heartbeats, self.repair, self.gc, self.compatibility,
             self.transfers,  # last, so that the other components' messages go out before bulk data
         )  # fmt: skip
-        self._dues = [part.due for part in self._parts]  # polled after every event
-        self._asked_to_wake: float | None = None
+        self._dues = [part.due for part in self._components]  # polled after every event
+        self._wakeup_at: float | None = None
         self._handlers: dict[type[m.Message], Handler] = {
-            m.Announce: self.announcer.heard,
-            m.JoinRequest: self.membership.asked_to_sponsor,
-            m.JoinAccept: self.entry.accepted,
-            m.JoinDone: self.membership.joined,
+            m.Announce: self.heartbeats.on_heartbeat,
+            m.JoinRequest: self.membership.on_join_request,
+            m.JoinAccept: self.entry.on_join_accept,
+            m.JoinDone: self.membership.on_join_done,
             m.Pull: self.transfers.serve,
-            m.Part: self._part,
-            m.Credit: self._credit,
-            m.Abort: self._abort,
-            m.RepairRequest: self.repair.requested,
-            m.RepairReply: self.repair.replied,
-            m.MembersUpdate: self._members,
-            m.Bye: self._bye,
+            m.Part: self._on_part,
+            m.Credit: self._on_credit,
+            m.Abort: self._on_abort,
+            m.RepairRequest: self.repair.on_request,
+            m.RepairReply: self.repair.on_reply,
+            m.MembersUpdate: self._on_members_update,
+            m.Bye: self._on_bye,
         }
-        self._begin()
+        self._enter_initial_state()
 
-    def _begin(self) -> None:
+    def _enter_initial_state(self) -> None:
         """Choose the initial node state from what is on disk."""
         core, store = self.core, self.core.store
         if core.settings.new_cluster and store.cluster():
-            self._found_anew()
+            self._found_new_cluster()
         mine = core.me()
         if store.cluster() == 0:
             if core.settings.join:
@@ -112,7 +113,7 @@ class Engine:
         else:
             self.membership.advertise()
 
-    def _found_anew(self) -> None:
+    def _found_new_cluster(self) -> None:
         """Apply `new_cluster`: found a cluster from a restored backup or a removed node. Other members must rejoin.
 
         Raises MembershipMisuse if this node is one of several members. The setting may have been left on by mistake,
@@ -137,7 +138,7 @@ class Engine:
     # -- the event loop
     def receive(self, link: int, message: m.Message, now: float, wall_ms: int) -> None:
         """Handle a message from a link. An invalid message neither raises nor changes replicated state."""
-        self._time(now, wall_ms)
+        self._set_time(now, wall_ms)
         known = self.core.links.get(link)
         if known is None:
             return
@@ -145,20 +146,20 @@ class Engine:
             check(message, self.core.settings)
             self._dispatch(known, message)
         except PeerFault as fault:
-            self._fault(known, message, fault)
-        except EnvironmentFault as trouble:
-            self._trouble(known, message, trouble)
+            self._peer_fault(known, message, fault)
+        except EnvironmentFault as error:
+            self._local_fault(known, message, error)
 
     def tick(self, now: float, wall_ms: int) -> None:
         """Run the timers that are due."""
-        self.core.lateness.ran(self._asked_to_wake, now)
-        self._asked_to_wake = None
-        self._time(now, wall_ms)
-        for part in self._parts:
+        self.core.lateness.ran(self._wakeup_at, now)
+        self._wakeup_at = None
+        self._set_time(now, wall_ms)
+        for part in self._components:
             try:
                 part.tick()
-            except EnvironmentFault as trouble:
-                self.core.count(trouble)
+            except EnvironmentFault as error:
+                self.core.count(error)
 
     def local(self, now: float, buckets: Iterable[str] = ()) -> None:
         """Schedule a push after a local write to `buckets`. If none are given, any bucket may have changed."""
@@ -167,8 +168,8 @@ class Engine:
 
     def next_wakeup(self) -> float | None:
         """Return the time by which `tick` must be called next."""
-        self._asked_to_wake = min([due() for due in self._dues])
-        return self._asked_to_wake
+        self._wakeup_at = min([due() for due in self._dues])
+        return self._wakeup_at
 
     def take_effects(self) -> list[Effect]:
         """Return and clear the pending effects, in order; see `driver.Driver`."""
@@ -179,12 +180,12 @@ class Engine:
     def link_up(self, link: int, address: str, outgoing: bool, now: float, node: str = "") -> None:
         """Handle a new connection. `outgoing` means this node dialed; `node` is the name in the peer's certificate."""
         self.core.now = max(self.core.now, now)
-        self.sessions.link_up(link, address, outgoing, node)
+        self.handshake.link_up(link, address, outgoing, node)
 
     def link_down(self, link: int, now: float) -> None:
         """Handle a closed connection."""
         self.core.now = max(self.core.now, now)
-        self.sessions.link_down(link)
+        self.handshake.link_down(link)
 
     def connect_failed(self, address: str, now: float) -> None:
         """Handle a failed attempt to dial an address."""
@@ -213,7 +214,7 @@ class Engine:
         self.core.now = max(self.core.now, now)
         with self.core.store.lock:
             self.membership.leave()
-        self.gossip.everything()
+        self.gossip.push_all()
 
     def found(self, now: float) -> None:
         """Create a cluster with this node as its first member, unless it already belongs to one."""
@@ -234,13 +235,13 @@ class Engine:
         if core.state == states.LEFT or (core.state == states.MEMBER and core.store.cluster() == 0):
             with core.store.lock:  # writers check the state under this lock
                 self.entry.begin(states.JOINING, "join() was called")
-            self._out()
+            self._reset_for_bootstrap()
         return fresh
 
     def met(self, addresses: Iterable[str]) -> bool:
         """Return whether one of the seed addresses led to a peer that is linked now, or to this node itself."""
-        there = {self.core.store.node, *(peer.node for peer in self.core.ready_peers())}
-        return any(self.dialer.seeds.get(address) in there for address in addresses)
+        linked = {self.core.store.node, *(peer.node for peer in self.core.ready_peers())}
+        return any(self.dialer.seeds.get(address) in linked for address in addresses)
 
     def entered(self) -> tuple[str, int]:
         """Return the bootstrap's progress: the sponsor, or "" if there is none, and a counter that grows with work."""
@@ -249,7 +250,7 @@ class Engine:
     def give_up_joining(self, addresses: Iterable[str], now: float) -> bool:
         """Cancel `join` and forget these addresses. Return False, changing nothing, if a sponsor has been found."""
         self.core.now = max(self.core.now, now)
-        if self.core.state == states.MEMBER or self.entry.give_up():
+        if self.core.state == states.MEMBER or self.entry.cancel_join():
             self.dialer.drop_seeds(addresses)
             return True
         return False
@@ -269,7 +270,7 @@ class Engine:
     def close(self, now: float) -> None:
         """Begin shutdown by pushing what peers lack. Poll `drained`, then call `bye`."""
         self.core.now = max(self.core.now, now)
-        self.gossip.everything()
+        self.gossip.push_all()
 
     def drained(self) -> bool:
         """Return whether some linked member is known to have all local events, or no member is linked."""
@@ -284,50 +285,50 @@ class Engine:
         self.core.now = max(self.core.now, now)
         for link in list(self.core.links.values()):
             self.core.send(link, m.Bye(reason="closing"))
-            self.sessions.drop(link, "closing")
+            self.handshake.drop(link, "closing")
 
     def token_lost(self, bucket: str, clock: m.Clock) -> bool:
         """Return whether some event in `clock` is known to be lost; see `lost_events`."""
-        return self.tokens.lost(bucket, clock)
+        return self.lost_events.lost(bucket, clock)
 
     def lost(self, clocks: Mapping[str, m.Clock]) -> bool:
         """Return whether `token_lost` is true for any of these buckets."""
-        return any(self.tokens.lost(bucket, clock) for bucket, clock in clocks.items())
+        return any(self.lost_events.lost(bucket, clock) for bucket, clock in clocks.items())
 
     def status(self) -> dict[str, Any]:
         """Return the status report as plain values; see `status.snapshot`."""
-        return snapshot(self.core, self.transfers, self.collection, self.entry, self.absence)
+        return snapshot(self.core, self.transfers, self.gc, self.entry, self.auto_eviction)
 
     # -- dispatch
-    def _time(self, now: float, wall_ms: int) -> None:
+    def _set_time(self, now: float, wall_ms: int) -> None:
         self.core.now, self.core.wall_ms = max(self.core.now, now), wall_ms
 
     def _dispatch(self, link: Link, message: m.Message) -> None:
         if isinstance(message, m.Hello):
-            self.sessions.hello(link, message)
+            self.handshake.on_hello(link, message)
         elif isinstance(message, m.Refuse):
-            self.sessions.refused(link, message)
+            self.handshake.on_refuse(link, message)
         elif link.state == states.READY and link.peer is not None:
             link.peer.detector.heard(self.core.now)
-            self.sessions.accepted()
+            self.handshake.on_accepted()
             if link.state == states.READY:
                 self._handlers[type(message)](link, link.peer, message)
         else:
             self.core.counters["before_greeting"] += 1
 
-    def _part(self, link: Link, peer: Peer, part: m.Part) -> None:
+    def _on_part(self, link: Link, peer: Peer, part: m.Part) -> None:
         if part.node != peer.node:
             raise BadTransfer(f"{peer.node} sent a chunk in the name of {part.node}.")
         if part.rows.size() >= BULK:
             link.moved_at = self.core.now
         if part.push:
-            self.gossip.pushed(link, peer, part)
+            self.gossip.on_push(link, peer, part)
         else:
-            self.transfers.part(link, peer, part)
+            self.transfers.on_part(link, peer, part)
 
-    def _heard_with(self, part: m.Part, peer: Peer, link: Link) -> None:
+    def _count_sender(self, part: m.Part, peer: Peer, link: Link) -> None:
         """Process the member list and durable vector in a pull's last chunk, like those of a heartbeat."""
-        records = self.core.list_from(part.members, part.members_digest)
+        records = self.core.resolve_list(part.members, part.members_digest)
         if records is None:
             return
         self.membership.merge(records, link)
@@ -335,96 +336,96 @@ class Engine:
             self.core.replica.hear(part.bucket, peer.node, part.synced, records)
             self.core.clock_advanced(part.bucket)
 
-    def _credit(self, link: Link, peer: Peer, credit: m.Credit) -> None:
+    def _on_credit(self, link: Link, peer: Peer, credit: m.Credit) -> None:
         if credit.push:
-            self.gossip.credit(peer, credit)
+            self.gossip.on_credit(peer, credit)
         else:
-            self.transfers.credit(link, credit)
-        self.gossip.go_on(peer)
+            self.transfers.on_credit(link, credit)
+        self.gossip.resume_deferred(peer)
 
-    def _abort(self, link: Link, peer: Peer, abort: m.Abort) -> None:
+    def _on_abort(self, link: Link, peer: Peer, abort: m.Abort) -> None:
         if abort.push:
-            self.gossip.aborted(peer, abort)
+            self.gossip.on_abort(peer, abort)
         else:
-            self.transfers.aborted(link, abort)
-        self.gossip.go_on(peer)
+            self.transfers.on_abort(link, abort)
+        self.gossip.resume_deferred(peer)
 
-    def _members(self, link: Link, peer: Peer, update: m.MembersUpdate) -> None:
-        if self.core.whole():
+    def _on_members_update(self, link: Link, peer: Peer, update: m.MembersUpdate) -> None:
+        if self.core.is_active():
             self.membership.merge(update.members, link)
         else:
-            self.entry.heard(link, peer, update.members)
+            self.entry.on_members_update(link, peer, update.members)
 
-    def _bye(self, link: Link, peer: Peer, bye: m.Bye) -> None:
+    def _on_bye(self, link: Link, peer: Peer, bye: m.Bye) -> None:
         if bye.epoch:
-            self.membership.leaves(link, peer, bye)
+            self.membership.on_leave_request(link, peer, bye)
         else:
-            self.sessions.drop(link, "bye")
+            self.handshake.drop(link, "bye")
 
     # -- callbacks: how a component reaches one that is constructed after it
-    def _ready(self, link: Link, hello: m.Hello) -> None:
-        self.membership.hello(link, hello)
-        if not self.core.whole():
-            self.entry.hello(link, hello)
+    def _link_ready(self, link: Link, hello: m.Hello) -> None:
+        self.membership.on_hello(link, hello)
+        if not self.core.is_active():
+            self.entry.on_hello(link, hello)
         if link.state == states.READY:
-            self.announcer.ready(link)
+            self.heartbeats.on_link_ready(link)
 
-    def _lost(self, link: Link, peer: Peer) -> None:
-        self.transfers.lost(link, peer)
-        self.repair.lost(link)
-        self.compatibility.lost(link)
+    def _link_lost(self, link: Link, peer: Peer) -> None:
+        self.transfers.on_link_lost(link, peer)
+        self.repair.on_link_lost(link)
+        self.compatibility.on_link_lost(link)
 
     def _evicted_greeted(self, hello: m.Hello) -> None:
-        self.membership.contradicted(hello)
+        self.membership.on_evicted_hello(hello)
 
     def _peer_left(self, hello: m.Hello, record: MemberRecord) -> None:
-        self.membership.says_it_left(hello, record)
+        self.membership.on_left_hello(hello, record)
 
     def _expire_joiner(self, joiner: MemberRecord) -> None:
         self.membership.expire(joiner)
 
     def _removed(self, reason: str) -> None:
-        self.entry.start_over(reason)
+        self.entry.begin_resync(reason)
 
     def _members_changed(self) -> None:
-        self.eviction.look()
+        self.eviction.on_members_changed()
 
     def _list_merged(self, author: str, records: Iterable[MemberRecord]) -> None:
-        self.eviction.heard(author, records)
+        self.eviction.on_member_list(author, records)
 
     def _agrees(self, ballot: Ballot) -> bool:
-        return self.absence.agrees(ballot)
+        return self.auto_eviction.agrees(ballot)
 
-    def _install(self, part: m.Part, asked: Asked) -> str:
+    def _install(self, part: m.Part, asked: RequestedPull) -> str:
         return self.repair.install(part, asked)
 
-    def _applied(self, asked: Asked, part: m.Part) -> None:
+    def _pull_applied(self, asked: RequestedPull, part: m.Part) -> None:
         if self.transfers.joining:
-            self.entry.applied(asked, part)
+            self.entry.on_pull_applied(asked, part)
             return
-        self.gossip.applied(asked, part)
-        if asked.link.state == states.READY and self.core.whole():
-            self._heard_with(part, asked.peer, asked.link)
+        self.gossip.on_pull_applied(asked, part)
+        if asked.link.state == states.READY and self.core.is_active():
+            self._count_sender(part, asked.peer, asked.link)
 
-    def _failed(self, asked: Asked, code: str) -> None:
+    def _pull_failed(self, asked: RequestedPull, code: str) -> None:
         if self.transfers.joining:
-            self.entry.failed(asked, code)
+            self.entry.on_pull_failed(asked, code)
         else:
-            self.repair.failed(asked, code)
-            self.gossip.failed(asked, code)
+            self.repair.on_pull_failed(asked, code)
+            self.gossip.on_pull_failed(asked, code)
 
     def _joined(self) -> None:
-        self.announcer.joined()
+        self.heartbeats.on_joined()
 
-    def _out(self) -> None:
+    def _reset_for_bootstrap(self) -> None:
         """Discard peers' version vectors and pending work when a bootstrap begins."""
-        self.gossip.out()
+        self.gossip.reset()
         self.core.replica.announced.clear()
-        self.collection.forget()
+        self.gc.reset()
         self.compatibility.searches.clear()
 
     # -- faults
-    def _fault(self, link: Link, message: m.Message, fault: PeerFault) -> None:
+    def _peer_fault(self, link: Link, message: m.Message, fault: PeerFault) -> None:
         """Handle an invalid message: count it, and abort its transfer or refuse the link."""
         core = self.core
         core.counters["peer_faults"] += 1
@@ -432,21 +433,21 @@ class Engine:
         if isinstance(message, m.Part) and isinstance(fault, BadTransfer) and link.peer is not None:
             asked = self.transfers.asked.get(message.bucket)
             if not message.push and asked is not None and (asked.link, asked.pull.transfer) == (link, message.transfer):
-                self.transfers.give_up(asked, "bad")  # now, because the pull blocks the bucket until it times out
+                self.transfers.abort_pull(asked, "bad")  # now, because the pull blocks the bucket until it times out
             link.peer.hold[message.bucket] = core.now + FAULT_PAUSE
             if message.push and link.number in core.links:
                 core.send(link, m.Abort(transfer=message.transfer, push=True, code="bad", text=fault.message))
         elif link.number in core.links:
-            self.sessions.refuse(link, "fault", fault.message)
+            self.handshake.refuse(link, "fault", fault.message)
 
-    def _trouble(self, link: Link, message: m.Message, trouble: EnvironmentFault) -> None:
+    def _local_fault(self, link: Link, message: m.Message, error: EnvironmentFault) -> None:
         """Handle a local fault, such as a full disk, by aborting the incoming transfer as "busy"."""
         core = self.core
-        core.count(trouble)
+        core.count(error)
         if not isinstance(message, m.Part):
             return
         asked = self.transfers.asked.get(message.bucket)
         if message.push:
             core.send(link, m.Abort(transfer=message.transfer, push=True, code="busy"))
         elif asked is not None and asked.link is link:
-            self.transfers.give_up(asked, "busy")
+            self.transfers.abort_pull(asked, "busy")

@@ -7,21 +7,21 @@ from typing import Any
 from crdtsync.clocks.hybrid import stamp_of_ms
 from crdtsync.clocks.vector import covers
 from crdtsync.replication import peers as states
-from crdtsync.replication.context import Core
+from crdtsync.replication.context import Context
 from crdtsync.replication.peers import Peer
 from crdtsync.replication.store_protocol import Collected
-from crdtsync.replication.sync.lag import Key, Lags
+from crdtsync.replication.sync.lag import Key, LagTracker
 
 
-class Collection:
+class GarbageCollector:
     """Runs garbage collection on each bucket periodically. The store scans rows only if something has changed."""
 
-    def __init__(self, core: Core) -> None:
+    def __init__(self, core: Context) -> None:
         self.core = core
         self.collect_at = core.now + core.jitter(core.settings.collect_interval)
         self.results: dict[str, Collected] = {}  # bucket -> result of the last run
         self.since: dict[tuple[str, str], float] = {}  # (bucket, member) -> when the member began to delay GC
-        self.lags = Lags()
+        self.lags = LagTracker()
 
     def due(self) -> float:
         return self.collect_at
@@ -31,7 +31,7 @@ class Collection:
         if core.now < self.collect_at:
             return
         self.collect_at = core.now + core.settings.collect_interval
-        self._mark()
+        self._sample_lag()
         if core.state != states.MEMBER:
             return
         for bucket in core.store.buckets():
@@ -42,9 +42,9 @@ class Collection:
         core = self.core
         result = self.results[bucket] = core.replica.collect(bucket, stamp_of_ms(core.wall_ms))
         core.counters["rows_collected"] += result.rows
-        self._blame(bucket)
+        self._note_blockers(bucket)
 
-    def _blame(self, bucket: str) -> None:
+    def _note_blockers(self, bucket: str) -> None:
         """Record which members have not yet reported everything that is durable here, and since when."""
         core = self.core
         synced, announced = core.store.synced_clock(bucket), core.replica.announced.get(bucket, {})
@@ -52,7 +52,7 @@ class Collection:
         late = {(bucket, name): core.now for name in others if not covers(announced.get(name, {}), synced)}
         self.since = late | {key: at for key, at in self.since.items() if key[0] != bucket or key in late}
 
-    def _mark(self) -> None:
+    def _sample_lag(self) -> None:
         """Sample the local version vectors and update the lag of every peer and bucket."""
         core, frontiers = self.core, self.core.replica.frontiers
         self.lags.take(core.now, {bucket: core.store.clock(bucket) for bucket in core.store.buckets()})
@@ -74,7 +74,7 @@ class Collection:
             ("frontier", bucket), self.core.now, lambda mark: covers(stable, mark.clocks.get(bucket, {}))
         )
 
-    def forget(self) -> None:
+    def reset(self) -> None:
         """Discard all results, because this node is beginning a bootstrap."""
         self.results.clear()
         self.since.clear()

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from crdtsync.clocks.vector import missing
 from crdtsync.membership.records import counted
-from crdtsync.replication.context import Core
+from crdtsync.replication.context import Context
 from crdtsync.replication.messages import Clock
 
-TOKENS_REMEMBERED = 1024  # queries kept; the oldest is dropped first
+QUERIES_MAX = 1024  # queries kept; the oldest is dropped first
 
 
 class Tokens:
@@ -19,10 +19,10 @@ class Tokens:
     node that had already replied, and then lost it.
     """
 
-    def __init__(self, core: Core) -> None:
+    def __init__(self, core: Context) -> None:
         self.core = core
         self.asked_at: dict[tuple[str, int, int], int] = {}  # (bucket, actor, seq) -> heartbeat seq at the first query
-        self.asked_of = (0, 0)  # member list digest and `lives_met` for which the queries are valid
+        self.valid_for = (0, 0)  # member list digest and `incarnations_seen` for which the queries are valid
 
     def lost(self, bucket: str, clock: Clock) -> bool:
         """Return True once some event in `clock` is known to exist on no node.
@@ -31,12 +31,12 @@ class Tokens:
         query, and that no member covers the event or is withholding its vector until corrupt rows are repaired.
         """
         beyond = missing(self.core.store.clock(bucket), clock)
-        return any(self._gone(bucket, actor, seq) for actor, seq in beyond.items())
+        return any(self._is_lost(bucket, actor, seq) for actor, seq in beyond.items())
 
-    def _gone(self, bucket: str, actor: int, seq: int) -> bool:
+    def _is_lost(self, bucket: str, actor: int, seq: int) -> bool:
         core = self.core
         asked_at = self._asked(bucket, actor, seq)
-        if not core.whole() and core.store.cluster() != 0:
+        if not core.is_active() and core.store.cluster() != 0:
             return False
         if actor == core.store.actor():
             return True  # this node's actor, beyond what it has written: the event never existed
@@ -53,13 +53,13 @@ class Tokens:
         return True
 
     def _asked(self, bucket: str, actor: int, seq: int) -> int:
-        core, question = self.core, (bucket, actor, seq)
-        asked_of = (core.replica.roster().digest, core.lives_met)
-        if asked_of != self.asked_of:
-            self.asked_of = asked_of
+        core, query = self.core, (bucket, actor, seq)
+        valid_for = (core.replica.roster().digest, core.incarnations_seen)
+        if valid_for != self.valid_for:
+            self.valid_for = valid_for
             self.asked_at.clear()
-        if question not in self.asked_at:
-            while len(self.asked_at) >= TOKENS_REMEMBERED:
+        if query not in self.asked_at:
+            while len(self.asked_at) >= QUERIES_MAX:
                 del self.asked_at[next(iter(self.asked_at))]
-            self.asked_at[question] = core.announce_seq
-        return self.asked_at[question]
+            self.asked_at[query] = core.announce_seq
+        return self.asked_at[query]

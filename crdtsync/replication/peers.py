@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 from crdtsync.clocks.vector import merged
 from crdtsync.errors import InvariantViolated
-from crdtsync.replication.links.failure_detector import Detector
+from crdtsync.replication.links.failure_detector import FailureDetector
 from crdtsync.replication.messages import Announce, BucketClocks, Clock
 
 GREETING, READY, CLOSED = "greeting", "ready", "closed"
@@ -41,7 +41,7 @@ NODE_STATES: dict[str, frozenset[str]] = {
     LEFT: frozenset(),
     SUPERSEDED: frozenset(),
 }
-WHOLE = frozenset({MEMBER, LEAVING})  # states in which a node may push, serve and receive
+ACTIVE_STATES = frozenset({MEMBER, LEAVING})  # states in which a node may push, serve and receive
 BULK = 128 * 1024  # bytes of rows that noticeably delay later messages on a link
 LATER_KEPT = 16  # relayed heartbeats kept from a later incarnation than the one on a peer's link
 SKEW_SAMPLES = 8  # heartbeats over which clock skew is estimated; the least delayed one is used
@@ -62,9 +62,9 @@ class Link:
         self.node = node  # the node name in the peer's certificate; "" without TLS
         self.state = GREETING
         self.peer: Peer | None = None  # set once the link is ready
-        self.told: dict[str, tuple[Clock, Clock]] = {}  # bucket -> vectors sent in heartbeats on this link
+        self.sent_clocks: dict[str, tuple[Clock, Clock]] = {}  # bucket -> vectors sent in heartbeats on this link
         # Author -> (its incarnation and epoch, the vectors relayed for those, by bucket).
-        self.passed_on: dict[str, tuple[tuple[int, int], dict[str, Clock]]] = {}
+        self.relayed: dict[str, tuple[tuple[int, int], dict[str, Clock]]] = {}
         self.pulled: dict[str, int] = {}  # bucket -> id of the peer's latest pull
         self.announcements = 0
         self.members_digest = 0  # of the member list that the peer last reported; 0 if unknown
@@ -99,7 +99,7 @@ class Peer:
         self.features: tuple[str, ...] = ()  # from its Hello
         self.lacks: frozenset[str] = frozenset()  # features that this node has and the peer does not
         self.link: Link | None = None  # the ready link
-        self.detector = Detector(heartbeat_interval, now)
+        self.detector = FailureDetector(heartbeat_interval, now)
         self.skew_ms = 0
         self.skews: deque[int] = deque(maxlen=SKEW_SAMPLES)  # recent samples of its clock's lead, in ms
         self.last_announce: Announce | None = None  # kept for relaying its identity and member list
@@ -110,8 +110,8 @@ class Peer:
         self.clock: dict[str, Clock] = {}  # what it is known to hold
         self.silent: set[str] = set()  # buckets for which it reports no vector because they have corrupt rows
         self.announce_seq = 0  # of the latest heartbeat of its current incarnation, on any link
-        self.word = (0, 0)  # (incarnation, seq) of its latest heartbeat, direct or relayed
-        self.heard_of = 0.0  # when a new relayed heartbeat last arrived
+        self.latest_heartbeat = (0, 0)  # (incarnation, seq) of its latest heartbeat, direct or relayed
+        self.relayed_at = 0.0  # when a new relayed heartbeat last arrived
         self.later: deque[tuple[Link, Announce]] = deque(maxlen=LATER_KEPT)  # deferred until the old link closes
         self.new_session(now)
 
@@ -137,19 +137,19 @@ class Peer:
         self.later.clear()
         self.new_session(now)
 
-    def begins_anew(self) -> None:
+    def reset_clocks(self) -> None:
         """Discard its version vectors, because it is rejoining or has rejoined at a later epoch."""
         self.clock, self.synced, self.uncounted, self.since = {}, {}, set(), (0, 0)
 
-    def shows(self, epoch: int, as_of: tuple[int, int]) -> None:
+    def note_epoch(self, epoch: int, as_of: tuple[int, int]) -> None:
         """Record the epoch shown by heartbeat `as_of`. Later heartbeats belong to that epoch."""
         if epoch > self.epoch:
             self.epoch = epoch
-            self.begins_anew()
+            self.reset_clocks()
         if epoch == self.epoch and not any(self.since):
             self.since = as_of
 
-    def listed(self) -> bool:
+    def list_is_current(self) -> bool:
         """Return whether its member list is as recent as its vectors. Until then the vectors must not count for GC."""
         return self.list_as_of >= self.clocks_as_of
 
@@ -177,13 +177,13 @@ class Peer:
         self.flight.setdefault(bucket, {})[transfer] = push
         self.flight_bytes += push.size
 
-    def took(self, bucket: str, transfer: int) -> None:
+    def acknowledged(self, bucket: str, transfer: int) -> None:
         """Record that it has acknowledged a push."""
         push = self.flight[bucket].pop(transfer)
         self.flight_bytes -= push.size
         self.holds(bucket, push.claim)
 
-    def told(self, clocks: BucketClocks) -> None:
+    def note_clocks(self, clocks: BucketClocks) -> None:
         """Record the version vectors that it reported for a bucket."""
         bucket = clocks.bucket
         if not (clocks.clock or clocks.synced or clocks.whole):

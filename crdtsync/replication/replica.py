@@ -27,7 +27,7 @@ from crdtsync.kernels import rows_pack, rows_unpack
 from crdtsync.membership.records import EVICTED, MemberRecord, Roster, join_records
 from crdtsync.replication.messages import Clock, Part
 from crdtsync.replication.store_protocol import Answer, Applied, Collected, ReplicaStore
-from crdtsync.replication.sync.fragments import Pieces, cut, is_piece, pieces_bytes_max
+from crdtsync.replication.sync.fragments import FragmentBuffer, fragment, fragment_bytes_max, is_fragment
 from crdtsync.rows.packed import NO_ROWS, PackedRows
 
 # Verdicts of `receive`.
@@ -45,7 +45,7 @@ MORE = b"\0"  # placeholder resume point for catch-up chunks, which are unordere
 FIRST_ONLY: dict[str, Any] = {"base": {}, "writers": {}}  # fields that are empty after chunk 0
 
 
-class Outgoing:
+class OutgoingDelta:
     """A delta being sent. It was read from one consistent state, and is handed out chunk by chunk."""
 
     def __init__(self, first: Part, columns: Iterable[PackedRows], claim: dict[str, Any], settings: Config) -> None:
@@ -62,7 +62,7 @@ class Outgoing:
         if 0 < rows_max < rows.count:
             rows, rest = split_rows(rows, rows_max)
             self._columns.appendleft(rest)
-        rows, *more = cut(rows, self._settings)
+        rows, *more = fragment(rows, self._settings)
         self._columns.extendleft(reversed(more))
         self.done = not self._columns
         fields = (self._claim if self.done else {}) | (FIRST_ONLY if self.number else {})
@@ -71,7 +71,7 @@ class Outgoing:
         return part
 
 
-class Scan:
+class OutgoingSnapshot:
     """A snapshot being sent: rows in key order, each chunk read from a durable state that covers `scan_clock`."""
 
     def __init__(self, store: ReplicaStore, first: Part, after: bytes, settings: Config) -> None:
@@ -84,7 +84,7 @@ class Scan:
     def close(self) -> None:
         """Release the resources of the transfer."""
 
-    def _read_on(self, part_bytes: int) -> tuple[PackedRows, bytes]:
+    def _read_next(self, part_bytes: int) -> tuple[PackedRows, bytes]:
         """Return the next key range's rows and the resume point, which is b"" at the end."""
         return self._store.scan(self.bucket, self._after, part_bytes)
 
@@ -93,19 +93,19 @@ class Scan:
         if not self._read:
             # A snapshot is split only between objects, so `rows_max` means one object per chunk.
             part_bytes = 1 if rows_max else self._settings.part_bytes
-            rows, self._after = self._read_on(part_bytes)
-            self._read.extend(cut(rows, self._settings))
+            rows, self._after = self._read_next(part_bytes)
+            self._read.extend(fragment(rows, self._settings))
         rows = self._read.popleft()
-        goes_on = b"" if self._read else self._after  # sent only with the range's last fragment
+        resume_at = b"" if self._read else self._after  # sent only with the range's last fragment
         self.done = not self._read and not self._after
         floor = self._store.floor(self.bucket)  # read after the rows, so it covers any tombstone missing from them
-        fields = {"number": self.number, "last": self.done, "scan_next": goes_on, "floor": floor}
+        fields = {"number": self.number, "last": self.done, "scan_next": resume_at, "floor": floor}
         fields |= FIRST_ONLY if self.number else {}
         self.number += 1
         return _replace(self._first, rows=rows, **fields)
 
 
-class Changes(Scan):
+class CatchUpRound(OutgoingSnapshot):
     """A catch-up round: the changes since a staged snapshot, when they are too large for the final delta.
 
     They are staged on top of the snapshot and advance its T0. While the link is faster than the writers, each round is
@@ -121,7 +121,7 @@ class Changes(Scan):
     def close(self) -> None:
         self._parts.close()
 
-    def _read_on(self, part_bytes: int) -> tuple[PackedRows, bytes]:
+    def _read_next(self, part_bytes: int) -> tuple[PackedRows, bytes]:
         rows, self._ahead = self._ahead or NO_ROWS, next(self._parts, None)
         return rows, b"" if self._ahead is None else MORE
 
@@ -133,7 +133,7 @@ class Incoming:
         self.joining = joining  # during bootstrap, events unknown to the sender are this node's own
         self.rows: list[Any] = []  # results of the store's `stage`, in memory
         self.base: Clock = {}  # the version vector that the transfer builds on, from chunk 0
-        self.pieces = Pieces()  # for a chunk that is too large for one message
+        self.fragments = FragmentBuffer()  # for a chunk that is too large for one message
         self.bytes = 0
         self.scan_clock: Clock | None = None  # T0 of the snapshot staged on disk, if any
 
@@ -166,7 +166,7 @@ class Replica:
 
     def open_transfer(
         self, bucket: str, their_clock: Clock, transfer: int = 0, push: bool = False, bytes_max: int = 0
-    ) -> Outgoing | None:
+    ) -> OutgoingDelta | None:
         """Return the delta for `their_clock`, or None if it is too large (use a snapshot) or the bucket is corrupt.
 
         A push must fit one chunk of `bytes_max` bytes, which defaults to `part_bytes`.
@@ -186,10 +186,10 @@ class Replica:
             return None
         return (yield from self.store.answering(bucket, their_clock, self.settings.part_bytes, bytes_max))
 
-    def outgoing(self, bucket: str, their_clock: Clock, transfer: int, push: bool, answer: Answer) -> Outgoing:
+    def outgoing(self, bucket: str, their_clock: Clock, transfer: int, push: bool, answer: Answer) -> OutgoingDelta:
         """Wrap a delta that was read for `their_clock` as an outgoing transfer."""
         first = self._part(bucket, transfer, push, dict(their_clock), answer.target)
-        return Outgoing(first, answer.parts, self._claim(answer), self.settings)
+        return OutgoingDelta(first, answer.parts, self._claim(answer), self.settings)
 
     def push(self, bucket: str, believed: Clock, transfer: int = 0, bytes_max: int = 0) -> Part | None:
         """Return the delta for `believed` as a single chunk, or None if it is too large for a push."""
@@ -201,7 +201,7 @@ class Replica:
 
     def open_scan(
         self, bucket: str, after: bytes = b"", scan_clock: Clock | None = None, transfer: int = 0
-    ) -> Scan | None:
+    ) -> OutgoingSnapshot | None:
         """Open a snapshot from `after`. Return None if the bucket is corrupt or `scan_clock` is not durable."""
         with self.store.lock:
             synced = self.store.synced_clock(bucket)
@@ -209,15 +209,15 @@ class Replica:
                 return None
             start = synced if scan_clock is None else scan_clock
             first = self._part(bucket, transfer, False, {}, start, scan=True, scan_clock=dict(start))
-            return Scan(self.store, first, after, self.settings)
+            return OutgoingSnapshot(self.store, first, after, self.settings)
 
-    def open_changes(self, bucket: str, scan_clock: Clock, transfer: int = 0) -> Changes | None:
+    def open_changes(self, bucket: str, scan_clock: Clock, transfer: int = 0) -> CatchUpRound | None:
         """Open a catch-up round for a staged snapshot. Return None if this replica does not cover `scan_clock`."""
         if not self.serves(bucket) or not scan_clock or not covers(self.store.clock(bucket), scan_clock):
             return None
         clock, parts = self.store.changes(bucket, scan_clock, self.settings.part_bytes)
         first = self._part(bucket, transfer, False, scan_clock, clock, scan=True, scan_clock=clock)
-        return Changes(self.store, first, parts, self.settings)
+        return CatchUpRound(self.store, first, parts, self.settings)
 
     def _part(self, bucket: str, transfer: int, push: bool, base: Clock, reaches: Clock, **fields: Any) -> Part:
         """Return chunk 0, without rows, of a transfer from `base` to `reaches`. It names the writers of new actors."""
@@ -265,14 +265,14 @@ class Replica:
 
     def _stage(self, part: Part, staged: Incoming) -> None:
         self._begin(part, staged)
-        rows = self._whole(part, staged)
+        rows = self._reassemble(part, staged)
         if rows.count:
             staged.rows.append(self._checked(part.bucket, rows))
 
-    def _whole(self, part: Part, staged: Incoming) -> PackedRows:
+    def _reassemble(self, part: Part, staged: Incoming) -> PackedRows:
         """Return the rows that this chunk completes, reassembling fragments."""
         staged.bytes += part.rows.size()
-        return staged.pieces.take(part.rows, pieces_bytes_max(self.settings))
+        return staged.fragments.take(part.rows, fragment_bytes_max(self.settings))
 
     def _checked(self, bucket: str, rows: PackedRows) -> Any:
         """Decode and validate rows. Raises BadTransfer, or Overloaded while the store waits for a checkpoint.
@@ -319,7 +319,7 @@ class Replica:
             held = staged.scan_clock
         if not covers(held, staged.base):
             return STALE_BASE
-        if not clock or (staged.joining and _strangers(clock, part)):
+        if not clock or (staged.joining and _shares_no_actor(clock, part)):
             # RULE: rows staged before a deletion are invalid once its tombstone has been collected
             return APPLIED if staged.scan_clock is None or covers(held, part.floor) else STALE_BASE
         below = not covers(clock, part.floor)
@@ -370,15 +370,15 @@ class Replica:
         self._begin(part, staged)
         clock, since = self.clock(part.bucket), staged.base
         t0, resume = (since, b"") if since else (part.scan_clock, part.scan_next)
-        if clock and not covers(clock, part.floor) and not (staged.joining and _strangers(clock, part)):
+        if clock and not covers(clock, part.floor) and not (staged.joining and _shares_no_actor(clock, part)):
             return BELOW_FLOOR
         # If the sender has collected beyond T0, a deleted row is missing without any delta reporting its deletion.
         if not covers(join(clock, t0), part.floor):
             return STALE_BASE
         if since and self.store.staging(part.bucket) != (since, b""):
             return STALE_BASE  # the snapshot that these changes build on has been dropped
-        rows = self._whole(part, staged)
-        if not is_piece(part.rows):
+        rows = self._reassemble(part, staged)
+        if not is_fragment(part.rows):
             checked = self._checked(part.bucket, rows) if rows.count else None
             self.store.stage_scan(part.bucket, t0, checked, resume)
             if since and part.last:
@@ -453,7 +453,7 @@ def split_rows(rows: PackedRows, count: int) -> tuple[PackedRows, PackedRows]:
     return halves[0], halves[1]
 
 
-def _strangers(clock: Clock, part: Part) -> bool:
+def _shares_no_actor(clock: Clock, part: Part) -> bool:
     """Return whether a joiner shares no actor with the sender, so its rows predate any replication between them."""
     return not any(actor in part.target or actor in part.floor or actor in part.scan_clock for actor in clock)
 

@@ -6,17 +6,17 @@ from typing import Any
 
 from crdtsync.clocks.vector import missing
 from crdtsync.membership.records import missing_features
-from crdtsync.replication.cluster.auto_evict import Absence
-from crdtsync.replication.cluster.bootstrap import Entry
-from crdtsync.replication.context import Core
-from crdtsync.replication.gc import Collection
+from crdtsync.replication.cluster.auto_evict import AutoEviction
+from crdtsync.replication.cluster.bootstrap import Bootstrap
+from crdtsync.replication.context import Context
+from crdtsync.replication.gc import GarbageCollector
 from crdtsync.replication.messages import Clock
 from crdtsync.replication.peers import Peer
 from crdtsync.replication.sync.transfers import Transfers
 
 
 def snapshot(
-    core: Core, transfers: Transfers, collection: Collection, entry: Entry, absence: Absence
+    core: Context, transfers: Transfers, gc: GarbageCollector, entry: Bootstrap, auto_eviction: AutoEviction
 ) -> dict[str, Any]:
     """Return the current state of members, peers, transfers, garbage collection and corrupt rows."""
     store = core.store
@@ -27,15 +27,15 @@ def snapshot(
         "members": {
             record.node: {"state": record.state, "epoch": record.epoch, "address": record.address}
             | {"missing_features": sorted(lacking.get(record.node, ()))}
-            | absence.status(record.node)
+            | auto_eviction.status(record.node)
             for record in sorted(store.members().values(), key=lambda record: record.node)
         },
         "peers": {
-            node: _peer(core, core.peers[node]) | {"lag_seconds": collection.lag_of(core.peers[node])}
+            node: _peer(core, core.peers[node]) | {"lag_seconds": gc.lag_of(core.peers[node])}
             for node in sorted(core.peers)
         },
         "reachable": core.reachable(),
-        "collection": collection.status(),
+        "collection": gc.status(),
         "transfers": {
             "in": [
                 {"bucket": bucket, "from": asked.peer.node, "parts": asked.expected, "long": asked.scan,
@@ -53,7 +53,7 @@ def snapshot(
     }  # fmt: skip
 
 
-def _peer(core: Core, peer: Peer) -> dict[str, Any]:
+def _peer(core: Context, peer: Peer) -> dict[str, Any]:
     store, settings = core.store, core.settings
     buckets = sorted({*store.buckets(), *peer.clock})
     lag = {bucket: events(missing(peer.clock.get(bucket, {}), c), peer.clock.get(bucket, {})) for bucket in buckets

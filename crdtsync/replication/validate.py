@@ -16,7 +16,7 @@ from crdtsync.config import Config
 from crdtsync.errors import BadFrame, BadRecord, BadTransfer, PeerFault
 from crdtsync.membership.records import RANK, Ballot, MemberRecord
 from crdtsync.replication import messages as m
-from crdtsync.replication.sync.fragments import is_piece
+from crdtsync.replication.sync.fragments import is_fragment
 from crdtsync.rows.packed import PackedRows
 
 SEQ_MAX = 2**63 - 1
@@ -181,7 +181,7 @@ def _part(message: m.Part, settings: Config) -> None:
         _writers(message.writers, settings)
     if message.push and (message.number or not message.last or message.scan):
         raise BadTransfer("A push must be a single delta chunk.")
-    if message.last and is_piece(message.rows):
+    if message.last and is_fragment(message.rows):
         raise BadTransfer("A transfer ends with a fragment.")
     if message.number and message.base:
         raise BadTransfer("Only the first chunk may have a base.")
@@ -200,8 +200,8 @@ def _writers(writers: dict[int, str], settings: Config) -> None:
 def _scan_part(message: m.Part) -> None:
     if message.target or message.synced or message.members:
         raise BadTransfer("A snapshot chunk has fields that only a delta may have.")
-    goes_on = bool(message.scan_next) or is_piece(message.rows)
-    if len(message.scan_next) > SCAN_KEY_BYTES_MAX or message.last == goes_on:
+    continues = bool(message.scan_next) or is_fragment(message.rows)
+    if len(message.scan_next) > SCAN_KEY_BYTES_MAX or message.last == continues:
         raise BadTransfer("A snapshot chunk has a missing or invalid resume key.")
 
 

@@ -64,7 +64,7 @@ def test_two_that_are_away_are_evicted_one_after_the_other() -> None:
     cluster, nodes = policed(5)
     for node in nodes[3:]:
         node.kill()
-    cluster.run(AFTER + 2 * auto_evict.TURN + MARGIN + 2 * VOTES_TIMEOUT)
+    cluster.run(AFTER + 2 * auto_evict.PROPOSAL_STAGGER + MARGIN + 2 * VOTES_TIMEOUT)
     assert [[state(node, name) for name in ("n3", "n4")] for node in nodes[:3]] == [[EVICTED, EVICTED]] * 3
 
 
@@ -112,7 +112,7 @@ def test_a_paused_voter_counts_from_when_it_runs_again() -> None:
     cluster, nodes = policed(3)
     nodes[2].kill()
     cluster.run(AFTER - 5.0)
-    listener = nodes[1].engine.absence
+    listener = nodes[1].engine.auto_eviction
     members = nodes[0].store.members()
     ballot = propose(members, members["n0"], "n2", AFTER - 10).ballot
     assert ballot is not None and not listener.agrees(ballot)  # by its own setting it is too early

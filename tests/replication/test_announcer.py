@@ -21,7 +21,7 @@ def told_anew(node: Node) -> list[m.Announce]:
     """What a node tells on a link that has become ready."""
     link = node.engine.core.ready_links()[0]
     node.engine.take_effects()
-    node.engine.announcer.ready(link)
+    node.engine.heartbeats.on_link_ready(link)
     sends = [effect.message for effect in node.engine.take_effects() if isinstance(effect, Send)]
     return [message for message in sends if isinstance(message, m.Announce)]
 

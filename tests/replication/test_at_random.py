@@ -18,7 +18,7 @@ from crdtsync.devtools.sim.disk import Gone, SimDisk
 from crdtsync.errors import DiskFull, RowDamaged
 from crdtsync.membership.records import MEMBER, MemberRecord
 from crdtsync.replication import replica as verdicts
-from crdtsync.replication.replica import Incoming, Replica, Scan
+from crdtsync.replication.replica import Incoming, OutgoingSnapshot, Replica
 from crdtsync.storage.bucket import HIDDEN
 from crdtsync.storage.store import Store
 from crdtsync.storage.table.encoding import decode_row
@@ -52,7 +52,7 @@ class Machine:
             now_ms=lambda: NOW,
         )  # fmt: skip
         self.replica = Replica(self.store, settings)
-        if self.is_out():  # as `Entry` does when it begins
+        if self.is_out():  # as `Bootstrap` does when it begins
             self.store.drop_scan(BUCKET)
 
     def dies(self, power: bool) -> None:
@@ -185,7 +185,7 @@ class World:
         finally:
             changes.close()
 
-    def _stage(self, scan: Scan, reader: Machine, server: Machine, parts: int) -> str:
+    def _stage(self, scan: OutgoingSnapshot, reader: Machine, server: Machine, parts: int) -> str:
         """Its parts, between which both go on writing."""
         staged, rng = Incoming(reader.is_out()), self.rng
         while not scan.done:

@@ -14,10 +14,10 @@ from crdtsync.clocks.hybrid import stamp_of_ms
 from crdtsync.clocks.vector import covers
 from crdtsync.replication import messages as m
 from crdtsync.replication import replica as verdicts
-from crdtsync.replication.replica import Incoming, Outgoing
+from crdtsync.replication.replica import Incoming, OutgoingDelta
 from crdtsync.replication.sync import transfers
-from crdtsync.replication.sync.delta_cache import Reading
-from crdtsync.replication.sync.reorder_buffer import PARKED_MAX, Parked, Parking
+from crdtsync.replication.sync.delta_cache import DeltaRead
+from crdtsync.replication.sync.reorder_buffer import PARKED_MAX, BufferedPush, ReorderBuffer
 from tests.replication.cluster import BUCKET, Cluster, Node, linked, row_key
 from tests.replication.test_gossip import mesh, sent
 
@@ -123,18 +123,18 @@ def test_a_transfer_larger_than_the_bound_goes_on_alone() -> None:
     assert reader.engine.core.counters["transfers_held_back"] == 0
 
 
-def parked(bucket: str, number: int, size: int) -> Parked:
+def parked(bucket: str, number: int, size: int) -> BufferedPush:
     rows = m.PackedRows((), 1, b"", bytes(size))
     fields = {"base": {}, "rows": rows, "last": True, "push": True, "node": "n", "start": 1, "number": 0}
-    return Parked(None, None, m.Part(transfer=number, bucket=bucket, **fields), Incoming())  # type: ignore[arg-type]
+    return BufferedPush(None, None, m.Part(transfer=number, bucket=bucket, **fields), Incoming())  # type: ignore[arg-type]
 
 
-def numbers(waiting: list[Parked]) -> list[int]:
+def numbers(waiting: list[BufferedPush]) -> list[int]:
     return [one.part.transfer for one in waiting]
 
 
 def test_pushes_that_wait_are_bounded_by_number_and_by_bytes() -> None:
-    parking = Parking(1_000)
+    parking = ReorderBuffer(1_000)
     assert [parking.add(parked("a", n, 1)) for n in range(PARKED_MAX)] == [[]] * PARKED_MAX
     assert numbers(parking.add(parked("a", 100, 1))) == [0], "the oldest goes"
     assert parking.most() == parking.bytes == PARKED_MAX
@@ -186,7 +186,7 @@ def lacking(count: int, alike: bool, **settings: object) -> tuple[Cluster, Node,
 def unsent(server: Node) -> int:
     """Bytes of rows that are in memory for others."""
     sources = [served.source for served in server.engine.transfers.served.values()]
-    parts = {id(part): part for source in sources if isinstance(source, Outgoing) for part in source._columns}
+    parts = {id(part): part for source in sources if isinstance(source, OutgoingDelta) for part in source._columns}
     return sum(part.size() for part in parts.values())
 
 
@@ -288,7 +288,7 @@ def test_who_has_taken_a_long_transfer_need_not_wait_for_the_end_of_it() -> None
 
 def test_those_who_have_nothing_stop_waiting_when_there_is_no_room(monkeypatch: pytest.MonkeyPatch) -> None:
     """Two that came while something was read for another one shared what was then read for neither of them."""
-    monkeypatch.setattr(transfers, "TURN_PAUSE", 0.05)
+    monkeypatch.setattr(transfers, "SLICE_PAUSE", 0.05)
     cluster, (server, first, *others) = mesh(4, part_bytes=1024, served_bytes_max=1)
     for one, two in itertools.combinations(cluster.nodes, 2):
         cluster.cut(one, two)
@@ -332,7 +332,7 @@ def test_nothing_is_shared_that_was_read_before_rows_were_collected() -> None:
     server.remove("k", "gone")
     rows, clock = len(server.rows()), {}
     cluster.until(cluster.equal)
-    reading = Reading(server.engine.core.replica, BUCKET, clock, 1 << 20)
+    reading = DeltaRead(server.engine.core.replica, BUCKET, clock, 1 << 20)
     while not reading.done:
         reading.turn()
     before = server.store.clock(BUCKET)
@@ -355,7 +355,7 @@ def test_nothing_is_shared_that_was_read_before_a_register_was_collected() -> No
     delete(behind, 0)
     cluster.until(lambda: behind not in dict(server.rows()))
     assert ahead in dict(server.rows())
-    reading = Reading(server.engine.core.replica, BUCKET, {}, 1 << 20)
+    reading = DeltaRead(server.engine.core.replica, BUCKET, {}, 1 << 20)
     while not reading.done:
         reading.turn()
     floor = server.store.floor(BUCKET)

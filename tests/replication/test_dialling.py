@@ -45,7 +45,7 @@ def test_who_has_left_is_dialled_seldom(evicted: bool) -> None:
     """Seeds 10006378 and 9996055: who had started over, or took a leaver for evicted, dialled it all the time."""
     cluster, nodes = mesh(3)
     cluster.cut("n0", "n2")
-    nodes[0].engine.entry.start_over("as after damage that nobody can mend")
+    nodes[0].engine.entry.begin_resync("as after damage that nobody can mend")
     cluster.settle(nodes[0])
     cluster.until(lambda: nodes[0].engine.state == "member")
     assert nodes[2].address in nodes[0].engine.dialer.hints  # its sponsor has told it whom to try

@@ -339,7 +339,7 @@ def test_who_is_left_alone_stays_once_there_is_room(monkeypatch: pytest.MonkeyPa
     evict(a, b, force=True)
     b.kill()
     no_room(monkeypatch, a, "put_members", telling(MEMBER), 1.0)
-    a.engine.entry.start_over("as after damage that nobody can mend")
+    a.engine.entry.begin_resync("as after damage that nobody can mend")
     cluster.settle(a)
     cluster.until(lambda: a.engine.state == "member", 60.0)
     cluster.run(20.0)

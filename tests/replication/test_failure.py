@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from crdtsync.replication.links.failure_detector import Detector, Lateness
+from crdtsync.replication.links.failure_detector import FailureDetector, Lateness
 
 
-def beating(beats: int, interval: float = 1.0) -> tuple[Detector, float]:
-    detector, now = Detector(interval, 0.0), 0.0
+def beating(beats: int, interval: float = 1.0) -> tuple[FailureDetector, float]:
+    detector, now = FailureDetector(interval, 0.0), 0.0
     for _ in range(beats):
         now += interval
         detector.heartbeat(now)
@@ -33,7 +33,7 @@ def test_anything_that_comes_counts_as_a_sign_of_life() -> None:
 
 def test_an_irregular_peer_is_given_more_time() -> None:
     regular, now = beating(50)
-    irregular, later = Detector(1.0, 0.0), 0.0
+    irregular, later = FailureDetector(1.0, 0.0), 0.0
     for beat in range(50):
         later += 0.2 if beat % 2 else 4.0
         irregular.heartbeat(later)

@@ -9,7 +9,7 @@ import pytest
 
 from crdtsync.membership.records import Roster
 from crdtsync.replication import messages as m
-from crdtsync.replication.links.heartbeat import WHOLE_EVERY
+from crdtsync.replication.links.heartbeat import FULL_EVERY
 from tests.replication.cluster import BUCKET, DELAY, Cluster, Node
 
 
@@ -85,7 +85,7 @@ def test_an_idle_cluster_only_beats() -> None:
     assert {type(message) for _, _, message in cluster.sent} == {m.Announce}
     assert len(cluster.sent) <= 3 * 2 * 11
     told = [message.buckets for _, _, message in cluster.sent if isinstance(message, m.Announce)]
-    assert sum(1 for buckets in told if buckets) <= 3 * 2 * (11 // WHOLE_EVERY + 1)
+    assert sum(1 for buckets in told if buckets) <= 3 * 2 * (11 // FULL_EVERY + 1)
     assert all(node.engine.next_wakeup() is not None for node in nodes)
 
 

@@ -200,7 +200,7 @@ def test_random_messages_of_a_member_never_raise() -> None:
 
 def hello_like(a: Node, **fields: Any) -> m.Hello:
     """A greeting that fits but for `fields`."""
-    hello = a.engine.sessions._hello()
+    hello = a.engine.handshake._hello()
     return msgspec.structs.replace(hello, **fields)
 
 

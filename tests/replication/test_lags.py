@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from crdtsync.replication.sync.lag import MARKS, Lags
+from crdtsync.replication.sync.lag import MARKS, LagTracker
 from tests.replication.cluster import BUCKET
 from tests.replication.test_eviction import evict
 from tests.replication.test_gossip import mesh
@@ -11,19 +11,19 @@ from tests.replication.test_gossip import mesh
 class Peer:
     """Somebody who is followed: what he holds of one bucket."""
 
-    def __init__(self, lags: Lags, seq: int = 0) -> None:
+    def __init__(self, lags: LagTracker, seq: int = 0) -> None:
         self.lags, self.seq = lags, seq
 
     def seconds(self, now: float) -> float:
         return self.lags.seconds(("peer", "p"), now, lambda mark: mark.held_by({BUCKET: {1: self.seq}}))
 
 
-def stand(lags: Lags, now: float, seq: int) -> None:
+def stand(lags: LagTracker, now: float, seq: int) -> None:
     lags.take(now, {BUCKET: {1: seq}})
 
 
 def test_a_lag_is_as_old_as_what_is_lacked_without_a_break() -> None:
-    lags = Lags()
+    lags = LagTracker()
     peer = Peer(lags)
     assert peer.seconds(0.0) == 0.0
     for second in range(10):
@@ -40,7 +40,7 @@ def test_a_lag_is_as_old_as_what_is_lacked_without_a_break() -> None:
 
 
 def test_a_lag_is_remembered_beyond_the_marks_that_are_kept() -> None:
-    lags = Lags()
+    lags = LagTracker()
     peer = Peer(lags, seq=3)
     for second in range(10 * MARKS):
         stand(lags, float(second), second)
@@ -53,7 +53,7 @@ def test_a_lag_is_remembered_beyond_the_marks_that_are_kept() -> None:
 
 
 def test_who_is_not_followed_any_more_is_forgotten() -> None:
-    lags = Lags()
+    lags = LagTracker()
     stand(lags, 1.0, 1)
     assert Peer(lags).seconds(5.0) == 4.0
     lags.keep(set())
@@ -61,7 +61,7 @@ def test_who_is_not_followed_any_more_is_forgotten() -> None:
 
 
 def test_a_clock_that_goes_back_begins_anew() -> None:
-    lags = Lags()
+    lags = LagTracker()
     stand(lags, 1.0, 10)
     peer = Peer(lags)
     assert peer.seconds(5.0) == 4.0

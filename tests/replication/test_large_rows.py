@@ -8,7 +8,7 @@ from crdtsync import kernels
 from crdtsync.config import ClusterSettings
 from crdtsync.errors import BadTransfer
 from crdtsync.replication import messages as m
-from crdtsync.replication.sync.fragments import Pieces
+from crdtsync.replication.sync.fragments import FragmentBuffer
 from crdtsync.rows.packed import NO_ROWS, PackedRows
 from crdtsync.rows.values import encode
 from tests.replication.cluster import Cluster, Node
@@ -87,11 +87,11 @@ def test_a_part_that_makes_no_sense_ends_its_transfer_at_once() -> None:
 
 def test_pieces_are_bounded_and_end_with_their_rows() -> None:
     piece = PackedRows((), 0, b"", bytes(60))
-    pieces = Pieces()
+    pieces = FragmentBuffer()
     assert pieces.take(piece, 100) == NO_ROWS and pieces.bytes == 60
     with pytest.raises(BadTransfer, match="more than 100 bytes"):
         pieces.take(piece, 100)
-    pieces = Pieces()
+    pieces = FragmentBuffer()
     pieces.take(piece, 100)
     with pytest.raises(BadTransfer, match="without its rows"):
         pieces.take(NO_ROWS, 100)

@@ -12,9 +12,9 @@ from tests.replication.test_sessions import greet_by_a_copy
 def test_late_hello_of_a_member_that_starts_over() -> None:
     """The only Hello that its sponsor has of it is from when it was a member: it is never answered."""
     cluster, nodes = mesh(2)
-    copy = nodes[1].engine.sessions._hello()
+    copy = nodes[1].engine.handshake._hello()
     greet_by_a_copy(cluster, nodes[0], copy)
-    nodes[1].engine.entry.start_over("below a floor")
+    nodes[1].engine.entry.begin_resync("below a floor")
     cluster.settle(nodes[1])
     cluster.until(lambda: nodes[1].engine.state == "member", 120.0)
 
@@ -133,9 +133,9 @@ def test_sponsor_that_has_not_heard_of_the_last_attempt() -> None:
     cluster.until(lambda: joiner.engine.entry.sponsor == "n1")
     cluster.run(1.0)
     for attempt in (2, 3):
-        joiner.engine.entry._afresh()  # as after an expiry or a lost sponsor
+        joiner.engine.entry._restart()  # as after an expiry or a lost sponsor
         link = joiner.engine.core.peers["n1"].link
-        joiner.engine.sessions.drop(link, "link lost")
+        joiner.engine.handshake.drop(link, "link lost")
         cluster.settle(joiner)
         cluster.until(lambda: joiner.engine.entry.sponsor == "n1")
         assert joiner.store.members()["j"].epoch == attempt

@@ -239,7 +239,7 @@ def test_a_leaver_lets_others_in_where_nobody_else_can() -> None:
     nodes[1].engine.leave(cluster.now)
     cluster.settle(nodes[1])
     cluster.run(1.0)
-    nodes[0].engine.entry.start_over("as after damage that nobody can mend")
+    nodes[0].engine.entry.begin_resync("as after damage that nobody can mend")
     cluster.settle(nodes[0])
     joiner = cluster.node("j")
     joiner.start(join=(nodes[1].address,))
@@ -254,7 +254,7 @@ def test_a_leaver_lets_others_in_where_nobody_else_can() -> None:
 def test_one_stays_where_the_only_other_member_has_lost_its_disk() -> None:
     """Its record says member, and it says itself that it is joining: nobody else could let either of the two in."""
     cluster, nodes = mesh(2)
-    nodes[0].engine.entry.start_over("below a floor that is nowhere any more")
+    nodes[0].engine.entry.begin_resync("below a floor that is nowhere any more")
     nodes[1].kill()
     cluster.settle(nodes[0])
     fresh = cluster.node("n1")
@@ -549,7 +549,7 @@ def test_joiner_that_lives_does_not_expire_at_members_without_a_way_to_it(count:
     cluster.cut(back.name, nodes[-1].name)
     del cluster.listening[back.address]  # it can dial, and cannot be dialled
     cluster.lose = lambda one, two, message: isinstance(message, m.Part) and two == back.name
-    back.engine.entry.start_over("as after damage that nobody can mend")
+    back.engine.entry.begin_resync("as after damage that nobody can mend")
     cluster.settle(back)
     cluster.until(lambda: back.engine.entry.sponsor != "")
     assert len(back.engine.core.ready_peers()) < len(nodes) - 1

@@ -44,7 +44,7 @@ def test_what_was_passed_on_of_earlier_starts_is_forgotten() -> None:
         cluster.run(10.0)
     link = nodes[1].engine.core.peers["n0"].link
     assert link is not None
-    assert len(link.passed_on) == 1
+    assert len(link.relayed) == 1
 
 
 @pytest.mark.parametrize("changes", [1, 17])  # as many as are remembered, and more
@@ -56,20 +56,20 @@ def test_what_is_passed_on_counts_though_the_member_list_has_changed_meanwhile(c
     nodes[0].kill()
     nodes[0].start()
     cluster.until(lambda: len(nodes[0].engine.reachable()) == 1)
-    passed_on: list[m.Announce] = []
+    relayed: list[m.Announce] = []
 
     def change(one: str, two: str, message: m.Message) -> bool:
         if (one, two) == ("n1", "n0") and isinstance(message, m.Announce) and message.node == "n2" and message.buckets:
-            passed_on.append(message)
-            for number in range(changes if len(passed_on) == 1 else 0):
+            relayed.append(message)
+            for number in range(changes if len(relayed) == 1 else 0):
                 nodes[0].engine.set_address(f"127.0.0.1:{9000 + number}")
                 nodes[0].engine.link_up(10**6 + number, "", False, cluster.now)
                 nodes[0].engine.link_down(10**6 + number, cluster.now)
         return False
 
     cluster.lose = change
-    cluster.until(lambda: bool(passed_on))
-    assert not passed_on[0].members
+    cluster.until(lambda: bool(relayed))
+    assert not relayed[0].members
     nodes[0].remove("k", "first")
     cluster.run(60.0)
     assert nodes[0].rows() == []
@@ -79,21 +79,21 @@ def test_what_is_passed_on_counts_though_the_member_list_has_changed_meanwhile(c
 def test_clocks_from_before_starting_over_do_not_count_without_a_list(digest: int) -> None:
     """n0 has heard n2 start over, and passes on what it had announced before; that comes late, n1 has let n2 in."""
     cluster, nodes = mesh(3)
-    passed_on: list[m.Message] = []
+    relayed: list[m.Message] = []
 
     def lose(one: str, two: str, message: m.Message) -> bool:
         late = (one, two) == ("n0", "n1") and isinstance(message, m.Announce) and message.node == "n2"
         if late and isinstance(message, m.Announce) and message.buckets:
-            passed_on.append(message)
+            relayed.append(message)
         return late or (two == "n1" and isinstance(message, m.Part)) or isinstance(message, m.JoinRequest)
 
     cluster.lose = lose
     nodes[0].remove("k", "first")
     removed = nodes[0].store.clock(BUCKET)
     cluster.until(lambda: nodes[0].engine.core.peers["n2"].synced[BUCKET] == removed)
-    nodes[2].engine.entry.start_over("as after damage that nobody can mend")
+    nodes[2].engine.entry.begin_resync("as after damage that nobody can mend")
     cluster.settle(nodes[2])
-    cluster.until(lambda: bool(passed_on))
+    cluster.until(lambda: bool(relayed))
     # n2 gets in through n1, which has not heard of the removal, and is cut off at once.
     cluster.lose = lambda one, two, message: (
         (two == "n1" and isinstance(message, m.Part))
@@ -106,7 +106,7 @@ def test_clocks_from_before_starting_over_do_not_count_without_a_list(digest: in
     assert nodes[2].live() == ["k/first"]
     link = nodes[1].engine.core.peers["n0"].link
     assert link is not None
-    late = msgspec.structs.replace(passed_on[-1], members=(), members_digest=digest)
+    late = msgspec.structs.replace(relayed[-1], members=(), members_digest=digest)
     nodes[1].engine.receive(link.number, late, cluster.now, cluster.wall_ms())
     cluster.settle(nodes[1])
     cluster.lose = lambda one, two, message: False
@@ -132,7 +132,7 @@ def test_late_word_of_before_starting_over_does_not_count_at_a_sponsor_that_was_
         or (two == "n0" and isinstance(message, m.JoinRequest))
         or isinstance(message, m.JoinDone)
     )
-    nodes[2].engine.entry.start_over("as after damage that nobody can mend")
+    nodes[2].engine.entry.begin_resync("as after damage that nobody can mend")
     cluster.settle(nodes[2])
     cluster.until(lambda: any(isinstance(x, m.JoinDone) for _, _, x in cluster.sent))
     cluster.cut("n0", "n2")
@@ -199,6 +199,6 @@ def test_what_others_tell_of_a_later_start_counts_though_the_old_link_is_not_kno
         cluster.settle(nodes[0])
     cluster.until(lambda: author.link is None)
     cluster.run(nodes[0].config.heartbeat_interval)
-    assert author.word[0] == nodes[2].store.start
+    assert author.latest_heartbeat[0] == nodes[2].store.start
     assert BUCKET in author.synced
     assert nodes[0].engine.core.counters["announcements_outdated"] == 0

@@ -215,7 +215,7 @@ def greet_by_a_copy(cluster: Cluster, node: Node, copy: m.Hello, own_comes: bool
 def test_a_link_greeted_by_a_late_copy_of_a_hello_is_ended(own_comes: bool) -> None:
     """Else all that n1 announces is another start's for as long as the link stands, and nothing is ever collected."""
     cluster, nodes = mesh(2)
-    copy = nodes[1].engine.sessions._hello()
+    copy = nodes[1].engine.handshake._hello()
     nodes[1].kill()
     cluster.run(1.0)
     greet_by_a_copy(cluster, nodes[0], copy, own_comes)
@@ -232,7 +232,7 @@ def test_a_node_that_is_superseded_on_its_way_in_rests() -> None:
     node = cluster.node("a")
     node.start(join=("127.0.0.1:1",))
     cluster.run(1.0)
-    node.engine.sessions.superseded()
+    node.engine.handshake.superseded()
     cluster.settle(node)
     due = node.engine.next_wakeup()
     assert due is not None

@@ -63,7 +63,7 @@ def test_clocks_from_before_starting_over_do_not_count() -> None:
         (two in ("n0", "n2") and isinstance(message, m.Part)) or (two == "n0" and isinstance(message, m.JoinRequest))
     )
     z = dict(nodes[1].store.clock(BUCKET))
-    nodes[2].engine.entry.start_over("below a floor")
+    nodes[2].engine.entry.begin_resync("below a floor")
     cluster.settle(nodes[2])
     cluster.until(lambda: nodes[2].engine.entry.sponsor == "n1")
     cluster.heal()
@@ -98,7 +98,7 @@ def test_a_joiner_is_below_no_floor() -> None:
         return False
 
     cluster.lose = lose
-    nodes[2].engine.entry.start_over("as after damage that nobody can mend")
+    nodes[2].engine.entry.begin_resync("as after damage that nobody can mend")
     cluster.settle(nodes[2])
     cluster.until(lambda: bool(held))
     sponsor = nodes[2].engine.entry.sponsor
@@ -146,7 +146,7 @@ def test_who_comes_back_with_the_same_is_passed_on_again() -> None:
     nodes[0].remove("k", "first")  # waits for n3
     cluster.run(20.0)
     assert counts(nodes[0], "n2") == nodes[0].store.clock(BUCKET)
-    nodes[2].engine.entry.start_over("as after damage that nobody can mend")
+    nodes[2].engine.entry.begin_resync("as after damage that nobody can mend")
     cluster.settle(nodes[2])
     cluster.until(lambda: nodes[2].engine.state == "member")
     cluster.run(10.0)
@@ -292,7 +292,7 @@ def test_a_node_that_meets_a_full_disk_as_it_starts_over_gets_in_all_the_same(mo
 
     monkeypatch.setattr(b.store, "drop_scan", full)
     with pytest.raises(DiskFull):  # which the engine catches and counts, whatever has led here
-        b.engine.entry.start_over("it is below a floor", through="n0")
+        b.engine.entry.begin_resync("it is below a floor", through="n0")
     cluster.settle(b)
     cluster.lose = lambda one, two, message: False
     cluster.until(lambda: b.engine.state == "member" and cluster.equal(), 120.0)
@@ -347,7 +347,7 @@ def test_a_full_disk_as_somebody_gets_in_anew_does_not_hold_collection_up(
         raise DiskFull("no room")
 
     monkeypatch.setattr(nodes[0].store, "put_members", full)
-    nodes[2].engine.entry.start_over("as after damage that nobody can mend")
+    nodes[2].engine.entry.begin_resync("as after damage that nobody can mend")
     cluster.settle(nodes[2])
     cluster.until(lambda: nodes[2].engine.state == "member")
     cluster.run(6.0)
@@ -362,10 +362,10 @@ def test_what_was_told_while_getting_in_is_remembered() -> None:
     """n2 hears from n0 of an event that its sponsor lacks, and then that n0 is in at an epoch that was news to it."""
     cluster, nodes = mesh(3)
     cluster.lose = lambda one, two, message: one == "n2" and isinstance(message, m.JoinRequest)
-    nodes[2].engine.entry.start_over("as after damage that nobody can mend")
+    nodes[2].engine.entry.begin_resync("as after damage that nobody can mend")
     cluster.settle(nodes[2])
     cluster.run(3.0)
-    nodes[0].engine.entry.start_over("as after damage that nobody can mend")
+    nodes[0].engine.entry.begin_resync("as after damage that nobody can mend")
     cluster.settle(nodes[0])
     cluster.until(lambda: nodes[0].engine.state == "member")
     cluster.lose = lambda one, two, message: (
@@ -406,14 +406,14 @@ def test_late_word_of_a_clock_from_before_starting_over_does_not_hold_collection
     nodes[2].add("k", "z")
     cluster.run(10.0)
     announced = [(two, one) for _, two, one in sent(cluster, m.Announce) if isinstance(one, m.Announce) and one.buckets]
-    passed_on = [one for two, one in announced if (one.node, two) == ("n2", "n0")]
-    nodes[2].engine.entry.start_over("as after damage that nobody can mend")
+    relayed = [one for two, one in announced if (one.node, two) == ("n2", "n0")]
+    nodes[2].engine.entry.begin_resync("as after damage that nobody can mend")
     cluster.settle(nodes[2])
     cluster.until(lambda: nodes[2].engine.state == "member")
     cluster.run(10.0)
     link = nodes[0].engine.core.peers["n1"].link
     assert link is not None
-    nodes[0].engine.receive(link.number, passed_on[-1], cluster.now, cluster.wall_ms())
+    nodes[0].engine.receive(link.number, relayed[-1], cluster.now, cluster.wall_ms())
     cluster.settle(nodes[0])
     cluster.lose = lambda one, two, message: False
     nodes[0].remove("k", "first")
@@ -430,7 +430,7 @@ def test_late_word_from_before_starting_over_does_not_hold_the_sponsor_up() -> N
     announced = [(one, two, word) for one, two, word in sent(cluster, m.Announce) if isinstance(word, m.Announce)]
     late = [word for one, two, word in announced if (one, word.node, two) == ("n0", "n2", "n1") and word.buckets][-1]
     cluster.lose = lambda one, two, message: two == "n0" and isinstance(message, m.JoinRequest)
-    nodes[2].engine.entry.start_over("as after damage that nobody can mend")
+    nodes[2].engine.entry.begin_resync("as after damage that nobody can mend")
     cluster.settle(nodes[2])
     cluster.until(lambda: nodes[2].engine.state == "member")
     cluster.run(10.0)

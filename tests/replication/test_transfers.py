@@ -6,7 +6,7 @@ import pytest
 
 from crdtsync.replication import messages as m
 from crdtsync.replication.effects import Send
-from crdtsync.replication.sync.transfers import TURN_LATE, TURN_PAUSE
+from crdtsync.replication.sync.transfers import SLICE_DELAY_MAX, SLICE_PAUSE
 from tests.replication.cluster import BUCKET, Cluster, Node
 from tests.replication.test_gossip import mesh, sent
 
@@ -65,8 +65,8 @@ def collect_parts(server: Node, link: int) -> list[m.Part]:
 def parts_after_turns(server: Node) -> list[m.Part]:
     """What it sends of what it is asked for, until it has done all that it may."""
     effects, now = server.engine.take_effects(), server.engine.core.now
-    while any(served.has_turn() for served in server.engine.transfers.served.values()):
-        now += TURN_PAUSE + TURN_LATE
+    while any(served.has_work() for served in server.engine.transfers.served.values()):
+        now += SLICE_PAUSE + SLICE_DELAY_MAX
         server.engine.tick(now, 0)
         effects += server.engine.take_effects()
     return [e.message for e in effects if isinstance(e, Send) and isinstance(e.message, m.Part) and not e.message.push]
@@ -259,8 +259,8 @@ def test_word_of_one_transfer_does_not_end_another() -> None:
         for node in (a, b):
             node.add(node.name, str(number).ljust(1000))
     cluster.run(1.0)
-    top = max(a.engine.core.transfers_begun, b.engine.core.transfers_begun)
-    a.engine.core.transfers_begun = b.engine.core.transfers_begun = top  # as many pushes and pulls on both sides
+    top = max(a.engine.core.last_transfer_id, b.engine.core.last_transfer_id)
+    a.engine.core.last_transfer_id = b.engine.core.last_transfer_id = top  # as many pushes and pulls on both sides
     cluster.rate = 100_000.0
     cluster.heal()
     cluster.until(lambda: bool(a.engine.transfers.served and b.engine.transfers.served))
@@ -327,7 +327,7 @@ def test_what_is_staged_outlives_a_refusal() -> None:
         t0, _ = joiner.store.staging(BUCKET) or ({}, b"")
         cluster.until(lambda t0=t0: (joiner.store.staging(BUCKET) or ({}, b""))[0] != t0, 60.0)  # type: ignore[misc]
         if BUCKET in joiner.engine.transfers.asked:
-            joiner.engine.transfers.give_up(joiner.engine.transfers.asked[BUCKET], "busy")  # as behind a checkpoint
+            joiner.engine.transfers.abort_pull(joiner.engine.transfers.asked[BUCKET], "busy")  # as behind a checkpoint
             cluster.settle(joiner)
     cluster.until(lambda: joiner.engine.state == "member", 60.0)
     parts = [part for _, two, part in cluster.sent if isinstance(part, m.Part) and two == "j" and part.scan]

@@ -17,13 +17,13 @@ from crdtsync.membership.records import MEMBER, Ballot, MemberRecord, counted
 from crdtsync.membership.votes import absences, binding
 from crdtsync.replication import peers as states
 from crdtsync.replication.cluster.eviction import VOTES_TIMEOUT, Eviction
-from crdtsync.replication.context import NEVER, Core, log
-from crdtsync.replication.links.heartbeat import Announcer
+from crdtsync.replication.context import NEVER, Context, log
+from crdtsync.replication.links.heartbeat import Heartbeats
 
 # Seconds (at most a fifth of evict_after) that this node may be partitioned or paused before the count restarts. Short
 # gaps are normal: TLS links are reopened every connection_age_max, and peers restart.
 GAP_MAX = 60.0
-TURN = 2 * VOTES_TIMEOUT  # seconds that a member waits per reachable lower-named member before it proposes
+PROPOSAL_STAGGER = 2 * VOTES_TIMEOUT  # seconds that a member waits per reachable lower-named member before it proposes
 RETRY_MAX = 600.0  # seconds between failed proposals; at most a tenth of evict_after
 
 Heard = tuple[int, float, float]  # epoch of the record, time last heard directly, time last heard via a relay
@@ -36,16 +36,16 @@ class Silence:
         self.heard, self.listened, self.now = heard, listened, now
 
 
-class Absence:
+class AutoEviction:
     """Measures the silence of members, proposes evictions and checks the proposals of other nodes."""
 
-    def __init__(self, core: Core, eviction: Eviction, announcer: Announcer) -> None:
-        self.core, self.eviction, self.announcer = core, eviction, announcer
+    def __init__(self, core: Context, eviction: Eviction, heartbeats: Heartbeats) -> None:
+        self.core, self.eviction, self.heartbeats = core, eviction, heartbeats
         self.after = core.settings.cluster.evict_after  # seconds; 0 disables automatic eviction
         self.gap = min(GAP_MAX, self.after / 5) if self.after else GAP_MAX
-        self.every = min(core.settings.heartbeat_interval, self.gap / 4)  # seconds between checks
-        self.look_at = self.looked = core.now
-        self.listened = self.deaf = 0.0  # total seconds of listening; consecutive seconds without a majority
+        self.interval = min(core.settings.heartbeat_interval, self.gap / 4)  # seconds between checks
+        self.check_at = self.checked_at = core.now
+        self.listened = self.isolated = 0.0  # total seconds of listening; consecutive seconds without a majority
         self.silences: dict[str, Silence] = {}
         self.retry_at: dict[str, float] = {}  # member -> earliest time of the next proposal
         self.disputed: dict[Ballot, tuple[int, int]] = {}  # declined proposal -> heartbeat relayed against it
@@ -54,26 +54,26 @@ class Absence:
     def _listen(self) -> None:
         """Add the time since the last check to every silence, or restart the count."""
         core = self.core
-        passed, self.looked = core.now - self.looked, core.now
+        passed, self.checked_at = core.now - self.checked_at, core.now
         if passed > self.gap:
-            self._anew(f"did not run for {passed:.1f} s", first=True)
-        elif self._in_touch():
+            self._restart_count(f"did not run for {passed:.1f} s", first=True)
+        elif self._has_majority():
             self.listened += passed
-            self.deaf = 0.0
+            self.isolated = 0.0
         else:
-            self.deaf += passed
-            if self.deaf > self.gap:
-                self._anew("cannot reach a majority of the members", first=self.deaf - passed <= self.gap)
+            self.isolated += passed
+            if self.isolated > self.gap:
+                self._restart_count("cannot reach a majority of the members", first=self.isolated - passed <= self.gap)
         members = core.store.members()
         others = [r for r in members.values() if r.state == MEMBER and r.node != core.store.node]
         self.silences = {record.node: self._silence(record) for record in others}
         self.retry_at = {node: at for node, at in self.retry_at.items() if node in self.silences}
 
-    def _in_touch(self) -> bool:
+    def _has_majority(self) -> bool:
         core = self.core
-        return core.whole() and 2 * (len(core.reachable()) + 1) > len(counted(core.store.members()))
+        return core.is_active() and 2 * (len(core.reachable()) + 1) > len(counted(core.store.members()))
 
-    def _anew(self, why: str, first: bool) -> None:
+    def _restart_count(self, why: str, first: bool) -> None:
         if self.after and first:  # log once per partition
             self.core.counters["absences_counted_anew"] += 1
             log.info("%s: restarting the evict_after timers because this node %s", self.core.store.node, why)
@@ -81,8 +81,8 @@ class Absence:
 
     def _silence(self, record: MemberRecord) -> Silence:
         peer, known = self.core.peers.get(record.node), self.silences.get(record.node)
-        direct, passed_on = (peer.detector.last, peer.heard_of) if peer is not None else (0.0, 0.0)
-        heard = (record.epoch, direct, passed_on)
+        direct, relayed = (peer.detector.last, peer.relayed_at) if peer is not None else (0.0, 0.0)
+        heard = (record.epoch, direct, relayed)
         linked = peer is not None and peer.link is not None
         return (
             Silence(heard, self.listened, self.core.now) if known is None or known.heard != heard or linked else known
@@ -94,7 +94,7 @@ class Absence:
         peer = self.core.peers.get(node)
         if silence is None or (peer is not None and peer.link is not None):
             return 0.0
-        fresh = peer is not None and silence.heard[1:] != (peer.detector.last, peer.heard_of)
+        fresh = peer is not None and silence.heard[1:] != (peer.detector.last, peer.relayed_at)
         return 0.0 if fresh else self.listened - silence.listened
 
     # -- voting
@@ -102,18 +102,20 @@ class Absence:
         """Return whether to vote for a proposal. An operator's proposal needs no silence."""
         if not ballot.absent:
             return True
-        if self.core.now - self.looked > self.gap:
+        if self.core.now - self.checked_at > self.gap:
             return False  # just resumed from a pause, which `_listen` has not seen yet
         return bool(self.after) and self.silent(ballot.victim) >= max(self.after, ballot.absent)
 
-    def _answer(self) -> None:
+    def _review_proposals(self) -> None:
         """Vote for proposals that arrived early and are now due, and dispute the others."""
         core = self.core
-        asked = absences(core.store.members(), core.store.node)
-        if any(self.agrees(ballot) for ballot in asked):
-            self.eviction.look()
-        self.disputed = {ballot: word for ballot, word in self.disputed.items() if ballot in asked}
-        for ballot in asked:
+        proposals = absences(core.store.members(), core.store.node)
+        if any(self.agrees(ballot) for ballot in proposals):
+            self.eviction.on_members_changed()
+        self.disputed = {
+            ballot: latest_heartbeat for ballot, latest_heartbeat in self.disputed.items() if ballot in proposals
+        }
+        for ballot in proposals:
             if ballot.victim != core.store.node and not self.agrees(ballot):
                 self._dispute(ballot)
 
@@ -127,25 +129,25 @@ class Absence:
                 "%s: not voting to evict %s (proposed by %s): silent here for %.1f s of the required %d s",
                 core.store.node, ballot.victim, ballot.proposer, silent, ballot.absent,
             )  # fmt: skip
-        word = author.word if author is not None else (0, 0)
-        if author is not None and word > self.disputed.get(ballot, (0, 0)):
+        latest_heartbeat = author.latest_heartbeat if author is not None else (0, 0)
+        if author is not None and latest_heartbeat > self.disputed.get(ballot, (0, 0)):
             for link in core.ready_links():
                 if link.peer is not author:
-                    self.announcer.pass_word(link, author)
-        self.disputed[ballot] = word
+                    self.heartbeats.relay_liveness(link, author)
+        self.disputed[ballot] = latest_heartbeat
 
     # -- proposing
     def _propose(self) -> None:
         core = self.core
-        if not self.after or core.state != states.MEMBER or not self._in_touch() or self.eviction.busy():
+        if not self.after or core.state != states.MEMBER or not self._has_majority() or self.eviction.busy():
             return
         if binding(core.store.members(), core.store.node) is not None:
             return
         rank = sum(name < core.store.node for name in core.reachable())
         for node in sorted(self.silences):
-            due = self.silent(node) >= self.after + rank * TURN
+            due = self.silent(node) >= self.after + rank * PROPOSAL_STAGGER
             if due and core.now >= self.retry_at.get(node, 0.0):
-                self.retry_at[node] = core.now + core.jitter(max(2 * TURN, min(self.after / 10, RETRY_MAX)))
+                self.retry_at[node] = core.now + core.jitter(max(2 * PROPOSAL_STAGGER, min(self.after / 10, RETRY_MAX)))
                 core.counters["absences_proposed"] += 1
                 log.warning("%s: proposing to evict %s, silent for %d s", core.store.node, node, self.after)
                 self.eviction.propose_absent(node, self.after)
@@ -153,7 +155,7 @@ class Absence:
 
     def _withdraw(self) -> None:
         """RULE: a member that is heard before the vote completes is not evicted."""
-        victim = self.eviction.absent_sought()
+        victim = self.eviction.absent_victim()
         if victim and self.silent(victim) < self.after:
             self.core.counters["absences_withdrawn"] += 1
             self.eviction.withdraw(f"{victim} has been heard")
@@ -169,20 +171,20 @@ class Absence:
         peer = self.core.peers.get(node)
         if silence is None or (peer is not None and peer.link is not None):
             return {"absent": None, "evicted_in": None}
-        due = max(self.after - self.silent(node), 0.0) if self.after and self._in_touch() else None
+        due = max(self.after - self.silent(node), 0.0) if self.after and self._has_majority() else None
         last = max(silence.heard[1:]) or silence.now
         return {"absent": self.core.now - last, "evicted_in": due}
 
     # -- timers
     def due(self) -> float:
-        return self.look_at if self.after else NEVER  # if disabled, other timers' ticks are enough for `status`
+        return self.check_at if self.after else NEVER  # if disabled, other timers' ticks are enough for `status`
 
     def tick(self) -> None:
-        if self.core.now < self.look_at:
+        if self.core.now < self.check_at:
             return
-        self.look_at = self.core.now + self.every
+        self.check_at = self.core.now + self.interval
         self._listen()
-        if self.core.state == states.MEMBER and self.core.whole():
+        if self.core.state == states.MEMBER and self.core.is_active():
             self._withdraw()
-            self._answer()
+            self._review_proposals()
             self._propose()

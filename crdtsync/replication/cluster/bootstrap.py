@@ -31,39 +31,39 @@ from crdtsync.replication import peers as states
 from crdtsync.replication import replica as verdicts
 from crdtsync.replication.cluster.compatibility import Compatibility
 from crdtsync.replication.cluster.membership import Membership
-from crdtsync.replication.context import NEVER, Core, log
+from crdtsync.replication.context import NEVER, Context, log
 from crdtsync.replication.links.dialer import Dialer
-from crdtsync.replication.links.handshake import Sessions
+from crdtsync.replication.links.handshake import Handshake
 from crdtsync.replication.messages import Hello, JoinAccept, JoinDone, JoinRequest, Part
 from crdtsync.replication.peers import Link, Peer
-from crdtsync.replication.sync.transfers import Asked, Transfers
+from crdtsync.replication.sync.transfers import RequestedPull, Transfers
 
 ANSWER_TIMEOUT = 2.0  # seconds before another member is asked
-SPONSOR_PATIENCE = 5.0  # seconds that a sponsor may be unreachable before it is replaced
-LAST_PATIENCE = 5.0  # seconds that the cluster must have no members before an evicted node reinstates itself
+SPONSOR_TIMEOUT = 5.0  # seconds that a sponsor may be unreachable before it is replaced
+REINSTATE_AFTER = 5.0  # seconds that the cluster must have no members before an evicted node reinstates itself
 STEP = 0.05  # seconds between bootstrap steps
 PULLS_AT_ONCE = 4  # buckets pulled from the sponsor concurrently
 
 
-class Entry:
+class Bootstrap:
     """The state machine that takes this node from joining or resyncing to membership."""
 
     def __init__(
         self,
-        core: Core,
-        sessions: Sessions,
+        core: Context,
+        handshake: Handshake,
         dialer: Dialer,
         compatibility: Compatibility,
         membership: Membership,
         transfers: Transfers,
         *,
-        on_out: Callable[[], None],
+        on_resync: Callable[[], None],
         on_joined: Callable[[], None],
     ) -> None:
-        """`on_out` is called when a full resync begins, and `on_joined` when this node has become a member."""
-        self.core, self.sessions, self.dialer, self.transfers = core, sessions, dialer, transfers
+        """`on_resync` is called when a full resync begins, and `on_joined` when this node has become a member."""
+        self.core, self.handshake, self.dialer, self.transfers = core, handshake, dialer, transfers
         self.compatibility, self.membership = compatibility, membership
-        self.on_out, self.on_joined = on_out, on_joined
+        self.on_resync, self.on_joined = on_resync, on_joined
         self.sponsor = ""  # the member that recorded this node as joining
         self.sponsor_seen = core.now
         self.through = ""  # the member to ask first
@@ -85,9 +85,9 @@ class Entry:
         self.step_at = core.now
         core.counters[state] += 1
         core.notify("state", state=state, reason=reason)
-        self._afresh()  # last, because it can fail on a full disk
+        self._restart()  # last, because it can fail on a full disk
 
-    def start_over(self, reason: str, through: str = "") -> None:
+    def begin_resync(self, reason: str, through: str = "") -> None:
         """Begin a full resync: take a member's state, after rescuing the rows that the member lacks.
 
         `through` is the member to ask first, normally the one whose GC horizon this node is behind.
@@ -105,17 +105,17 @@ class Entry:
             if core.state == states.STARTING_OVER:  # peers on existing links see a member and would not sponsor it
                 self.through = through
                 core.persist()
-                self.on_out()
+                self.on_resync()
                 for link in list(core.links.values()):
-                    self.sessions.drop(link, "starting over")
+                    self.handshake.drop(link, "starting over")
 
     def behind_horizon(self, bucket: str, peer: Peer) -> None:
         """Begin a full resync from `peer`, which has collected tombstones that this node never saw."""
         self.core.counters["below_floor"] += 1
         self.core.notify("below_floor", bucket=bucket, node=peer.node)
-        self.start_over(f"behind the GC horizon of {peer.node} in bucket {bucket!r}", through=peer.node)
+        self.begin_resync(f"behind the GC horizon of {peer.node} in bucket {bucket!r}", through=peer.node)
 
-    def give_up(self) -> bool:
+    def cancel_join(self) -> bool:
         """Cancel a join that has no sponsor yet and restore the previous state. Return whether it was cancelled."""
         core, mine = self.core, self.core.me()
         if core.state != states.JOINING or self.sponsor or (mine is not None and mine.state == JOINING):
@@ -126,64 +126,64 @@ class Entry:
         self.step_at = NEVER
         self.asked, self.asked_at = "", NEVER  # a late JoinAccept is ignored
         for link in list(core.links.values()):  # a member that recorded this node anyway will expire it
-            self.sessions.drop(link, "join cancelled")
+            self.handshake.drop(link, "join cancelled")
         core.notify("state", state=core.state, reason="no member accepted the join")
         return True
 
-    def _afresh(self) -> None:
+    def _restart(self) -> None:
         """Forget the sponsor, and discard the transfers and staged snapshots of this attempt."""
         store = self.core.store
         self.sponsor, self.asked, self.asked_at, self.done_at = "", "", NEVER, NEVER
         self.pending = set()
         for asked in list(self.transfers.asked.values()):
-            self.transfers.give_up(asked, "join restarted")
+            self.transfers.abort_pull(asked, "join restarted")
         for bucket in store.staged_buckets():
             store.drop_scan(bucket)
 
-    def hello(self, link: Link, hello: Hello) -> None:
+    def on_hello(self, link: Link, hello: Hello) -> None:
         """Learn other members, or the list of another resyncing node, from a Hello."""
         if hello.state == states.MEMBER:
             self.dialer.hint(hello.members)
-            self.told_list(hello.node, hello.members)
+            self.check_sponsor_list(hello.node, hello.members)
         elif hello.cluster == self.core.store.cluster() and hello.cluster:
             self.lists[hello.node] = hello.members
 
     # -- finding a sponsor
-    def _ask(self) -> None:
+    def _request_sponsor(self) -> None:
         core = self.core
         if self.asked and core.now < self.asked_at + ANSWER_TIMEOUT:
             return
         if self.asked:
             self.refused[self.asked] = core.now + ANSWER_TIMEOUT
-        able = [
+        eligible = [
             peer for peer in core.ready_peers()
             if peer.state == states.MEMBER and peer.announced and self.refused.get(peer.node, 0.0) <= core.now
             and not core.is_out(peer.node, peer.epoch)  # two nodes may have evicted each other
         ]  # fmt: skip
         self.asked, self.asked_at = "", NEVER
-        for peer in [peer for peer in able if peer.node == self.through] or core.some(able, 1):
+        for peer in [peer for peer in eligible if peer.node == self.through] or core.sample(eligible, 1):
             if peer.link is not None and (not self._keeps_rows() or self.compatibility.may_bring_rows(peer.link, peer)):
                 self.asked, self.asked_at = peer.node, core.now
                 core.send(peer.link, JoinRequest(node=core.store.node, address=core.address))
-        self._last_resort(bool(able))
+        self._last_resort(bool(eligible))
 
     def _keeps_rows(self) -> bool:
         """Return whether this node brings its rows into the cluster, instead of replacing them with the sponsor's."""
         mine = self.core.me()
         return not self.core.store.cluster() or (mine is not None and mine.state == JOINING)
 
-    def _last_resort(self, able: bool) -> None:
+    def _last_resort(self, eligible: bool) -> None:
         """RULE: if all nodes are evicted, the eligible node with the lowest name among those linked reinstates itself.
 
         Votes always leave a member, but forced evictions may not.
         """
-        core, intact = self.core, [] if able else self._all_out()
+        core, intact = self.core, [] if eligible else self._reinstatement_candidates()
         if intact != self.intact:  # also changes when the reinstated node disconnects to handshake again
             self.intact, self.alone_since = intact, core.now
-        if intact and core.now >= self.alone_since + LAST_PATIENCE * (1 + intact.index(core.store.node)):
-            self._stay()
+        if intact and core.now >= self.alone_since + REINSTATE_AFTER * (1 + intact.index(core.store.node)):
+            self._reinstate()
 
-    def _all_out(self) -> list[str]:
+    def _reinstatement_candidates(self) -> list[str]:
         """Return the sorted linked, evicted nodes with intact state, or [] if any node may still be a member."""
         core = self.core
         mine = core.me()
@@ -191,23 +191,25 @@ class Entry:
         if core.state != states.STARTING_OVER or mine is None or mine.state != EVICTED or damaged:
             return []
         others = [peer.node for peer in core.ready_peers() if peer.state == states.STARTING_OVER]
-        said = {node: self.lists.get(node, ()) for node in others}
+        reported = {node: self.lists.get(node, ()) for node in others}
         members = core.store.members()
-        for records in said.values():
+        for records in reported.values():
             members = join_members(members, records)
         # A bootstrapping node cannot sponsor. If its record says MEMBER, it has lost its disk or runs from an old copy.
         entering = {peer.node for peer in core.ready_peers() if peer.state in (states.JOINING, states.STARTING_OVER)}
         entering.add(core.store.node)
         if any(record.state == MEMBER and record.node not in entering for record in members.values()):
             return []
-        able = [node for node, records in said.items() if any((r.node, r.state) == (node, EVICTED) for r in records)]
-        return sorted([core.store.node, *able])
+        eligible = [
+            node for node, records in reported.items() if any((r.node, r.state) == (node, EVICTED) for r in records)
+        ]
+        return sorted([core.store.node, *eligible])
 
-    def _stay(self) -> None:
+    def _reinstate(self) -> None:
         core = self.core
         top = max((r.epoch for records in self.lists.values() for r in records if r.node == core.store.node), default=0)
         # First, because it can fail on a full disk.
-        self.membership.stand(top, "all members were evicted, and this node is the first eligible one")
+        self.membership.reassert_membership(top, "all members were evicted, and this node is the first eligible one")
         with core.store.lock:
             core.state = states.step(states.NODE_STATES, core.state, states.MEMBER)
         self.transfers.end_bootstrap()
@@ -215,10 +217,10 @@ class Entry:
         core.notify("state", state=core.state, reason="no member was left to resync from")
         self.on_joined()
 
-    def accepted(self, link: Link, peer: Peer, accept: JoinAccept) -> None:
+    def on_join_accept(self, link: Link, peer: Peer, accept: JoinAccept) -> None:
         """Handle JoinAccept: the sponsor has recorded this node, so start pulling its state."""
         core, store = self.core, self.core.store
-        if not self._waiting() or self.sponsor or peer.node != self.asked:
+        if not self._in_progress() or self.sponsor or peer.node != self.asked:
             core.counters["joins_unasked"] += 1
             return
         mine = next((record for record in accept.members if record.node == store.node), None)
@@ -233,10 +235,10 @@ class Entry:
             # sends it a new Hello with the current record.
             core.counters["joins_outdated"] += 1
             self.asked, self.asked_at = "", NEVER
-            self.sessions.drop(link, "admitted at a stale epoch")
+            self.handshake.drop(link, "admitted at a stale epoch")
             return
         if not self._keeps_rows():
-            self._give_up_state()
+            self._discard_state()
         store.publish(accept.cluster)
         if before is None or before.version() < mine.version():
             store.put_members([mine])
@@ -249,19 +251,19 @@ class Entry:
         self.dialer.changed()
         self.step_at = core.now
 
-    def _give_up_state(self) -> None:
+    def _discard_state(self) -> None:
         """Mark every bucket for replacement. Each stays readable until the sponsor's copy is complete."""
         for bucket in self.core.store.buckets():
-            self._give_up_bucket(bucket)
+            self._discard_bucket(bucket)
         self.core.store.new_actor()
         self.core.counters["started_over"] += 1
 
-    def _give_up_bucket(self, bucket: str) -> None:
+    def _discard_bucket(self, bucket: str) -> None:
         self.core.store.drop_scan(bucket)
         self.core.store.give_up(bucket)
         self.core.replica.announced.pop(bucket, None)
 
-    def _let_go(self) -> None:
+    def _clear_missing_buckets(self) -> None:
         """Empty the marked buckets that the sponsor does not have."""
         store = self.core.store
         for bucket in store.buckets():
@@ -281,37 +283,37 @@ class Entry:
         """Advance the bootstrap by one step."""
         core = self.core
         if not self.sponsor:
-            self._ask()
+            self._request_sponsor()
             return
         peer = core.peer(self.sponsor)
         mine = core.me()
         if mine is None or mine.state not in (JOINING, MEMBER):
-            self._afresh()
+            self._restart()
         elif peer.link is not None and peer.state == states.MEMBER:  # a sponsor that was itself removed serves nothing
             self.sponsor_seen = core.now
-            self._go_on(peer, mine.epoch)
-        elif core.now - self.sponsor_seen > SPONSOR_PATIENCE:
+            self._pull_pending(peer, mine.epoch)
+        elif core.now - self.sponsor_seen > SPONSOR_TIMEOUT:
             log.warning("%s: sponsor %s is unreachable; restarting the join", core.store.node, self.sponsor)
             core.counters["sponsors_lost"] += 1
-            self.refused[self.sponsor] = core.now + SPONSOR_PATIENCE
-            self._afresh()
+            self.refused[self.sponsor] = core.now + SPONSOR_TIMEOUT
+            self._restart()
         else:
             self.dialer.seek(self.sponsor)
 
-    def _go_on(self, sponsor: Peer, epoch: int) -> None:
+    def _pull_pending(self, sponsor: Peer, epoch: int) -> None:
         core = self.core
         free = PULLS_AT_ONCE - len(self.transfers.asked)
         for bucket in sorted(self.pending - set(self.transfers.asked))[: max(free, 0)]:
             if core.store.damaged(bucket) and not core.store.given_up(bucket):  # marking twice drops staged data
-                self._give_up_bucket(bucket)
+                self._discard_bucket(bucket)
             self.transfers.pull(bucket, sponsor)
         if not self.pending and sponsor.link is not None and core.now >= self.done_at:
-            self._let_go()
+            self._clear_missing_buckets()
             self.done_at = core.now + ANSWER_TIMEOUT
             core.persist()
             core.send(sponsor.link, JoinDone(node=core.store.node, epoch=epoch))
 
-    def applied(self, asked: Asked, part: Part) -> None:
+    def on_pull_applied(self, asked: RequestedPull, part: Part) -> None:
         """Handle the completed pull of a bucket."""
         bucket, store = part.bucket, self.core.store
         self._replaced(bucket, self.core.replica.last_applied.rescued)
@@ -323,57 +325,57 @@ class Entry:
             self.done_at = self.core.now
         self.step_at = self.core.now
 
-    def failed(self, asked: Asked, code: str) -> None:
+    def on_pull_failed(self, asked: RequestedPull, code: str) -> None:
         """Handle a failed pull. A bucket behind the sponsor's GC horizon is marked for replacement."""
         if code == verdicts.BELOW_FLOOR and self.core.store.clock(asked.pull.bucket):
-            self._give_up_bucket(asked.pull.bucket)
+            self._discard_bucket(asked.pull.bucket)
 
-    def heard(self, link: Link, peer: Peer, records: tuple[MemberRecord, ...]) -> None:
+    def on_members_update(self, link: Link, peer: Peer, records: tuple[MemberRecord, ...]) -> None:
         """Handle member records during bootstrap. Only the sponsor's record of this node matters."""
         core = self.core
         mine = core.me()
-        told = next((record for record in records if record.node == core.store.node), None)
-        if mine is None or told is None or peer.node != self.sponsor:
+        listed = next((record for record in records if record.node == core.store.node), None)
+        if mine is None or listed is None or peer.node != self.sponsor:
             return
-        if told.epoch != mine.epoch:
+        if listed.epoch != mine.epoch:
             if not self.pending and self.done_at != NEVER:
                 # The reply to JoinDone is about another attempt. The sponsor has forgotten this one (its disk was
                 # rolled back) or never knew it (another sponsor replied late). Without a restart, JoinDone would repeat
                 # forever.
                 log.warning(
-                    "%s: the sponsor has this node at epoch %d; restarting the join", core.store.node, told.epoch
+                    "%s: the sponsor has this node at epoch %d; restarting the join", core.store.node, listed.epoch
                 )
-                self._afresh()
+                self._restart()
             return
-        if told.state == MEMBER and not self.pending and self.done_at != NEVER:
-            self._in(told, records)
-        elif told.state in (EXPIRED, LEFT, EVICTED):
+        if listed.state == MEMBER and not self.pending and self.done_at != NEVER:
+            self._become_member(listed, records)
+        elif listed.state in (EXPIRED, LEFT, EVICTED):
             log.warning("%s: the sponsor has expired this join; restarting it", core.store.node)
-            self._afresh()
+            self._restart()
 
-    def told_list(self, author: str, records: Iterable[MemberRecord]) -> None:
+    def check_sponsor_list(self, author: str, records: Iterable[MemberRecord]) -> None:
         """Check the sponsor's complete member list, and restart if this attempt is not in it.
 
         The update that ended the attempt may have been lost, and the sponsor would then refuse every pull forever.
         """
         mine, name = self.core.me(), self.core.store.node
-        told = next((record for record in records if record.node == name), None)
+        listed = next((record for record in records if record.node == name), None)
         if mine is None or mine.state != JOINING or author != self.sponsor or not records:
             return
         # The sponsor may have a different disk now, or have learned of a later attempt through another member.
-        if told is None or told.epoch != mine.epoch or told.state in (EXPIRED, LEFT, EVICTED):
+        if listed is None or listed.epoch != mine.epoch or listed.state in (EXPIRED, LEFT, EVICTED):
             log.warning("%s: the sponsor does not list this node at epoch %d; restarting the join", name, mine.epoch)
-            self._afresh()
+            self._restart()
 
-    def _in(self, told: MemberRecord, records: tuple[MemberRecord, ...]) -> None:
+    def _become_member(self, listed: MemberRecord, records: tuple[MemberRecord, ...]) -> None:
         """Become a member, now that the sponsor has recorded this node as one."""
         core, store = self.core, self.core.store
-        mine = MemberRecord(store.node, told.epoch, MEMBER, core.address, store.start, features=store.features)
+        mine = MemberRecord(store.node, listed.epoch, MEMBER, core.address, store.start, features=store.features)
         with store.lock:
             store.put_members([mine])
             core.state = states.step(states.NODE_STATES, core.state, states.MEMBER)
         core.persist()
-        core.tell_members([mine])
+        core.broadcast_members([mine])
         self.transfers.end_bootstrap()
         self.step_at = NEVER
         log.info("%s: joined cluster %016x", store.node, store.cluster())
@@ -382,15 +384,15 @@ class Entry:
         self.dialer.changed()
         self.on_joined()
 
-    def _waiting(self) -> bool:
+    def _in_progress(self) -> bool:
         return self.core.state in (states.JOINING, states.STARTING_OVER)
 
     # -- timers
     def due(self) -> float:
-        return self.step_at if self._waiting() else NEVER  # a node superseded during bootstrap takes no more steps
+        return self.step_at if self._in_progress() else NEVER  # a node superseded during bootstrap takes no more steps
 
     def tick(self) -> None:
-        if self._waiting() and self.core.now >= self.step_at:
+        if self._in_progress() and self.core.now >= self.step_at:
             self.step_at = self.core.now + ANSWER_TIMEOUT  # the retry time if this step fails on a full disk
             self.step()
             self.step_at = self.asked_at + ANSWER_TIMEOUT if self.asked else self.core.now + STEP

@@ -19,8 +19,8 @@ from crdtsync.datatypes.features import Gaps, Need, first_packed_need
 from crdtsync.errors import UnsupportedByMember
 from crdtsync.membership.records import JOINING, MemberRecord, missing_features
 from crdtsync.replication import peers as states
-from crdtsync.replication.context import NEVER, Core
-from crdtsync.replication.links.handshake import Sessions
+from crdtsync.replication.context import NEVER, Context
+from crdtsync.replication.links.handshake import Handshake
 from crdtsync.replication.peers import Link, Peer
 from crdtsync.replication.store_protocol import ReplicaStore
 from crdtsync.rows.packed import PackedRows
@@ -67,9 +67,9 @@ class Search:
 class Compatibility:
     """Decides which joins are allowed, and what may be sent to a peer with fewer features."""
 
-    def __init__(self, core: Core, sessions: Sessions, expire: Callable[[MemberRecord], None]) -> None:
+    def __init__(self, core: Context, handshake: Handshake, expire: Callable[[MemberRecord], None]) -> None:
         """`expire` marks a joiner as expired in the member list."""
-        self.core, self.sessions, self._expire = core, sessions, expire
+        self.core, self.handshake, self._expire = core, handshake, expire
         self.searches: dict[frozenset[str], Search] = {}
         self.steps = 0  # total over all searches; shows progress to a caller that is waiting to join
         self._waiting: dict[Link, tuple[float, Callable[[], None]]] = {}  # join requests: deadline, continuation
@@ -103,7 +103,7 @@ class Compatibility:
         search = self._search(gaps.features)
         if search is not None and search.need is not None:
             text = f"the member {gaps.explain(search.need)}, which {store.node!r} would bring into the cluster"
-            self.sessions.refuse(link, CODE, text, "Upgrade crdtsync on that member, or join with an empty store.")
+            self.handshake.refuse(link, CODE, text, "Upgrade crdtsync on that member, or join with an empty store.")
         return search is not None and search.need is None
 
     def withholds(self, link: Link, peer: Peer, bucket: str, rows: PackedRows) -> bool:
@@ -126,7 +126,7 @@ class Compatibility:
     def _refuse_joiner(self, link: Link, peer: Peer, need: Need) -> None:
         # The advice is in the text: the first release shows no hint in its JoinError.
         text = f"the cluster holds {need.describe()}, which {peer.node!r} cannot read: upgrade crdtsync on it"
-        self.sessions.refuse(link, CODE, text)
+        self.handshake.refuse(link, CODE, text)
         record = self.core.record(peer.node)
         if record is not None and record.state == JOINING:  # a joiner blocks such writes, and GC, until it expires
             self._expire(record)
@@ -147,7 +147,7 @@ class Compatibility:
         self.steps += 1
         self._step_at = self.core.now + STEP_PAUSE
 
-    def lost(self, link: Link) -> None:
+    def on_link_lost(self, link: Link) -> None:
         """Drop the join request of a closed link."""
         self._waiting.pop(link, None)
 

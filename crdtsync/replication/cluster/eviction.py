@@ -27,7 +27,7 @@ from crdtsync.membership.votes import (
 )
 from crdtsync.replication import peers as states
 from crdtsync.replication.cluster.membership import Membership
-from crdtsync.replication.context import NEVER, Core, log
+from crdtsync.replication.context import NEVER, Context, log
 from crdtsync.replication.validate import NAME_BYTES_MAX
 
 VOTES_TIMEOUT = 5.0  # seconds until a proposal is withdrawn; a vote takes one round trip and one fsync
@@ -36,7 +36,7 @@ VOTES_TIMEOUT = 5.0  # seconds until a proposal is withdrawn; a vote takes one r
 class Eviction:
     """Proposes evictions, votes on them and counts the votes."""
 
-    def __init__(self, core: Core, membership: Membership, agrees: Callable[[Ballot], bool]) -> None:
+    def __init__(self, core: Context, membership: Membership, agrees: Callable[[Ballot], bool]) -> None:
         """`agrees` returns whether this node is willing to vote for a proposal."""
         self.core, self.membership, self.agrees = core, membership, agrees
         self.victim, self.epoch, self.until = "", 0, NEVER  # of this node's open proposal
@@ -57,9 +57,9 @@ class Eviction:
         if self._outdated():
             raise MembershipMisuse(f"{core.store.node} has a newer incarnation elsewhere, so this one cannot evict.")
         if force:
-            self._put_out(record)
+            self._evict_now(record)
             return
-        self._may_ask()
+        self._check_unbound()
         reached = {name for name in core.reachable() if name != node} | {core.store.node}
         total = len(counted(core.store.members()))
         if 2 * len(reached) <= total:
@@ -83,15 +83,15 @@ class Eviction:
         """Return whether this node has an open proposal."""
         return self.until != NEVER
 
-    def absent_sought(self) -> str:
+    def absent_victim(self) -> str:
         """Return the victim of this node's open automatic proposal, or "" if there is none."""
         return self.victim if self.busy() and self.absent else ""
 
     def withdraw(self, text: str) -> None:
         """Withdraw the open proposal, with `text` as the reason."""
-        self._take_back(text)
+        self._withdraw(text)
 
-    def _may_ask(self) -> None:
+    def _check_unbound(self) -> None:
         bound = binding(self.core.store.members(), self.core.store.node)
         if bound is not None:
             text = f"{self.core.store.node} has voted to evict {bound.victim}, as {bound.proposer} proposed"
@@ -104,9 +104,9 @@ class Eviction:
 
     def _propose(self) -> None:
         members = self.core.store.members()
-        self.membership.put(propose(members, self._mine(members), self.victim, self.absent))
+        self.membership.put(propose(members, self._own_record(members), self.victim, self.absent))
 
-    def _mine(self, members: Members) -> MemberRecord:
+    def _own_record(self, members: Members) -> MemberRecord:
         """Return this node's record with the current incarnation and address."""
         core = self.core
         return msgspec.structs.replace(members[core.store.node], start=core.store.start, address=core.address)
@@ -116,15 +116,15 @@ class Eviction:
         return self.victim if self.until != NEVER else ""
 
     # -- reacting to the member list
-    def look(self) -> None:
+    def on_members_changed(self) -> None:
         """Vote, or count the votes, after the member list has changed."""
         core = self.core
         members = core.store.members()
         mine = members.get(core.store.node)
-        if not core.whole() or mine is None or mine.state != MEMBER:
-            self._settle("this node is no longer a member")
+        if not core.is_active() or mine is None or mine.state != MEMBER:
+            self._abandon("this node is no longer a member")
         elif self._outdated():
-            self._settle(f"{mine.node} has a newer incarnation")
+            self._abandon(f"{mine.node} has a newer incarnation")
         elif self.until != NEVER:
             self._count(members, proposal(members, mine.node))
         elif core.state == states.MEMBER:
@@ -140,20 +140,20 @@ class Eviction:
             return
         log.info("%s: voting to evict %s (proposed by %s)", core.store.node, ballot.victim, ballot.proposer)
         core.counters["ballots_cast"] += 1
-        self.membership.put(with_ballot(self._mine(members), ballot))
+        self.membership.put(with_ballot(self._own_record(members), ballot))
 
     def _count(self, members: Members, ballot: Ballot | None) -> None:
         victim = members[self.victim]
         if victim.epoch != self.epoch:  # the intended victim has already been removed
-            self._take_back(f"{self.victim} has rejoined since")
+            self._withdraw(f"{self.victim} has rejoined since")
         elif victim.state not in (JOINING, MEMBER):
-            self._take_back("" if victim.state == EVICTED else f"{self.victim} is {victim.state}")
+            self._withdraw("" if victim.state == EVICTED else f"{self.victim} is {victim.state}")
         elif ballot is None or ballot.config != config_of(members):
             self._propose()  # the configuration has changed, so the votes are void
         elif carried(members, ballot):
-            self._put_out(victim)
+            self._evict_now(victim)
         elif hopeless(members, ballot) and self._outranked(members):
-            self._take_back(self._tally(members))
+            self._withdraw(self._tally(members))
 
     def _outranked(self, members: Members) -> bool:
         """Return whether a node with a lower name also has a proposal. In a conflict the lower name goes first."""
@@ -167,7 +167,7 @@ class Eviction:
         text = f"{count} of {len(counted(members))} members voted to evict {self.victim}; it needs more than half"
         return f"{text}{' (bound by another vote: ' + ', '.join(others) + ')' if others else ''}."
 
-    def heard(self, author: str, records: Iterable[MemberRecord]) -> None:
+    def on_member_list(self, author: str, records: Iterable[MemberRecord]) -> None:
         """Release this node's vote if the complete member list of its proposer, `author`, shows the proposal closed."""
         members = self.core.store.members()
         mine = members.get(self.core.store.node)
@@ -175,13 +175,13 @@ class Eviction:
             return
         own = next((record for record in records if record.node == author), None)
         if own is not None and given_up(own, mine.ballot):
-            self.membership.put(with_ballot(self._mine(members), None))
+            self.membership.put(with_ballot(self._own_record(members), None))
 
     # -- outcomes
-    def _put_out(self, record: MemberRecord) -> None:
+    def _evict_now(self, record: MemberRecord) -> None:
         core = self.core
         core.counters["evictions"] += 1
-        if record.node == self.absent_sought():
+        if record.node == self.absent_victim():
             core.counters["absences_evicted"] += 1
             log.warning("%s: %s is evicted: silent for %d s", core.store.node, record.node, self.absent)
         core.replica.forget(record.node)
@@ -190,27 +190,27 @@ class Eviction:
             self._end(out, with_ballot(own, None))
         else:  # this changes the configuration, so an open proposal is renewed
             self.membership.put(out)
-        self._tell(record.node, "")
+        self._report(record.node, "")
 
     def _end(self, *records: MemberRecord) -> None:
         """Record the outcome of the open proposal. If the disk is full, the proposal stays open."""
-        self.until = NEVER  # first, because `put` calls back into `look`
+        self.until = NEVER  # first, because `put` calls back into `on_members_changed`
         try:
             self.membership.put(*records)
         except EnvironmentFault:
             self.until = self.core.now + VOTES_TIMEOUT
             raise
 
-    def _take_back(self, text: str) -> None:
-        self._end(with_ballot(self._mine(self.core.store.members()), None))
-        self._tell(self.victim, text)
+    def _withdraw(self, text: str) -> None:
+        self._end(with_ballot(self._own_record(self.core.store.members()), None))
+        self._report(self.victim, text)
 
-    def _settle(self, text: str) -> None:
+    def _abandon(self, text: str) -> None:
         if self.until != NEVER:
             self.until = NEVER
-            self._tell(self.victim, text)
+            self._report(self.victim, text)
 
-    def _tell(self, victim: str, text: str) -> None:
+    def _report(self, victim: str, text: str) -> None:
         core = self.core
         if text:
             core.counters["evictions_refused"] += 1
@@ -223,7 +223,7 @@ class Eviction:
 
     def tick(self) -> None:
         if self.until <= self.core.now:
-            if self.core.whole():
-                self._take_back(self._tally(self.core.store.members()))
+            if self.core.is_active():
+                self._withdraw(self._tally(self.core.store.members()))
             else:
-                self._settle("this node is no longer a member")
+                self._abandon("this node is no longer a member")

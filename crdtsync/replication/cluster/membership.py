@@ -16,18 +16,18 @@ from crdtsync.membership.records import EVICTED, EXPIRED, JOINING, LEFT, MEMBER,
 from crdtsync.membership.votes import binding, with_ballot
 from crdtsync.replication import peers as states
 from crdtsync.replication.cluster.compatibility import Compatibility
-from crdtsync.replication.context import NEVER, Core, log
+from crdtsync.replication.context import NEVER, Context, log
 from crdtsync.replication.links.dialer import Dialer
-from crdtsync.replication.links.handshake import Sessions
+from crdtsync.replication.links.handshake import Handshake
 from crdtsync.replication.messages import Bye, Hello, JoinAccept, JoinDone, JoinRequest, MembersUpdate
 from crdtsync.replication.peers import Link, Peer
 from crdtsync.replication.validate import SEQ_MAX
 
-EXPIRY_LOOK = 1.0  # seconds between checks for expired joiners
-RENEWED = 10  # times per `joining_expiry` that a node linked to a joiner renews the joiner's record
+EXPIRY_CHECK = 1.0  # seconds between checks for expired joiners
+RENEWALS = 10  # times per `joining_expiry` that a node linked to a joiner renews the joiner's record
 ASK_AGAIN = 1.0  # seconds before an unanswered leave request goes to another member
-REST = 2.0  # heartbeats for which a leaving node pauses, then resumes, its intake; doubles each round
-REST_MAX = 64.0  # upper bound of that pause, because GC waits for what the node has not received
+PAUSE = 2.0  # heartbeats for which a leaving node pauses, then resumes, its intake; doubles each round
+PAUSE_MAX = 64.0  # upper bound of that pause, because GC waits for what the node has not received
 
 
 class Membership:
@@ -35,8 +35,8 @@ class Membership:
 
     def __init__(
         self,
-        core: Core,
-        sessions: Sessions,
+        core: Context,
+        handshake: Handshake,
         dialer: Dialer,
         compatibility: Compatibility,
         *,
@@ -50,16 +50,20 @@ class Membership:
         - `on_change`: the member list may have changed.
         - `on_list`: the complete member list of the named node has been merged.
         """
-        self.core, self.sessions, self.dialer, self.compatibility = core, sessions, dialer, compatibility
+        self.core, self.handshake, self.dialer, self.compatibility = core, handshake, dialer, compatibility
         self.told_out, self.on_change, self.on_list = told_out, on_change, on_list
         self.sponsoring: dict[str, tuple[int, float]] = {}  # joiner -> its epoch, time of its last update
-        self.look_at = core.now  # when to check for expired joiners
+        self.expiry_check_at = core.now  # when to check for expired joiners
         self.leavers: dict[str, tuple[int, int]] = {}  # node that asked to leave -> its epoch and incarnation
         self.ask_at = NEVER  # while leaving: when to send the next leave request
-        self.resting, self.rest, self.turn_at = False, REST, NEVER  # see `takes_in`: paused?, heartbeats, next toggle
-        self._look_after_joiners()
+        self.paused, self.pause, self.toggle_at = (
+            False,
+            PAUSE,
+            NEVER,
+        )  # see `accepts_remote_writes`: paused?, heartbeats, next toggle
+        self._track_joiners()
 
-    def _look_after_joiners(self) -> None:
+    def _track_joiners(self) -> None:
         """Start the expiry timer of every known joiner, because its sponsor may be gone."""
         for record in self.core.store.members().values():
             seen = self.sponsoring.get(record.node, (0, 0.0))[0] == record.epoch
@@ -73,7 +77,7 @@ class Membership:
         `author` names the node whose complete list this is. It is empty for a partial update.
         """
         core = self.core
-        if not core.whole():
+        if not core.is_active():
             return
         mine, before = core.me(), core.store.members()
         if records is core.replica.roster().records:  # identical to the local list
@@ -87,38 +91,38 @@ class Membership:
         own = [record for record in records if record.node == core.store.node]
         news = core.replica.merge_members(record for record in records if record.node != core.store.node)
         if news:
-            core.tell_members(news, besides=link)
+            core.broadcast_members(news, besides=link)
             for record in news:
-                self._follow(record, before.get(record.node))
+                self._on_record(record, before.get(record.node))
             self.dialer.changed()
         if mine is not None and own:
-            self._about_me(mine, own[0])
-        if author and core.whole():
+            self._on_own_record(mine, own[0])
+        if author and core.is_active():
             self.on_list(author, records)
         if news or author:
             self.on_change()
 
-    def _follow(self, record: MemberRecord, before: MemberRecord | None) -> None:
+    def _on_record(self, record: MemberRecord, before: MemberRecord | None) -> None:
         """Act on a changed record of another node."""
         core = self.core
         if before is None or (before.epoch, before.state) != (record.epoch, record.state):
             log.info("%s: %s is %s (epoch %d)", core.store.node, record.node, record.state, record.epoch)
             core.notify("member", node=record.node, state=record.state)
         if before is None or before.start != record.start:
-            self.dialer.moved(record)
+            self.dialer.member_restarted(record)
         peer = core.peers.get(record.node)
         if record.state != JOINING:
             self.sponsoring.pop(record.node, None)
         elif record.node in self.sponsoring:
             self.sponsoring[record.node] = (record.epoch, core.now)
         if before is not None and (record.state in (LEFT, EVICTED) or before.epoch < record.epoch):
-            self._look_after_joiners()  # the node may have been sponsoring them
+            self._track_joiners()  # the node may have been sponsoring them
         if peer is None or peer.link is None:
             return
         if record.state == EVICTED and peer.epoch <= record.epoch:
-            self.sessions.refuse(peer.link, "evicted", f"{record.node} was evicted", "It must do a full resync.")
+            self.handshake.refuse(peer.link, "evicted", f"{record.node} was evicted", "It must do a full resync.")
 
-    def _about_me(self, mine: MemberRecord, theirs: MemberRecord) -> None:
+    def _on_own_record(self, mine: MemberRecord, theirs: MemberRecord) -> None:
         """Act on a peer's record of this node, which may say that it was removed or has another incarnation."""
         if theirs.version() <= mine.version():
             return
@@ -135,7 +139,7 @@ class Membership:
             self.core.counters["told_out"] += 1
             # Store it as EVICTED, the only state from which a restart resumes the full resync.
             self.core.store.put_members([msgspec.structs.replace(theirs, state=EVICTED)])
-            self.told_out(f"peers list this node as {theirs.state} at epoch {theirs.epoch}")
+            self.told_out(f"other nodes say {theirs.state} at epoch {theirs.epoch}")
 
     def put(self, *records: MemberRecord) -> None:
         """Store records durably, then send them to every peer in one message."""
@@ -146,10 +150,12 @@ class Membership:
             if known is not None and known.epoch < record.epoch:
                 core.replica.forget(record.node, record.epoch)
         core.persist()
-        core.tell_members(core.store.members()[record.node] for record in records)  # as stored, with their features
+        core.broadcast_members(
+            core.store.members()[record.node] for record in records
+        )  # as stored, with their features
         for record in records:
             if record.node != core.store.node:
-                self._follow(record, before.get(record.node))
+                self._on_record(record, before.get(record.node))
         self.dialer.changed()
         self.on_change()
 
@@ -164,9 +170,9 @@ class Membership:
         record = msgspec.structs.replace(record, features=core.store.features)
         if record != mine and record.version() > mine.version():
             core.store.put_members([record])
-            core.tell_members([record])
+            core.broadcast_members([record])
 
-    def contradicted(self, hello: Hello) -> None:
+    def on_evicted_hello(self, hello: Hello) -> None:
         """Handle a Hello from an evicted node. If the two nodes have evicted each other, the lower name stays.
 
         Votes cannot conflict in this way, but forced evictions can, and so can votes that were lost with a disk.
@@ -176,9 +182,9 @@ class Membership:
         if mine is None or theirs is None or self.core.state != states.MEMBER or mine.node > hello.node:
             return
         if theirs.epoch > mine.epoch or (theirs.epoch == mine.epoch and theirs.state == EVICTED):
-            self.stand(theirs.epoch, f"{hello.node}, which was evicted, says that {mine.node} was")
+            self.reassert_membership(theirs.epoch, f"{hello.node}, which was evicted, says that {mine.node} was")
 
-    def stand(self, epoch: int, reason: str) -> None:
+    def reassert_membership(self, epoch: int, reason: str) -> None:
         """Remain a member despite an eviction, at an epoch above `epoch`, because no member would be left otherwise.
 
         This is safe. Whatever the records say, a node behind a GC horizon detects that from deltas and resyncs.
@@ -197,14 +203,14 @@ class Membership:
         core.notify("withstood", reason=reason)
         self.dialer.changed()
         for link in list(core.links.values()):  # a new handshake makes every peer see the new epoch
-            self.sessions.drop(link, "reinstated at a new epoch")
+            self.handshake.drop(link, "reinstated at a new epoch")
 
-    def hello(self, link: Link, hello: Hello) -> None:
+    def on_hello(self, link: Link, hello: Hello) -> None:
         """Merge the member list in a Hello, if its sender is a member of this cluster."""
         if hello.state == states.MEMBER and hello.cluster and hello.cluster == self.core.store.cluster():
             self.merge(hello.members, link, author=hello.node)
 
-    def says_it_left(self, hello: Hello, record: MemberRecord) -> None:
+    def on_left_hello(self, hello: Hello, record: MemberRecord) -> None:
         """Merge a known node's own report that it has left.
 
         RULE: this is the only record accepted from a non-member. A member must have recorded the departure, but may
@@ -215,7 +221,7 @@ class Membership:
             self.merge((record,))
 
     # -- sponsoring
-    def asked_to_sponsor(self, link: Link, peer: Peer, request: JoinRequest) -> None:
+    def on_join_request(self, link: Link, peer: Peer, request: JoinRequest) -> None:
         """Handle JoinRequest. The joiner is recorded durably before it can pull its initial snapshot."""
         core, store = self.core, self.core.store
         if request.node != peer.node:
@@ -224,15 +230,15 @@ class Membership:
             core.counters["joins_outdated"] += 1  # a delayed request: a real rejoin starts with a new Hello
             return
         known = core.record(peer.node)
-        if not self._lets_in() or any(not core.replica.serves(bucket) for bucket in store.buckets()):
-            why = "has corrupt rows" if self._lets_in() else f"is {core.state}"
-            self.sessions.refuse(link, "busy", f"{store.node} {why}", "Ask another member.")
+        if not self._may_sponsor() or any(not core.replica.serves(bucket) for bucket in store.buckets()):
+            why = "has corrupt rows" if self._may_sponsor() else f"is {core.state}"
+            self.handshake.refuse(link, "busy", f"{store.node} {why}", "Ask another member.")
             return
         if known is None and len(store.members()) >= core.settings.members_max:
             text = f"the cluster has had {len(store.members())} members, and members_max is {core.settings.members_max}"
-            self.sessions.refuse(link, "busy", text, "Raise members_max on every member.")
+            self.handshake.refuse(link, "busy", text, "Raise members_max on every member.")
             return
-        if not self.compatibility.admits(link, peer, lambda: self.asked_to_sponsor(link, peer, request)):
+        if not self.compatibility.admits(link, peer, lambda: self.on_join_request(link, peer, request)):
             return
         self.found()
         # Each attempt gets an epoch above any that either side knows, so a delayed record of an earlier attempt (its
@@ -253,7 +259,7 @@ class Membership:
         )
         core.send(link, accept)
 
-    def _lets_in(self) -> bool:
+    def _may_sponsor(self) -> bool:
         """Return whether this node may sponsor. A leaving node does so only if no other member can.
 
         Otherwise it would wait for a member to record its departure while all other nodes wait for a sponsor.
@@ -273,7 +279,7 @@ class Membership:
         if core.me() is None:
             store.put_members([MemberRecord(store.node, 1, MEMBER, core.address, store.start, features=store.features)])
 
-    def joined(self, link: Link, peer: Peer, done: JoinDone) -> None:
+    def on_join_done(self, link: Link, peer: Peer, done: JoinDone) -> None:
         """Handle JoinDone by recording the joiner as a member. Until then the joiner can still expire."""
         core = self.core
         record = core.record(peer.node)
@@ -294,9 +300,9 @@ class Membership:
                 del self.sponsoring[node]
             elif peer is not None and peer.link is not None:
                 # RULE: a node linked to the joiner renews its record, since other nodes may be unable to reach it.
-                if core.now - seen > core.settings.joining_expiry / RENEWED:
+                if core.now - seen > core.settings.joining_expiry / RENEWALS:
                     self.put(msgspec.structs.replace(record, revision=record.revision + 1))
-            elif core.now - seen > core.settings.joining_expiry and self._in_touch():
+            elif core.now - seen > core.settings.joining_expiry and self._has_majority():
                 self.expire(record)
 
     def expire(self, joiner: MemberRecord) -> None:
@@ -304,7 +310,7 @@ class Membership:
         self.core.counters["joiners_expired"] += 1
         self.put(msgspec.structs.replace(joiner, state=EXPIRED))
 
-    def _in_touch(self) -> bool:
+    def _has_majority(self) -> bool:
         """Return whether a majority is reachable. A partitioned node may have missed that a joiner became a member.
 
         In a partial mesh, the number of links that a node aims for is enough.
@@ -326,23 +332,23 @@ class Membership:
             raise MembershipMisuse("The last member cannot leave.", hint="Close the node instead.")
         core.state = states.step(states.NODE_STATES, core.state, states.LEAVING)
         core.notify("state", state=core.state, reason="leave() was called")
-        self.ask_at = self.turn_at = core.now
-        self.resting, self.rest = False, REST / 2
+        self.ask_at = self.toggle_at = core.now
+        self.paused, self.pause = False, PAUSE / 2
 
-    def takes_in(self) -> bool:
+    def accepts_remote_writes(self) -> bool:
         """Return whether to accept remote writes. A leaving node pauses periodically so that a member can catch up.
 
         Under steady writes, no member would otherwise ever cover this node's version vector. The pause is not
         permanent, because if all members are leaving, one of them must receive the data of the others.
         """
-        return not (self.resting and self.core.state == states.LEAVING)
+        return not (self.paused and self.core.state == states.LEAVING)
 
-    def _turn(self) -> None:
+    def _toggle_intake(self) -> None:
         """Pause or resume the intake of remote writes."""
-        self.resting = not self.resting
-        if self.resting:
-            self.rest = min(2 * self.rest, REST_MAX)
-        self.turn_at = self.core.now + self.rest * self.core.settings.heartbeat_interval
+        self.paused = not self.paused
+        if self.paused:
+            self.pause = min(2 * self.pause, PAUSE_MAX)
+        self.toggle_at = self.core.now + self.pause * self.core.settings.heartbeat_interval
 
     def _ask_to_leave(self) -> None:
         """Ask a member that has all local events on disk to record this node's departure."""
@@ -355,12 +361,12 @@ class Membership:
             peer for peer in core.partners()
             if all(covers(peer.synced.get(bucket, {}), store.clock(bucket)) for bucket in store.buckets())
         ]  # fmt: skip
-        for peer in core.some(able, 1):
+        for peer in core.sample(able, 1):
             if peer.link is not None:
                 self.ask_at = core.now + ASK_AGAIN
                 core.send(peer.link, Bye(reason="leaving", epoch=mine.epoch, start=store.start))
 
-    def leaves(self, link: Link, peer: Peer, bye: Bye) -> None:
+    def on_leave_request(self, link: Link, peer: Peer, bye: Bye) -> None:
         """Handle a member's request to leave.
 
         A leaving node does not record another's departure, because each could be relying on the other to keep the data.
@@ -371,7 +377,7 @@ class Membership:
         """
         core = self.core
         record = core.record(peer.node)
-        if core.state not in states.WHOLE or record is None or record.epoch != peer.epoch:
+        if core.state not in states.ACTIVE_STATES or record is None or record.epoch != peer.epoch:
             return
         if (bye.epoch, bye.start) != (record.epoch, peer.start):
             core.counters["leaves_outdated"] += 1
@@ -402,19 +408,19 @@ class Membership:
         core.notify("state", state=core.state, reason="a member has recorded it")
         for link in list(core.links.values()):
             core.send(link, Bye(reason="left"))
-            self.sessions.drop(link, "left")
+            self.handshake.drop(link, "left")
 
     # -- timers
     def due(self) -> float:
         # a node evicted while leaving resyncs instead
         asking = self.ask_at if self.core.state == states.LEAVING else NEVER
-        return min(asking, self.look_at if self.sponsoring else NEVER)
+        return min(asking, self.expiry_check_at if self.sponsoring else NEVER)
 
     def tick(self) -> None:
-        if self.look_at <= self.core.now:
-            self.look_at = self.core.now + EXPIRY_LOOK
+        if self.expiry_check_at <= self.core.now:
+            self.expiry_check_at = self.core.now + EXPIRY_CHECK
             self._expire()
         if self.core.state == states.LEAVING and self.ask_at <= self.core.now:
-            if self.turn_at <= self.core.now:
-                self._turn()
+            if self.toggle_at <= self.core.now:
+                self._toggle_intake()
             self._ask_to_leave()

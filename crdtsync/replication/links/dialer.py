@@ -14,18 +14,18 @@ from itertools import takewhile
 
 from crdtsync.membership.records import EVICTED, JOINING, LEFT, MEMBER, MemberRecord
 from crdtsync.replication import peers as states
-from crdtsync.replication.context import ALL_LINKED, LINKS, NEVER, Core
+from crdtsync.replication.context import ALL_LINKED, LINKS, NEVER, Context
 from crdtsync.replication.peers import Link
 
 FIRST_DELAY = 0.05  # seconds; the backoff starts here and doubles up to reconnect_max
 YIELD_DELAY = 0.1  # seconds that the higher-named node waits, so that two nodes rarely dial each other at once
 DEPARTED_DELAY = 60.0  # maximum seconds between dials to a departed node, whose successor may not know this node
 TRIES_MAX = 30  # cap on the failure count; by then the backoff has reached any configurable limit
-BRIEF_FEW = 3  # consecutive short-lived links that are tolerated before backing off, since connections do break
-SOUGHT = 2.0  # multiple of connect_timeout for which `seek` keeps dialing a member
-FORGET_DIAL = 2.0  # multiple of connect_timeout after which an unanswered dial counts as failed
-ALONE = 60.0  # seconds before redialing an address that led to a linked peer; doubles each time
-ALONE_MAX = 3600.0  # upper bound of that delay; each such dial replaces a healthy link
+SHORT_LIVED_MAX = 3  # consecutive short-lived links that are tolerated before backing off, since connections do break
+SEEK_DURATION = 2.0  # multiple of connect_timeout for which `seek` keeps dialing a member
+DIAL_TIMEOUT = 2.0  # multiple of connect_timeout after which an unanswered dial counts as failed
+AVOID = 60.0  # seconds before redialing an address that led to a linked peer; doubles each time
+AVOID_MAX = 3600.0  # upper bound of that delay; each such dial replaces a healthy link
 
 
 class Target:
@@ -34,32 +34,34 @@ class Target:
     def __init__(self, address: str, node: str, next_at: float, tries: int = 0) -> None:
         self.address, self.node, self.next_at = address, node, next_at
         self.tries = tries
-        self.vain = False  # the last dial produced no link
+        self.failed_last = False  # the last dial produced no link
         self.left = False  # the node that last answered said that it has left
         self.dialling_since: float | None = None
 
     def trying(self) -> bool:
         """Return whether the outcome of the current attempt is still unknown."""
-        return not self.vain or self.dialling_since is not None
+        return not self.failed_last or self.dialling_since is not None
 
 
 class Dialer:
     """Keeps a link, or an attempt to make one, to every node that should be linked."""
 
-    def __init__(self, core: Core) -> None:
+    def __init__(self, core: Context) -> None:
         self.core = core
         self.seeds: dict[str, str] = dict.fromkeys(core.settings.join, "")  # address -> node found there
         self.hints: dict[str, str] = {}  # address -> node, from member lists received during bootstrap
         mine = core.me()
-        self.was = mine.address if mine is not None else ""  # this node's previous address; another may have it now
+        self.previous_address = (
+            mine.address if mine is not None else ""
+        )  # this node's previous address; another may have it now
         # Address -> (node that answered, possibly this one; seconds to avoid the address; end of that period).
-        self.led: dict[str, tuple[str, float, float]] = {}
-        self.look_at = NEVER  # when the first of those periods ends
+        self.answered_by: dict[str, tuple[str, float, float]] = {}
+        self.refresh_at = NEVER  # when the first of those periods ends
         self.targets: dict[str, Target] = {}
-        self.brief: dict[str, int] = {}  # node -> number of consecutive short-lived links
+        self.short_lived: dict[str, int] = {}  # node -> number of consecutive short-lived links
         self.dialled: dict[str, float] = {}  # address -> time of the last dial, oldest first
         self.sought: dict[str, float] = {}  # node -> time until which it is dialed even if there are enough links
-        self.many = False  # whether the cluster is too large to dial every member
+        self.partial_mesh = False  # whether the cluster is too large to dial every member
         self._stale = True
 
     def changed(self) -> None:
@@ -79,27 +81,27 @@ class Dialer:
         fresh = [address for address in addresses if address not in self.seeds]
         self.seeds.update(dict.fromkeys(fresh, ""))
         for address in addresses:  # an explicit request overrides any backoff
-            self.led.pop(address, None)
+            self.answered_by.pop(address, None)
             if address in self.targets:
                 self.targets[address].next_at = self.core.now
         self._stale = True
         return fresh
 
-    def moved(self, record: MemberRecord) -> None:
+    def member_restarted(self, record: MemberRecord) -> None:
         """Allow dialing the address of a restarted member, even if another node answered there before."""
-        self.led.pop(record.address, None)
+        self.answered_by.pop(record.address, None)
 
     def seek(self, node: str) -> bool:
         """Dial a member for a while, even if there are enough links. Return whether its address is unreachable."""
         core, record = self.core, self.core.record(node)
         before = self.sought.get(node, 0.0)
-        self.sought[node] = core.now + SOUGHT * core.settings.connect_timeout
+        self.sought[node] = core.now + SEEK_DURATION * core.settings.connect_timeout
         if before <= core.now:
             if record is not None:
-                self.led.pop(record.address, None)  # the member may be back at this address
+                self.answered_by.pop(record.address, None)  # the member may be back at this address
             self._refresh()
         target = self.targets.get(record.address) if record is not None else None
-        return target is None or target.vain
+        return target is None or target.failed_last
 
     def drop_seeds(self, addresses: Iterable[str]) -> None:
         """Undo `add_seeds`, and forget the hints learned through the seeds."""
@@ -109,7 +111,7 @@ class Dialer:
         self._stale = True
 
     # -- outcomes of a dial
-    def answered(self, address: str) -> None:
+    def connected(self, address: str) -> None:
         """Note that an outgoing connection has opened."""
         target = self.targets.get(address)
         if target is not None:
@@ -120,11 +122,11 @@ class Dialer:
         """Note that a link has completed its handshake with `node`, which may be this node itself."""
         if node == self.core.store.node and link.address in self.seeds:
             self.seeds[link.address] = node  # this completes `join`; see `Engine.met`
-        if link.outgoing and not self._of_no_use(node):
-            before, alone, _ = self.led.get(link.address, ("", 0.0, 0.0))
+        if link.outgoing and not self._redial_soon(node):
+            before, alone, _ = self.answered_by.get(link.address, ("", 0.0, 0.0))
             # A load-balanced seed leads to a different node each time, so that does not reset the delay.
-            alone = min(2 * alone, ALONE_MAX) if before and (before == node or link.address in self.seeds) else ALONE
-            self.led[link.address] = node, alone, self.core.now + alone
+            alone = min(2 * alone, AVOID_MAX) if before and (before == node or link.address in self.seeds) else AVOID
+            self.answered_by[link.address] = node, alone, self.core.now + alone
             if link.address in self.seeds:
                 self.seeds[link.address] = node
             target = self.targets.get(link.address)
@@ -132,16 +134,16 @@ class Dialer:
                 target.tries, target.left, target.next_at = 0, False, self.core.now + FIRST_DELAY
         self._stale = True
 
-    def _of_no_use(self, node: str) -> bool:
+    def _redial_soon(self, node: str) -> bool:
         """Return whether to redial soon an address that led to `node`. A load balancer may pick another node then.
 
         A member redials if it reached itself and has no links. A bootstrapping node redials until it finds a member.
         """
-        if self.core.whole():
+        if self.core.is_active():
             return node == self.core.store.node and not self.core.ready_peers()
-        return not self._has_way_in()
+        return not self._linked_to_member()
 
-    def _has_way_in(self) -> bool:
+    def _linked_to_member(self) -> bool:
         """Return whether there is a link to a member, which could sponsor this node."""
         return any(peer.state == states.MEMBER for peer in self.core.ready_peers())
 
@@ -151,11 +153,11 @@ class Dialer:
         The two nodes may hit the same error on every link, whichever of them dials.
         """
         known = {*self.core.store.members(), *self.seeds.values(), *self.hints.values()}  # anyone can invent a name
-        self.brief = {name: count for name, count in self.brief.items() if name in known}
+        self.short_lived = {name: count for name, count in self.short_lived.items() if name in known}
         if self.core.now >= link.opened + self.core.settings.reconnect_max:
-            self.brief.pop(node, None)
+            self.short_lived.pop(node, None)
         elif node in known:
-            self.brief[node] = min(self.brief.get(node, 0) + 1, TRIES_MAX)
+            self.short_lived[node] = min(self.short_lived.get(node, 0) + 1, TRIES_MAX)
             self.targets.pop(link.address, None)
 
     def met_left(self, address: str) -> None:
@@ -167,10 +169,10 @@ class Dialer:
         """Back off after a dial or its handshake has failed."""
         target = self.targets.get(address)
         if target is not None:
-            departed = self._departed(target) and self.core.whole() and self.core.ready_peers()
+            departed = self._departed(target) and self.core.is_active() and self.core.ready_peers()
             target.next_at = self.core.now + self._backoff(target.tries, DEPARTED_DELAY if departed else 0.0)
             target.tries = min(target.tries + 1, TRIES_MAX)
-            target.dialling_since, target.vain = None, True
+            target.dialling_since, target.failed_last = None, True
             self._stale = True  # the target may have been kept only because the dial was pending
 
     def _backoff(self, tries: int, least: float = 0.0) -> float:
@@ -189,11 +191,11 @@ class Dialer:
     def due(self) -> float:
         if self._stale:  # refresh here, which is cheaper than an extra engine tick
             self._refresh()
-        return min(self.look_at, *map(self._due_at, self.targets.values()), NEVER)
+        return min(self.refresh_at, *map(self._due_at, self.targets.values()), NEVER)
 
     def tick(self) -> None:
         """Dial the targets that are due."""
-        if self._stale or self.look_at <= self.core.now:
+        if self._stale or self.refresh_at <= self.core.now:
             self._refresh()
         for target in list(self.targets.values()):
             if self._due_at(target) > self.core.now:
@@ -212,7 +214,7 @@ class Dialer:
 
     def _due_at(self, target: Target) -> float:
         if target.dialling_since is not None:
-            return target.dialling_since + FORGET_DIAL * self.core.settings.connect_timeout
+            return target.dialling_since + DIAL_TIMEOUT * self.core.settings.connect_timeout
         return target.next_at
 
     def _pending(self, address: str) -> bool:
@@ -224,20 +226,20 @@ class Dialer:
 
     def _refresh(self) -> None:
         """Recompute the addresses to dial."""
-        self._stale, self.look_at = False, NEVER
+        self._stale, self.refresh_at = False, NEVER
         wanted = self._wanted()
         gone = [t for t in self.targets.values() if t.address not in wanted and t.dialling_since is None]
         for target in gone:
             del self.targets[target.address]
-        vain = [target for target in gone if target.vain] if self.many else []
+        failed_last = [target for target in gone if target.failed_last] if self.partial_mesh else []
         for address, node in wanted.items():
             if address not in self.targets:
-                tries = max(self.brief.get(node, 0) - BRIEF_FEW, 0)
+                tries = max(self.short_lived.get(node, 0) - SHORT_LIVED_MAX, 0)
                 wait = self.core.jitter(YIELD_DELAY if node and node < self.core.store.node else 0.0)
                 wait = self._backoff(tries) if tries else wait
                 next_at = self.core.now + wait
-                if vain:  # inherit a failed target's backoff, or many dead nodes would be dialed in a tight loop
-                    next_at, tries = max(next_at, vain[-1].next_at), max(tries, vain.pop().tries)
+                if failed_last:  # inherit a failed target's backoff, or many dead nodes would be dialed in a tight loop
+                    next_at, tries = max(next_at, failed_last[-1].next_at), max(tries, failed_last.pop().tries)
                 self.targets[address] = Target(address, node, next_at, tries)
         # A departed node may have rejoined, or be the only node still at its old address.
         alone, soon = not self.core.ready_peers(), self.core.now + self.core.settings.reconnect_max
@@ -250,7 +252,7 @@ class Dialer:
         if core.state in (states.LEFT, states.SUPERSEDED):
             return {}
         linked = {peer.node for peer in core.ready_peers()}
-        if core.whole():  # once linked, a node is known through the member list
+        if core.is_active():  # once linked, a node is known through the member list
             self.hints = {address: node for address, node in self.hints.items() if node not in linked}
         others = dict(self.hints)
         if core.state not in (states.JOINING, states.STARTING_OVER) or core.store.cluster():
@@ -261,53 +263,59 @@ class Dialer:
             # A vanished node may share its address with a linked one. Never dial the address of a linked node.
             others |= {record.address: record.node for record in members if record.address and record.node in linked}
         counted = set(core.replica.roster().counted) - {core.store.node}
-        if self.was and counted and not linked:  # with no other members, only the original of a copy can be there
-            others.setdefault(self.was, "")
-        alone = self._left_alone(linked)
-        addresses = self._few({address: node for address, node in others.items() if address not in alone}, linked)
+        if (
+            self.previous_address and counted and not linked
+        ):  # with no other members, only the original of a copy can be there
+            others.setdefault(self.previous_address, "")
+        alone = self._avoided(linked)
+        addresses = self._select({address: node for address, node in others.items() if address not in alone}, linked)
         # RULE: keep dialing a load-balanced seed, which may lead to other nodes than before. Otherwise partitions of a
         # cluster whose members have all changed address would never reconnect.
-        apart = core.whole() and not (self._next_to() if self.many else counted) <= linked
+        apart = core.is_active() and not (self._neighbours() if self.partial_mesh else counted) <= linked
         for address, node in self.seeds.items():
             # The node found at a seed may since have been evicted, moved or rejoined. A bootstrapping node knows no
             # members yet, and a node without links may know only stale addresses. Two nodes that have evicted each
             # other would never dial each other except through a seed.
-            missed = core.is_counted(node) or core.is_evicted(node) or not core.whole() or not linked
+            missed = core.is_counted(node) or core.is_evicted(node) or not core.is_active() or not linked
             if not node or (missed and (node not in linked or (apart and address not in others))):
                 addresses.setdefault(address, node)
         return {address: node for address, node in addresses.items() if address not in alone}
 
-    def _left_alone(self, linked: set[str]) -> set[str]:
+    def _avoided(self, linked: set[str]) -> set[str]:
         """Return the addresses that lead to this node or a linked peer. Dialing them would replace a healthy link.
 
         RULE: the exclusion expires. The node that belongs at the address may be back and know no other address.
         """
         core = self.core
-        self.led = {at: led for at, led in self.led.items() if led[0] in linked or led[0] == core.store.node}
-        until = {at: led[2] for at, led in self.led.items() if led[2] > core.now}
-        self.look_at = min(until.values(), default=NEVER)
-        entering = not core.whole() and self._has_way_in()  # a new link would abort the bootstrap's transfers
-        return {core.address, *(self.led if entering else until)}
+        self.answered_by = {
+            at: answered_by
+            for at, answered_by in self.answered_by.items()
+            if answered_by[0] in linked or answered_by[0] == core.store.node
+        }
+        until = {at: answered_by[2] for at, answered_by in self.answered_by.items() if answered_by[2] > core.now}
+        self.refresh_at = min(until.values(), default=NEVER)
+        entering = not core.is_active() and self._linked_to_member()  # a new link would abort the bootstrap's transfers
+        return {core.address, *(self.answered_by if entering else until)}
 
-    def _few(self, others: dict[str, str], linked: set[str]) -> dict[str, str]:
+    def _select(self, others: dict[str, str], linked: set[str]) -> dict[str, str]:
         """Choose unlinked nodes to dial: all of them in a small cluster, otherwise enough to reach the link target.
 
         RULE: every node also dials its successor and predecessor in name order, trying all nodes up to the nearest
         linked one. Otherwise partitions in which every node has enough links would never reconnect.
         """
         addresses = {address: node for address, node in others.items() if node not in linked}
-        self.many = len(others) >= ALL_LINKED * self.core.settings.full_mesh_max
-        if not self.many:
+        self.partial_mesh = len(others) >= ALL_LINKED * self.core.settings.full_mesh_max
+        if not self.partial_mesh:
             return addresses
         self.sought = {node: until for node, until in self.sought.items() if until > self.core.now}
         few = [address for address, node in addresses.items() if node in self.sought]
-        for way in self._ways({node: address for address, node in addresses.items()}, linked):
-            few += self._some([address for address in way if address not in few], 1)
+        for way in self._ring_paths({node: address for address, node in addresses.items()}, linked):
+            few += self._least_recent([address for address in way if address not in few], 1)
         want = LINKS * self.core.settings.fan_out - len(linked) - len(few)
-        few += self._some([address for address in addresses if address not in few], want, self.core.rng.random)
+        few += self._least_recent([address for address in addresses if address not in few], want, self.core.rng.random)
         return {address: addresses[address] for address in few}
 
-    def _ways(self, missed: dict[str, str], linked: set[str]) -> tuple[list[str], list[str]]:
+    def _ring_paths(self, missed: dict[str, str], linked: set[str]) -> tuple[list[str], list[str]]:
         """Return the addresses of this node's ring successors, and of its predecessors, up to the first linked one."""
         after = [name for name in self._ring() if name in missed or name in linked]
         before = reversed(after)
@@ -316,7 +324,7 @@ class Dialer:
             [missed[name] for name in takewhile(missed.__contains__, before)],
         )
 
-    def _next_to(self) -> set[str]:
+    def _neighbours(self) -> set[str]:
         """Return this node's two ring neighbours. In a partitioned cluster, some node has one in another partition."""
         ring = self._ring()
         return {*ring[:1], *ring[-1:]}
@@ -327,9 +335,9 @@ class Dialer:
         own = bisect_right(names, self.core.store.node)
         return [name for name in names[own:] + names[:own] if name != self.core.store.node]
 
-    def _some(self, addresses: list[str], count: int, chance: Callable[[], float] = lambda: 0.0) -> list[str]:
+    def _least_recent(self, addresses: list[str], count: int, tiebreak: Callable[[], float] = lambda: 0.0) -> list[str]:
         """Choose up to `count` addresses: first those being tried, then those least recently dialed."""
         trying = [one for one in addresses if one in self.targets and self.targets[one].trying()]
         rest = [address for address in addresses if address not in trying] if len(trying) < count else []
-        longest = nsmallest(count - len(trying), rest, key=lambda one: (self.dialled.get(one, 0.0), chance()))
+        longest = nsmallest(count - len(trying), rest, key=lambda one: (self.dialled.get(one, 0.0), tiebreak()))
         return (trying + longest)[: max(count, 0)]

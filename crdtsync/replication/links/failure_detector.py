@@ -15,7 +15,7 @@ LATENESS_KEPT = 5.0  # maximum allowance in seconds for a peer that has been hea
 LATENESS_NOTICED = 0.05  # seconds; shorter delays are ordinary scheduling
 
 
-class Detector:
+class FailureDetector:
     """The suspicion level of one peer: phi is -log10 of the probability that a live peer is silent for this long."""
 
     def __init__(self, interval: float, now: float) -> None:

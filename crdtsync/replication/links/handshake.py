@@ -1,6 +1,6 @@
 """The life cycle of links: handshake, duplicate links to one peer, and fencing of old incarnations.
 
-Both sides send Hello and check the other's with the functions in `_JUDGES`. A Refuse names the failed check by a stable
+Both sides send Hello and check the other's with the functions in `_CHECKS`. A Refuse names the failed check by a stable
 code:
 
     protocol, kinds, settings   the nodes are incompatible
@@ -27,14 +27,14 @@ import msgspec
 from crdtsync.membership.records import LEFT as RECORD_LEFT
 from crdtsync.membership.records import MemberRecord
 from crdtsync.replication import peers as states
-from crdtsync.replication.context import NEVER, Core, log
+from crdtsync.replication.context import NEVER, Context, log
 from crdtsync.replication.links.dialer import Dialer
 from crdtsync.replication.messages import PROTOCOL_MAX, PROTOCOL_MIN, Hello, Refuse
 from crdtsync.replication.peers import Link, Peer
 
 KINDS = (0, 1, 2, 3)  # row kinds that this version supports
-TOLD = "transfer_bytes_max"  # sent along with the cluster settings, but may differ between nodes
-DOUBLE_WINDOW = 2.0  # seconds; opposite links to one peer opened within this time count as a simultaneous dial
+LOCAL_SETTING = "transfer_bytes_max"  # sent along with the cluster settings, but may differ between nodes
+SIMULTANEOUS_DIAL = 2.0  # seconds; opposite links to one peer opened within this time count as a simultaneous dial
 PATIENCE = 4.0  # multiple of connect_timeout + reconnect_max within which a live incarnation would reconnect
 
 
@@ -47,12 +47,12 @@ class Refusal(NamedTuple):
     start: int = 0
 
 
-class Sessions:
+class Handshake:
     """Opens links, checks handshakes and closes links."""
 
     def __init__(
         self,
-        core: Core,
+        core: Context,
         dialer: Dialer,
         *,
         on_ready: Callable[[Link, Hello], None],
@@ -70,7 +70,7 @@ class Sessions:
         self.core, self.dialer = core, dialer
         self.on_ready, self.on_lost, self.on_evicted, self.on_left = on_ready, on_lost, on_evicted, on_left
         self.greeting: dict[int, Link] = {}  # links that are not ready yet, oldest first
-        self.gossiped = False  # whether any peer has accepted this incarnation
+        self.accepted = False  # whether any peer has accepted this incarnation
         self.heard_start = 0  # the latest incarnation of this node that peers have seen
         self.called_old: tuple[float, float] | None = None  # first and latest time of an "old_start" refusal
 
@@ -79,7 +79,7 @@ class Sessions:
         core = self.core
         link = core.links[number] = self.greeting[number] = Link(number, address, outgoing, core.now, node)
         if outgoing:
-            self.dialer.answered(address)
+            self.dialer.connected(address)
         if core.state != states.SUPERSEDED:
             core.send(link, self._hello())
         if core.state in (states.LEFT, states.SUPERSEDED):
@@ -88,26 +88,26 @@ class Sessions:
     def _hello(self) -> Hello:
         core, store = self.core, self.core.store
         out = core.state in (states.JOINING, states.STARTING_OVER)
-        members, left = core.list_told().records, core.state == states.LEFT
+        members, left = core.list_to_send().records, core.state == states.LEFT
         if left:  # send only its own LEFT record; every node that knew of the departure may have lost its disk
             members = tuple(record for record in members if record.node == store.node)
         return Hello(
             node=store.node, cluster=store.cluster(), start=store.start, instance=store.instance, actor=store.actor(),
             address=core.address, state=core.state if out else states.MEMBER, kinds=KINDS,
-            settings=msgspec.structs.asdict(core.settings.cluster) | {TOLD: core.settings.transfer_bytes_max},
+            settings=msgspec.structs.asdict(core.settings.cluster) | {LOCAL_SETTING: core.settings.transfer_bytes_max},
             wall_ms=core.wall_ms, features=store.features,
             members=members, members_digest=0 if out or left else core.replica.roster().digest,
         )  # fmt: skip
 
-    def hello(self, link: Link, hello: Hello) -> None:
+    def on_hello(self, link: Link, hello: Hello) -> None:
         """Handle the peer's Hello. Of two on one link, the one from the earlier incarnation is a delayed copy."""
         if link.state != states.GREETING:
             self.core.counters["hellos_repeated"] += 1
-            self.spoken(link, hello.node, hello.start)
+            self.drop_if_stale_hello(link, hello.node, hello.start)
             return
-        stranger = self._judge_identity(link, hello)
-        if stranger is not None:  # first, before trusting anything in the Hello
-            self.refuse(link, *stranger)
+        mismatch = self._check_identity(link, hello)
+        if mismatch is not None:  # first, before trusting anything in the Hello
+            self.refuse(link, *mismatch)
             return
         store = self.core.store
         if hello.node == store.node and hello.instance == store.instance:
@@ -116,14 +116,14 @@ class Sessions:
             self.drop(link, "myself")
             return
         self._note_my_start(hello)
-        for judge in _JUDGES:
-            refusal = judge(self, link, hello)
+        for check in _CHECKS:
+            refusal = check(self, link, hello)
             if refusal is not None:
                 self.refuse(link, *refusal)
                 return
         self._accept(link, hello)
 
-    def spoken(self, link: Link, node: str, start: int) -> None:
+    def drop_if_stale_hello(self, link: Link, node: str, start: int) -> None:
         """Close the link if its peer shows a later incarnation than its Hello did, so the Hello was a delayed copy.
 
         Otherwise all messages of the current incarnation would be dropped while the link lasts, which would block GC.
@@ -141,14 +141,14 @@ class Sessions:
         mine = [record.start for record in hello.members if record.node == self.core.store.node]
         self.heard_start = max([self.heard_start, *mine])
 
-    def accepted(self) -> None:
+    def on_accepted(self) -> None:
         """Note that a peer continued after our Hello, so it knows of no later, live incarnation of this node.
 
         This is the only time that the incarnation number is raised to match the peers' records without a refusal. Two
         live copies would otherwise outbid each other forever.
         """
-        if not self.gossiped:
-            self.gossiped = True
+        if not self.accepted:
+            self.accepted = True
             if self.heard_start > self.core.store.start:
                 self._raise_start(self.heard_start)
 
@@ -163,14 +163,14 @@ class Sessions:
             self.drop(link, "incarnation raised")
 
     # -- checks; each returns a Refusal or None
-    def _judge_identity(self, link: Link, hello: Hello) -> Refusal | None:
+    def _check_identity(self, link: Link, hello: Hello) -> Refusal | None:
         """Require the node name to match the certificate."""
         if link.node and link.node != hello.node:
             text = f"the certificate is for node {link.node!r}, but the node calls itself {hello.node!r}"
             return Refusal("identity", text, "Give every node the certificate that was made for it.")
         return None
 
-    def _judge_versions(self, link: Link, hello: Hello) -> Refusal | None:
+    def _check_versions(self, link: Link, hello: Hello) -> Refusal | None:
         if hello.protocol_max < PROTOCOL_MIN or hello.protocol_min > PROTOCOL_MAX:
             text = f"this node speaks protocol {PROTOCOL_MIN} to {PROTOCOL_MAX}"
             return Refusal("protocol", text, "Upgrade the older one.")
@@ -184,20 +184,20 @@ class Sessions:
                 return Refusal("settings", text, "Give all members the same cluster settings.")
         return None
 
-    def _judge_cluster(self, link: Link, hello: Hello) -> Refusal | None:
+    def _check_cluster(self, link: Link, hello: Hello) -> Refusal | None:
         mine, theirs = self.core.store.cluster(), hello.cluster
-        getting_in = states.JOINING in (hello.state, self.core.state)
-        if (mine and theirs and mine != theirs) or ((not mine or not theirs) and not getting_in):
+        joining = states.JOINING in (hello.state, self.core.state)
+        if (mine and theirs and mine != theirs) or ((not mine or not theirs) and not joining):
             hint = "Start one of them from an empty directory with join=."
             return Refusal("cluster", f"cluster {mine:016x} here, {theirs:016x} there", hint)
         return None
 
-    def _judge_life(self, link: Link, hello: Hello) -> Refusal | None:
+    def _check_incarnation(self, link: Link, hello: Hello) -> Refusal | None:
         """Fence old incarnations: the later of two wins, and the earlier is refused if it is still running."""
         core = self.core
         alive = core.peers.get(hello.node)
-        twin = hello.node == core.store.node
-        if (twin and 0 in (hello.cluster, core.store.cluster())) or (
+        same_name = hello.node == core.store.node
+        if (same_name and 0 in (hello.cluster, core.store.cluster())) or (
             hello.cluster == 0
             and alive is not None
             and alive.link is not None
@@ -206,7 +206,7 @@ class Sessions:
             return Refusal("name_taken", f"a node named {hello.node} is alive", "Give every node a name of its own.")
         if hello.cluster == 0 and not self._is_gone(link, hello.node):
             return Refusal("busy", f"still checking whether the member {hello.node} is gone")
-        if twin:
+        if same_name:
             if (hello.start, hello.instance) > (core.store.start, core.store.instance):
                 self.superseded()
                 return Refusal("old_start", "")
@@ -233,13 +233,13 @@ class Sessions:
         RULE: a member without a link to this node is dialed first. In a large cluster it may be linked only to others.
         """
         core, peer, record = self.core, self.core.peers.get(node), self.core.record(node)
-        if record is None or not core.whole() or not core.is_counted(node):
+        if record is None or not core.is_active() or not core.is_counted(node):
             return True
         if peer is not None and peer.link is not None:  # the linked peer is the sender, redialing
             return True
         return (link.outgoing and link.address == record.address) or self.dialer.seek(node)
 
-    def _judge_actor(self, link: Link, hello: Hello) -> Refusal | None:
+    def _check_actor(self, link: Link, hello: Hello) -> Refusal | None:
         """Refuse a peer that writes under another node's actor. One of the two is a clone of a running process."""
         core = self.core
         writers = {peer.actor: peer.node for peer in core.ready_peers()} | {core.store.actor(): core.store.node}
@@ -248,7 +248,7 @@ class Sessions:
             return Refusal("actor", text, "Restart one of the two nodes.")
         return None
 
-    def _judge_membership(self, link: Link, hello: Hello) -> Refusal | None:
+    def _check_membership(self, link: Link, hello: Hello) -> Refusal | None:
         own = next((record for record in hello.members if record.node == hello.node), None)
         if hello.state == states.MEMBER and own is not None and own.state == RECORD_LEFT:
             self.on_left(hello, own)
@@ -271,7 +271,7 @@ class Sessions:
         core = self.core
         peer = core.peer(hello.node)
         if peer.link is not None:
-            loser = self._lesser(peer.link, link, hello.node)
+            loser = self._link_to_close(peer.link, link, hello.node)
             if loser is link:  # first, or the address would be redialed until the winning link is replaced
                 self.dialer.met(link, hello.node)
             self.drop(loser, "two links to one peer")
@@ -288,12 +288,12 @@ class Sessions:
             # of a joiner whose link was replaced, or the sponsor would not recognize its JoinDone.
             epoch = max(epoch, peer.epoch)
         if (peer.start, peer.instance, peer.epoch) != (hello.start, hello.instance, epoch):
-            core.lives_met += 1
+            core.incarnations_seen += 1
             core.replica.forget(hello.node)
             peer.forget(core.now)
             peer.start, peer.instance, peer.epoch = hello.start, hello.instance, epoch
         peer.actor, peer.state, link.greeted = hello.actor, hello.state, hello.state
-        peer.transfer_bytes_max = hello.settings.get(TOLD, 0)
+        peer.transfer_bytes_max = hello.settings.get(LOCAL_SETTING, 0)
         peer.features, peer.lacks = hello.features, frozenset(core.store.features).difference(hello.features)
         link.members_digest = hello.members_digest
         link.become(states.READY)
@@ -305,13 +305,13 @@ class Sessions:
         core.notify("peer_up", node=hello.node)
         self.on_ready(link, hello)
 
-    def _lesser(self, old: Link, new: Link, node: str) -> Link:
+    def _link_to_close(self, old: Link, new: Link, node: str) -> Link:
         """Return which of two links to one peer to close. Both sides must choose the same one.
 
         After a simultaneous dial, close the link that the higher name dialed. Otherwise close the older link, because a
         node that redials has already lost it.
         """
-        if old.outgoing == new.outgoing or abs(new.opened - old.opened) > DOUBLE_WINDOW:
+        if old.outgoing == new.outgoing or abs(new.opened - old.opened) > SIMULTANEOUS_DIAL:
             return old
         ours, theirs = (old, new) if old.outgoing else (new, old)
         return theirs if self.core.store.node < node else ours
@@ -326,7 +326,7 @@ class Sessions:
                 self.core.send(link, Refuse(code=code, text=text, hint=hint, start=start))
         self.drop(link, code)
 
-    def refused(self, link: Link, message: Refuse) -> None:
+    def on_refuse(self, link: Link, message: Refuse) -> None:
         """Handle a Refuse from the peer."""
         core, store = self.core, self.core.store
         core.counters["refused_by_peer_" + (message.code if message.code in CODES else "other")] += 1
@@ -335,7 +335,7 @@ class Sessions:
         about_me = message.hint == f"{store.start}:{store.instance}"  # otherwise it is for an earlier incarnation
         if message.code == "superseded" and about_me:
             self.superseded()
-        elif message.code == "old_start" and about_me and (not self.gossiped or self._outlived()):
+        elif message.code == "old_start" and about_me and (not self.accepted or self._outlived()):
             self._raise_start(max(store.start, self.heard_start, message.start))
         else:
             self.drop(link, "refused")
@@ -371,15 +371,15 @@ class Sessions:
     def drop(self, link: Link, reason: str) -> None:
         """Close a link from this side."""
         if self.core.links.get(link.number) is link:
-            self.core.hang_up(link, reason)
-            self.lost(link, reason)
+            self.core.disconnect(link, reason)
+            self._closed(link, reason)
 
     def link_down(self, number: int) -> None:
         link = self.core.links.get(number)
         if link is not None:
-            self.lost(link, "down")
+            self._closed(link, "down")
 
-    def lost(self, link: Link, reason: str) -> None:
+    def _closed(self, link: Link, reason: str) -> None:
         """Clean up after a link has closed, whichever side closed it."""
         core = self.core
         del core.links[link.number]
@@ -416,10 +416,10 @@ CODES = frozenset({
     "protocol", "kinds", "settings", "cluster", "evicted", "left", "superseded", "name_taken", "old_start", "actor",
     "identity", "fault", "busy", "features",
 })  # fmt: skip
-_JUDGES: tuple[Callable[[Sessions, Link, Hello], Refusal | None], ...] = (
-    Sessions._judge_versions,
-    Sessions._judge_cluster,
-    Sessions._judge_life,
-    Sessions._judge_membership,
-    Sessions._judge_actor,
+_CHECKS: tuple[Callable[[Handshake, Link, Hello], Refusal | None], ...] = (
+    Handshake._check_versions,
+    Handshake._check_cluster,
+    Handshake._check_incarnation,
+    Handshake._check_membership,
+    Handshake._check_actor,
 )

@@ -4,7 +4,7 @@ Failure detection, clock skew, lag, anti-entropy and garbage collection all depe
 
 - The member list is replaced by its digest if the peer has reported the same list.
 - Only changed vector entries are sent. Each entry is absolute, so a lost heartbeat makes the receiver underestimate,
-  never overestimate. Every `WHOLE_EVERY`th heartbeat is complete.
+  never overestimate. One heartbeat in `FULL_EVERY` is complete.
 - A heartbeat too large for a frame is split into several messages. A bucket that a message omits is unchanged.
 - Other nodes' heartbeats are relayed with their author's member list, so that GC also works in a partial mesh.
 """
@@ -19,17 +19,17 @@ from crdtsync.clocks.vector import merged, missing
 from crdtsync.errors import BadRecord, EnvironmentFault, PeerFault
 from crdtsync.membership.records import MEMBER, MemberRecord
 from crdtsync.replication import peers as states
-from crdtsync.replication.cluster.bootstrap import Entry
+from crdtsync.replication.cluster.bootstrap import Bootstrap
 from crdtsync.replication.cluster.membership import Membership
-from crdtsync.replication.context import Core, log
+from crdtsync.replication.context import Context, log
 from crdtsync.replication.links.dialer import Dialer
-from crdtsync.replication.links.handshake import Sessions
+from crdtsync.replication.links.handshake import Handshake
 from crdtsync.replication.messages import Announce, BucketClocks, Clock
 from crdtsync.replication.peers import Link, Peer
 from crdtsync.replication.sync.gossip import Gossip
 
-WHOLE_EVERY = 16  # one in this many heartbeats on a link is complete
-PASS_ON_EVERY = 4  # heartbeats between relay rounds in a full mesh
+FULL_EVERY = 16  # one in this many heartbeats on a link is complete
+RELAY_EVERY = 4  # heartbeats between relay rounds in a full mesh
 AUTHORS_MAX = 64  # authors relayed to one peer per round
 ENTRIES_MAX = 512  # vector entries after which a relay round to one peer stops
 ENTRY_BYTES = 20  # maximum encoded size of an actor and its seq
@@ -38,26 +38,32 @@ NOTHING: tuple[Clock, Clock] = ({}, {})
 Clocks = dict[str, tuple[Clock, Clock]]  # bucket -> (version vector, durable version vector)
 
 
-class Announcer:
+class Heartbeats:
     """Sends, receives and relays heartbeats."""
 
     def __init__(
-        self, core: Core, sessions: Sessions, dialer: Dialer, membership: Membership, entry: Entry, gossip: Gossip
+        self,
+        core: Context,
+        handshake: Handshake,
+        dialer: Dialer,
+        membership: Membership,
+        entry: Bootstrap,
+        gossip: Gossip,
     ) -> None:
-        self.core, self.sessions, self.dialer = core, sessions, dialer
+        self.core, self.handshake, self.dialer = core, handshake, dialer
         self.membership, self.entry, self.gossip = membership, entry, gossip
         self.beat_at = core.now + core.jitter(core.settings.heartbeat_interval)
         self.beats = 0
 
     # -- sending
-    def ready(self, link: Link) -> None:
+    def on_link_ready(self, link: Link) -> None:
         """Send a complete heartbeat on a link that has just become ready."""
         self._announce(link, self._clocks(), whole=True)
 
     def _clocks(self) -> Clocks:
         """Return the vectors of all buckets: empty ones for corrupt buckets, and no buckets during bootstrap."""
         core, store = self.core, self.core.store
-        if not core.whole():
+        if not core.is_active():
             return {}
         return {bucket: self._pair(bucket) if core.replica.serves(bucket) else ({}, {}) for bucket in store.buckets()}
 
@@ -72,14 +78,14 @@ class Announcer:
 
     def _announce(self, link: Link, clocks: Clocks, whole: bool) -> None:
         """Send one heartbeat, with the vectors that changed or, if `whole`, all of them."""
-        told = {bucket: pair for bucket, pair in clocks.items() if whole or link.told.get(bucket) != pair}
-        portions = self._portions([self._change(link, bucket, *pair, whole) for bucket, pair in told.items()])
-        link.told.update(told)
+        sent = {bucket: pair for bucket, pair in clocks.items() if whole or link.sent_clocks.get(bucket) != pair}
+        portions = self._split([self._change(link, bucket, *pair, whole) for bucket, pair in sent.items()])
+        link.sent_clocks.update(sent)
         link.announcements += 1
         for portion in portions:
             self._send(link, portion, last=portion is portions[-1])
 
-    def _portions(self, changes: Iterable[BucketClocks]) -> list[list[BucketClocks]]:
+    def _split(self, changes: Iterable[BucketClocks]) -> list[list[BucketClocks]]:
         """Split vectors into one or more groups that each fit a frame, leaving half of it for the member list."""
         most = self.core.settings.message_bytes_max // 2 // ENTRY_BYTES
         portions: list[list[BucketClocks]] = [[]]
@@ -96,10 +102,10 @@ class Announcer:
         """Send one message of a heartbeat. Only the last acknowledges, since the peer then has all the vectors."""
         core, store = self.core, self.core.store
         core.announce_seq += 1
-        out, roster = core.state in (states.JOINING, states.STARTING_OVER), core.list_told()
+        out, roster = core.state in (states.JOINING, states.STARTING_OVER), core.list_to_send()
         # Only the complete list brings the features that were dropped on their way through an older version.
         same = link.features_digest in (0, roster.features_digest)
-        members = core.list_to(link, roster.records, roster.digest) if same else roster.records
+        members = core.list_for_link(link, roster.records, roster.digest) if same else roster.records
         announce = Announce(
             node=store.node, start=store.start, actor=store.actor(), wall_ms=core.wall_ms, seq=core.announce_seq,
             answers=link.peer.announce_seq if link.peer is not None and last else 0,
@@ -112,17 +118,17 @@ class Announcer:
     def _change(self, link: Link, bucket: str, clock: Clock, synced: Clock, whole: bool) -> BucketClocks:
         if not clock:  # still list the bucket, or a peer could declare lost an event that may be here
             return BucketClocks(bucket, {}, {}, whole=False)
-        if whole or not link.told.get(bucket, NOTHING)[0]:
+        if whole or not link.sent_clocks.get(bucket, NOTHING)[0]:
             return BucketClocks(bucket, clock, synced, whole=True)
-        before, before_synced = link.told[bucket]
+        before, before_synced = link.sent_clocks[bucket]
         return BucketClocks(bucket, missing(before, clock), missing(before_synced, synced), whole=False)
 
-    def _told_at_once(self) -> None:
+    def _send_advertisements(self) -> None:
         """Send the vectors that `Gossip` wants peers to learn before the next regular heartbeat."""
         wanted: dict[int, set[str]] = {}
-        for unaware, bucket in self.gossip.announce_to:
+        for unaware, bucket in self.gossip.advertise_to:
             wanted.setdefault(unaware.number, set()).add(bucket)
-        self.gossip.announce_to.clear()
+        self.gossip.advertise_to.clear()
         clocks = self._clocks() if wanted else {}
         for number, buckets in wanted.items():
             link = self.core.links.get(number)
@@ -130,14 +136,14 @@ class Announcer:
                 self._announce(link, {b: pair for b, pair in clocks.items() if b in buckets}, whole=False)
 
     # -- receiving
-    def heard(self, link: Link, peer: Peer, announce: Announce) -> None:
+    def on_heartbeat(self, link: Link, peer: Peer, announce: Announce) -> None:
         """Handle a heartbeat, either from its author or relayed."""
         core, direct = self.core, announce.node == peer.node
         author = core.peers.get(announce.node)
         if author is not None:
-            self._take_up(author)  # first, because this heartbeat would make them stale
-        fault = self._impossible(announce, author)
-        records = core.list_from(announce.members, announce.members_digest)
+            self._process_deferred(author)  # first, because this heartbeat would make them stale
+        fault = self._implausible(announce, author)
+        records = core.resolve_list(announce.members, announce.members_digest)
         if records:
             announce = msgspec.structs.replace(announce, members=records)
         if announce.node == core.store.node:
@@ -147,13 +153,13 @@ class Announcer:
         elif fault:  # the relaying peer could not have known
             core.counters["announcements_impossible"] += 1
         elif direct:
-            self._heard_directly(link, peer, announce)
-        elif core.whole() and core.is_counted(announce.node):
-            self._heard_of(core.peer(announce.node), link, announce)
+            self._on_direct(link, peer, announce)
+        elif core.is_active() and core.is_counted(announce.node):
+            self._on_relayed(core.peer(announce.node), link, announce)
         else:
             core.counters["announcements_unknown"] += 1
 
-    def _impossible(self, announce: Announce, author: Peer | None) -> str:
+    def _implausible(self, announce: Announce, author: Peer | None) -> str:
         """Return why no correct node could send this heartbeat, or "" if it is plausible. Also bounds memory use."""
         store, settings = self.core.store, self.core.settings
         own, known = store.actor(), author.clock if author is not None else {}
@@ -162,61 +168,61 @@ class Announcer:
         if announce.answers > self.core.announce_seq:
             return f"{announce.node} acknowledges heartbeat {announce.answers}, which {store.node} has not sent."
         for clocks in announce.buckets:
-            told = max(clocks.clock.get(own, 0), clocks.synced.get(own, 0)) if own else 0
-            if told and told > store.clock(clocks.bucket).get(own, 0):
-                return f"A heartbeat includes event {told} of this node's actor, which this node never wrote."
+            sent = max(clocks.clock.get(own, 0), clocks.synced.get(own, 0)) if own else 0
+            if sent and sent > store.clock(clocks.bucket).get(own, 0):
+                return f"A heartbeat includes event {sent} of this node's actor, which this node never wrote."
             if len(known.get(clocks.bucket, {})) + len(clocks.clock) > 2 * settings.actors_per_part_max:
                 return f"Heartbeats list more than {settings.actors_per_part_max} actors."
         if len(known) + len(announce.buckets) > 2 * settings.buckets_max:
             return f"Heartbeats list more than {settings.buckets_max} buckets."
         return ""
 
-    def _heard_directly(self, link: Link, peer: Peer, announce: Announce) -> None:
+    def _on_direct(self, link: Link, peer: Peer, announce: Announce) -> None:
         core = self.core
         if announce.start != peer.start or announce.seq <= peer.announce_seq:
             core.counters["announcements_outdated"] += 1
-            self.sessions.spoken(link, announce.node, announce.start)
+            self.handshake.drop_if_stale_hello(link, announce.node, announce.start)
             return
         peer.announce_seq, peer.actor, peer.answered = announce.seq, announce.actor, announce.answers
-        peer.word = max(peer.word, (announce.start, announce.seq))
+        peer.latest_heartbeat = max(peer.latest_heartbeat, (announce.start, announce.seq))
         peer.detector.heartbeat(core.now)
         self._skew(peer, announce.wall_ms)
         link.members_digest, link.features_digest = announce.members_digest, announce.features_digest
         own = self._author_in(announce)
         if own is not None:
-            peer.shows(own.epoch, (announce.start, announce.seq))
+            peer.note_epoch(own.epoch, (announce.start, announce.seq))
         if own is not None and own.state == MEMBER:
             peer.state = states.MEMBER  # it was bootstrapping when the link opened
         elif not announce.members and not announce.members_digest:
             if link.greeted == states.MEMBER and core.record(peer.node) is not None:
                 # The Hello was a delayed copy from before the peer's removal. On this link it could never rejoin.
                 core.counters["hellos_outdated"] += 1
-                self.sessions.drop(link, "stale Hello: no longer a member")
+                self.handshake.drop(link, "stale Hello: no longer a member")
                 return
             peer.state = link.greeted  # still bootstrapping; a heartbeat from before its removal came late
-        if not core.whole():
-            self._told_to_joiner(peer, announce)
+        if not core.is_active():
+            self._note_during_bootstrap(peer, announce)
             return
         first, peer.announced = not peer.announced, True
         self._count(peer, link, announce)
         if peer.link is not link:  # merging its member list closed the link
             return
         for clocks in announce.buckets:
-            self.gossip.heard(peer, clocks.bucket)
+            self.gossip.on_peer_clock(peer, clocks.bucket)
         if first:
-            self.gossip.everything()
+            self.gossip.push_all()
 
-    def _told_to_joiner(self, peer: Peer, announce: Announce) -> None:
+    def _note_during_bootstrap(self, peer: Peer, announce: Announce) -> None:
         """Record a heartbeat's vectors and member list during bootstrap, without counting them for GC."""
         peer.announced = True
         if _listed(announce):
             peer.last_announce = announce
             self.dialer.hint(announce.members)
-            self.entry.told_list(announce.node, announce.members)
+            self.entry.check_sponsor_list(announce.node, announce.members)
         self._note(peer, announce)
         peer.uncounted.clear()
 
-    def joined(self) -> None:
+    def on_joined(self) -> None:
         """After bootstrap, count the recorded heartbeats and send a complete one on every link."""
         for peer in self.core.ready_peers():
             link, noted = peer.link, peer.last_announce
@@ -226,22 +232,24 @@ class Announcer:
                 peer.uncounted.update(peer.synced)
                 self._count(peer, link, msgspec.structs.replace(noted, buckets=()))
             if peer.link is link:
-                self.ready(link)
+                self.on_link_ready(link)
                 for bucket in peer.clock:
-                    self.gossip.heard(peer, bucket)
-        self.gossip.everything()
+                    self.gossip.on_peer_clock(peer, bucket)
+        self.gossip.push_all()
 
-    def _heard_of(self, author: Peer, link: Link, announce: Announce) -> None:
+    def _on_relayed(self, author: Peer, link: Link, announce: Announce) -> None:
         """Handle a relayed heartbeat."""
         core = self.core
         if author.link is not None and announce.start > author.start:
             author.later.append((link, announce))
         elif author.link is None and core.replica.later_start(announce.node, announce.start):
-            if announce.start > author.word[0]:  # a restarted node may have lost events that it had reported
+            if (
+                announce.start > author.latest_heartbeat[0]
+            ):  # a restarted node may have lost events that it had reported
                 core.replica.forget(author.node)
-                author.begins_anew()
-            if (announce.start, announce.seq) > author.word:
-                author.word, author.heard_of = (announce.start, announce.seq), core.now
+                author.reset_clocks()
+            if (announce.start, announce.seq) > author.latest_heartbeat:
+                author.latest_heartbeat, author.relayed_at = (announce.start, announce.seq), core.now
             author.actor = announce.actor
             if (announce.start, announce.seq) < author.since:
                 core.counters["announcements_outdated"] += 1
@@ -251,18 +259,18 @@ class Announcer:
                 core.counters["announcements_unlisted"] += 1
             elif announce.buckets:
                 self._count(author, link, announce)
-            else:  # only a sign of life (`pass_word`), with a member list that may be old
+            else:  # only a sign of life (`relay_liveness`), with a member list that may be old
                 self.membership.merge(announce.members, link, author=announce.node)
 
-    def _take_up(self, author: Peer) -> None:
+    def _process_deferred(self, author: Peer) -> None:
         """Process the relayed heartbeats of a peer's later incarnation, once the old link has closed.
 
         A machine that lost power may be back before that link is known to be dead, and relays do not repeat soon.
         """
-        while author.later and author.link is None and self.core.whole():
+        while author.later and author.link is None and self.core.is_active():
             link, announce = author.later.popleft()
             try:
-                self._heard_of(author, link, announce)
+                self._on_relayed(author, link, announce)
             except (PeerFault, EnvironmentFault) as fault:
                 self.core.count(fault, author.node)
 
@@ -275,7 +283,7 @@ class Announcer:
         core, listed = self.core, _listed(announce)
         own = self._author_in(announce)
         if own is not None:
-            author.shows(own.epoch, (announce.start, announce.seq))
+            author.note_epoch(own.epoch, (announce.start, announce.seq))
         if listed:
             try:
                 self.membership.merge(announce.members, link, author=announce.node)
@@ -306,7 +314,7 @@ class Announcer:
         if announce.buckets:
             author.clocks_as_of = max(author.clocks_as_of, (announce.start, announce.seq))
         for clocks in announce.buckets:
-            author.told(clocks)
+            author.note_clocks(clocks)
 
     def _skew(self, peer: Peer, wall_ms: int) -> None:
         core, settings = self.core, self.core.settings
@@ -322,7 +330,7 @@ class Announcer:
                 return
 
     # -- relaying
-    def _pass_on(self) -> None:
+    def _relay(self) -> None:
         """Relay to peers what other nodes have reported since the last round.
 
         Occasionally one author is resent in full, because the peer may have dropped or forgotten its vectors.
@@ -331,54 +339,54 @@ class Announcer:
         names = core.replica.roster().counted
         partners = core.partners()
         if not core.full_mesh():
-            partners = core.some(partners, core.settings.fan_out)
+            partners = core.sample(partners, core.settings.fan_out)
         known = (core.peers[name] for name in names if name in core.peers)
-        authors = [author for author in known if author.last_announce is not None and author.listed()]
+        authors = [author for author in known if author.last_announce is not None and author.list_is_current()]
         for peer in partners:
             if peer.link is not None:
                 entries, others = 0, [author for author in authors if author is not peer]
-                for author in core.some(others, 1) if self.beats % WHOLE_EVERY == 0 else ():
-                    peer.link.passed_on.pop(author.node, None)
-                for author in core.some(others, AUTHORS_MAX):
-                    entries += self._pass_on_to(peer.link, author)
+                for author in core.sample(others, 1) if self.beats % FULL_EVERY == 0 else ():
+                    peer.link.relayed.pop(author.node, None)
+                for author in core.sample(others, AUTHORS_MAX):
+                    entries += self._relay_to(peer.link, author)
                     if entries >= ENTRIES_MAX:
                         break
 
-    def pass_word(self, link: Link, author: Peer) -> None:
+    def relay_liveness(self, link: Link, author: Peer) -> None:
         """Relay an author's latest heartbeat without vectors, as a sign of life."""
         last = author.last_announce
         if last is not None:
             self.core.counters["announcements_passed_on"] += 1
-            seq = author.word[1] if author.word[0] == last.start else last.seq
-            members = self.core.list_to(link, last.members, last.members_digest)
+            seq = author.latest_heartbeat[1] if author.latest_heartbeat[0] == last.start else last.seq
+            members = self.core.list_for_link(link, last.members, last.members_digest)
             self.core.send(link, msgspec.structs.replace(last, seq=seq, answers=0, members=members, buckets=()))
 
-    def _pass_on_to(self, link: Link, author: Peer) -> int:
+    def _relay_to(self, link: Link, author: Peer) -> int:
         """Relay an author's vector entries that are new on this link, and return their number."""
-        life, passed_on = (author.start_heard(), author.epoch), link.passed_on.get(author.node)
-        if passed_on is None or passed_on[0] != life:
-            passed_on = link.passed_on[author.node] = life, {}
-        told = passed_on[1]
-        news = {bucket: missing(told.get(bucket, {}), synced) for bucket, synced in author.synced.items()}
+        life, relayed = (author.start_heard(), author.epoch), link.relayed.get(author.node)
+        if relayed is None or relayed[0] != life:
+            relayed = link.relayed[author.node] = life, {}
+        sent = relayed[1]
+        news = {bucket: missing(sent.get(bucket, {}), synced) for bucket, synced in author.synced.items()}
         changes = [BucketClocks(b, synced, synced, whole=False) for b, synced in news.items() if synced]
         last = author.last_announce
         if not changes or last is None:
             return 0
         for clocks in changes:
-            told[clocks.bucket] = merged(told.get(clocks.bucket, {}), author.synced[clocks.bucket])
-        members = self.core.list_to(link, last.members, last.members_digest)
-        for portion in self._portions(changes):
+            sent[clocks.bucket] = merged(sent.get(clocks.bucket, {}), author.synced[clocks.bucket])
+        members = self.core.list_for_link(link, last.members, last.members_digest)
+        for portion in self._split(changes):
             self.core.counters["announcements_passed_on"] += 1
             self.core.send(link, msgspec.structs.replace(last, answers=0, members=members, buckets=tuple(portion)))
         return sum(len(clocks.synced) for clocks in changes)
 
     # -- timers
     def due(self) -> float:
-        return self.core.now if self.gossip.announce_to else self.beat_at
+        return self.core.now if self.gossip.advertise_to else self.beat_at
 
     def tick(self) -> None:
         core = self.core
-        self._told_at_once()
+        self._send_advertisements()
         if core.now < self.beat_at:
             return
         self.beat_at = core.now + core.settings.heartbeat_interval
@@ -386,18 +394,18 @@ class Announcer:
         self._suspect()
         clocks = self._clocks()
         for link in core.ready_links():
-            self._announce(link, clocks, whole=link.announcements % WHOLE_EVERY == 0)
-        if core.whole() and (self.beats % PASS_ON_EVERY == 0 or not core.full_mesh()):
-            self._pass_on()
+            self._announce(link, clocks, whole=link.announcements % FULL_EVERY == 0)
+        if core.is_active() and (self.beats % RELAY_EVERY == 0 or not core.full_mesh()):
+            self._relay()
         for author in list(core.peers.values()):
-            self._take_up(author)
+            self._process_deferred(author)
 
     def _suspect(self) -> None:
         """Close the links to peers whose phi has reached `suspect_phi`. The dialer reconnects."""
         for peer in self.core.ready_peers():
             if self.core.phi(peer) >= self.core.settings.suspect_phi and peer.link is not None:
                 self.core.counters["peers_suspected"] += 1
-                self.sessions.drop(peer.link, "silent")
+                self.handshake.drop(peer.link, "silent")
 
 
 def _listed(announce: Announce) -> bool:

@@ -9,13 +9,13 @@ from crdtsync.replication.replica import Replica
 from crdtsync.rows.packed import Answer
 
 
-class Reading:
+class DeltaRead:
     """One delta being read into memory, and kept there while any peer is being sent it."""
 
     def __init__(self, replica: Replica, bucket: str, clock: Clock, bytes_max: int) -> None:
         """A delta larger than `bytes_max` bytes is discarded."""
         self._replica, self.bucket, self.clock, self._bytes_max = replica, bucket, clock, bytes_max
-        self._turns: Generator[None, None, Answer | None] | None = None
+        self._slices: Generator[None, None, Answer | None] | None = None
         self._as_of: tuple[Clock, Clock, int] = {}, {}, 0  # the bucket's state when the read began
         self.large = False  # one time slice was not enough
         self.done = False
@@ -25,7 +25,7 @@ class Reading:
     @property
     def under_way(self) -> bool:
         """Whether the read is in progress."""
-        return self._turns is not None
+        return self._slices is not None
 
     @property
     def waits(self) -> bool:
@@ -46,21 +46,21 @@ class Reading:
 
     def turn(self) -> None:
         """Read for one time slice. If the store raises, the error propagates and the next call restarts the read."""
-        if self._turns is None:
+        if self._slices is None:
             self._as_of = self._state()
-            self._turns = self._replica.answering(self.bucket, self.clock, self._bytes_max)
+            self._slices = self._replica.answering(self.bucket, self.clock, self._bytes_max)
         try:
-            next(self._turns)
+            next(self._slices)
             self.large = True
         except StopIteration as end:
-            self._turns, self.done, self.answer = None, True, end.value
+            self._slices, self.done, self.answer = None, True, end.value
             self.bytes = 0 if self.answer is None else sum(part.size() for part in self.answer.parts)
         except BaseException:
-            self.put_off()
+            self.defer()
             raise
 
-    def put_off(self) -> None:
+    def defer(self) -> None:
         """Discard an unfinished read."""
-        if self._turns is not None:
-            self._turns.close()
-            self._turns = None
+        if self._slices is not None:
+            self._slices.close()
+            self._slices = None

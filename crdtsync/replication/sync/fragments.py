@@ -12,27 +12,27 @@ from crdtsync.errors import BadTransfer
 from crdtsync.rows.packed import NO_ROWS, PackedRows
 
 
-def cut(rows: PackedRows, settings: Config) -> list[PackedRows]:
+def fragment(rows: PackedRows, settings: Config) -> list[PackedRows]:
     """Return `[rows]`, or fragments of `part_bytes` if the rows exceed `cluster.part_bytes_max`."""
-    most = settings.cluster.part_bytes_max
-    if rows.size() <= most:
+    limit = settings.cluster.part_bytes_max
+    if rows.size() <= limit:
         return [rows]
-    images, size = rows.images, min(settings.part_bytes, most)
+    images, size = rows.images, min(settings.part_bytes, limit)
     ahead = [PackedRows((), 0, b"", images[at : at + size]) for at in range(0, len(images), size)]
     return [*ahead, PackedRows(rows.actors, rows.count, rows.keys, b"")]
 
 
-def is_piece(rows: PackedRows) -> bool:
+def is_fragment(rows: PackedRows) -> bool:
     """Return whether this is a fragment: bytes of encoded rows whose keys follow in a later message."""
     return rows.count == 0 and bool(rows.images)
 
 
-def pieces_bytes_max(settings: Config) -> int:
+def fragment_bytes_max(settings: Config) -> int:
     """Return the reassembly limit in bytes: a row with one value per member, plus the rest of its chunk."""
     return settings.members_max * settings.cluster.value_bytes_max + settings.cluster.part_bytes_max
 
 
-class Pieces:
+class FragmentBuffer:
     """An in-memory buffer of fragments that are waiting for their keys."""
 
     def __init__(self) -> None:
@@ -41,7 +41,7 @@ class Pieces:
 
     def take(self, rows: PackedRows, bytes_max: int) -> PackedRows:
         """Return the complete rows, or none if more fragments follow. Raises BadTransfer above `bytes_max`."""
-        if is_piece(rows):
+        if is_fragment(rows):
             self.bytes += len(rows.images)
             if self.bytes > bytes_max:
                 raise BadTransfer(f"A fragmented chunk has more than {bytes_max} bytes.")

@@ -21,15 +21,15 @@ import msgspec
 
 from crdtsync.clocks.vector import covers, missing
 from crdtsync.replication import replica as verdicts
-from crdtsync.replication.cluster.bootstrap import Entry
+from crdtsync.replication.cluster.bootstrap import Bootstrap
 from crdtsync.replication.cluster.compatibility import Compatibility
 from crdtsync.replication.cluster.membership import Membership
-from crdtsync.replication.context import NEVER, Core
+from crdtsync.replication.context import NEVER, Context
 from crdtsync.replication.messages import Abort, Clock, Credit, Part
 from crdtsync.replication.peers import BULK, Link, Peer, Push
 from crdtsync.replication.replica import Incoming
-from crdtsync.replication.sync.reorder_buffer import Parked, Parking
-from crdtsync.replication.sync.transfers import UNSURE, Asked, Transfers
+from crdtsync.replication.sync.reorder_buffer import BufferedPush, ReorderBuffer
+from crdtsync.replication.sync.transfers import UNSURE, RequestedPull, Transfers
 from crdtsync.rows.packed import NO_ROWS
 
 GRACE_MESH = 0.02  # seconds to wait for a push before pulling its events; in a full mesh it is probably in flight
@@ -39,7 +39,7 @@ PUSH_TIMEOUT = 3.0  # seconds after which an unacknowledged push counts as lost
 # or more members. It is proportionally less in smaller clusters, and zero in a full mesh.
 PACE = 0.15
 PACED = 100
-AGAIN = 16  # deferred buckets that are retried at a time; most may have to be deferred again
+RETRY_BUCKETS = 16  # deferred buckets that are retried at a time; most may have to be deferred again
 SMALL = 16 * 1024  # bytes of rows allowed per push while the data in flight is between one and two times its limit
 BULK_PAUSE = 0.5  # seconds without pushes to a peer that should pull instead
 
@@ -48,19 +48,24 @@ class Gossip:
     """Decides when to push, to which peers, and when to pull."""
 
     def __init__(
-        self, core: Core, compatibility: Compatibility, membership: Membership, transfers: Transfers, entry: Entry
+        self,
+        core: Context,
+        compatibility: Compatibility,
+        membership: Membership,
+        transfers: Transfers,
+        entry: Bootstrap,
     ) -> None:
         self.core, self.compatibility, self.membership = core, compatibility, membership
         self.transfers, self.entry = transfers, entry
         self.dirty: set[str] = set()  # buckets with something to push
         self.push_at, self.last_push = NEVER, float("-inf")
         self.behind: dict[str, tuple[float, str]] = {}  # bucket -> when to pull, from whom
-        self.parked = Parking(core.settings.parked_bytes_max)
+        self.parked = ReorderBuffer(core.settings.parked_bytes_max)
         self.news: dict[str, str] = {}  # bucket with a vector to advertise -> node that the change came from
-        self.tell_at, self.last_told = NEVER, float("-inf")
+        self.advertise_at, self.last_advertised = NEVER, float("-inf")
         self.pulled_at: dict[str, float] = {}  # bucket -> when it was last pulled
         self.pull_at = core.now + core.jitter(core.settings.pull_interval)
-        self.announce_to: list[tuple[Link, str]] = []  # (link, bucket) that `Announcer` must advertise now
+        self.advertise_to: list[tuple[Link, str]] = []  # (link, bucket) that `Heartbeats` must advertise now
 
     # -- pushing
     def local(self, buckets: Iterable[str]) -> None:
@@ -69,19 +74,19 @@ class Gossip:
         if self.dirty and self.push_at == NEVER and self.core.links:  # a peer that connects later gets everything
             self.push_at = max(self.core.now, self.last_push + self.core.settings.push_delay)
 
-    def everything(self) -> None:
+    def push_all(self) -> None:
         """Schedule a push of all buckets."""
         self.local(self.core.store.buckets())
 
     def _flush(self) -> None:
         self.push_at, self.last_push = NEVER, self.core.now
         dirty, self.dirty = self.dirty, set()
-        if not self.core.whole():
+        if not self.core.is_active():
             return
         for bucket in sorted(dirty):
             self._push(bucket)
         for peer in self.core.partners():
-            self.go_on(peer)
+            self.resume_deferred(peer)
 
     def _push(self, bucket: str) -> None:
         core = self.core
@@ -92,23 +97,23 @@ class Gossip:
             if covers(believed, clock) or not self._may_push(peer, bucket):
                 continue
             if not core.full_mesh() and self._more_than_own(believed, clock):
-                self._tell_later(bucket, core.store.node)
+                self._advertise_later(bucket, core.store.node)
                 continue
-            most = self._most(peer)
-            part = next((part for base, bound, part in made if base == believed and bound == most), NO_PART)
+            limit = self._push_limit(peer)
+            part = next((part for base, bound, part in made if base == believed and bound == limit), NO_PART)
             if part is NO_PART:
-                part = core.replica.push(bucket, believed, core.next_transfer(), most)
+                part = core.replica.push(bucket, believed, core.next_transfer(), limit)
                 if part is not None:  # keep pushes small; heartbeats carry these fields
                     part = msgspec.structs.replace(part, members=(), members_digest=0, synced={})
-                made.append((believed, most, part))
-            if part is None and most:
+                made.append((believed, limit, part))
+            if part is None and limit:
                 peer.held.add(bucket)
             else:
                 self._push_to(peer, bucket, part)
 
-    def _most(self, peer: Peer) -> int:
+    def _push_limit(self, peer: Peer) -> int:
         """Return the size limit in bytes for a push to a congested peer, or 0 if it is not congested."""
-        under_way, bound = self.transfers.under_way(peer), self.transfers.under_way_max()
+        under_way, bound = self.transfers.bytes_in_flight(peer), self.transfers.bytes_in_flight_max()
         return 0 if under_way < bound else SMALL if under_way < 2 * bound else 1
 
     def _more_than_own(self, believed: Clock, clock: Clock) -> bool:
@@ -118,7 +123,7 @@ class Gossip:
 
     def _targets(self) -> list[Peer]:
         ready = [peer for peer in self.core.partners() if peer.announced]
-        return ready if self.core.full_mesh() else self.core.some(ready, self.core.settings.fan_out)
+        return ready if self.core.full_mesh() else self.core.sample(ready, self.core.settings.fan_out)
 
     def _may_push(self, peer: Peer, bucket: str) -> bool:
         if len(peer.flight.get(bucket, ())) >= self.core.settings.credit_parts:
@@ -135,7 +140,7 @@ class Gossip:
             part = None
         if part is None:  # too large for a push, or the bucket is corrupt: let the peer pull
             peer.paused[bucket] = core.now + BULK_PAUSE
-            self.announce_to.append((peer.link, bucket))
+            self.advertise_to.append((peer.link, bucket))
             return
         peer.pushed(bucket, part.transfer, Push(part.target, core.now, part.rows.size()))
         core.counters["pushes"] += 1
@@ -143,18 +148,18 @@ class Gossip:
         core.counters["row_bytes_sent"] += part.rows.size()  # "bytes_sent" is the transport's total
         core.send(peer.link, part)
 
-    def credit(self, peer: Peer, credit: Credit) -> None:
+    def on_credit(self, peer: Peer, credit: Credit) -> None:
         """Handle the acknowledgement of a push."""
-        self.transfers.moves(peer)
+        self.transfers.note_link_progress(peer)
         for bucket, flight in peer.flight.items():
             if credit.transfer in flight:
-                peer.took(bucket, credit.transfer)
+                peer.acknowledged(bucket, credit.transfer)
                 if bucket in peer.waiting:
                     peer.waiting.discard(bucket)
                     self.local([bucket])
                 return
 
-    def aborted(self, peer: Peer, abort: Abort) -> None:
+    def on_abort(self, peer: Peer, abort: Abort) -> None:
         """Handle the rejection of a push."""
         for bucket, flight in peer.flight.items():
             if abort.transfer in flight:
@@ -163,43 +168,48 @@ class Gossip:
                 peer.paused[bucket] = self.core.now + self.core.jitter(BULK_PAUSE)
                 peer.unsure_until = self.core.now + UNSURE
                 if abort.code == verdicts.BELOW_FLOOR:
-                    self.seek(bucket, peer, 0.0)
+                    self.schedule_pull(bucket, peer, 0.0)
                 return
 
-    def go_on(self, peer: Peer) -> None:
+    def resume_deferred(self, peer: Peer) -> None:
         """Retry the pushes deferred for a peer, if enough of the data in flight has arrived."""
-        if peer.held and self.transfers.under_way(peer) <= self.transfers.under_way_max() // 2:
-            some = sorted(peer.held)[:AGAIN]
+        if peer.held and self.transfers.bytes_in_flight(peer) <= self.transfers.bytes_in_flight_max() // 2:
+            some = sorted(peer.held)[:RETRY_BUCKETS]
             peer.held.difference_update(some)
             self.local(some)
 
     # -- receiving pushes
-    def pushed(self, link: Link, peer: Peer, part: Part) -> None:
+    def on_push(self, link: Link, peer: Peer, part: Part) -> None:
         """Handle a peer's push, which is one chunk: apply it, buffer it or reject it."""
         core, bucket = self.core, part.bucket
         too_many = bucket not in core.store.buckets() and len(core.store.buckets()) >= core.settings.buckets_max
         asked = self.transfers.asked.get(bucket)
-        if not core.whole() or not core.is_member(peer.node) or too_many or not self.membership.takes_in():
+        if (
+            not core.is_active()
+            or not core.is_member(peer.node)
+            or too_many
+            or not self.membership.accepts_remote_writes()
+        ):
             core.counters["too_many_buckets"] += too_many
             self._refuse(link, part, "busy")
         elif asked is not None and asked.scan:
             self._refuse(link, part, "catching_up")
         else:
             staged = Incoming()
-            self._judge(link, peer, part, staged, core.replica.receive(part, staged))
+            self._handle_verdict(link, peer, part, staged, core.replica.receive(part, staged))
 
     def _refuse(self, link: Link, part: Part, code: str) -> None:
         if link.number in self.core.links:
             self.core.send(link, Abort(transfer=part.transfer, push=True, code=code))
 
-    def _judge(self, link: Link, peer: Peer, part: Part, staged: Incoming, verdict: str) -> None:
+    def _handle_verdict(self, link: Link, peer: Peer, part: Part, staged: Incoming, verdict: str) -> None:
         core = self.core
         if verdict == verdicts.APPLIED:
             core.counters["rows_received"] += core.replica.last_applied.rows
             core.counters["conflicts"] += core.replica.last_applied.conflicts
             if link.number in core.links:
                 core.send(link, Credit(transfer=part.transfer, push=True, number=0, window=core.settings.credit_parts))
-            self.moved(part, peer, by_push=True)
+            self._advanced(part, peer, by_push=True)
         elif verdict == verdicts.STALE_BASE:
             self._park(link, peer, part, staged)
         else:
@@ -210,10 +220,10 @@ class Gossip:
 
     def _park(self, link: Link, peer: Peer, part: Part, staged: Incoming) -> None:
         self.core.counters["pushes_parked"] += 1
-        for gone in self.parked.add(Parked(link, peer, part, staged)):
+        for gone in self.parked.add(BufferedPush(link, peer, part, staged)):
             self.core.counters["pushes_parked_refused"] += 1
             self._refuse(gone.link, gone.part, verdicts.STALE_BASE)
-        self.seek(part.bucket, peer, self._grace())
+        self.schedule_pull(part.bucket, peer, self._grace())
 
     def _unpark(self, bucket: str) -> None:
         """Retry the buffered pushes of a bucket whose version vector has advanced."""
@@ -222,7 +232,7 @@ class Gossip:
             verdict = self.core.replica.apply(part, staged)
             if verdict != verdicts.STALE_BASE:
                 self.parked.put_back(bucket, waiting[:number] + waiting[number + 1 :])
-                self._judge(link, peer, part, staged, verdict)  # calls back here if the push was applied
+                self._handle_verdict(link, peer, part, staged, verdict)  # calls back here if the push was applied
                 return
         self.parked.put_back(bucket, waiting)
 
@@ -232,7 +242,7 @@ class Gossip:
             self._refuse(parked.link, parked.part, verdicts.STALE_BASE)
 
     # -- after applying a delta
-    def moved(self, part: Part, source: Peer, by_push: bool) -> None:
+    def _advanced(self, part: Part, source: Peer, by_push: bool) -> None:
         """Record the sender's version vector after applying its delta, and spread the change if necessary."""
         core, bucket = self.core, part.bucket
         source.holds(bucket, part.target)
@@ -241,22 +251,22 @@ class Gossip:
             if peer is source:
                 continue
             if not (by_push and mesh):
-                self._tell_later(bucket, source.node)
+                self._advertise_later(bucket, source.node)
             elif peer.unsure_until > core.now:
                 self.local([bucket])
             else:
                 peer.believe(bucket, part.target)
         core.clock_advanced(bucket)
         self._unpark(bucket)
-        self.look(bucket)
+        self._pull_if_behind(bucket)
 
-    def _tell_later(self, bucket: str, source: str) -> None:
+    def _advertise_later(self, bucket: str, source: str) -> None:
         self.news.setdefault(bucket, source)
-        if self.tell_at == NEVER:
-            self.tell_at = max(self.core.now + self.core.settings.push_delay, self.last_told + self._pace())
+        if self.advertise_at == NEVER:
+            self.advertise_at = max(self.core.now + self.core.settings.push_delay, self.last_advertised + self._pace())
 
-    def _tell(self) -> None:
-        self.tell_at, self.last_told = NEVER, self.core.now
+    def _advertise(self) -> None:
+        self.advertise_at, self.last_advertised = NEVER, self.core.now
         news, self.news = self.news, {}
         for bucket, source in news.items():
             clock = self.core.store.clock(bucket)
@@ -264,9 +274,9 @@ class Gossip:
                 peer for peer in self.core.partners()
                 if peer.node != source and not covers(peer.clock.get(bucket, {}), clock)
             ]  # fmt: skip
-            for peer in self.core.some(unaware, self.core.settings.fan_out):
+            for peer in self.core.sample(unaware, self.core.settings.fan_out):
                 if peer.link is not None:
-                    self.announce_to.append((peer.link, bucket))
+                    self.advertise_to.append((peer.link, bucket))
 
     # -- pulling
     def _pace(self) -> float:
@@ -276,55 +286,55 @@ class Gossip:
     def _grace(self) -> float:
         return self.core.jitter(GRACE_MESH if self.core.full_mesh() else GRACE_FAN_OUT)
 
-    def heard(self, peer: Peer, bucket: str) -> None:
+    def on_peer_clock(self, peer: Peer, bucket: str) -> None:
         """Schedule a pull if a peer's heartbeat shows it ahead, after a grace period for pushes in flight."""
         if not covers(self.core.store.clock(bucket), peer.clock.get(bucket, {})):
-            self.seek(bucket, peer, self._grace())
+            self.schedule_pull(bucket, peer, self._grace())
 
-    def seek(self, bucket: str, peer: Peer, delay: float) -> None:
+    def schedule_pull(self, bucket: str, peer: Peer, delay: float) -> None:
         """Schedule a pull from `peer` in `delay` seconds. It is skipped if the events arrive before then."""
         if bucket in self.transfers.asked:
             return  # the bucket is checked again when that transfer ends
         due = max(self.core.now + delay, self.pulled_at.get(bucket, float("-inf")) + self._pace())
         before, node = self.behind.get(bucket, (NEVER, ""))
-        if due < before or self._frees(node, peer.node):
+        if due < before or self._should_switch(node, peer.node):
             self.behind[bucket] = (due, peer.node)
 
-    def _frees(self, node: str, other: str) -> bool:
+    def _should_switch(self, node: str, other: str) -> bool:
         """Return whether `node` is at its limit of concurrent pulls and `other` is not."""
-        full = self.transfers.asked_enough()
+        full = self.transfers.saturated_peers()
         return node in full and other not in full
 
-    def look(self, bucket: str) -> None:
+    def _pull_if_behind(self, bucket: str) -> None:
         """Schedule another pull after a transfer, if some peer is still ahead."""
         clock = self.core.store.clock(bucket)
         ahead = [peer for peer in self.core.partners() if not covers(clock, peer.clock.get(bucket, {}))]
         for peer in ahead:
-            self.seek(bucket, peer, self._grace())
+            self.schedule_pull(bucket, peer, self._grace())
         if not ahead and not self.parked.of(bucket):
             self.behind.pop(bucket, None)  # the events have arrived by another route
 
     def _pull_due(self) -> None:
-        full = self.transfers.asked_enough()
+        full = self.transfers.saturated_peers()
         for bucket, (due, node) in list(self.behind.items()):
             if due > self.core.now or node in full:
                 continue
             del self.behind[bucket]
             self._pull(bucket, node)
-            full = self.transfers.asked_enough()
+            full = self.transfers.saturated_peers()
 
     def _pull(self, bucket: str, node: str) -> None:
         """Pull from `node`, or from any other peer that is ahead."""
         core = self.core
         # A pull skipped here is scheduled again by the next heartbeat.
-        wanted = core.whole() and self.membership.takes_in()
+        wanted = core.is_active() and self.membership.accepts_remote_writes()
         if not wanted or bucket in self.transfers.asked or not core.replica.serves(bucket):
             return
         clock = core.store.clock(bucket)
         ahead = [peer for peer in core.partners() if not covers(clock, peer.clock.get(bucket, {}))]
         parked = [one.peer for one in self.parked.of(bucket) if not covers(clock, one.part.target)]
         peers = [peer for peer in [*ahead, *parked] if peer.link is not None]
-        full = self.transfers.asked_enough()
+        full = self.transfers.saturated_peers()
         for peer in sorted(peers, key=lambda peer: peer.node != node):
             if peer.node not in full and self.transfers.pull(bucket, peer):
                 self.pulled_at[bucket] = core.now
@@ -335,67 +345,67 @@ class Gossip:
             return
         held = [peer.hold[bucket] for peer in peers if bucket in peer.hold]
         if held:
-            self.seek(bucket, peers[0], max(min(held) - core.now, 0.0) + GRACE_MESH)
+            self.schedule_pull(bucket, peers[0], max(min(held) - core.now, 0.0) + GRACE_MESH)
         self.refuse_parked(bucket)
 
-    def applied(self, asked: Asked, part: Part) -> None:
+    def on_pull_applied(self, asked: RequestedPull, part: Part) -> None:
         """Handle a pull that has been applied."""
-        self.moved(part, asked.peer, by_push=False)
+        self._advanced(part, asked.peer, by_push=False)
         self.refuse_parked(part.bucket)
 
-    def failed(self, asked: Asked, code: str) -> None:
+    def on_pull_failed(self, asked: RequestedPull, code: str) -> None:
         """Handle a failed pull: schedule a retry, or resync if this node is behind the peer's GC horizon."""
         bucket = asked.pull.bucket
         self.refuse_parked(bucket)
         if code == verdicts.BELOW_FLOOR:
             self.entry.behind_horizon(bucket, asked.peer)
-        elif self.core.whole():
-            self.seek(bucket, asked.peer, self.core.jitter(self.core.settings.heartbeat_interval / 4))
+        elif self.core.is_active():
+            self.schedule_pull(bucket, asked.peer, self.core.jitter(self.core.settings.heartbeat_interval / 4))
 
-    def out(self) -> None:
+    def reset(self) -> None:
         """Discard all pending work, because this node is beginning a bootstrap."""
         self.dirty.clear()
         self.behind.clear()
         self.parked.clear()
         self.news.clear()
-        self.push_at = self.tell_at = NEVER
+        self.push_at = self.advertise_at = NEVER
 
     # -- timers
     def due(self) -> float:
-        return min(self.push_at, self.tell_at, self.pull_at, self._pulls_due() if self.behind else NEVER)
+        return min(self.push_at, self.advertise_at, self.pull_at, self._pulls_due() if self.behind else NEVER)
 
     def _pulls_due(self) -> float:
         """Return the time of the next pull, ignoring peers at their limit until one of their transfers ends."""
-        full = self.transfers.asked_enough()
+        full = self.transfers.saturated_peers()
         return min((due for due, node in self.behind.values() if node not in full), default=NEVER)
 
     def tick(self) -> None:
         now = self.core.now
         if self.pull_at <= now:
             self.pull_at = now + self.core.jitter(self.core.settings.pull_interval)
-            self._repair()  # first, so that what it finds is pushed and pulled in this tick
+            self._anti_entropy()  # first, so that what it finds is pushed and pulled in this tick
         if self.push_at <= now:
             self._flush()
-        if self.tell_at <= now:
-            self._tell()
+        if self.advertise_at <= now:
+            self._advertise()
         self._pull_due()
 
-    def _repair(self) -> None:
+    def _anti_entropy(self) -> None:
         """Run a periodic anti-entropy round: detect lost pushes, and pull from one random peer if it is ahead."""
         core = self.core
         for peer in core.partners():
-            self._miss_pushes(peer)
-            self.go_on(peer)
-        if core.whole() and core.full_mesh():
-            self.everything()
-        for peer in core.some(core.partners(), 1):
+            self._expire_pushes(peer)
+            self.resume_deferred(peer)
+        if core.is_active() and core.full_mesh():
+            self.push_all()
+        for peer in core.sample(core.partners(), 1):
             for bucket, clock in peer.clock.items():
                 if not covers(core.store.clock(bucket), clock):
-                    self.seek(bucket, peer, 0.0)
+                    self.schedule_pull(bucket, peer, 0.0)
 
-    def _miss_pushes(self, peer: Peer) -> None:
+    def _expire_pushes(self, peer: Peer) -> None:
         """Treat long-unacknowledged pushes as lost. The timeout is longer while bulk data is in flight."""
-        patience = PUSH_TIMEOUT if self.transfers.under_way(peer) < BULK else self.transfers.patience()
+        patience = PUSH_TIMEOUT if self.transfers.bytes_in_flight(peer) < BULK else self.transfers.patience()
         moved_at = peer.link.moved_at if peer.link is not None else NEVER
         for bucket, flight in list(peer.flight.items()):
             if any(max(push.sent_at, moved_at) < self.core.now - patience for push in flight.values()):

@@ -34,7 +34,7 @@ class Mark(NamedTuple):
         return True
 
 
-class Lags:
+class LagTracker:
     """The marks and, for each tracked key, the oldest mark that it does not cover."""
 
     def __init__(self) -> None:

@@ -12,16 +12,16 @@ from crdtsync.clocks.vector import covers
 from crdtsync.errors import BadTransfer, RowDamaged
 from crdtsync.replication import peers as states
 from crdtsync.replication import replica as verdicts
-from crdtsync.replication.cluster.bootstrap import Entry
-from crdtsync.replication.context import NEVER, Core, log
+from crdtsync.replication.cluster.bootstrap import Bootstrap
+from crdtsync.replication.context import NEVER, Context, log
 from crdtsync.replication.messages import Clock, Part, RepairReply, RepairRequest
 from crdtsync.replication.peers import Link, Peer
-from crdtsync.replication.sync.transfers import Asked, Transfers
+from crdtsync.replication.sync.transfers import RequestedPull, Transfers
 from crdtsync.rows.packed import NO_ROWS
 
-LOOK_EVERY = 0.5  # minimum seconds between checks for corrupt rows
+CHECK_EVERY = 0.5  # minimum seconds between checks for corrupt rows
 ANSWER_TIMEOUT = 5.0  # seconds that a member has to reply
-GIVE_UP_AFTER = 10.0  # seconds for which every other member must have been unable to help before this node resyncs
+RESYNC_AFTER = 10.0  # seconds for which every other member must have been unable to help before this node resyncs
 
 
 class Attempt:
@@ -35,45 +35,45 @@ class Attempt:
 class Repair:
     """Repairs this node's corrupt rows, and answers the repair requests of peers."""
 
-    def __init__(self, core: Core, transfers: Transfers, entry: Entry) -> None:
+    def __init__(self, core: Context, transfers: Transfers, entry: Bootstrap) -> None:
         self.core, self.transfers, self.entry = core, transfers, entry
-        self.look_at = core.now
+        self.check_at = core.now
         self.attempts: dict[str, Attempt] = {}
         self.unable: dict[str, dict[str, float]] = {}  # bucket -> member -> when it first could not help
 
     # -- requesting
     def due(self) -> float:
-        return self.look_at if self.unable else NEVER  # other timers' ticks are enough to notice new corruption
+        return self.check_at if self.unable else NEVER  # other timers' ticks are enough to notice new corruption
 
     def tick(self) -> None:
         core = self.core
-        if core.now < self.look_at:
+        if core.now < self.check_at:
             return
-        self.look_at = core.now + LOOK_EVERY
-        if not core.whole():
+        self.check_at = core.now + CHECK_EVERY
+        if not core.is_active():
             return
         for bucket in core.store.buckets():
             if core.store.damaged(bucket):
-                self._mend(bucket)
+                self._request(bucket)
             elif bucket in self.attempts or bucket in self.unable:
                 self.attempts.pop(bucket, None)
                 self.unable.pop(bucket, None)
 
-    def _mend(self, bucket: str) -> None:
+    def _request(self, bucket: str) -> None:
         core = self.core
         attempt = self.attempts.get(bucket)
         if attempt is not None:
             # A pull may take long, and `Transfers` aborts one that stalls.
-            waits = core.now < attempt.began + ANSWER_TIMEOUT or self._is_coming(bucket, attempt)
+            waits = core.now < attempt.began + ANSWER_TIMEOUT or self._pull_in_progress(bucket, attempt)
             if waits and attempt.peer.link is attempt.link:
                 return
             del self.attempts[bucket]
         for asked in [asked for asked in self.transfers.asked.values() if asked.pull.bucket == bucket]:
-            self.transfers.give_up(asked, verdicts.DAMAGED)
+            self.transfers.abort_pull(asked, verdicts.DAMAGED)
         unable = self.unable.setdefault(bucket, {})
         partners = [peer for peer in core.ready_peers() if peer.announced and core.is_counted(peer.node)]
         candidates = [peer for peer in partners if peer.node not in unable] or partners
-        for peer in core.some(candidates, 1):
+        for peer in core.sample(candidates, 1):
             if peer.link is not None:
                 clock = core.store.damaged_clock(bucket)
                 request = RepairRequest(bucket=bucket, clock=clock, keys=core.store.damaged_keys(bucket))
@@ -84,14 +84,14 @@ class Repair:
                 self.attempts[bucket] = Attempt(peer.link, peer, request, core.now)
                 core.counters["repairs_asked"] += 1
                 core.send(peer.link, request)
-        self._consider(bucket, unable)
+        self._resync_if_hopeless(bucket, unable)
 
-    def _is_coming(self, bucket: str, attempt: Attempt) -> bool:
+    def _pull_in_progress(self, bucket: str, attempt: Attempt) -> bool:
         """Return whether the pull that completes a repair is in progress."""
         asked = self.transfers.asked.get(bucket)
         return attempt.reply is not None and asked is not None and asked.link is attempt.link
 
-    def _consider(self, bucket: str, unable: dict[str, float]) -> None:
+    def _resync_if_hopeless(self, bucket: str, unable: dict[str, float]) -> None:
         """Begin a full resync if every other member has been asked and none could help.
 
         In a partial mesh the linked members are enough, because they receive whatever any other member has.
@@ -101,11 +101,11 @@ class Repair:
         linked = [peer.node for peer in core.partners()]
         if 0 < core.links_wanted() <= len(linked):
             others = linked
-        if others and all(core.now - unable.get(name, core.now) > GIVE_UP_AFTER for name in others):
-            self.entry.start_over(f"no member can repair the corrupt rows of bucket {bucket!r}")
+        if others and all(core.now - unable.get(name, core.now) > RESYNC_AFTER for name in others):
+            self.entry.begin_resync(f"no member can repair the corrupt rows of bucket {bucket!r}")
 
     # -- answering
-    def requested(self, link: Link, peer: Peer, request: RepairRequest) -> None:
+    def on_request(self, link: Link, peer: Peer, request: RepairRequest) -> None:
         """Reply with the rows if their events are covered here and they fit one chunk, and with no keys otherwise."""
         core, store = self.core, self.core.store
         with store.lock:
@@ -127,7 +127,7 @@ class Repair:
         log.warning("%s: bucket %r has too many corrupt rows for a repair", self.core.store.node, bucket)
 
     # -- applying
-    def replied(self, link: Link, peer: Peer, reply: RepairReply) -> None:
+    def on_reply(self, link: Link, peer: Peer, reply: RepairReply) -> None:
         """Handle a RepairReply, which has the rows or says that the member cannot help."""
         attempt = self.attempts.get(reply.bucket)
         if attempt is None or attempt.link is not link or attempt.reply is not None:
@@ -145,7 +145,7 @@ class Repair:
             self.core.store.repair(reply.bucket, reply.keys, reply.rows)
             if not self.core.store.damaged(reply.bucket):
                 del self.attempts[reply.bucket]
-                self._mended(reply)
+                self._repaired(reply)
                 return
         if reply.bucket in attempt.peer.silent or attempt.peer.state != states.MEMBER:  # it cannot serve a delta
             unable.setdefault(attempt.peer.node, self.core.now)
@@ -155,40 +155,40 @@ class Repair:
         if not self.transfers.pull(reply.bucket, attempt.peer):
             del self.attempts[reply.bucket]
 
-    def install(self, part: Part, asked: Asked) -> str:
+    def install(self, part: Part, asked: RequestedPull) -> str:
         """Stage or apply a chunk of a pull. The last chunk of a repair's pull also repairs the rows."""
         replica, attempt = self.core.replica, self.attempts.get(part.bucket)
         if attempt is None or attempt.reply is None or attempt.link is not asked.link:
             return replica.receive(part, asked.incoming)
         if not part.last:
             return replica.receive(part, asked.incoming)
-        return self._mend_with(part, asked, attempt.reply)
+        return self._repair_with(part, asked, attempt.reply)
 
-    def _mend_with(self, part: Part, asked: Asked, reply: RepairReply) -> str:
+    def _repair_with(self, part: Part, asked: RequestedPull, reply: RepairReply) -> str:
         core = self.core
         if not covers(part.target, reply.clock):
             return verdicts.STALE_BASE
         verdict = core.replica.receive_repair(reply.keys, reply.rows, part, asked.incoming)
         del self.attempts[part.bucket]
         if verdict == verdicts.APPLIED:
-            self._mended(reply)
+            self._repaired(reply)
         return verdict
 
-    def _mended(self, reply: RepairReply) -> None:
+    def _repaired(self, reply: RepairReply) -> None:
         core, bucket, count = self.core, reply.bucket, reply.keys.count
         self.unable.pop(bucket, None)
         core.counters["rows_repaired"] += count
         log.warning("%s: repaired %d corrupt rows of bucket %r", core.store.node, count, bucket)
         core.notify("repaired", bucket=bucket, rows=count)
 
-    def failed(self, asked: Asked, code: str) -> None:
+    def on_pull_failed(self, asked: RequestedPull, code: str) -> None:
         """Handle a failed pull. A member that answers a repair's pull with a snapshot is too far ahead to help."""
         attempt = self.attempts.get(asked.pull.bucket)
         if code == verdicts.DAMAGED and attempt is not None and attempt.link is asked.link:
             self.unable.setdefault(asked.pull.bucket, {}).setdefault(attempt.peer.node, self.core.now)
             del self.attempts[asked.pull.bucket]
 
-    def lost(self, link: Link) -> None:
+    def on_link_lost(self, link: Link) -> None:
         """Drop the attempts that were waiting on a closed link."""
         for bucket in [bucket for bucket, attempt in self.attempts.items() if attempt.link is link]:
             del self.attempts[bucket]

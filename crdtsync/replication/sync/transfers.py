@@ -26,26 +26,26 @@ from crdtsync.clocks.vector import covers
 from crdtsync.errors import BadTransfer, PeerFault
 from crdtsync.replication import replica as verdicts
 from crdtsync.replication.cluster.compatibility import Compatibility
-from crdtsync.replication.context import NEVER, Core
+from crdtsync.replication.context import NEVER, Context
 from crdtsync.replication.messages import Abort, Clock, Credit, Part, Pull
 from crdtsync.replication.peers import BULK, Link, Peer
-from crdtsync.replication.replica import Incoming, Outgoing, Scan
-from crdtsync.replication.sync.delta_cache import Reading
-from crdtsync.replication.sync.fragments import Pieces, is_piece, pieces_bytes_max
+from crdtsync.replication.replica import Incoming, OutgoingDelta, OutgoingSnapshot
+from crdtsync.replication.sync.delta_cache import DeltaRead
+from crdtsync.replication.sync.fragments import FragmentBuffer, fragment_bytes_max, is_fragment
 from crdtsync.rows.packed import NO_ROWS
 
 HOLD_AFTER_FAILURE = 0.2  # seconds before a bucket is pulled again from a peer after a failure
 UNSURE = 5.0  # seconds for which a peer that missed other nodes' pushes also gets their events from this node
-TURN_PAUSE = 0.0002  # seconds between time slices of serving, to let other threads run
-TURN_LATE = 0.005  # maximum seconds that a time slice is delayed in favour of pushes
-# Once send_queue_bytes_max / `UNDER_WAY` bytes are in flight to a peer, only small pushes follow. By default that
+SLICE_PAUSE = 0.0002  # seconds between time slices of serving, to let other threads run
+SLICE_DELAY_MAX = 0.005  # maximum seconds that a time slice is delayed in favour of pushes
+# Once send_queue_bytes_max / IN_FLIGHT_DIVISOR bytes are in flight to a peer, only small pushes follow. By default that
 # equals credit_parts chunks of one transfer. On a slow link gRPC's keepalive pings queue behind this data, and a late
 # reply closes the link.
-UNDER_WAY = 32
+IN_FLIGHT_DIVISOR = 32
 STAGED_OVER = 4  # multiple of transfer_bytes_max above which an incoming delta is rejected as invalid
 
 
-class Served:
+class ServedPull:
     """A peer's pull that this node is serving: it is being read, or sent as credit allows."""
 
     def __init__(self, link: Link, peer: Peer, pull: Pull, shared: Clock, window: int, now: float) -> None:
@@ -55,12 +55,12 @@ class Served:
         # A peer that has nothing, or only a staged snapshot, need not wait for memory. A snapshot or a catch-up round
         # sends it no more rows than it lacks, and both are streamed from disk.
         self.needs_room = bool(shared) and not pull.scan_clock
-        self.reading: Reading | None = None  # the delta, held until its last chunk is sent
-        self.source: Outgoing | Scan | None = None  # set once the transfer is open
+        self.reading: DeltaRead | None = None  # the delta, held until its last chunk is sent
+        self.source: OutgoingDelta | OutgoingSnapshot | None = None  # set once the transfer is open
         self.allowed = window  # chunks below this number may be sent
         self.under_way: dict[int, int] = {}  # number of an unacknowledged chunk -> bytes of its rows
         self.bytes = 0  # of rows, in all chunks sent
-        self.pieces = Pieces()  # reassembles sent fragments, to check them for a peer with fewer features
+        self.fragments = FragmentBuffer()  # reassembles sent fragments, to check them for a peer with fewer features
         self.moved_at = now
 
     @property
@@ -78,12 +78,12 @@ class Served:
         """Whether the read is deferred until memory is available."""
         return self.source is None and self.reading is not None and self.reading.waits
 
-    def has_turn(self) -> bool:
+    def has_work(self) -> bool:
         """Return whether the transfer has something to read, or credit to send a chunk."""
         return self.source is None or (self.parts < self.allowed and not self.done)
 
 
-class Asked:
+class RequestedPull:
     """A pull that this node has requested."""
 
     def __init__(self, link: Link, peer: Peer, pull: Pull, incoming: Incoming, now: float) -> None:
@@ -97,7 +97,7 @@ class Asked:
     @property
     def in_memory(self) -> int:
         """The bytes of rows held in memory. Complete snapshot chunks are on disk and do not count."""
-        return self.incoming.pieces.bytes if self.scan else self.incoming.bytes
+        return self.incoming.fragments.bytes if self.scan else self.incoming.bytes
 
 
 class Transfers:
@@ -105,12 +105,12 @@ class Transfers:
 
     def __init__(
         self,
-        core: Core,
+        core: Context,
         compatibility: Compatibility,
         *,
-        install: Callable[[Part, Asked], str],
-        on_applied: Callable[[Asked, Part], None],
-        on_failed: Callable[[Asked, str], None],
+        install: Callable[[Part, RequestedPull], str],
+        on_applied: Callable[[RequestedPull, Part], None],
+        on_failed: Callable[[RequestedPull, str], None],
     ) -> None:
         """The callbacks concern this node's own pulls.
 
@@ -120,11 +120,11 @@ class Transfers:
         """
         self.core, self.compatibility = core, compatibility
         self.install, self.on_applied, self.on_failed = install, on_applied, on_failed
-        self.served: dict[tuple[int, int], Served] = {}  # by (link, transfer id)
-        self.asked: dict[str, Asked] = {}  # by bucket
+        self.served: dict[tuple[int, int], ServedPull] = {}  # by (link, transfer id)
+        self.asked: dict[str, RequestedPull] = {}  # by bucket
         self.taken = 0  # total of received chunks that made progress
         self._furthest: dict[str, int] = {}  # bucket -> the last chunk number that counted as progress
-        self._turn_at = core.now  # time of the next slice of serving
+        self._slice_at = core.now  # time of the next slice of serving
         self.joining = False  # whether pulls are part of a bootstrap: from the sponsor only, straight to the row table
 
     def begin_bootstrap(self) -> None:
@@ -151,7 +151,7 @@ class Transfers:
             return False
         staging = store.staging(bucket)
         if staging is not None and not covers(peer.clock.get(bucket, {}), staging[0]):
-            return self._pull_afresh(bucket, peer, staging[0])
+            return self._pull_without_scan(bucket, peer, staging[0])
         self._ask(bucket, peer, staging)
         return True
 
@@ -159,7 +159,7 @@ class Transfers:
         """Return the bytes of rows that unfinished pulls hold in memory."""
         return sum(asked.in_memory for asked in self.asked.values())
 
-    def _pull_afresh(self, bucket: str, peer: Peer, scan_clock: Clock) -> bool:
+    def _pull_without_scan(self, bucket: str, peer: Peer, scan_clock: Clock) -> bool:
         """Drop a staged snapshot that `peer` cannot resume and pull again, unless another member can resume it."""
         others = (other for other in self.core.partners() if other is not peer and not self.joining)
         if any(covers(other.clock.get(bucket, {}), scan_clock) for other in others):
@@ -184,16 +184,16 @@ class Transfers:
         elif staging is not None:
             incoming.scan_clock = staging[0]
             pull = Pull(transfer=transfer, bucket=bucket, clock=staging[0], scan_clock=staging[0])
-        self.asked[bucket] = Asked(peer.link, peer, pull, incoming, core.now)
+        self.asked[bucket] = RequestedPull(peer.link, peer, pull, incoming, core.now)
         core.counters["pulls"] += 1
         core.send(peer.link, pull)
 
-    def asked_enough(self) -> set[str]:
+    def saturated_peers(self) -> set[str]:
         """Return the peers at their limit of concurrent pulls, which would reject another."""
         counts = Counter(asked.peer.node for asked in self.asked.values())
         return {node for node, count in counts.items() if count >= self.core.settings.transfers_out_max}
 
-    def part(self, link: Link, peer: Peer, part: Part) -> None:
+    def on_part(self, link: Link, peer: Peer, part: Part) -> None:
         """Handle a chunk of a pull. Chunks that arrive out of order are reordered within the window."""
         asked = self.asked.get(part.bucket)
         if asked is None or asked.link is not link or asked.pull.transfer != part.transfer:
@@ -203,37 +203,37 @@ class Transfers:
         if part.number < asked.expected:
             return
         if part.number > asked.expected + self.core.settings.credit_parts:
-            self.give_up(asked, "bad")
+            self.abort_pull(asked, "bad")
             raise BadTransfer(f"Chunk {part.number} arrived when chunk {asked.expected} was expected.")
         asked.ahead[part.number] = part
         while self.asked.get(part.bucket) is asked and asked.expected in asked.ahead:
             self._take(asked, asked.ahead.pop(asked.expected))
 
-    def _take(self, asked: Asked, part: Part) -> None:
-        if self._is_too_much(asked, part):
+    def _take(self, asked: RequestedPull, part: Part) -> None:
+        if self._exceeds_staging(asked, part):
             self.core.counters["transfers_held_back"] += 1
-            self.give_up(asked, "busy")
+            self.abort_pull(asked, "busy")
             return
         try:
             verdict = self._stage(asked, part)
         except PeerFault:
-            self.give_up(asked, "bad")
+            self.abort_pull(asked, "bad")
             raise
         asked.expected, asked.moved_at = part.number + 1, self.core.now
         self._note_progress(asked, part, verdict)
         if verdict == verdicts.APPLIED:
             if asked.incoming.bytes >= BULK:
-                self._confirm(asked, part)
+                self._acknowledge(asked, part)
             self._applied(asked, part)
         elif verdict != verdicts.STAGED:
             self.core.counters["transfers_" + verdict] += 1
-            self.give_up(asked, verdict)
+            self.abort_pull(asked, verdict)
         elif asked.scan and part.last:
             self._end_scan(asked)
         else:
-            self._confirm(asked, part)
+            self._acknowledge(asked, part)
 
-    def _note_progress(self, asked: Asked, part: Part, verdict: str) -> None:
+    def _note_progress(self, asked: RequestedPull, part: Part, verdict: str) -> None:
         """Count a chunk as progress, unless an earlier failed attempt had already staged it in memory."""
         if verdict == verdicts.STAGED and not asked.scan and part.number <= self._furthest.get(part.bucket, -1):
             return
@@ -241,18 +241,18 @@ class Transfers:
             self.taken += 1
             self._furthest[part.bucket] = part.number
 
-    def _confirm(self, asked: Asked, part: Part) -> None:
+    def _acknowledge(self, asked: RequestedPull, part: Part) -> None:
         window = self.core.settings.credit_parts
         self.core.send(asked.link, Credit(transfer=part.transfer, push=False, number=part.number, window=window))
 
-    def _is_too_much(self, asked: Asked, part: Part) -> bool:
+    def _exceeds_staging(self, asked: RequestedPull, part: Part) -> bool:
         """Return whether a chunk would exceed `staged_bytes_max`. A lone transfer may, or it could never finish."""
-        on_disk = part.scan and not is_piece(part.rows)
+        on_disk = part.scan and not is_fragment(part.rows)
         if on_disk or not any(other is not asked and other.in_memory for other in self.asked.values()):
             return False
         return self.staged_bytes() + part.rows.size() > self.core.settings.staged_bytes_max
 
-    def _stage(self, asked: Asked, part: Part) -> str:
+    def _stage(self, asked: RequestedPull, part: Part) -> str:
         core = self.core
         if part.number == 0:
             asked.scan = part.scan
@@ -273,12 +273,12 @@ class Transfers:
             core.counters["scans_followed_up"] += bool(part.base)
         return core.replica.receive_scan(part, asked.incoming)
 
-    def _end_scan(self, asked: Asked) -> None:
+    def _end_scan(self, asked: RequestedPull) -> None:
         """Pull the delta that completes a fully staged snapshot."""
         del self.asked[asked.pull.bucket]
         self._ask(asked.pull.bucket, asked.peer, self.core.store.staging(asked.pull.bucket))
 
-    def _applied(self, asked: Asked, part: Part) -> None:
+    def _applied(self, asked: RequestedPull, part: Part) -> None:
         core, bucket = self.core, part.bucket
         del self.asked[bucket]
         if asked.heard == asked.peer.announce_seq:  # otherwise it may have reported more since
@@ -288,7 +288,7 @@ class Transfers:
         core.counters["conflicts"] += core.replica.last_applied.conflicts
         self.on_applied(asked, part)
 
-    def give_up(self, asked: Asked, code: str, tell: bool = True) -> None:
+    def abort_pull(self, asked: RequestedPull, code: str, send_abort: bool = True) -> None:
         """Abort a pull without applying any of it. A staged snapshot is kept for resuming, unless it is stale."""
         core, bucket = self.core, asked.pull.bucket
         if self.asked.get(bucket) is not asked:
@@ -296,7 +296,7 @@ class Transfers:
         del self.asked[bucket]
         asked.peer.hold[bucket] = core.now + core.jitter(HOLD_AFTER_FAILURE)
         core.counters["pulls_failed"] += 1
-        if tell:
+        if send_abort:
             core.send(asked.link, Abort(transfer=asked.pull.transfer, push=False, code=code))
         if code in (verdicts.STALE_BASE, verdicts.BELOW_FLOOR, verdicts.OLD_NEWS):
             self._drop_scan(bucket)
@@ -312,7 +312,7 @@ class Transfers:
             return
         for key in [k for k, one in self.served.items() if one.link is link and one.bucket == pull.bucket]:
             self._drop(key)  # a new pull replaces the peer's earlier one
-        if not core.whole() or not core.is_counted(peer.node) or self._has_enough(peer):
+        if not core.is_active() or not core.is_counted(peer.node) or self._at_slot_limit(peer):
             core.send(link, Abort(transfer=pull.transfer, push=False, code="busy"))
             return
         if peer.lacks and self.compatibility.withholds(link, peer, pull.bucket, NO_ROWS):
@@ -324,7 +324,7 @@ class Transfers:
             self._learn(peer, pull)
         link.pulled[pull.bucket] = pull.transfer
         shared = _meet(pull.clock, core.store.clock(pull.bucket))
-        served = Served(link, peer, pull, shared, core.settings.credit_parts, core.now)
+        served = ServedPull(link, peer, pull, shared, core.settings.credit_parts, core.now)
         if pull.scan_from is None:
             served.reading = self._reading(pull, peer)
         else:
@@ -334,17 +334,17 @@ class Transfers:
                 return
         self.served[link.number, pull.transfer] = served
         core.counters["pulls_served"] += 1
-        if self._may_turn(served, self._has_room()):
-            self._turn(served)
+        if self._may_run(served, self._has_room()):
+            self._run_slice(served)
 
-    def _reading(self, pull: Pull, peer: Peer) -> Reading:
+    def _reading(self, pull: Pull, peer: Peer) -> DeltaRead:
         """Return the read for a pull, sharing an existing one if it gives the same delta."""
         # RULE: never exceed the receiver's limit. It would reject the delta, pull again and get the same one.
         own = self.core.settings.transfer_bytes_max
-        most = min(own, peer.transfer_bytes_max or own)
+        limit = min(own, peer.transfer_bytes_max or own)
         readings = (served.reading for served in self.served.values() if served.reading is not None)
-        same = (reading for reading in readings if reading.serves(pull.bucket, pull.clock, most))
-        return next(same, None) or Reading(self.core.replica, pull.bucket, pull.clock, most)
+        same = (reading for reading in readings if reading.serves(pull.bucket, pull.clock, limit))
+        return next(same, None) or DeltaRead(self.core.replica, pull.bucket, pull.clock, limit)
 
     def served_bytes(self, peer: Peer | None = None) -> int:
         """Return the bytes of rows held in memory for one peer or for all. A shared delta counts once."""
@@ -360,43 +360,45 @@ class Transfers:
         """Return whether a peer already uses at least as much of `served_bytes_max` as remains free."""
         return self.served_bytes() + self.served_bytes(peer) >= self.core.settings.served_bytes_max
 
-    def _may_turn(self, served: Served, room: bool) -> bool:
+    def _may_run(self, served: ServedPull, room: bool) -> bool:
         """Return whether a transfer may get a time slice. A read in progress always may, because others wait for it."""
         if served.source is None and served.reading is not None and served.reading.under_way:
             return True
-        return (not served.waits or self._goes_on(served, room)) and self._may_feed(served.peer)
+        return (not served.waits or self._may_resume(served, room)) and self._may_send(served.peer)
 
-    def _goes_on(self, served: Served, room: bool) -> bool:
+    def _may_resume(self, served: ServedPull, room: bool) -> bool:
         """Return whether a deferred transfer can continue, either in memory or streamed from disk."""
         if served.needs_room:
             return room and not self._has_its_share(served.peer)
         return room or self._has_its_share(served.peer)
 
-    def _has_enough(self, peer: Peer) -> bool:
+    def _at_slot_limit(self, peer: Peer) -> bool:
         """Return whether a peer must retry later: all slots are taken and it has one. A peer with none gets one."""
         taken = len(self.served) >= self.core.settings.transfers_out_max
         return taken and any(served.peer is peer for served in self.served.values())
 
-    def _may_feed(self, peer: Peer) -> bool:
+    def _may_send(self, peer: Peer) -> bool:
         """Return whether a chunk may be sent to a peer: little is in flight to it, or only pushes are.
 
         Those pushes may be waiting in the peer's reorder buffer for the base that this very transfer brings.
         """
         parts = any(served.under_way for served in self.served.values() if served.peer is peer)
-        return not parts or self.under_way(peer) < self.under_way_max()
+        return not parts or self.bytes_in_flight(peer) < self.bytes_in_flight_max()
 
-    def under_way(self, peer: Peer) -> int:
+    def bytes_in_flight(self, peer: Peer) -> int:
         """Return the unacknowledged bytes of rows sent to a peer, in pushes and pulls."""
         parts = (size for served in self.served.values() if served.peer is peer for size in served.under_way.values())
         return peer.flight_bytes + sum(parts)
 
-    def under_way_max(self) -> int:
+    def bytes_in_flight_max(self) -> int:
         """Return the bytes in flight to one peer at which large sends stop."""
-        return max(self.core.settings.send_queue_bytes_max // UNDER_WAY, 1)  # at least 1, so that something can be sent
+        return max(
+            self.core.settings.send_queue_bytes_max // IN_FLIGHT_DIVISOR, 1
+        )  # at least 1, so that something can be sent
 
-    def moves(self, peer: Peer) -> None:
+    def note_link_progress(self, peer: Peer) -> None:
         """Record progress on a link with bulk data in flight. Call it before removing the acknowledged data."""
-        if peer.link is not None and self.under_way(peer) >= BULK:
+        if peer.link is not None and self.bytes_in_flight(peer) >= BULK:
             peer.link.moved_at = self.core.now
 
     def _learn(self, peer: Peer, pull: Pull) -> None:
@@ -407,7 +409,7 @@ class Transfers:
             peer.disbelieve(bucket)
             peer.unsure_until = self.core.now + UNSURE
 
-    def _turn(self, served: Served) -> None:
+    def _run_slice(self, served: ServedPull) -> None:
         """Run one time slice of a transfer: read more of its delta, or send a chunk.
 
         A large transfer takes 100 ms or more in total, and slicing lets pushes go out in between.
@@ -418,14 +420,14 @@ class Transfers:
         try:
             if served.source is None:
                 served.source = self._opened(served)
-            elif served.has_turn():
-                self._feed(served, served.source)
+            elif served.has_work():
+                self._send_chunk(served, served.source)
         except BaseException:
             self._refuse(served, "gone")
             raise
-        self._turn_at = self.core.now + TURN_PAUSE
+        self._slice_at = self.core.now + SLICE_PAUSE
 
-    def _opened(self, served: Served) -> Outgoing | Scan | None:
+    def _opened(self, served: ServedPull) -> OutgoingDelta | OutgoingSnapshot | None:
         """Continue the read. When it is done, send the first chunk and return the source; until then return None."""
         replica, reading = self.core.replica, served.reading
         assert reading is not None
@@ -435,32 +437,32 @@ class Transfers:
             if not reading.done and room:
                 return None
             if not reading.done:
-                reading.put_off()
+                reading.defer()
                 if served.needs_room or not self._has_its_share(served.peer):
                     return None
                 served.reading = None
-        source: Outgoing | Scan | None = None
+        source: OutgoingDelta | OutgoingSnapshot | None = None
         if reading.answer is not None:
             source = replica.outgoing(served.bucket, reading.clock, served.transfer, False, reading.answer)
         source = source or replica.open_changes(served.bucket, served.scan_clock, served.transfer)
         source = source or replica.open_scan(served.bucket, transfer=served.transfer)
         if source is None:
             self._refuse(served, "busy")
-        elif self._may_feed(served.peer):
-            self._feed(served, source)
+        elif self._may_send(served.peer):
+            self._send_chunk(served, source)
         return source
 
-    def _feed(self, served: Served, source: Outgoing | Scan) -> None:
+    def _send_chunk(self, served: ServedPull, source: OutgoingDelta | OutgoingSnapshot) -> None:
         """Send the next chunk."""
         core = self.core
         part = source.next_part()
         if served.peer.lacks:
-            rows = served.pieces.take(part.rows, pieces_bytes_max(core.settings))
+            rows = served.fragments.take(part.rows, fragment_bytes_max(core.settings))
             if self.compatibility.withholds(served.link, served.peer, served.bucket, rows):
                 self._refuse(served, "features")
                 return
         if part.members:
-            members = core.list_to(served.link, part.members, part.members_digest)
+            members = core.list_for_link(served.link, part.members, part.members_digest)
             part = msgspec.structs.replace(part, members=members)
         core.counters["rows_sent"] += part.rows.count
         core.counters["row_bytes_sent"] += part.rows.size()  # "bytes_sent" is the transport's total
@@ -471,11 +473,11 @@ class Transfers:
             served.reading = None
             if served.bytes < BULK:
                 self._drop((served.link.number, served.transfer))
-            if isinstance(source, Outgoing):
+            if isinstance(source, OutgoingDelta):
                 served.peer.believe(source.bucket, source.target)
                 served.peer.paused.pop(source.bucket, None)
 
-    def _refuse(self, served: Served, code: str) -> None:
+    def _refuse(self, served: ServedPull, code: str) -> None:
         """Stop serving a transfer and send Abort, so that the requester can try another peer at once."""
         if self._drop((served.link.number, served.transfer)):
             self.core.send(served.link, Abort(transfer=served.transfer, push=False, code=code))
@@ -486,12 +488,12 @@ class Transfers:
         if served is None:
             return False
         if served.reading is not None and all(one.reading is not served.reading for one in self.served.values()):
-            served.reading.put_off()  # no other transfer shares the read
-        if isinstance(served.source, Scan):
+            served.reading.defer()  # no other transfer shares the read
+        if isinstance(served.source, OutgoingSnapshot):
             served.source.close()
         return True
 
-    def credit(self, link: Link, credit: Credit) -> None:
+    def on_credit(self, link: Link, credit: Credit) -> None:
         """Handle the acknowledgement of chunks up to `credit.number`."""
         served = self.served.get((link.number, credit.transfer))
         if served is None:
@@ -501,12 +503,12 @@ class Transfers:
         window = min(credit.window, self.core.settings.credit_parts)
         served.allowed = max(served.allowed, credit.number + 1 + window)
         served.moved_at = self.core.now
-        self.moves(served.peer)
+        self.note_link_progress(served.peer)
         served.under_way = {number: size for number, size in served.under_way.items() if number > credit.number}
         if served.done and not served.under_way:
             self._drop((link.number, credit.transfer))
 
-    def aborted(self, link: Link, abort: Abort) -> None:
+    def on_abort(self, link: Link, abort: Abort) -> None:
         """Handle the peer's Abort of a pull, in either direction."""
         served = self._drop((link.number, abort.transfer))
         for asked in list(self.asked.values()):
@@ -515,19 +517,19 @@ class Transfers:
                     self.core.send(link, Abort(transfer=abort.transfer, push=False, code="gone"))
                 if abort.code == "stale_base" and asked.pull.scan_from is not None:
                     self._drop_scan(asked.pull.bucket)
-                self.give_up(asked, abort.code, tell=False)
+                self.abort_pull(asked, abort.code, send_abort=False)
 
     def serving(self, peer: Peer, bucket: str) -> bool:
         """Return whether a transfer of this bucket is being sent to `peer`."""
         return any(one.peer is peer and one.bucket == bucket and not one.done for one in self.served.values())
 
     # -- closed links and timers
-    def lost(self, link: Link, peer: Peer) -> None:
+    def on_link_lost(self, link: Link, peer: Peer) -> None:
         """Abort all transfers on a closed link."""
         for key in [key for key in self.served if key[0] == link.number]:
             self._drop(key)
         for asked in [asked for asked in self.asked.values() if asked.link is link]:
-            self.give_up(asked, "link lost", tell=False)
+            self.abort_pull(asked, "link lost", send_abort=False)
 
     def patience(self) -> float:
         """Return the seconds for which a transfer may stall."""
@@ -537,42 +539,42 @@ class Transfers:
         if not self.asked and not self.served:
             return NEVER
         moved = [_moved_at(asked) + self.patience() for asked in self.asked.values()]
-        patience = min(moved + [self._late_at(served) for served in self.served.values()])
-        return min(self._turn_at, patience) if self._next_turn() is not None else patience
+        patience = min(moved + [self._deadline(served) for served in self.served.values()])
+        return min(self._slice_at, patience) if self._next_runnable() is not None else patience
 
-    def _late_at(self, served: Served) -> float:
+    def _deadline(self, served: ServedPull) -> float:
         """Return a transfer's deadline. One waiting for memory is refused early, so its requester can try elsewhere."""
         return served.moved_at + self.patience() / 2 if served.waits else _moved_at(served) + self.patience()
 
-    def _next_turn(self) -> Served | None:
+    def _next_runnable(self) -> ServedPull | None:
         """Return the transfer that gets the next time slice, if any."""
-        ready = [served for served in self.served.values() if served.has_turn()]
+        ready = [served for served in self.served.values() if served.has_work()]
         room = any(served.waits for served in ready) and self._has_room()
-        return next((served for served in ready if self._may_turn(served, room)), None)
+        return next((served for served in ready if self._may_run(served, room)), None)
 
     def tick(self) -> None:
         """Run the next time slice, and abort stalled transfers."""
-        turn = self._next_turn() if self._turn_at <= self.core.now else None
-        if turn is not None and (not self.core.effects or self._turn_at + TURN_LATE <= self.core.now):
-            self._turn(turn)
-        self._give_up_late()
+        turn = self._next_runnable() if self._slice_at <= self.core.now else None
+        if turn is not None and (not self.core.effects or self._slice_at + SLICE_DELAY_MAX <= self.core.now):
+            self._run_slice(turn)
+        self._abort_stalled()
 
-    def _give_up_late(self) -> None:
+    def _abort_stalled(self) -> None:
         now, patience = self.core.now, self.patience()  # same sums as in `due`, so they round the same
         for asked in [asked for asked in self.asked.values() if _moved_at(asked) + patience <= now]:
             self.core.counters["transfer_timeouts"] += 1
-            self.give_up(asked, "gone")
-        for served in [served for served in self.served.values() if self._late_at(served) <= now]:
+            self.abort_pull(asked, "gone")
+        for served in [served for served in self.served.values() if self._deadline(served) <= now]:
             self.core.counters["pulls_put_off" if served.waits else "transfer_timeouts"] += 1
             self._refuse(served, "busy" if served.waits else "gone")
 
 
-def _moved_at(one: Asked | Served) -> float:
+def _moved_at(one: RequestedPull | ServedPull) -> float:
     """Return when a transfer last made progress, or bulk data that it may be queued behind did.
 
     A transfer that is fully sent waits only for an acknowledgement that may never come, so the link does not count.
     """
-    return one.moved_at if isinstance(one, Served) and one.done else max(one.moved_at, one.link.moved_at)
+    return one.moved_at if isinstance(one, ServedPull) and one.done else max(one.moved_at, one.link.moved_at)
 
 
 def _meet(x: Clock, y: Clock) -> Clock:
