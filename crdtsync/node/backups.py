@@ -38,7 +38,7 @@ from crdtsync.storage.store import Store
 if TYPE_CHECKING:
     from crdtsync.node.local import Local
     from crdtsync.node.network import Network
-    from crdtsync.node.resources import Opened
+    from crdtsync.node.resources import Resources
     from crdtsync.node.sessions import Sessions
 
 log = logging.getLogger("crdtsync.node")
@@ -48,9 +48,9 @@ PathName = str | os.PathLike[str]
 class Backups:
     """Creates and merges the backups of one node."""
 
-    def __init__(self, local: Local, sessions: Sessions, opened: Opened, network: Callable[[], Network]) -> None:
+    def __init__(self, local: Local, sessions: Sessions, resources: Resources, network: Callable[[], Network]) -> None:
         self._local, self._store, self._sessions, self._network = local, local.store, sessions, network
-        self._path = None if opened.path is None else Path(opened.path)
+        self._path = None if resources.path is None else Path(resources.path)
         self._merging = threading.Lock()
         if self._path is not None:
             for leftover in [self._path / SCRATCH, *self._path.glob(f"{RECEIVED}*")]:  # left by a killed process

@@ -202,7 +202,7 @@ class Escrow:
             agenda.next_step = time.monotonic() + SLOW_WALK
 
     def _work(self, txn: Txn, bucket: Bucket, agenda: Agenda, cluster: Cluster) -> None:
-        self._local.check_role()
+        self._local.check_membership()
         for _ in range(PER_TRANSACTION):
             if not agenda.timers or agenda.timers[0][0] > txn.now_us():
                 break
@@ -266,7 +266,7 @@ class Escrow:
 
     def _for_each_counter(self, change: Callable[[Txn, Place], None]) -> None:
         def run(name: str, prefixes: list[bytes], txn: Txn) -> None:
-            self._local.check_role()
+            self._local.check_membership()
             for prefix in prefixes:
                 if not self._is_in_rescue(name, prefix):
                     change(txn, place_of(prefix))

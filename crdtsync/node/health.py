@@ -9,7 +9,7 @@ from crdtsync.replication.peers import MEMBER
 if TYPE_CHECKING:
     from crdtsync.node.local import Local
     from crdtsync.node.network import Network
-    from crdtsync.node.resources import Opened
+    from crdtsync.node.resources import Resources
 
 
 class Health(NamedTuple):
@@ -20,11 +20,11 @@ class Health(NamedTuple):
     reasons: tuple[str, ...]  # why it is not alive or not ready, as sentences
 
 
-def health(opened: Opened, local: Local, network: Network | None) -> Health:
+def health(resources: Resources, local: Local, network: Network | None) -> Health:
     """Return the node's current health."""
     if local.refusal is not None:
         return Health(False, False, (local.refusal().message,))
-    failures = [f"The thread {name} has ended." for name in opened.background.ended()]
+    failures = [f"The thread {name} has ended." for name in resources.background.ended()]
     if network is not None and network.ended():
         failures.append("The replication thread has ended.")
     unready = []
@@ -34,6 +34,6 @@ def health(opened: Opened, local: Local, network: Network | None) -> Health:
         unready.append("The node is still opening.")
     elif network.state != MEMBER:
         unready.append(f"The node's state is {network.state}.")
-    if opened.store.journal_failure():
+    if resources.store.journal_failure():
         unready.append("The write-ahead log cannot be written.")
     return Health(not failures, not failures and not unready, (*failures, *unready))

@@ -118,7 +118,7 @@ class Local:
                 "The node has left the cluster; it takes no more writes.", hint="Open it again with join= to come back."
             )
 
-    def check_role(self) -> None:
+    def check_membership(self) -> None:
         """Call `check_state` with the engine's state, for writes that bypass OperationRunner. Needs the store lock."""
         if self.engine is not None:
             try:

@@ -78,8 +78,8 @@ class Node(Objects, BulkCalls):
         self.config = config = named(config, self.tls)
         self._closing = threading.RLock()  # reentrant: a signal handler may call close() during close()
         self._closed = False
-        self._opened = open_store(path, config)
-        self._store = self._opened.store
+        self._resources = open_store(path, config)
+        self._store = self._resources.store
         self.local = Local(self._store, config)
         self.hub, self.sessions = self.local.hub, self.local.sessions
         self._buckets: dict[str, Bucket] = {}
@@ -87,11 +87,11 @@ class Node(Objects, BulkCalls):
         self._object = self._default._object
         self._network: Network | None = None
         alarm = self.local.alarm
-        self._upkeep = Maintenance(self.local, alarm, [Reaper(self.local, alarm), self.local.escrow])
+        self._maintenance = Maintenance(self.local, alarm, [Reaper(self.local, alarm), self.local.escrow])
         self._aio: AioNode | None = None
         self._rescue = Rescue(self.local)
         self.attached: list[Attached] = []
-        self.backups = Backups(self.local, self.sessions, self._opened, self._net)
+        self.backups = Backups(self.local, self.sessions, self._resources, self._net)
         _OPEN.add(self)
         try:
             on_open(self)
@@ -99,7 +99,7 @@ class Node(Objects, BulkCalls):
             if config.listen and not self._store.cluster():
                 self.local.escrow.before_joining()
             self._connect(transport)
-            self._upkeep.start()
+            self._maintenance.start()
         except BaseException:
             self.close()
             raise
@@ -285,7 +285,7 @@ class Node(Objects, BulkCalls):
         If the replication thread is busy for more than `timeout` seconds, its previous figures are returned, and
         `engine_age` gives their age. Raises WaitTimeout if there are none yet, and SignalMisuse.
         """
-        snapshot = status(self._opened, self.local, self.hub, self._net(), timeout)
+        snapshot = status(self._resources, self.local, self.hub, self._net(), timeout)
         return snapshot | {"service": [part.status() for part in list(self.attached)]}
 
     def health(self) -> Health:
@@ -293,7 +293,7 @@ class Node(Objects, BulkCalls):
 
         It can be called on a closed node; `reasons` then says that it is closed.
         """
-        return health(self._opened, self.local, self._network)
+        return health(self._resources, self.local, self._network)
 
     # -- membership
 
@@ -445,7 +445,7 @@ class Node(Objects, BulkCalls):
                 return  # a forked child does not own the parent's files, threads and sockets
             with ExitStack() as steps:  # every step runs even if an earlier one raises, including on ^C
                 steps.callback(_OPEN.discard, self)
-                steps.callback(self._opened.close)
+                steps.callback(self._resources.close)
                 steps.callback(self.backups.close)
                 steps.callback(setattr, self.local, "refusal", _closed)
                 steps.callback(self.hub.close)
@@ -453,7 +453,7 @@ class Node(Objects, BulkCalls):
                     steps.callback(self.tls.stop)
                 if self._network is not None:
                     steps.callback(self._network.stop)
-                steps.callback(self._upkeep.stop)
+                steps.callback(self._maintenance.stop)
                 for part in list(self.attached):
                     steps.callback(part.close)
                 self.local.refuse_writes(_closed)

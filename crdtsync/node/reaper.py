@@ -67,7 +67,7 @@ class Reaper:
         """Remove expired scopes in one transaction. Whatever does not fit is left to a final pass."""
 
         def run(txn: StoreTxn) -> dict[bytes, bytes | None]:
-            self._local.check_role()
+            self._local.check_membership()
             bounded, cursors = BoundedTxn(txn, self._local.batch_bytes_max), {}
             for scope in scopes:
                 cursors[scope] = expiry.reap(bounded, scope, self._cursors.get((name, scope)), final)

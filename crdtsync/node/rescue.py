@@ -184,7 +184,7 @@ class Rescue:
 
         def run(txn: Txn) -> None:
             nonlocal applied
-            self._local.check_role()
+            self._local.check_membership()
             if txn.get(mark.prefix) is not None:
                 return
             actor, seq = txn.next_event()

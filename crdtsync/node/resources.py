@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from crdtsync.security.files import TlsFiles
 
 
-class Opened:
+class Resources:
     """An open store with its flusher and checkpointer."""
 
     def __init__(self, store: Store, path: str | None) -> None:
@@ -31,12 +31,12 @@ class Opened:
         self.store.close()
 
 
-def open_store(path: str | os.PathLike[str] | None, config: Config) -> Opened:
+def open_store(path: str | os.PathLike[str] | None, config: Config) -> Resources:
     """Open or create the store and start its threads. Raises the errors of Store.open."""
     store = Store.open(path, config)
-    opened = Opened(store, None if path is None else str(Path(path).absolute()))
-    opened.background.start()
-    return opened
+    resources = Resources(store, None if path is None else str(Path(path).absolute()))
+    resources.background.start()
+    return resources
 
 
 def load_tls(config: Config) -> TlsFiles | None:

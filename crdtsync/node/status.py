@@ -17,14 +17,14 @@ if TYPE_CHECKING:
     from crdtsync.node.local import Local
     from crdtsync.node.network import Network
     from crdtsync.node.notifier import Hub
-    from crdtsync.node.resources import Opened
+    from crdtsync.node.resources import Resources
 
 VALUE_SHOWN = 200  # characters of a value
 
 
-def status(opened: Opened, local: Local, hub: Hub, network: Network, timeout: float) -> dict[str, Any]:
+def status(resources: Resources, local: Local, hub: Hub, network: Network, timeout: float) -> dict[str, Any]:
     """Return the status; docs/reference/python-api.md lists its fields. Waits `timeout` seconds for the engine."""
-    store, replication = opened.store, network.status(timeout)
+    store, replication = resources.store, network.status(timeout)
     engine, transport = replication["engine"], replication["transport"]
     # An event that passes through two layers is counted by both under the same name, so take the maximum.
     counters = Counter(store.counters) | Counter(engine["counters"]) | Counter(transport["counters"])
@@ -34,9 +34,9 @@ def status(opened: Opened, local: Local, hub: Hub, network: Network, timeout: fl
         "cluster": f"{store.cluster():016x}" if store.cluster() else None,
         "state": network.state,
         "address": network.address,
-        "path": opened.path,
+        "path": resources.path,
         "start": store.start,
-        "up_seconds": round(time.monotonic() - opened.since, 3),
+        "up_seconds": round(time.monotonic() - resources.since, 3),
         "durability": local.config.durability,
         "members": engine["members"],
         "peers": engine["peers"],
@@ -46,7 +46,7 @@ def status(opened: Opened, local: Local, hub: Hub, network: Network, timeout: fl
         "lateness": engine["lateness"],
         "engine_age": round(replication["engine_age"], 3),
         "queues": replication["queues"],
-        "buckets": {name: _bucket(opened, name) for name in sorted(store.buckets())},
+        "buckets": {name: _bucket(resources, name) for name in sorted(store.buckets())},
         "storage": store.stats(),
         "links": list(transport["links"].values()),
         "encryption": transport.get("encryption"),
@@ -55,15 +55,15 @@ def status(opened: Opened, local: Local, hub: Hub, network: Network, timeout: fl
         "watchers": [{"bucket": each.bucket, "prefix": each.prefix, "pending": each.pending} for each in hub.watchers],
         "consumers": [consumer._asdict() for consumer in list_consumers(local, None)],
         "deletion_log_bytes": store.deletions.bytes,
-        "conflicts": _conflicts(opened),
+        "conflicts": _conflicts(resources),
         "rescue": Rescue(local).names(),
         "counters": dict(sorted(counters.items())),
     }
 
 
-def _conflicts(opened: Opened) -> list[dict[str, Any]]:
-    with opened.store.lock:
-        latest = list(opened.store.conflicts)
+def _conflicts(resources: Resources) -> list[dict[str, Any]]:
+    with resources.store.lock:
+        latest = list(resources.store.conflicts)
     return [_conflict(conflict) for conflict in latest]
 
 
@@ -92,8 +92,8 @@ def _text(payload: bytes | None) -> str | None:
         return f"a value of {len(payload):,} bytes"
 
 
-def _bucket(opened: Opened, name: str) -> dict[str, Any]:
-    store = opened.store
+def _bucket(resources: Resources, name: str) -> dict[str, Any]:
+    store = resources.store
     with store.lock:
         clock, synced, floor = store.clock(name), store.synced_clock(name), store.floor(name)
         return {

@@ -28,7 +28,7 @@ WRITES = {
 @pytest.fixture
 def unreaped(node, backing):
     """A node whose background thread does not run: what has expired is only hidden."""
-    backing._upkeep.stop()
+    backing._maintenance.stop()
     return node
 
 
@@ -152,7 +152,7 @@ def test_compare_and_set_and_record_writes_keep_a_registers_deadline(node):
 def test_a_large_expired_key_can_be_deleted_but_not_yet_written(crdtsync_node, monkeypatch):
     monkeypatch.setattr("crdtsync.datatypes.expiry.SETTLED_MAX", 5)
     node = crdtsync_node
-    node._upkeep.stop()
+    node._maintenance.stop()
     node.orset("s").update(range(6))
     node.expire("s", 0)
     with pytest.raises(Overloaded, match="being removed"):

@@ -16,7 +16,7 @@ def expired(node):
 
 def test_a_deadline_replicates_and_any_node_removes_the_key(crdtsync_cluster):
     cluster = a, b = crdtsync_cluster(2)
-    a._upkeep.stop()
+    a._maintenance.stop()
     a.lwwregister("later").set(1, ttl=1000)
     a.lwwregister("now").set(1, ttl=0)
     cluster.wait_converged()
@@ -51,7 +51,7 @@ def test_the_latest_of_concurrent_deadlines_wins(crdtsync_cluster):
 
 def test_deadlines_survive_a_restart_a_backup_and_a_join(tmp_path):
     with crdtsync.open(tmp_path / "a") as node:
-        node._upkeep.stop()
+        node._maintenance.stop()
         node.update_many({f"gone{number}": {"a": 1} for number in range(500)}, ttl=0)
         node.lwwregister("kept").set(1, ttl=1000)
         node.backup(tmp_path / "file")
@@ -103,7 +103,7 @@ def test_a_summary_always_equals_its_rows(crdtsync_cluster):
 
 def test_a_later_value_does_not_inherit_a_concurrent_deadline(crdtsync_cluster):
     cluster = a, b = crdtsync_cluster(2)
-    a._upkeep.stop()
+    a._maintenance.stop()
     cluster.partition(0)
     a.lwwregister("k").set("temporary", ttl=0)
     time.sleep(0.002)  # the next timestamp

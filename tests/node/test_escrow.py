@@ -141,7 +141,7 @@ def test_a_transfer_is_on_disk_before_anybody_sees_it(crdtsync_cluster):
 
 def test_a_reservation_expires_after_a_restart(tmp_path):
     with crdtsync.open(tmp_path) as node:
-        node._upkeep.stop()
+        node._maintenance.stop()
         node.boundedcounter("stock").increment(3)
         node.boundedcounter("stock").reserve(2, ttl=0)
         node.lwwregister("session").set(1, ttl=1000)

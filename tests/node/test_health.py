@@ -42,7 +42,7 @@ def test_a_thread_that_has_ended_is_told() -> None:
         node._network._loop._stopping = False
         assert node.health() == (False, False, ("The replication thread has ended.",))
         node._network._loop._stopping = True
-        worker = node._opened.background._checkpointer
+        worker = node._resources.background._checkpointer
         worker.stopping.set()
         worker.thread.join()
         worker.stopping.clear()

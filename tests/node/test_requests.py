@@ -47,9 +47,9 @@ def test_a_retry_after_a_kill_is_recognised(open_node: Callable[..., Node]) -> N
     with node.batch(request_id="nothing") as nothing:
         node.orset("orders").discard("absent")
     assert not nothing.repeated
-    node._opened.background.stop()
+    node._resources.background.stop()
     node._store.abandon()
-    with crdtsync.open(node._opened.path) as later:
+    with crdtsync.open(node._resources.path) as later:
         again = sell(later, "order-1")
         assert again.repeated and again.token == first
         with later.batch(request_id="nothing") as nothing:
@@ -215,7 +215,7 @@ def test_a_token_of_a_batch_waits_for_that_batch(open_node: Callable[..., Node])
     assert not sell(first, "order-1").repeated, "another node does not know the id"
     third = sell(first, "order-2").token
     second.close()
-    with crdtsync.open(second._opened.path, name="b") as alone, pytest.raises(WaitTimeout):
+    with crdtsync.open(second._resources.path, name="b") as alone, pytest.raises(WaitTimeout):
         later = sell(first, "order-3").token
         assert later != third
         alone.wait_for(later, timeout=0.01)
