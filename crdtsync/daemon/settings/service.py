@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import msgspec
 
-from crdtsync.config import SECONDS_MAX, Config, check_address, is_loopback, is_socket, split_address
-from crdtsync.errors import ConfigError, InsecureAddress
+from crdtsync.config import SECONDS_MAX, Config, check_address, is_socket
+from crdtsync.errors import ConfigError
+from crdtsync.web.addresses import check_metrics
 
 LISTEN = "127.0.0.1:7400"  # where peers are accepted when nothing else is said
 SERVE = "127.0.0.1:7410"  # where programs are served, and where the command line looks for a node
@@ -43,16 +44,6 @@ def check_listeners(service: ServiceSettings, config: Config) -> None:
             check_address(what, address, config.anywhere)
     if service.metrics:
         check_metrics(service.metrics, config.insecure)
-
-
-def check_metrics(address: str, insecure: bool) -> None:
-    """Refuse metrics beyond loopback unless plaintext is allowed by name.  Raises ConfigError, InsecureAddress."""
-    if not is_loopback(split_address("metrics", address)[0]) and not insecure:
-        raise InsecureAddress(
-            f"metrics {address!r} is not a loopback address, and metrics are always plain HTTP.",
-            hint="Answer on 127.0.0.1 or [::1], or allow plaintext by name: insecure=True, --insecure. "
-            "With TLS files nodes and programs have TLS all the same.",
-        )
 
 
 # Where a process that is there to be reached differs from a node inside a program.

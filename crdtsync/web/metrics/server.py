@@ -13,10 +13,10 @@ from socketserver import TCPServer
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.config import split_address
-from crdtsync.daemon.settings.service import check_metrics
 from crdtsync.errors import ConfigError, CrdtsyncError, ListenFailed, Misuse
 from crdtsync.node.health import Health
 from crdtsync.node.node import Node
+from crdtsync.web.addresses import check_metrics
 
 try:
     from prometheus_client import CollectorRegistry, ProcessCollector
