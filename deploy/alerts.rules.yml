@@ -1,5 +1,5 @@
-# Alerts for crdtsync, to be loaded by Prometheus (rule_files).  docs/reference/metrics.md says what the metrics mean.
-# Thresholds fit a cluster whose nodes are meant to be up and within seconds of each other; change them to yours.
+# Prometheus alert rules for crdtsync; load them with rule_files. docs/reference/metrics.md describes the metrics.
+# The thresholds assume that all nodes are normally up and within seconds of each other. Adjust them to your cluster.
 groups:
   - name: crdtsync
     rules:
@@ -8,56 +8,56 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} does not answer scrapes."
-          action: "Look whether the process runs; its log tells why it ended.  Writers elsewhere go on."
+          summary: "{{ $labels.instance }} does not respond to scrapes."
+          action: "Check whether the process is running; its log shows why it exited. Other nodes still accept writes."
 
       - alert: CrdtsyncNodeNotReady
         expr: crdtsync_node_ready == 0
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} takes no writes."
-          action: "GET /readyz says why: it joins, leaves, starts over, is being closed, or its journal has failed."
+          summary: "{{ $labels.instance }} is not accepting writes."
+          action: "GET /readyz gives the reason: the node is joining, leaving, doing a full resync or shutting down, or its WAL has failed."
 
       - alert: CrdtsyncNodeSuperseded
         expr: crdtsync_node_state{state="superseded"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} runs beside a later start of the same node; what is written to it reaches nobody."
-          action: "Find out which of the two directories is the right one and stop the other.  Writes of this one travel once it alone is started again."
+          summary: "{{ $labels.instance }} was superseded by a newer incarnation of the same node; its writes do not replicate."
+          action: "Decide which of the two data directories is correct and stop the other node. This node's writes replicate once it is restarted as the only one."
 
       - alert: CrdtsyncPeerUnreachable
         expr: crdtsync_peer_up == 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not reach {{ $labels.peer }}."
-          action: "Look at that node and at the network between.  One that is gone for good has to be evicted: until then nobody collects deleted rows."
+          summary: "{{ $labels.instance }} cannot reach {{ $labels.peer }}."
+          action: "Check that node and the network. If it is permanently lost, evict it: tombstone GC is blocked until then."
 
       - alert: CrdtsyncPeerLags
         expr: crdtsync_peer_lag_seconds > 60 and on (instance, peer) crdtsync_peer_up == 1
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.peer }} is linked to {{ $labels.instance }} and has lacked events for {{ $value | humanizeDuration }}."
-          action: "Look at crdtsync_refusals_total, crdtsync_links_queued_bytes and the log on both: it refuses what it is sent, or is too slow for it."
+          summary: "{{ $labels.peer }} is connected to {{ $labels.instance }} but has lagged for {{ $value | humanizeDuration }}."
+          action: "Check crdtsync_refusals_total, crdtsync_links_queued_bytes and the logs on both nodes. The peer is rejecting data or is too slow."
 
       - alert: CrdtsyncCollectionBlocked
         expr: crdtsync_collection_waits_for_seconds > 3600
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Deleted rows on {{ $labels.instance }} have waited for {{ $labels.member }} for {{ $value | humanizeDuration }}."
-          action: "Bring that member back.  If it is gone for good, evict it."
+          summary: "Tombstone GC on {{ $labels.instance }} has waited for {{ $labels.member }} for {{ $value | humanizeDuration }}."
+          action: "Bring that member back. If it is permanently lost, evict it."
 
       - alert: CrdtsyncSyncSlow
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(crdtsync_journal_sync_seconds_bucket[5m]))) > 0.1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "One sync in a hundred on {{ $labels.instance }} takes over {{ $value | humanizeDuration }}."
-          action: "The disk is slow or shared: writers with durability each wait for it, and a power cut costs what was not synced."
+          summary: "The p99 fsync latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
+          action: "The disk is slow or shared. Writers with durability=each wait for it, and a power failure loses writes that are not fsynced."
 
       - alert: CrdtsyncCheckpointsSlow
         expr: histogram_quantile(0.9, sum by (instance, le) (rate(crdtsync_checkpoint_seconds_bucket[10m]))) > 5
@@ -65,7 +65,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Checkpoints on {{ $labels.instance }} take {{ $value | humanizeDuration }}."
-          action: "The disk does not keep up with the writes; before dirty_bytes_max is reached, writers stall."
+          action: "The disk cannot keep up with the writes. Writers stall when the memtable reaches dirty_bytes_max."
 
       - alert: CrdtsyncCheckpointFails
         expr: crdtsync_checkpoint_failed == 1
@@ -73,21 +73,21 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot write its row table."
-          action: "Make room on the disk, or mend it.  Nothing is lost yet: the journal grows instead."
+          action: "Free up disk space or repair the disk. Nothing is lost yet: the WAL grows instead."
 
       - alert: CrdtsyncJournalFailed
         expr: crdtsync_journal_failed == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} takes no writes: its disk refused the journal."
-          action: "Check the disk, then start the node again."
+          summary: "{{ $labels.instance }} is not accepting writes: its WAL has failed."
+          action: "Check the disk, then restart the node."
 
       - alert: CrdtsyncWritesStall
         expr: increase(crdtsync_events_total{name="write_stalls"}[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Writers on {{ $labels.instance }} wait for checkpoints."
-          action: "Writes come faster than the disk takes them: slow writers down, or raise dirty_bytes_max."
+          summary: "Writers on {{ $labels.instance }} are stalled waiting for checkpoints."
+          action: "Writes arrive faster than the disk can store them. Slow the writers down, or raise dirty_bytes_max."
 
       - alert: CrdtsyncDiskLow
         expr: crdtsync_storage_disk_free_bytes < 1073741824
@@ -95,61 +95,61 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} has {{ $value | humanize1024 }}B left."
-          action: "Make room.  A full disk stops writes; what was written stays readable."
+          action: "Free up disk space. A full disk stops writes; existing data stays readable."
 
       - alert: CrdtsyncDiskFillsUp
         expr: predict_linear(crdtsync_storage_disk_free_bytes[1h], 14400) < 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "The disk of {{ $labels.instance }} will be full within four hours, if this goes on."
-          action: "See what grows; make room, or move the directory to a larger disk."
+          summary: "At the current rate, the disk of {{ $labels.instance }} will be full within four hours."
+          action: "Find out what is growing. Free up space, or move the data directory to a larger disk."
 
       - alert: CrdtsyncRowsDamaged
         expr: crdtsync_bucket_damaged_rows > 0
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} rows of bucket {{ $labels.bucket }} on {{ $labels.instance }} fail their checksums, and no peer has mended them."
-          action: "Is a peer that holds them in reach?  Replace the disk."
+          summary: "{{ $value }} rows of bucket {{ $labels.bucket }} on {{ $labels.instance }} fail their checksums, and no peer has repaired them."
+          action: "Check that a peer with these rows is reachable, and replace the disk."
 
       - alert: CrdtsyncActorsRunOut
         expr: crdtsync_bucket_actors >= 3 * crdtsync_bucket_actors_left
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} starts of nodes have written to bucket {{ $labels.bucket }} on {{ $labels.instance }}: three quarters of those that can."
-          action: "Find the node that starts again and again; then raise actors_per_part_max on every member."
+          summary: "{{ $value }} actors have written to bucket {{ $labels.bucket }} on {{ $labels.instance }}: at least three quarters of the limit."
+          action: "Each node restart can add an actor. Find the node that keeps restarting, then raise actors_per_part_max on every member."
 
       - alert: CrdtsyncRescueWaits
         expr: crdtsync_rescue_files > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has started over, and what it held alone is in {{ $value }} rescue files."
-          action: "Look at them, then replay or drop them."
+          summary: "{{ $labels.instance }} did a full resync and saved its unreplicated writes in {{ $value }} rescue files."
+          action: "Review them with crdtsync rescue show, then replay or drop them."
 
       - alert: CrdtsyncRefusals
         expr: sum by (instance, error) (rate(crdtsync_refusals_total[5m])) > 1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} refuses {{ $value | humanize }} times a second: {{ $labels.error }}."
-          action: "The log has what was refused and why."
+          summary: "{{ $labels.instance }} rejects {{ $value | humanize }} requests per second: {{ $labels.error }}."
+          action: "The log shows what was rejected and why."
 
       - alert: CrdtsyncPeerFaults
         expr: increase(crdtsync_events_total{name="peer_faults"}[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "A peer sends {{ $labels.instance }} what no correct node sends."
-          action: "The log names it.  It runs another version, has damaged memory, or is not a crdtsync node."
+          summary: "A peer is sending {{ $labels.instance }} messages that violate the protocol."
+          action: "The log names the peer. It runs a different version, has faulty memory, or is not a crdtsync node."
 
       - alert: CrdtsyncBug
         expr: increase(crdtsync_refusals_total{error=~"internal_error|invariant_violated"}[15m]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has met a bug of its own."
-          action: "Please report it with the log."
+          summary: "{{ $labels.instance }} hit an internal error."
+          action: "This is a bug. Please report it with the log."
 
       - alert: CrdtsyncClockSkew
         expr: abs(crdtsync_peer_clock_skew_seconds) > 1
@@ -157,15 +157,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The clocks of {{ $labels.instance }} and {{ $labels.peer }} are {{ $value | humanizeDuration }} apart."
-          action: "Mend time synchronisation: of two writes to one register, the later one by these clocks stays."
+          action: "Fix time synchronization. Last-writer-wins registers use these clocks to order concurrent writes."
 
       - alert: CrdtsyncReplicationBusy
         expr: crdtsync_engine_snapshot_age_seconds > 30
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Replication on {{ $labels.instance }} has not answered for {{ $value | humanizeDuration }}."
-          action: "It takes in a large transfer, or the machine is overloaded; peers will suspect it."
+          summary: "The replication thread on {{ $labels.instance }} has not responded for {{ $value | humanizeDuration }}."
+          action: "It is applying a large delta, or the machine is overloaded. Peers will suspect that the node has failed."
 
       - alert: CrdtsyncConsumerStalled
         expr: crdtsync_consumer_lag_changes > 0 and crdtsync_consumer_commit_age_seconds > 600
@@ -173,29 +173,29 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Consumer {{ $labels.consumer }} of bucket {{ $labels.bucket }} is {{ $value }} changes behind and does not commit."
-          action: "Restart its program before feed_retention is up, or remove it with crdtsync consumers delete."
+          action: "Restart the consumer before feed_retention expires, or remove it with crdtsync consumers delete."
 
       - alert: CrdtsyncCertificateEnds
         expr: crdtsync_tls_not_after_timestamp_seconds - time() < 14 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}."
-          action: "Put a new one in its place; it is taken up without a restart."
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
+          action: "Replace the certificate file. The node reloads it without a restart."
 
       - alert: CrdtsyncCertificateEndsSoon
         expr: crdtsync_tls_not_after_timestamp_seconds - time() < 2 * 86400
         labels: {severity: critical}
         annotations:
-          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}."
-          action: "Put a new one in its place now: afterwards no peer lets this node in."
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
+          action: "Replace the certificate file now. Once it expires, peers reject this node."
 
       - alert: CrdtsyncTlsReloadFails
         expr: crdtsync_tls_reload_failed == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot use its changed TLS files, and goes on with those before."
-          action: "The log says what is wrong with them."
+          summary: "{{ $labels.instance }} cannot load its changed TLS files and is still using the previous ones."
+          action: "The log shows what is wrong with the files."
 
   - name: crdtsync-hub
     rules:
@@ -221,7 +221,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No node runs the system {{ $labels.system }}."
-          action: "Start a hub on one of its nodes. More than half of them must be in reach."
+          action: "Start a hub on one of its nodes. A majority of them must be reachable."
 
       - alert: CrdtsyncHubFlowFails
         expr: max by (flow, direction) (crdtsync_hub_flow_failing) == 1

@@ -1,4 +1,4 @@
-"""A flag for every setting, made from the table of settings, and the help that groups them."""
+"""Command-line flags generated from the settings table, and help output that groups them by section."""
 
 from __future__ import annotations
 
@@ -13,21 +13,21 @@ from crdtsync.cli.options import FilePath
 from crdtsync.daemon.settings import sources
 from crdtsync.daemon.settings.table import Setting, settings
 
-SHORT = ("the process", "who and where", "TLS")  # sections that `--help` shows; the others need `--help-all`
+ESSENTIAL = ("serve", "listen", "tls_ca")  # `--help` shows the sections of these settings; the rest need `--help-all`
 
 
 class SettingOption(click.Option):
     """The flag of one setting."""
 
     def __init__(self, setting: Setting) -> None:
-        # A flag's text is read as a variable's is; a boolean may also stand alone.
+        # Flag values are parsed like environment variables. A boolean flag may omit its value.
         single = {"is_flag": False, "flag_value": "true"} if setting.type in (bool, bool | None) else {}
         metavar = {"integer": "N", "number": "N", "boolean": "[BOOL]"}.get(setting.kind, "TEXT")
         several = setting.type == tuple[str, ...]
         super().__init__(
             [setting.flag, dest(setting.name)],
             metavar={"seconds": "SECONDS", "bytes": "BYTES"}.get(setting.unit, metavar),
-            help=f"{setting.description}  [{shown(setting.default)}]",
+            help=f"{setting.description}  [default: {shown(setting.default)}]",
             multiple=several,
             **single,  # type: ignore[arg-type]
         )
@@ -35,17 +35,17 @@ class SettingOption(click.Option):
 
     @property
     def brief(self) -> bool:
-        """Whether the short help shows it."""
-        return any(self.section.startswith(section) for section in SHORT)
+        """Return whether `--help` shows this flag."""
+        return any(self.section == settings()[name].section for name in ESSENTIAL)
 
 
 def dest(name: str) -> str:
-    """The Python name under which click hands a setting over."""
+    """Return the keyword argument name that click uses for a setting."""
     return name.replace(".", "__")
 
 
 def shown(default: Any) -> str:
-    """A default as one would write it on the command line."""
+    """Format a value as it would be written on the command line."""
     if default in ("", (), None):
         return "(empty)"
     if isinstance(default, tuple):
@@ -54,7 +54,7 @@ def shown(default: Any) -> str:
 
 
 class SettingsCommand(click.Command):
-    """A command that takes every setting: they are grouped in its help as they are in the settings' structs."""
+    """A command with a flag for every setting. Its help groups them by the sections of the settings structs."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
@@ -63,15 +63,15 @@ class SettingsCommand(click.Command):
         self.params += [flag for flag in flags if flag.name not in here]
         self.params.append(
             click.Option(["--help-all"], is_flag=True, is_eager=True, expose_value=False, callback=_help_all,
-                         help="Show this with every setting, and exit.")
+                         help="Show help for all settings and exit.")
         )  # fmt: skip
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        whole = ctx.meta.get("whole", False)
+        show_all = ctx.meta.get("help_all", False)
         sections: dict[str, list[tuple[str, str]]] = {"Options": []}
         for parameter in self.get_params(ctx):
             record = parameter.get_help_record(ctx) if isinstance(parameter, click.Option) else None
-            if record is not None and (whole or not isinstance(parameter, SettingOption) or parameter.brief):
+            if record is not None and (show_all or not isinstance(parameter, SettingOption) or parameter.brief):
                 section = getattr(parameter, "section", "Options")
                 sections.setdefault(section[:1].upper() + section[1:], []).append(record)
         for heading, records in sections.items():
@@ -81,25 +81,25 @@ class SettingsCommand(click.Command):
 
 def _help_all(ctx: click.Context, option: click.Parameter, wanted: bool) -> None:
     if wanted:
-        ctx.meta["whole"] = True
+        ctx.meta["help_all"] = True
         click.echo(ctx.get_help(), color=ctx.color)
         ctx.exit()
 
 
 def config_option(function: Callable[..., Any]) -> Callable[..., Any]:
-    """`--config FILE`."""
+    """Add the `--config FILE` option."""
     option = click.option(
         "--config",
         envvar="CRDTSYNC_CONFIG",
         type=FilePath(exists=True),
         metavar="FILE",
-        help="TOML file of settings; variables and flags win over it.  [CRDTSYNC_CONFIG]",
+        help="TOML settings file. Environment variables and flags override it.  [env: CRDTSYNC_CONFIG]",
     )
     return option(function)
 
 
-def given(file: Path | None, flags: Mapping[str, Any]) -> list[sources.Given]:
-    """What file, environment and flags say.  `flags` are click's arguments by their Python names."""
+def gather_settings(file: Path | None, flags: Mapping[str, Any]) -> list[sources.Given]:
+    """Collect settings from the file, the environment and `flags` (click's keyword arguments)."""
     texts = {}
     for name in settings():
         value = flags.get(dest(name))

@@ -1,4 +1,4 @@
-"""Groups that import a command's module when that command is called, so that `--help` stays quick."""
+"""A command group that imports each command's module on first use, so that `--help` stays fast."""
 
 from __future__ import annotations
 
@@ -10,15 +10,16 @@ import click
 
 
 def module_name(command: str) -> str:
-    """The module of a command; `import` is no name for one."""
+    """Return a command's module name. A Python keyword such as `import` gets a trailing underscore."""
     name = command.replace("-", "_")
     return f"{name}_" if keyword.iskeyword(name) else name
 
 
 class LazyGroup(click.Group):
-    """A group of commands, each in a module of its own: {section: {name: summary}}.
+    """A group of lazily imported commands.
 
-    `package` is where the modules are; a command `a-b` lives in the module `a_b`, under the name `command`.
+    `sections` is {heading: {command name: summary}}. The command `a-b` is the attribute `command` of the module `a_b`
+    in `package`.
     """
 
     def __init__(self, *args: Any, package: str, sections: dict[str, dict[str, str]], **kwargs: Any) -> None:

@@ -1,7 +1,7 @@
-"""The `crdtsync` command: finds the commands, turns errors into one clear line and an exit code.
+"""Entry point of the `crdtsync` command: lists the commands, and turns errors into a message and an exit code.
 
-Exit codes: 0 done, 1 failure, 2 wrong usage, 3 unreachable, 4 denied, 5 invalid data, 130 interrupted, 143 terminated.
-Data goes to standard output, everything else to standard error.  Colours stay off with NO_COLOR or without a terminal.
+EXIT_CODES documents the exit codes. Data goes to standard output and everything else to standard error. Colours are off
+with NO_COLOR or without a terminal.
 """
 
 from __future__ import annotations
@@ -26,75 +26,75 @@ from crdtsync.errors import CrdtsyncError
 
 SECTIONS = {
     "Running a node": {
-        "start": "Run a node: open DIR, join the cluster, serve programs and operators.",
-        "stop": "End a running node in good order, as SIGTERM does.",
-        "backup": "Make backups of a store, verify them, and restore them.",
-        "check": "Verify every row, log entry and clock of a closed store.",
+        "start": "Run a node that stores its data in DIR.",
+        "stop": "Stop a running node gracefully, as SIGTERM does.",
+        "backup": "Create, verify, restore and merge backups.",
+        "check": "Check the data directory of a stopped node for corruption.",
+        "config": "Show, validate and list settings.",
+        "tls": "Create and inspect TLS certificates.",
     },
     "Hub": {
-        "hub": "Set up, inspect and steer the hub, which keeps databases, shops and caches in step.",
+        "hub": "Set up, inspect and control the hub, which syncs databases, shops and caches.",
     },
     "Data": {
-        "get": "Print every type that lives under a key.",
+        "get": "Print the value of a key.",
         "set": "Set a register to a value.",
-        "update": "Merge a JSON record into a map, as one batch.",
-        "incr": "Count a counter up.",
-        "decr": "Count a PN-Counter down.",
+        "update": "Merge a JSON record into a map, atomically.",
+        "incr": "Increment a counter.",
+        "decr": "Decrement a counter.",
         "post": "Record a movement in a ledger.",
         "count": "Record the level of a ledger, as after a stock count.",
-        "add": "Add elements to a set, all or none.",
-        "discard": "Take elements out of an OR-Set, all or none; what is not in it is no error.",
+        "add": "Add elements to a set, atomically.",
+        "discard": "Remove elements from an OR-Set, atomically.",
         "enable": "Switch a flag on.",
         "disable": "Switch a flag off.",
-        "delete": "Remove everything under a key that the node knows, or only one type of it.",
-        "expire": "Let a key expire after a number of seconds.",
+        "delete": "Delete a key.",
+        "expire": "Set or remove the expiry time of a key.",
         "ttl": "Print the seconds until a key expires.",
-        "keys": "List the keys that start with PREFIX, each once, in the order of their UTF-8 bytes.",
-        "scan": "List the objects whose key starts with PREFIX, in the order of keys, then of types.",
-        "import": "Write objects from a file: NDJSON, or CSV for flat data.",
-        "export": "Write objects to a file: NDJSON, or CSV for flat data.",
-        "watch": "Print changes of objects whose key starts with PREFIX, until ^C.",
-        "consumers": "List and delete the consumers of the change feed.",
+        "keys": "List keys.",
+        "scan": "List keys with their types and values.",
+        "import": "Import objects from an NDJSON or CSV file.",
+        "export": "Export objects to an NDJSON or CSV file.",
+        "watch": "Print changes as they happen.",
+        "consumers": "List and delete change feed consumers.",
     },
     "Cluster": {
-        "status": "Show how a node is doing: its members and peers, who is behind, storage, alarms.",
-        "members": "List the members of the cluster as a node knows them.",
-        "join": "Have a running node join a cluster through the members at these addresses.",
-        "leave": "Have a running node leave its cluster in good order.",
-        "evict": "Declare a member gone for good, so that it no longer holds back the collection of deleted data.",
-        "rescue": "Show, replay or drop what a node set aside when it started over.",
-        "digest": "Print the digest of everything that each --node holds: equal replicas have equal ones.",
-        "token": "Print a token that names everything that a node holds, for `--after` and `wait-for` on another.",
-        "wait-for": "Return once a node holds all that a token names.",
+        "status": "Show a node's peers, replication lag, storage and warnings.",
+        "members": "List the members of the cluster.",
+        "join": "Join a running node to a cluster.",
+        "leave": "Remove a running node from its cluster gracefully.",
+        "evict": "Remove a permanently lost member from the cluster.",
+        "rescue": "Show, replay or drop writes that a node saved before a full resync.",
+        "digest": "Print a hash of each node's data, to check that replicas have converged.",
+        "token": "Print a consistency token for a node's current state.",
+        "wait-for": "Wait until a node has all writes that a token covers.",
     },
-    "This program": {
-        "bench": "Measure workloads on this machine, beside other systems, and report.",
-        "completion": "Print the completion script of a shell.",
-        "config": "Show, check and list settings.",
-        "maelstrom": "Speak the Maelstrom protocol, so that its tests can judge a cluster.",
-        "demo": "Replay real data through failures: flights on three nodes, or a shop (`demo shop`).",
-        "simulate": "Run clusters in virtual time, with every fault, from a seed.",
-        "tls": "Make and inspect certificates for nodes, clients and operators.",
+    "Tools": {
+        "demo": "Run a demo that replays real data while nodes fail.",
+        "bench": "Benchmark crdtsync and other systems on this machine.",
+        "simulate": "Run deterministic cluster simulations with fault injection.",
+        "maelstrom": "Run as a node under the Maelstrom test harness.",
+        "completion": "Print a shell completion script.",
         "version": "Print the versions of crdtsync, its kernels and Python.",
     },
 }
 COMMANDS = {name: summary for section in SECTIONS.values() for name, summary in section.items()}
 EXIT_CODES = {
-    0: "done",
+    0: "success",
     1: "failure",
-    2: "wrong usage: a flag, an argument or a setting",
-    3: "no node could be reached, or not in time",
-    4: "denied: by the node, by TLS, or by the file system",
-    5: "invalid data: a key, a value, a token, a file",
+    2: "usage error: an invalid flag, argument or setting",
+    3: "no node was reachable, or a timeout expired",
+    4: "access denied by the node, TLS or the file system",
+    5: "invalid data: a key, value, token or file",
     130: "interrupted by ^C",
-    143: "ended by SIGTERM; 129 when its terminal has gone; `start` ends with 0 then",
+    143: "terminated by SIGTERM (129 for SIGHUP); `start` exits with 0 on both",
 }
 FAILURE, UNREACHABLE, DENIED, INTERRUPTED = 1, 3, 4, 130
-ENDING = (signal.SIGTERM, signal.SIGHUP)
+TERMINATION_SIGNALS = (signal.SIGTERM, signal.SIGHUP)
 
 
-def tell_version(ctx: click.Context, option: click.Parameter, wanted: bool) -> None:
-    """`--version` is the command `version`."""
+def print_version(ctx: click.Context, option: click.Parameter, wanted: bool) -> None:
+    """Handle `--version` by running the `version` command."""
     if wanted:
         ctx.invoke(import_module("crdtsync.cli.commands.version").command)
         ctx.exit()
@@ -106,15 +106,15 @@ def tell_version(ctx: click.Context, option: click.Parameter, wanted: bool) -> N
     sections=SECTIONS,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110},
 )
-@click.option("--version", is_flag=True, expose_value=False, callback=tell_version, help=COMMANDS["version"])
+@click.option("--version", is_flag=True, expose_value=False, callback=print_version, help=COMMANDS["version"])
 def crdtsync() -> None:
-    """A replicated data store of CRDTs: nodes keep each other in step without a broker, a leader or a lock."""
+    """A replicated CRDT store. Nodes accept writes independently and converge without a leader, broker or lock."""
 
 
 def _fill_closed_streams() -> None:
-    """Give standard streams that were closed (`2>&-`) something to write to.
+    """Open /dev/null on any standard file descriptor that is closed (as with `2>&-`).
 
-    By their numbers: else the next file that is opened gets 2, and what gRPC writes to standard error goes into it.
+    Otherwise the next file opened would get descriptor 2, and gRPC's messages would be written into it.
     """
     while (number := os.open(os.devnull, os.O_RDWR)) <= 2:
         if number == 1:
@@ -125,67 +125,69 @@ def _fill_closed_streams() -> None:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run one command and return its exit code; `arguments` are those of the process unless given."""
+    """Run one command and return its exit code. `arguments` defaults to the process's arguments."""
     if arguments is None:
-        speak_utf8()
+        ensure_utf8_mode()
     _fill_closed_streams()
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
-            stream.reconfigure(errors="backslashreplace")  # where the terminal has fewer characters than the data
+            stream.reconfigure(errors="backslashreplace")  # the terminal's encoding may not cover the data
     try:
-        with terminable():
+        with raise_on_termination():
             status = crdtsync.main(args=arguments, prog_name="crdtsync", standalone_mode=False)
         flush()
         return status if isinstance(status, int) else 0
     except click.ClickException as error:  # usage
         error.show(sys.stderr)
         if isinstance(error, click.NoSuchOption) and error.option_name[1:2].isdigit():
-            click.echo("What begins with - and is no option goes behind --, as in: crdtsync set KEY -- -5", err=True)
+            click.echo("Put -- before an argument that starts with -, as in: crdtsync set KEY -- -5", err=True)
         return error.exit_code
     except CrdtsyncError as error:
-        done = error.changed if error.changed != CrdtsyncError.changed else ""  # that nothing was changed is expected
-        complain(f"{error.message} {done}".rstrip(), error.hint)
+        # omit the default, "nothing was changed"
+        done = error.changed if error.changed != CrdtsyncError.changed else ""
+        print_error(f"{error.message} {done}".rstrip(), error.hint)
         return error.exit_code
     except Terminated as ended:
-        complain("terminated.")
+        print_error("terminated.")
         return 128 + ended.signal
     except (KeyboardInterrupt, click.Abort):
-        complain("interrupted.")
+        print_error("interrupted.")
         return INTERRUPTED
-    except BrokenPipeError:  # the reader of our output has left: nothing to say, and nobody to say it to
+    except BrokenPipeError:  # the reader closed the pipe, as `head` does: exit silently
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return FAILURE
     except OSError as error:
-        complain(str(error))
+        print_error(str(error))
         return exit_code(error)
 
 
-def speak_utf8() -> None:
-    """Start again in Python's UTF-8 mode where the locale is not: keys and values are UTF-8 everywhere."""
+def ensure_utf8_mode() -> None:
+    """Re-execute in Python's UTF-8 mode if the locale is not UTF-8, because keys and values always are."""
     if sys.getfilesystemencoding() != "utf-8" and sys.executable:
-        arguments = Path("/proc/self/cmdline").read_bytes().split(b"\0")[1:-1]  # sys.orig_argv has lost bytes of some
+        arguments = Path("/proc/self/cmdline").read_bytes().split(b"\0")[1:-1]  # sys.orig_argv can lose bytes
         os.execv(sys.executable, [os.fsencode(sys.executable), b"-X", b"utf8", *arguments])
 
 
 class Terminated(BaseException):
-    """One of ENDING came: commands end as they do after ^C."""
+    """Raised on one of the termination signals, so that a command cleans up as it does after ^C."""
 
     def __init__(self, number: int) -> None:
         self.signal = number
 
 
 @contextlib.contextmanager
-def terminable() -> Iterator[None]:
-    """Inside, ENDING are an exception, so that what a command has begun is brought to an end in good order."""
-    taken = [number for number in ENDING if signal.getsignal(number) == signal.SIG_DFL]  # nohup ignores SIGHUP
+def raise_on_termination() -> Iterator[None]:
+    """Turn the termination signals into a Terminated exception inside the block."""
+    # Keep handlers that are already set: nohup ignores SIGHUP.
+    handled = [number for number in TERMINATION_SIGNALS if signal.getsignal(number) == signal.SIG_DFL]
     if threading.current_thread() is not threading.main_thread():
-        taken = []
-    for number in taken:
+        handled = []
+    for number in handled:
         signal.signal(number, _terminate)
     try:
         yield
     finally:
-        for number in taken:
+        for number in handled:
             signal.signal(number, signal.SIG_DFL)
 
 
@@ -194,20 +196,20 @@ def _terminate(number: int, frame: FrameType | None) -> None:
 
 
 def exit_code(error: OSError) -> int:
-    """The exit code of what the system refused."""
+    """Return the exit code for an OSError."""
     if isinstance(error, ConnectionError | TimeoutError):
         return UNREACHABLE
     return DENIED if isinstance(error, PermissionError) else FAILURE
 
 
 def flush() -> None:
-    """Write out what is left, here where a closed pipe is met with silence, and not at the end of Python."""
-    if sys.stdout is not None:  # as it is when whoever started this had closed it
+    """Flush standard output now, while a broken pipe is still handled silently, rather than at interpreter exit."""
+    if sys.stdout is not None:  # None if the parent process closed it
         sys.stdout.flush()
 
 
-def complain(message: str, hint: str = "") -> None:
-    """One line on standard error, and a second one with what to do."""
+def print_error(message: str, hint: str = "") -> None:
+    """Print an error on standard error, followed by a line with the hint."""
     click.secho("crdtsync: ", fg="red", bold=True, nl=False, err=True, color=colours())
     click.echo(safe(message), err=True)
     if hint:

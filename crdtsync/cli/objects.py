@@ -1,4 +1,4 @@
-"""What the data commands share: handles by their type's name, values from the command line, the print of objects."""
+"""Helpers for the data commands: writing through a handle, parsing values and formatting objects."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def write(
     remote: Remote, bucket: str, key: str, fields: Sequence[str], kind: str, act: Callable[[Any], None],
     *, sync: bool, token: bool,
 ) -> None:  # fmt: skip
-    """Carry out one write, and tell its token when it was asked for."""
+    """Call `act` on the handle of a key or field, and print the write's token if requested."""
     from crdtsync.client.objects import handle
 
     with remote.client() as client:
@@ -26,28 +26,28 @@ def write(
 
 
 def write_in(remote: Remote, bucket: RemoteBucket, act: Callable[[], object], *, sync: bool, token: bool) -> None:
-    """Run writes to a bucket as one batch, and print its token if that was asked for."""
+    """Run writes to a bucket as one batch, and print its token if requested."""
     with bucket.batch(sync=sync) as scope:
         act()
     if token or remote.output != "table":
         remote.printer.one({"token": scope.token}, [safe(scope.token)])
 
 
-def absent(key: str, fields: Sequence[str]) -> int:
-    """Report that a key or field holds nothing; returns the exit status."""
-    say(f"There is nothing under {'/'.join([key, *fields])}.")
+def report_missing(key: str, fields: Sequence[str]) -> int:
+    """Report that a key or field does not exist, and return the exit status."""
+    say(f"{'/'.join([key, *fields])} does not exist.")
     return 1
 
 
-def given(text: str, as_json: bool) -> Any:
-    """A value from the command line.  Raises InvalidValue."""
+def parse_value(text: str, as_json: bool) -> Any:
+    """Parse a value from the command line. Raises InvalidValue."""
     from crdtsync.rows import jsonform
 
     return jsonform.loads(text) if as_json else text
 
 
 def row(key: str, path: Sequence[str], kind: str, value: Any) -> dict[str, Any]:
-    """One object as a row of output; values are in their JSON form."""
+    """Return an object as an output row, with its value in the JSON form."""
     from crdtsync.client.objects import SETS
     from crdtsync.rows import jsonform
 
@@ -56,12 +56,12 @@ def row(key: str, path: Sequence[str], kind: str, value: Any) -> dict[str, Any]:
 
 
 def for_table(rows: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Rows with the fields of a map behind their key."""
+    """Return the rows with each field path appended to its key, as in key/field."""
     return [{**each, "key": "/".join([each["key"], *each["path"]])} for each in rows]
 
 
 def bare(value: Any) -> list[str]:
-    """A value alone, for scripts: text as it is, a line for each element of a list."""
+    """Format a value alone, for scripts: text unquoted, and one line per element of a list."""
     return [text for one in (value if isinstance(value, list) else [value]) for text in [_bare(one)]]
 
 

@@ -1,4 +1,4 @@
-"""What commands print: data on standard output as a table for people, or as JSON; the rest on standard error."""
+"""Command output: data goes to standard output as a table or JSON, and messages go to standard error."""
 
 from __future__ import annotations
 
@@ -16,43 +16,43 @@ FORMS = ("table", "json", "ndjson")
 
 
 def as_json(value: Any) -> str:
-    """One line of JSON, readable, with every character escaped that a terminal could take for a command."""
+    """Return one line of readable JSON, with terminal control characters escaped."""
     narrow = (getattr(sys.stdout, "encoding", None) or "utf-8").lower().replace("-", "") != "utf8"
     return safe(json.dumps(value, ensure_ascii=narrow, separators=(", ", ": ")))
 
 
 def colours() -> bool | None:
-    """False where colours and the like are unwanted or not understood; None: wherever there is a terminal."""
+    """Return click's `color` argument: False to disable styling, or None to style only on a terminal."""
     return False if os.environ.get("NO_COLOR") or os.environ.get("TERM") == "dumb" else None
 
 
 def say(line: str = "") -> None:
-    """A line for people, on standard error."""
+    """Print a message on standard error."""
     click.echo(safe(line), err=True)
 
 
 class Printer:
-    """Prints rows in one of the forms: a table, one array of JSON, or a line of JSON for each row."""
+    """Prints rows as a table, a JSON array or NDJSON."""
 
     def __init__(self, form: str) -> None:
         self.form = form
 
     def rows(self, rows: Iterable[dict[str, Any]], columns: Sequence[str], empty: str = "") -> None:
-        """Print rows; `columns` are those of the table, in order.  `empty` is said when there is no row."""
+        """Print rows. A table shows `columns` in order, or the message `empty` if there are no rows."""
         if self.form == "ndjson":
             for row in rows:
                 click.echo(as_json(row))
         elif self.form == "json":
             click.echo("[" + ",\n ".join(as_json(row) for row in rows) + "]")
         else:
-            whole = list(rows)
-            if whole:
-                self._table(whole, columns)
+            all_rows = list(rows)
+            if all_rows:
+                self._table(all_rows, columns)
             elif empty:
                 say(empty)
 
     def one(self, row: dict[str, Any], lines: Iterable[str]) -> None:
-        """Print one record: as JSON, or as the `lines` for people, which must be safe to show."""
+        """Print one record as JSON, or `lines` in the table format. The caller must escape `lines`."""
         if self.form == "table":
             for line in lines:
                 click.echo(line)
@@ -65,7 +65,7 @@ class Printer:
 
 
 def table(rows: list[list[str]], columns: Sequence[str]) -> Iterable[str]:
-    """Lines of a table: a head in capitals, then the rows; the last column is not padded."""
+    """Yield the lines of a table with an upper-case header. The last column is not padded."""
     grid = [[column.upper().replace("_", " ") for column in columns], *([safe(text) for text in row] for row in rows)]
     widths = [max(_width(row[at]) for row in grid) for at in range(len(columns))]
     for number, row in enumerate(grid):
@@ -74,7 +74,7 @@ def table(rows: list[list[str]], columns: Sequence[str]) -> Iterable[str]:
 
 
 def cell(value: Any) -> str:
-    """A value in a table: text as it is, everything else as JSON."""
+    """Format a table cell: text unquoted, None as "-", and anything else as JSON."""
     if value is None:
         return "-"
     return safe(value) if isinstance(value, str) else as_json(value)

@@ -1,4 +1,4 @@
-"""How far a long command has come: a bar on a terminal, nothing anywhere else, and one line at the end."""
+"""Progress of a long command: a bar if standard error is a terminal, and a summary line at the end."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ class Progress:
     """The progress of one command, on standard error."""
 
     def __init__(self, doing: str, done: str, total: int | None, begun: int = 0) -> None:
-        """`doing` and `done` are verbs; `total` and `begun` bytes, None when nobody knows how many there will be."""
+        """`doing` and `done` are labels, such as "Importing" and "Imported".
+
+        `total` is the size in bytes, or None if unknown. `begun` is the number of bytes that earlier runs processed.
+        """
         self._doing, self._done, self._total, self._begun = doing, done, total, begun
         self._bar: Any = None
         self._task: Any = None
@@ -37,7 +40,7 @@ class Progress:
         return Progress(*columns, console=Console(stderr=True), transient=True)
 
     def update(self, objects: int, done: int = 0) -> None:
-        """So many objects, so many bytes of the total."""
+        """Set the number of objects and bytes processed so far."""
         self.objects = objects
         if self._bar is not None:
             self._bar.update(self._task, completed=done, objects=f"{objects:,}")
@@ -48,5 +51,5 @@ class Progress:
         if self._bar is not None:
             self._bar.stop()
         seconds = time.monotonic() - self._began
-        end = "." if kind is None else ", and stopped."
+        end = "." if kind is None else " before stopping."
         say(f"{self._done} {self.objects:,} object{'' if self.objects == 1 else 's'} in {seconds:.1f} s{end}")

@@ -1,4 +1,4 @@
-"""A node's status as a person wants to read it: the node, its peers, its buckets, its storage, what is wrong."""
+"""Formats `status()` for `crdtsync status`: the node, its peers, buckets, storage and warnings."""
 
 from __future__ import annotations
 
@@ -8,12 +8,19 @@ from typing import Any
 from crdtsync.cli.output import table
 from crdtsync.daemon.escape import safe
 
-DAYS_LEFT = 14.0  # of a certificate, below which it is told
-FRESH = 1.0  # s: figures of replication that are older are told to be
+CERTIFICATE_WARNING_DAYS = 14.0  # warn when a certificate expires sooner than this
+STALE_SECONDS = 1.0  # warn when the replication status is older than this
+LAG_WARNING_SECONDS = 60.0  # warn when a connected member has lagged or blocked GC for longer than this
+STATE_WARNINGS = {
+    "joining": "This node is still joining the cluster. If this persists, check its log and its --join addresses.",
+    "starting_over": "This node is doing a full resync from a peer. When it is done, check `crdtsync rescue show`.",
+    "left": "This node has left the cluster and rejects writes. To rejoin, restart it with --join.",
+    "superseded": "A newer process runs under this node's name, so writes here do not replicate. Stop one of the two.",
+}
 
 
 def lines(status: Mapping[str, Any]) -> Iterator[str]:
-    """The lines of one snapshot."""
+    """Yield the lines of the report for one status snapshot."""
     yield from _node(status)
     yield ""
     yield from _members(status)
@@ -25,32 +32,37 @@ def lines(status: Mapping[str, Any]) -> Iterator[str]:
         yield from table(rows, ("bucket", "consumer", "prefix", "state", "lag", "last commit"))
         yield ""
     yield from _storage(status["storage"])
-    wrong = list(_alarms(status))
-    if wrong:
+    if warnings := [*_cluster_warnings(status), *_node_warnings(status)]:
         yield ""
-        yield from (f"! {line}" for line in wrong)
+        yield from (safe(f"! {line}") for line in warnings)
+
+
+def _labelled(label: str, text: str) -> str:
+    return safe(f"{label + ':':<11}{text}")
 
 
 def _node(status: Mapping[str, Any]) -> Iterator[str]:
-    cluster = f"cluster {status['cluster']}" if status["cluster"] else "no cluster yet"
-    yield safe(f"{status['node']}  {status['state']}, {cluster}, up {duration(status['up_seconds'])}")
-    yield safe(f"{status['path'] or 'in memory'}, durability {status['durability']}, {status['encryption']}")
-    if told := ", ".join(f"{who} {where}" for who, where in _addresses(status) if where):
-        yield safe(told)
+    yield _labelled("Node", f"{status['node']} ({status['state']}), up {duration(status['up_seconds'])}")
+    yield _labelled("Cluster", status["cluster"] or "no id yet (assigned when the first peer joins)")
+    yield _labelled("Data", f"{status['path'] or 'in memory'} (durability: {status['durability']})")
+    if addresses := ", ".join(f"{role} {address}" for role, address in _addresses(status) if address):
+        yield _labelled("Addresses", addresses)
+    yield _labelled("Transport", status["encryption"] or "-")
 
 
 def _addresses(status: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     yield "peers", status["address"]
     for server in status["service"]:
-        yield "programs", server["address"]
-        yield "operators", server["admin_address"]
+        yield "clients", server["address"]
+        yield "admin", server["admin_address"]
 
 
 def _members(status: Mapping[str, Any]) -> Iterator[str]:
     rows = [_member(name, record, status) for name, record in sorted(status["members"].items())]
     if not any(row[0] == status["node"] for row in rows):
         rows.insert(0, [safe(status["node"]), status["state"], status["address"] or "-", "this node", "-", "-", "-"])
-    yield from table(rows, ("node", "state", "address", "link", "lag", "behind", "clock"))
+    columns = ("node", "state", "address", "connection", "events to send", "events to receive", "clock skew")
+    yield from table(rows, columns)
     for name, record in sorted(status["members"].items()):
         if missing := record.get("missing_features"):
             yield f"{safe(name)} needs an upgrade; it lacks: {', '.join(map(safe, missing))}"
@@ -76,10 +88,10 @@ def _member(name: str, record: Mapping[str, Any], status: Mapping[str, Any]) -> 
 
 
 def _absence(record: Mapping[str, Any]) -> str:
-    """Since when a member is missed, and when that will be put to the vote; "" while it is in reach."""
+    """Return how long a member has been down and when its eviction vote is due, or "" if it is reachable."""
     if record["state"] != "member" or record["absent"] is None:
         return ""
-    due = "" if record["evicted_in"] is None else f", evicted in {duration(record['evicted_in'])}"
+    due = "" if record["evicted_in"] is None else f", eviction vote in {duration(record['evicted_in'])}"
     return f"down for {duration(record['absent'])}{due}"
 
 
@@ -92,13 +104,13 @@ def _buckets(status: Mapping[str, Any]) -> Iterator[str]:
             f"{waits.get('rows_waiting', 0):,}", waiting(waits.get("waits_for", {})),
         ])  # fmt: skip
     if rows:
-        yield from table(rows, ("bucket", "events", "not on disk", "actors", "deleted rows", "wait for"))
+        yield from table(rows, ("bucket", "events", "not fsynced", "actors", "tombstones", "gc waiting for"))
     else:
         yield "Nothing has been written yet."
 
 
 def consumer_row(consumer: Mapping[str, Any]) -> dict[str, str]:
-    """One consumer as the cells of a table."""
+    """Format one consumer as table cells."""
     return {
         "bucket": consumer["bucket"],
         "name": consumer["name"],
@@ -110,60 +122,93 @@ def consumer_row(consumer: Mapping[str, Any]) -> dict[str, str]:
 
 
 def waiting(names: Mapping[str, float]) -> str:
-    """Who holds collection back, longest first."""
+    """Format the members that garbage collection is waiting for, longest wait first."""
     slowest = sorted(names.items(), key=lambda item: -item[1])
     return ", ".join(f"{safe(name)} ({duration(seconds)})" for name, seconds in slowest) or "-"
 
 
 def _storage(storage: Mapping[str, Any]) -> Iterator[str]:
-    yield (
-        f"{storage['rows']:,} rows ({storage['dead_rows']:,} deleted), table {size(storage['table_bytes'])}, "
-        f"{size(storage['unsynced_bytes'])} of the journal not on disk, {size(storage['dirty_bytes'])} not in the table"
-    )
+    rows = f"{_count(storage['rows'], 'row')} ({_count(storage['dead_rows'], 'tombstone')})"
+    yield _labelled("Row table", f"{rows}, {size(storage['table_bytes'])}")
+    yield _labelled("Memtable", f"{size(storage['dirty_bytes'])} awaiting a checkpoint")
+    yield _labelled("WAL", f"{size(storage['unsynced_bytes'])} not yet fsynced")
 
 
-def _alarms(status: Mapping[str, Any]) -> Iterator[str]:
+# ---- warnings: each says what is wrong and what to do
+
+
+def _cluster_warnings(status: Mapping[str, Any]) -> Iterator[str]:
+    if status["state"] in STATE_WARNINGS:
+        yield STATE_WARNINGS[status["state"]]
+    for name, record in sorted(status["members"].items()):
+        if name != status["node"]:
+            yield from _member_warnings(name, record, status)
     for name, peer in status["peers"].items():
         if peer["skew_alarm"]:
-            yield f"The clock of {safe(name)} differs by {peer['skew']:+.1f} s."
+            yield f"The clock of {name} differs by {peer['skew']:+.1f} s. Check time synchronization on both hosts."
     for address, failure in status["unreachable"].items():
-        yield safe(f"{address}: {failure['reason']}  Tried {failure['times']:,} times.")
-    if status["storage"]["journal_error"]:
-        yield safe(f"Nothing can be written: {status['storage']['journal_error']}")
-    if status["storage"]["checkpoint_error"]:
-        free = size(status["storage"]["disk_free_bytes"])
-        yield safe(f"The last checkpoint failed, with {free} free: {status['storage']['checkpoint_error']}")
-    if status["tls"] and (left := status["tls"]["days_left"]) < DAYS_LEFT:
-        when = f"ends in {left:.1f} days, at" if left > 0 else "ended at"
-        end = min(status["tls"]["not_after"], status["tls"]["ca_not_after"])
-        yield f"The certificate, or its authority, {when} {safe(end)}."
-    if status["tls"] and status["tls"]["last_error"]:
-        yield safe(f"The changed TLS files are not used: {status['tls']['last_error']}")
-    if status["storage"]["damaged_rows"]:
-        yield f"{status['storage']['damaged_rows']:,} rows are damaged and wait for a peer to repair them."
+        yield f"{_count(failure['times'], 'attempt')} to connect to {address} failed. Last error: {failure['reason']}"
+
+
+def _member_warnings(name: str, record: Mapping[str, Any], status: Mapping[str, Any]) -> Iterator[str]:
+    peer = status["peers"].get(name)
+    gc_wait = max((bucket["waits_for"].get(name, 0.0) for bucket in status["collection"].values()), default=0.0)
+    if _absence(record):
+        yield f"{name} has been unreachable for {duration(record['absent'])}. Check that node and the network."
+        if gc_wait:
+            yield f"Tombstone GC is blocked until {name} returns. If it is lost for good, run `crdtsync evict {name}`."
+    elif record["state"] == "member" and peer is not None and peer["lag_seconds"] > LAG_WARNING_SECONDS:
+        yield f"{name} is connected but has lagged for {duration(peer['lag_seconds'])}. Check its log, disk and load."
+    elif gc_wait > LAG_WARNING_SECONDS:
+        yield f"Tombstone GC has waited {duration(gc_wait)} for {name}. Check that node's status and log."
+
+
+def _node_warnings(status: Mapping[str, Any]) -> Iterator[str]:
+    storage, tls = status["storage"], status["tls"]
+    if storage["journal_error"]:
+        yield f"The WAL failed and writes are rejected. Check the disk, then restart. Error: {storage['journal_error']}"
+    if storage["checkpoint_error"]:
+        free = size(storage["disk_free_bytes"])
+        yield f"The last checkpoint failed. Check the disk ({free} free). Error: {storage['checkpoint_error']}"
+    if tls and (days := tls["days_left"]) < CERTIFICATE_WARNING_DAYS:
+        when = f"expires in {days:.1f} days, at" if days > 0 else "expired at"
+        yield f"The node or CA certificate {when} {min(tls['not_after'], tls['ca_not_after'])}. Replace it."
+    if tls and tls["last_error"]:
+        yield f"Reloading the TLS files failed, so the previous ones are still in use. Error: {tls['last_error']}"
+    if storage["damaged_rows"]:
+        yield f"{_count(storage['damaged_rows'], 'corrupt row')} awaiting repair from a peer. Check the disk."
     for name, bucket in status["buckets"].items():
         if bucket["actors"] >= 3 * bucket["actors_left"]:
-            count = f"{bucket['actors']:,} starts of nodes have written to bucket {safe(name)}"
-            yield f"{count}, and only {bucket['actors_left']:,} more can."
+            yield (
+                f"Bucket {name} has {bucket['actors']:,} actors and room for only {bucket['actors_left']:,} more. "
+                "Each node restart can add one: look for a restart loop, and raise actors_per_part_max."
+            )
     if status["rescue"]:
-        yield f"{len(status['rescue'])} rescue files wait for a decision: crdtsync rescue show."
-    if status["engine_age"] > FRESH:
-        yield f"Replication is busy: what is said of peers is {duration(status['engine_age'])} old."
+        files = _count(len(status["rescue"]), "rescue file")
+        yield f"Writes from before a full resync are waiting in {files}. Review them with `crdtsync rescue show`."
+    if status["engine_age"] > STALE_SECONDS:
+        yield f"Replication is busy: the peer information above is {duration(status['engine_age'])} old."
     if status["lateness"] > 1.0:
-        late = f"{status['lateness']:.1f} s late at worst since the start"
-        yield f"The engine's thread was {late}: the machine is overloaded, or the process was stopped."
+        yield (
+            f"The replication thread was delayed by up to {status['lateness']:.1f} s since the node started. "
+            "The machine was overloaded or the process was paused."
+        )
 
 
-# ---- figures
+# ---- number formatting
+
+
+def _count(number: int, noun: str) -> str:
+    return f"{number:,} {noun}{'' if number == 1 else 's'}"
 
 
 def events(by_bucket: Mapping[str, int]) -> str:
-    """Events over all buckets."""
+    """Format the total number of events across buckets."""
     return f"{sum(by_bucket.values()):,}"
 
 
 def duration(seconds: float) -> str:
-    """Seconds as a person says them."""
+    """Format seconds in a suitable unit, such as "12 s" or "3 h"."""
     for unit, length in (("d", 86400), ("h", 3600), ("min", 60)):
         if seconds >= 2 * length:
             return f"{seconds / length:.0f} {unit}"
@@ -171,7 +216,7 @@ def duration(seconds: float) -> str:
 
 
 def size(count: float) -> str:
-    """Bytes as a person says them."""
+    """Format a number of bytes in a binary unit, such as "1.5 MiB"."""
     for unit in ("B", "KiB", "MiB", "GiB"):
         if count < 1024:
             return f"{count:,.0f} {unit}" if unit == "B" else f"{count:,.1f} {unit}"

@@ -1,1 +1,5 @@
-"""What `crdtsync start` runs: settings, signals and logs."""
+"""The server process that `crdtsync start` runs.
+
+`process` opens the node and handles signals, `settings` merges the configuration sources, `logs` formats the log,
+`grpclog` captures gRPC's TLS errors, and `escape` makes untrusted text safe to print.
+"""

@@ -1,8 +1,9 @@
-"""What gRPC writes on standard error about TLS handshakes, taken into the log: nowhere else does it say why one failed.
+"""Captures gRPC's TLS handshake errors from standard error, the only place where gRPC reports their cause.
 
-Only for a process of our own: descriptor 2 becomes a pipe, read by a thread.  What is not gRPC's is passed on, marked
-and escaped: a stranger may ask for a name with line breaks, which gRPC repeats, and would write into our log.  Python's
-`sys.stderr` goes past the pipe, to where descriptor 2 led before: neither the log nor last words wait for it.
+Use this only in a process that crdtsync owns: it replaces file descriptor 2 with a pipe that a thread reads. Other
+lines are forwarded with a prefix and escaped, because gRPC echoes the server name that a client requests, and line
+breaks in that name could forge log lines. Python's `sys.stderr` bypasses the pipe and writes to the original
+descriptor, so neither logging nor a final error message depends on the thread.
 """
 
 from __future__ import annotations
@@ -21,47 +22,47 @@ from crdtsync.daemon.escape import safe
 log = logging.getLogger("crdtsync.security")
 
 VERBOSITY = "GRPC_VERBOSITY"
-QUIET = "ERROR"  # what crdtsync chooses for itself, and child processes inherit
-WORDY = "INFO"  # the level at which gRPC tells of handshakes; besides, of little else
+QUIET = "ERROR"  # crdtsync's own default, which child processes inherit
+VERBOSE = "INFO"  # the level at which gRPC logs handshake failures, and little else
 LINE = re.compile(rb"^([IWEF])\d{4} [\d:.]+ +\d+ [\w.]+:\d+\] (.*)$")
 FAILED = b"Handshake failed with error"
 WRONG_NAME = re.compile(rb"^No match found for server name: (.*)$")
-TOLD_INTERVAL = 10.0  # s between two lines about the same mistake; all are counted
-MARK = "stderr: "  # begins each line that is passed on
-LINE_BYTES_MAX = 4096  # of a line; a longer one is passed on in pieces
+LOG_INTERVAL = 10.0  # seconds between log lines for one kind of failure; every failure is counted
+MARK = "stderr: "  # prefix of each forwarded line
+LINE_BYTES_MAX = 4096  # longer lines are forwarded in pieces
 
-# What OpenSSL's words mean, in the order in which they are looked for: (word, counter, sentence)
-MEANINGS = (
-    (b"PEER_DID_NOT_RETURN_A_CERTIFICATE", "no_certificate", "the other side showed no certificate"),
-    (b"WRONG_VERSION_NUMBER", "plaintext", "the other side speaks plaintext"),
-    (b"HTTP_REQUEST", "plaintext", "the other side speaks plaintext"),
-    (b"has expired", "expired", "the other side's certificate, or its authority's, has expired"),
-    (b"issuer certificate", "wrong_ca", "the other side's certificate is not signed by an authority in tls_ca"),
-    (b"self signed", "wrong_ca", "the other side's certificate is not signed by an authority in tls_ca"),
-    (b"self-signed", "wrong_ca", "the other side's certificate is not signed by an authority in tls_ca"),
-    (b"purpose", "wrong_role", "the other side's certificate is not made for its role"),
-    (b"ALERT_UNKNOWN_CA", "distrusted", "the other side does not know the authority of our certificate"),
-    (b"ALERT_CERTIFICATE_EXPIRED", "distrusted", "the other side says that our certificate has expired"),
+# (text in OpenSSL's error, counter suffix, explanation). The first match wins.
+HANDSHAKE_ERRORS = (
+    (b"PEER_DID_NOT_RETURN_A_CERTIFICATE", "no_certificate", "the other side presented no certificate"),
+    (b"WRONG_VERSION_NUMBER", "plaintext", "the other side is not using TLS"),
+    (b"HTTP_REQUEST", "plaintext", "the other side is not using TLS"),
+    (b"has expired", "expired", "the other side's certificate, or its CA's, has expired"),
+    (b"issuer certificate", "wrong_ca", "the other side's certificate is not signed by a CA in tls_ca"),
+    (b"self signed", "wrong_ca", "the other side's certificate is not signed by a CA in tls_ca"),
+    (b"self-signed", "wrong_ca", "the other side's certificate is not signed by a CA in tls_ca"),
+    (b"purpose", "wrong_role", "the other side's certificate is not valid for its role"),
+    (b"ALERT_UNKNOWN_CA", "distrusted", "the other side does not trust the CA of our certificate"),
+    (b"ALERT_CERTIFICATE_EXPIRED", "distrusted", "the other side reports that our certificate has expired"),
     (b"ALERT_BAD_CERTIFICATE", "distrusted", "the other side does not accept our certificate"),
     (b"ALERT_CERTIFICATE_UNKNOWN", "distrusted", "the other side does not accept our certificate"),
-    (b"BAD_PACKET_LENGTH", "distrusted", "the other side broke off: it does not trust our certificate, perhaps"),
+    (b"BAD_PACKET_LENGTH", "distrusted", "the other side aborted, possibly because it distrusts our certificate"),
 )
 
 
 class GrpcLog:
-    """Takes gRPC's lines from standard error for the length of a `with` block.
+    """A context manager that captures gRPC's lines from standard error.
 
-    It has to begin before gRPC is loaded, whose verbosity it raises unless somebody has chosen another than QUIET.
+    Enter it before gRPC is imported: it raises gRPC's verbosity, unless the user has set a level other than QUIET.
     """
 
     def __init__(self) -> None:
         self.counters: Counter[str] = Counter()  # tls_handshakes_KIND
-        self._told: dict[str, float] = {}
-        self._chosen = os.environ.get(VERBOSITY, QUIET) != QUIET
+        self._logged_at: dict[str, float] = {}
+        self._user_verbosity = os.environ.get(VERBOSITY, QUIET) != QUIET
 
     def __enter__(self) -> GrpcLog:
-        if not self._chosen:
-            os.environ[VERBOSITY] = WORDY
+        if not self._user_verbosity:
+            os.environ[VERBOSITY] = VERBOSE
         self._python, self._real = sys.stderr, os.dup(2)
         sys.stderr.flush()
         sys.stderr = open(self._real, "w", buffering=1, errors="backslashreplace", closefd=False)
@@ -73,14 +74,14 @@ class GrpcLog:
         return self
 
     def __exit__(self, *_: object) -> None:
-        os.dup2(self._real, 2)  # the pipe's last end for writing is gone, and the thread ends
+        os.dup2(self._real, 2)  # closes the pipe's last write end, which ends the thread
         self._thread.join(timeout=1.0)
         sys.stderr.close()
         sys.stderr = self._python
         os.close(self._real)
 
     def count_into(self, counters: Counter[str]) -> None:
-        """Count there from now on, and what has been counted so far."""
+        """Add the counts so far to `counters`, and count there from now on."""
         counters.update(self.counters)
         self.counters = counters
 
@@ -89,18 +90,18 @@ class GrpcLog:
             begins = True
             while line := lines.readline(LINE_BYTES_MAX):
                 if not begins or not self.take(line.rstrip(b"\n")):
-                    self._pass_on(line, begins)
+                    self._forward(line, begins)
                 begins = line.endswith(b"\n")
 
-    def _pass_on(self, line: bytes, begins: bool) -> None:
-        """A line, or a piece of a long one."""
+    def _forward(self, line: bytes, begins: bool) -> None:
+        """Forward a line, or a piece of a long one, to the original standard error."""
         text = safe(line.rstrip(b"\n").decode("utf-8", "backslashreplace"))
         end = "\n" if line.endswith(b"\n") else ""
-        with contextlib.suppress(OSError):  # nobody is there to read it, or the disk is full: what comes next may count
+        with contextlib.suppress(OSError):  # no reader, or a full disk: keep counting later lines
             os.write(self._real, f"{MARK if begins else ''}{text}{end}".encode())
 
     def take(self, line: bytes) -> bool:
-        """Whether a line is gRPC's and has been dealt with."""
+        """Process a line from gRPC. Return False if the line should be forwarded instead."""
         found = LINE.match(line)
         if found is None:
             return False
@@ -108,25 +109,25 @@ class GrpcLog:
         wrong_name = WRONG_NAME.match(text)
         if wrong_name is not None:
             name = wrong_name[1].decode("ascii", "backslashreplace")[:255]
-            self._tell("wrong_name", f"the other side asks for {name!r}, which our certificate does not carry")
+            self._report("wrong_name", f"the other side requested {name!r}, which is not in our certificate")
         elif FAILED in text:
-            self._tell(*meaning(text))
+            self._report(*classify(text))
         else:
-            # Of what only our raised verbosity brings nobody is told.
-            return not self._chosen and (level == b"I" or text.startswith(b"Log level INFO"))
+            # Drop lines that appear only because we raised the verbosity.
+            return not self._user_verbosity and (level == b"I" or text.startswith(b"Log level INFO"))
         return True
 
-    def _tell(self, kind: str, said: str) -> None:
+    def _report(self, kind: str, explanation: str) -> None:
         self.counters["tls_handshakes_" + kind] += 1
         now = time.monotonic()
-        if now - self._told.get(kind, float("-inf")) >= TOLD_INTERVAL:
-            self._told[kind] = now
-            log.warning("A TLS handshake failed: %s.", said)
+        if now - self._logged_at.get(kind, float("-inf")) >= LOG_INTERVAL:
+            self._logged_at[kind] = now
+            log.warning("A TLS handshake failed: %s.", explanation)
 
 
-def meaning(text: bytes) -> tuple[str, str]:
-    """What kind of mistake a line of gRPC's tells of, and a sentence about it."""
-    for word, kind, said in MEANINGS:
-        if word in text:
-            return kind, said
+def classify(text: bytes) -> tuple[str, str]:
+    """Classify a gRPC handshake error. Return its counter suffix and an explanation."""
+    for marker, kind, explanation in HANDSHAKE_ERRORS:
+        if marker in text:
+            return kind, explanation
     return "other", text.partition(b"OPENSSL_internal:")[2].decode("ascii", "backslashreplace")[:200] or "unknown"

@@ -1,4 +1,4 @@
-"""Logs of a server: lines for people, or one JSON object a line.  The library itself only uses `logging`."""
+"""Log formats of the server: plain text, or one JSON object per line. The library itself only uses `logging`."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from crdtsync.errors import ConfigError
 FORMATS = ("text", "json")
 LEVELS = ("debug", "info", "warning", "error")
 TEXT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
-MESSAGE_MAX = 16_384  # characters of a message or traceback: a line stays one that log collectors take
+MESSAGE_MAX = 16_384  # characters in a message or traceback, so that log collectors accept the line
 
-# What every LogRecord has; the rest was given as `extra`.
+# Attributes of every LogRecord. Any others were passed as `extra`.
 _STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 
 
 class JsonFormatter(logging.Formatter):
-    """A record as one JSON object: ts, level, logger, message, node, thread, the extra fields, exception."""
+    """Formats a record as one JSON object: ts, level, logger, message, node, thread, extra fields, exception."""
 
     def __init__(self, node: str = "") -> None:
         super().__init__()
@@ -48,18 +48,18 @@ class JsonFormatter(logging.Formatter):
 
 
 class TextFormatter(logging.Formatter):
-    """A record as a line for people; only tracebacks have lines of their own."""
+    """Formats a record as one line of text. Only tracebacks span several lines."""
 
     def __init__(self) -> None:
         super().__init__(TEXT)
 
     def formatMessage(self, record: logging.LogRecord) -> str:
-        """What others send, or name themselves, neither begins a line nor steers the terminal that shows it."""
+        """Escape the message, so that untrusted text cannot start a new line or control the terminal."""
         return safe(super().formatMessage(record)[:MESSAGE_MAX])
 
 
 def _message(record: logging.LogRecord) -> str:
-    """The message with its arguments; one whose arguments do not fit is told all the same."""
+    """Return the formatted message, or the raw message and arguments if they do not match."""
     try:
         return record.getMessage()
     except Exception:
@@ -67,7 +67,7 @@ def _message(record: logging.LogRecord) -> str:
 
 
 def _plain(value: object) -> object:
-    """The value, or text for what JSON does not know, or would make too long."""
+    """Return the value, or its truncated repr if it is too long or not serializable as JSON."""
     try:
         return value if len(json.dumps(value, allow_nan=False)) <= MESSAGE_MAX else repr(value)[:MESSAGE_MAX]
     except (TypeError, ValueError, RecursionError):
@@ -75,13 +75,14 @@ def _plain(value: object) -> object:
 
 
 def configure(format: str = "text", level: str = "info", node: str = "", stream: TextIO | None = None) -> None:
-    """Send the log of this process to `stream` (standard error), in place of whatever was configured.
+    """Send this process's log to `stream` (default: standard error), replacing any existing handlers.
 
-    `node` names the process in each JSON object.  Raises ConfigError.
+    `format` is "text" or "json", and `level` is the minimum log level. `node` is added to each JSON object. Raises
+    ConfigError for an unknown format or level.
     """
     for name, value, allowed in (("log_format", format, FORMATS), ("log_level", level, LEVELS)):
         if value not in allowed:
-            raise ConfigError(f"{name} is {value!r}; it may be one of {', '.join(allowed)}.")
+            raise ConfigError(f"{name} is {value!r}; it must be one of {', '.join(allowed)}.")
     handler = logging.StreamHandler(stream or sys.stderr)
     handler.setFormatter(JsonFormatter(node) if format == "json" else TextFormatter())
     logging.basicConfig(level=level.upper(), handlers=[handler], force=True)

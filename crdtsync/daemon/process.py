@@ -1,8 +1,8 @@
-"""The process of one node: what `crdtsync start` runs.
+"""The lifecycle of the server process that `crdtsync start` runs.
 
-It opens the node, serves it, says that it is ready and waits for a signal or an operator's word.  The first signal
-stops it in good order: no more calls are taken, what peers lack is pushed, everything is written down.  A later
-one, or the end of `stop_timeout`, ends it at once; the journal then holds what was acknowledged.
+The process opens the node, starts its servers, reports readiness, and waits for a signal or a stop request. The first
+signal starts a graceful shutdown: it stops accepting calls, pushes pending writes to peers and flushes to disk. A
+second signal, or the expiry of `stop_timeout`, exits immediately. Acknowledged writes are safe in the WAL.
 """
 
 from __future__ import annotations
@@ -37,35 +37,38 @@ log = logging.getLogger("crdtsync.process")
 ADMIN_SOCKET = "admin.sock"
 HUB_GC_THRESHOLD = 200_000
 HUB_SWITCH_INTERVAL = 0.001
-SAME_REQUEST = 0.2  # s: `timeout` signals process and group, and launchers pass on what the terminal sent to all
+# Signals within this many seconds count as one: `timeout` signals both the process and its group, and launchers forward
+# signals that the terminal already sent to every process.
+DUPLICATE_SIGNAL_WINDOW = 0.2
 SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 
 
 class Stopped(BaseException):
-    """A signal came while the node was being opened: whatever waits there ends."""
+    """Raised by a signal that arrives while the node is opening, to interrupt any wait."""
 
 
 class Addresses(NamedTuple):
-    """Where a running process can be reached; empty where it cannot."""
+    """The addresses that the process listens on. Disabled listeners are empty."""
 
     peers: str
-    programs: str
-    operators: str
+    clients: str
+    admin: str
     metrics: str
-    hint: str  # what the command line takes for `--node`
+    hint: str  # the value to suggest for `--node`
     webhooks: str = ""
 
 
 class Signals:
-    """The process's signals, from here to the end of a `with` block, which gives them back.
+    """A context manager that installs the signal handlers and restores the previous ones on exit.
 
-    Whoever waits reads from a pipe.  The system may hand a signal to any thread, and to the main one just before it
-    begins to wait: a lock would then be waited for without the handler ever being run, but the pipe has its byte.
+    `wait` reads from a pipe instead of waiting on a lock. A signal may be delivered to any thread, or to the main
+    thread just before it blocks. A lock wait would then never run the handler, whereas the pipe already holds the
+    wakeup byte.
     """
 
     def __init__(self) -> None:
-        self.received, self._at = 0, 0.0  # which came first, and when
-        self._asked = False
+        self.received, self._at = 0, 0.0  # the first signal and its arrival time
+        self._stop_requested = False
         self._opening = True
         self._before: dict[int, Any] = {}
 
@@ -73,9 +76,9 @@ class Signals:
         self._reading, self._writing = os.pipe2(os.O_CLOEXEC)
         os.set_blocking(self._writing, False)
         self._wakeup_before = signal.set_wakeup_fd(self._writing, warn_on_full_buffer=False)
-        ignored = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN  # by nohup: the terminal may go, the node stays
-        taken = [number for number in SIGNALS if number != signal.SIGHUP or not ignored]
-        self._before = {number: signal.signal(number, self._take) for number in taken}
+        ignored = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN  # under nohup, keep running without the terminal
+        handled = [number for number in SIGNALS if number != signal.SIGHUP or not ignored]
+        self._before = {number: signal.signal(number, self._handle) for number in handled}
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -85,11 +88,11 @@ class Signals:
         os.close(self._reading)
         os.close(self._writing)
 
-    def _take(self, number: int, frame: FrameType | None) -> None:
+    def _handle(self, number: int, frame: FrameType | None) -> None:
         now = time.monotonic()
         if self.received:
-            if now - self._at > SAME_REQUEST:
-                end_at_once(128 + number)
+            if now - self._at > DUPLICATE_SIGNAL_WINDOW:
+                exit_immediately(128 + number)
             return
         self.received, self._at = number, now
         self.stop()
@@ -97,36 +100,36 @@ class Signals:
             raise Stopped
 
     def stop(self) -> None:
-        """Ask for the end; any thread, and a signal's handler, may call."""
-        self._asked = True
-        with contextlib.suppress(BlockingIOError):  # it is full of requests
+        """Request shutdown. Safe to call from any thread and from a signal handler."""
+        self._stop_requested = True
+        with contextlib.suppress(BlockingIOError):  # the pipe is already full of wakeups
             os.write(self._writing, b"\0")
 
     def ready(self) -> None:
-        """From here on a signal ends `wait`."""
+        """Mark the node as open: from now on a signal ends `wait` instead of raising Stopped."""
         self._opening = False
 
     def wait(self) -> None:
-        """Return when a signal or an operator asks for the end."""
-        while not self._asked:
+        """Block until a signal or an operator requests shutdown."""
+        while not self._stop_requested:
             os.read(self._reading, 1)
         log.info("stopping on %s", self.name)
 
     @property
     def name(self) -> str:
-        """Who asked."""
+        """Return the cause of the shutdown, for the log."""
         return signal.Signals(self.received).name if self.received else "an operator's request"
 
 
 class Deadline:
-    """Ends the process when stopping takes longer than it may."""
+    """Exits the process if shutdown takes too long."""
 
     def __init__(self, seconds: float) -> None:
-        self._timer = threading.Timer(seconds, end_at_once, (1,))
+        self._timer = threading.Timer(seconds, exit_immediately, (1,))
         self._timer.daemon = True
 
     def start(self) -> None:
-        """The time runs from here to the end of the `with` block."""
+        """Start the timer. Leaving the `with` block cancels it."""
         self._timer.start()
 
     def __enter__(self) -> Deadline:
@@ -136,28 +139,29 @@ class Deadline:
         self._timer.cancel()
 
 
-def end_at_once(status: int) -> None:
-    """End the process as it is."""
-    with contextlib.suppress(OSError):  # past Python's buffers, in which a signal may have found us
-        os.write(sys.stderr.fileno(), b"crdtsync: ended at once; the journal holds what was acknowledged.\n")
+def exit_immediately(status: int) -> None:
+    """Exit without any cleanup."""
+    with contextlib.suppress(OSError):  # bypass Python's buffers: the signal may have interrupted a write
+        os.write(sys.stderr.fileno(), b"crdtsync: exiting immediately; acknowledged writes are safe in the WAL.\n")
     os._exit(status)
 
 
 def run(
-    settings: Effective, directory: Path, tell: Callable[[Node, Addresses], None], on_name: Callable[[str], object],
+    settings: Effective, directory: Path, on_ready: Callable[[Node, Addresses], None], on_name: Callable[[str], object],
     hub: HubConfig | None = None,
 ) -> int:  # fmt: skip
-    """Run a node, and a hub on it if one is given, until it is stopped; the exit code of the process.
+    """Run a node, and a hub if one is given, until it is stopped. Return the process's exit code.
 
-    `on_name` is called with its name as soon as certificate or directory tell it, `tell` once it can be reached.
-    Raises ConfigError, StoreInUse, ListenFailed, JoinError and what else opening a node raises; OSError.
+    `on_name` is called with the node's name as soon as the certificate or directory provides it. `on_ready` is called
+    once the node accepts connections. Raises ConfigError, StoreInUse, ListenFailed, JoinError, OSError and any other
+    error from opening a node.
     """
     from crdtsync.service.listener import UNIX, socket_path
 
     serve, admin = settings.service.serve, settings.service.admin or f"unix:{directory / ADMIN_SOCKET}"
     for what, address in (("serve", serve), ("admin", admin)):
         if address.startswith(UNIX):
-            socket_path(what, address)  # before anything is made on the disk
+            socket_path(what, address)  # validate before creating anything on disk
     raise_limit()
     if name := named(settings.config, load_tls(settings.config)).name:
         on_name(name)
@@ -166,7 +170,7 @@ def run(
             with ExitStack() as stack:
                 node, addresses = _open(stack, settings, directory, admin, signals, on_name, hub)
                 signals.ready()
-                tell(node, addresses)
+                on_ready(node, addresses)
                 notify("READY=1")
                 signals.wait()
                 notify("STOPPING=1")
@@ -180,10 +184,10 @@ def _open(
     stack: ExitStack, settings: Effective, directory: Path, admin: str, signals: Signals,
     on_name: Callable[[str], object], hub: HubConfig | None,
 ) -> tuple[Node, Addresses]:  # fmt: skip
-    """Open the node and serve it; `stack` undoes that."""
+    """Open the node and start its servers, registering their cleanup on `stack`."""
     from crdtsync.service import serve
 
-    last = stack.enter_context(ExitStack())  # what ends after the node: health is asked for until then
+    last = stack.enter_context(ExitStack())  # closed after the node, so health checks work until the end
     metrics: list[MetricsServer] = []
     served = threading.Event()
 
@@ -194,39 +198,41 @@ def _open(
 
     node = stack.enter_context(Node(directory, settings.config, on_open=begin))
     server = stack.enter_context(serve(node, on_stop=signals.stop, **{**settings.server, "admin": admin}))
-    scraped = "".join(each.address for each in metrics)
-    reached = Addresses(node.address, server.address, server.admin_address, scraped, server.admin_address)
+    metrics_address = "".join(each.address for each in metrics)
+    addresses = Addresses(node.address, server.address, server.admin_address, metrics_address, server.admin_address)
     if hub is not None:
         from crdtsync.hub import run as run_hub
 
-        # A page of events is many small objects that live briefly and have no cycles.  With the default threshold,
+        # A page of events is many small objects that live briefly and have no cycles. With the default threshold,
         # the garbage collector takes a quarter of the hub's time.
         gc.freeze()
         gc.set_threshold(HUB_GC_THRESHOLD)
         # After each call to a socket, a thread waits this long for the GIL if another one is merging.
         sys.setswitchinterval(HUB_SWITCH_INTERVAL)
         running = stack.enter_context(run_hub(node, hub))
-        reached = reached._replace(webhooks=running.address)
+        addresses = addresses._replace(webhooks=running.address)
         for each in metrics:
             each.add_hub(running)
     served.set()
-    return node, reached if settings.service.admin else reached._replace(hint=str(directory))
+    return node, addresses if settings.service.admin else addresses._replace(hint=str(directory))
 
 
 def _serve_metrics(stack: ExitStack, node: Node, settings: Effective, served: threading.Event) -> MetricsServer:
-    """Serve metrics and health, before the node is a member; ready once programs are `served`, too."""
+    """Serve metrics and health checks, even while the node is joining. Readiness also waits for `served`."""
     from crdtsync.web.metrics import MetricsServer
 
     def health() -> Health:
         now = node.health()
-        return now if served.is_set() or not now.ready else Health(now.alive, False, ("Programs are not served yet.",))
+        if served.is_set() or not now.ready:
+            return now
+        return Health(now.alive, False, ("The client API is not being served yet.",))
 
     server = MetricsServer(node, settings.service.metrics, insecure=settings.config.insecure, health=health)
     return stack.enter_context(server)
 
 
 def notify(state: str) -> None:
-    """Tell systemd (`Type=notify`) how far we are; nothing elsewhere."""
+    """Send a state to systemd (`Type=notify`). Does nothing if NOTIFY_SOCKET is not set."""
     address = os.environ.get("NOTIFY_SOCKET", "")
     if not address.startswith(("/", "@")):
         return
@@ -234,4 +240,4 @@ def notify(state: str) -> None:
         try:
             channel.sendto(state.encode(), "\0" + address[1:] if address[0] == "@" else address)
         except OSError as error:
-            log.warning("systemd cannot be told %s: %s", state, error)
+            log.warning("cannot notify systemd of %s: %s", state, error)

@@ -25,12 +25,12 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Process]:
 @pytest.fixture
 def directory(served: Process) -> Path:
     """Its directory, which `--node` takes."""
-    return Path(served.addresses["operators"].removeprefix("unix:")).parent
+    return Path(served.addresses["admin"].removeprefix("unix:")).parent
 
 
 @pytest.fixture
 def run(served: Process, monkeypatch: pytest.MonkeyPatch) -> Run:
     """Runs a command against it, in this process, in a new bucket."""
-    monkeypatch.setenv("CRDTSYNC_NODE", served.addresses["programs"])
+    monkeypatch.setenv("CRDTSYNC_NODE", served.addresses["clients"])
     monkeypatch.setenv("CRDTSYNC_BUCKET", f"b{next(_NUMBERS)}")
     return call

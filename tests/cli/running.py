@@ -17,7 +17,7 @@ from typing import NamedTuple
 from crdtsync.cli.main import main
 
 PATIENCE = 60.0  # s that anything here may take
-READY = re.compile(r"(\S+) is ready: (.*?)\.  Try: ")
+READY = re.compile(r"(\S+) is ready: (.*?)\. Try: ")
 
 
 class Done(NamedTuple):
@@ -91,7 +91,7 @@ class Process:
 
     @property
     def addresses(self) -> dict[str, str]:
-        """{"peers", "programs", "operators"} of a node that is ready."""
+        """{"peers", "clients", "admin"} of a node that is ready."""
         told = self.wait_for(READY)[2]
         return dict(part.split(" ", 1) for part in told.split(", "))  # type: ignore[misc]
 

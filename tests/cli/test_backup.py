@@ -74,7 +74,7 @@ def test_what_cannot_be_restored_is_no_backup(store: Path, tmp_path: Path, capsy
         node.lwwregister("large").set("x" * 1_500_000)
         node.backup(tmp_path / "right")
     status, out, err = run(capsys, "create", store, tmp_path / "b")
-    assert (status, out) == (2, "") and "could not be restored" in err and "settings" in err
+    assert (status, out) == (2, "") and "would not be restorable" in err and "settings" in err
     assert sorted(path.name for path in tmp_path.iterdir()) == ["right", "store"]
     assert run(capsys, "restore", tmp_path / "right", tmp_path / "r")[0] == 0
 
@@ -151,10 +151,10 @@ def test_what_a_running_node_refuses(served: Process, directory: Path, tmp_path:
     done = run("backup", "merge", "--node", str(directory), str(tmp_path / "b"))
     assert done.code == 5 and "cut off" in done.err
     assert "of what was sent, file 1: " in done.err and "crdtsync-restore" not in done.err  # no path of another machine
-    done = run("backup", "create", "--node", served.addresses["programs"], str(tmp_path / "c"))
-    assert done.code == 3 and "operators" in done.err
+    done = run("backup", "create", "--node", served.addresses["clients"], str(tmp_path / "c"))
+    assert done.code == 3 and "admin" in done.err
     assert run("backup", "create", "a", "b", "c").code == 2
-    done = run("backup", "create", str(directory), str(tmp_path / "c"), "--node", served.addresses["operators"])
+    done = run("backup", "create", str(directory), str(tmp_path / "c"), "--node", served.addresses["admin"])
     assert done.code == 2 and "not both" in done.err
     assert sorted(path.name for path in tmp_path.iterdir()) == ["b"]
 
@@ -174,7 +174,7 @@ def test_a_restored_node_goes_on_with_the_chain(store: Path, tmp_path: Path) -> 
 
 def test_a_parent_that_is_not_there_is_named(store: Path, tmp_path: Path) -> None:
     done = call("backup", "create", str(store), str(tmp_path / "b"), "--since", "mistyped")
-    assert done.code != 0 and "mistyped" in done.err and "no such file" in done.err
+    assert done.code != 0 and "mistyped" in done.err and "neither an existing file" in done.err
 
 
 def test_a_closed_standard_error_is_no_reason_to_fail(store: Path, tmp_path: Path) -> None:

@@ -104,7 +104,7 @@ def test_a_file_that_the_parser_cannot_take_is_told(text: str, tmp_path: Path) -
     file = tmp_path / "settings.toml"
     file.write_bytes(text.encode(errors="surrogatepass"))
     (problem,) = problems(gather(file))
-    assert problem.message.startswith(f"{file} is not TOML: ")
+    assert problem.message.startswith(f"{file} is not valid TOML: ")
 
 
 @pytest.mark.parametrize("name", [name for name, setting in settings().items() if setting.type is float])
@@ -157,16 +157,16 @@ def test_text_that_is_no_value(name: str, text: str) -> None:
 @pytest.mark.parametrize(
     ("text", "message", "hint"),
     [
-        ("flush_intervall = 1\n", "line 1: There is no setting flush_intervall.", "flush_interval?"),
-        ("# one\n\nkey_bytes_max = 9\n", "line 3: There is no setting key_bytes_max.", "cluster.key_bytes_max?"),
-        ("[cluster]\nkey_bytes = 9\n", "line 2: There is no setting cluster.key_bytes.", "cluster.key_bytes_max?"),
-        ("[clutser]\ndepth_max = 9\n", "line 2: There is no setting clutser.depth_max.", "cluster.depth_max?"),
+        ("flush_intervall = 1\n", "line 1: Unknown setting flush_intervall.", "flush_interval?"),
+        ("# one\n\nkey_bytes_max = 9\n", "line 3: Unknown setting key_bytes_max.", "cluster.key_bytes_max?"),
+        ("[cluster]\nkey_bytes = 9\n", "line 2: Unknown setting cluster.key_bytes.", "cluster.key_bytes_max?"),
+        ("[clutser]\ndepth_max = 9\n", "line 2: Unknown setting clutser.depth_max.", "cluster.depth_max?"),
         ("fan_out = 2.5\n", "line 1: fan_out is 2.5; it must be an integer.", ""),
         ("insecure = 1\n", "line 1: insecure is 1; it must be a boolean.", ""),
-        ("name = \n", "is not TOML", ""),
+        ("name = \n", "is not valid TOML", ""),
         ("fan_out = 0\n", "fan_out is 0; it must be a number above 0 (fan_out: ", ""),
-        ('log_format = "xml"\n', "log_format is 'xml'; it may be one of text, json (log_format: ", ""),
-        ("cluster = 5\n", "There is no setting cluster.", ""),
+        ('log_format = "xml"\n', "log_format is 'xml'; it must be one of text, json (log_format: ", ""),
+        ("cluster = 5\n", "Unknown setting cluster.", ""),
     ],
 )
 def test_a_wrong_file_says_what_and_where(text: str, message: str, hint: str, tmp_path: Path) -> None:
@@ -193,7 +193,7 @@ def test_a_sound_file_is_told_on_standard_error(tmp_path: Path) -> None:
     file = toml(tmp_path, 'join = "127.0.0.1:1"\nsegment_bytes = "32MiB"\ncluster.depth_max = 8\n')
     done = crdtsync("config", "validate", str(file))
     assert (done.code, done.out) == (0, "")
-    assert "is right" in done.err
+    assert "is valid" in done.err
     assert effective(gather(file)).origins["cluster.depth_max"] == f"{file}, line 3"
 
 

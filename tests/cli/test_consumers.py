@@ -13,7 +13,7 @@ from tests.cli.running import Process
 
 def test_consumers_are_listed_and_deleted(run: Run, served: Process, directory: Path) -> None:
     bucket = os.environ["CRDTSYNC_BUCKET"]
-    with crdtsync.connect(served.addresses["programs"]) as client:
+    with crdtsync.connect(served.addresses["clients"]) as client:
         client.consumer("search", "p:", bucket=bucket, snapshot=False)
         client.bucket(bucket).flag("p:1").enable()
     (listed,) = json.loads(run("consumers", "list", "-o", "json").out)
@@ -26,7 +26,7 @@ def test_consumers_are_listed_and_deleted(run: Run, served: Process, directory: 
 
 
 def test_watch_prints_records_and_their_origin(run: Run, served: Process) -> None:
-    with crdtsync.connect(served.addresses["programs"]) as client:
+    with crdtsync.connect(served.addresses["clients"]) as client:
         token = client.token()
         client.bucket(os.environ["CRDTSYNC_BUCKET"]).map("m").update({"a": 1, "b": 2})
     arguments = ("watch", "--after", token, "--records", "--limit", "1")

@@ -82,7 +82,7 @@ def test_flags_are_switched(run: Run) -> None:
     quiet(run("enable", "shiny"))
     assert run("get", "shiny", "--type", "flag").out == "true\n"
     quiet(run("disable", "shiny"))
-    assert run("get", "shiny") == Done(1, "", "There is nothing under shiny.\n")
+    assert run("get", "shiny") == Done(1, "", "shiny does not exist.\n")
 
 
 def test_fields_of_maps_at_any_depth(run: Run) -> None:
@@ -138,7 +138,7 @@ def test_digest_is_that_of_the_node(run: Run, served: Process, directory: Path) 
     run("incr", "k")
     (one,) = rows(run("digest", "-o", "ndjson"))
     assert (one["node"], len(str(one["digest"]))) == ("served", 32)
-    same = call("digest", "--node", str(directory), "--node", served.addresses["programs"], "-o", "ndjson")
+    same = call("digest", "--node", str(directory), "--node", served.addresses["clients"], "-o", "ndjson")
     assert [row["digest"] for row in rows(same)] == [one["digest"], one["digest"]]
     with crdtsync.open(None) as other, crdtsync.serve(other) as server:
         different = call("digest", "--node", str(directory), "--node", server.address)
@@ -179,15 +179,15 @@ def test_what_a_node_says_cannot_steer_the_terminal_either(run: Run) -> None:
 
 def test_a_node_is_named_in_three_ways(run: Run, served: Process, directory: Path) -> None:
     run("incr", "k", "7")
-    for node in (served.addresses["programs"], f"unix:{directory}/admin.sock", str(directory)):
+    for node in (served.addresses["clients"], f"unix:{directory}/admin.sock", str(directory)):
         assert run("get", "k", "--type", "pncounter", "--node", node).out == "7\n"
 
 
 def test_the_next_node_is_tried(run: Run, served: Process) -> None:
     run("incr", "k", "7")
-    nodes = ("--node", "127.0.0.1:1", "--node", served.addresses["programs"])
+    nodes = ("--node", "127.0.0.1:1", "--node", served.addresses["clients"])
     assert run("get", "k", "--type", "pncounter", *nodes).out == "7\n"
-    assert run("get", "k", "--type", "pncounter", "--node", f"127.0.0.1:1,{served.addresses['programs']}").out == "7\n"
+    assert run("get", "k", "--type", "pncounter", "--node", f"127.0.0.1:1,{served.addresses['clients']}").out == "7\n"
 
 
 def test_a_directory_with_spaces_and_commas(run: Run, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -211,7 +211,7 @@ def test_an_unreachable_node_is_status_3(run: Run, node: str) -> None:
 
 def test_a_directory_without_a_node_is_status_3(run: Run, tmp_path: Path) -> None:
     done = run("get", "k", "--node", str(tmp_path))
-    assert (done.code, done.out) == (3, "") and "No node runs in" in done.err
+    assert (done.code, done.out) == (3, "") and "No node is running in" in done.err
 
 
 def test_somebody_who_never_answers_is_status_3(run: Run) -> None:
@@ -327,7 +327,7 @@ def test_watch_says_where_to_go_on_when_it_is_terminated(run: Run, number: int) 
     assert watching.line() == "t:a  pncounter  1\n"
     code, err = watching.end(number)
     assert code == 128 + number and "terminated" in err and "Traceback" not in err
-    token = re.search(r"Go on with --after (\S+)", err)[1]  # type: ignore[index]
+    token = re.search(r"Resume with --after (\S+)", err)[1]  # type: ignore[index]
     run("incr", "t:b")
     assert run("watch", "t:", "--after", token, "--limit", "1").out == "t:b  pncounter  1\n"
 
@@ -380,7 +380,7 @@ def test_output_and_errors_have_their_own_streams(run: Run) -> None:
     done = command("get", "k", "-o", "json", **variables)
     assert json.loads(done.out)[0]["value"] == 1 and done.err == ""
     done = command("get", "absent", **variables)
-    assert (done.code, done.out, done.err) == (1, "", "There is nothing under absent.\n")
+    assert (done.code, done.out, done.err) == (1, "", "absent does not exist.\n")
 
 
 def test_a_reader_that_leaves_early_is_met_with_silence(run: Run) -> None:

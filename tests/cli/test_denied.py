@@ -37,14 +37,14 @@ def secured(folder: Path) -> Iterator[Process]:
 
 
 def asked(node: Process, *security: str) -> Done:
-    return call("incr", "k", "--node", node.addresses["programs"], "--timeout", "3", *security)
+    return call("incr", "k", "--node", node.addresses["clients"], "--timeout", "3", *security)
 
 
 def test_a_client_with_a_certificate_of_the_authority_is_served(folder: Path, secured: Process) -> None:
     mine = security(folder, "ours", "app")
     assert asked(secured, *mine) == Done(0, "", "")
-    assert call("get", "k", "--type", "pncounter", "--node", secured.addresses["programs"], *mine).out == "1\n"
-    assert call("status", "--node", str(folder / "a")).out.startswith("alpha ")  # a socket needs none
+    assert call("get", "k", "--type", "pncounter", "--node", secured.addresses["clients"], *mine).out == "1\n"
+    assert call("status", "--node", str(folder / "a")).out.startswith("Node:      alpha ")  # a socket needs none
 
 
 @pytest.mark.parametrize("authority", ["", "theirs"])
@@ -83,5 +83,5 @@ def test_the_admin_service_over_tcp_is_for_operators_and_nodes(folder: Path) -> 
             assert "is for operators and nodes" in done.err and "--operator" in done.err
         for name in ("boss", "beta"):
             done = call("status", *there, *security(folder, "ours", name))
-            assert done.out.startswith("alpha "), done.err
+            assert done.out.startswith("Node:      alpha "), done.err
         assert call("incr", "k", *there, *security(folder, "ours", "app")).code == 0

@@ -53,7 +53,7 @@ def second(folder: Path, first: Process) -> Iterator[Process]:
 
 def on(node: Process, *arguments: str) -> Done:
     """Say something to a node, at its socket for operators."""
-    return call(*arguments, "--node", node.addresses["operators"])
+    return call(*arguments, "--node", node.addresses["admin"])
 
 
 def told(node: Process, *arguments: str) -> Any:
@@ -79,10 +79,10 @@ def test_status_for_people_and_for_programs(first: Process, second: Process) -> 
     shown = on(first, "status")
     assert (shown.code, shown.err) == (0, "")
     rows = {line.split()[0]: line for line in shown.out.splitlines() if line}
-    assert "member, cluster" in shown.out.splitlines()[0]
+    assert "alpha (member), up " in rows["Node:"] and rows["Cluster:"].split()[1] == told(first, "status")["cluster"]
     assert "this node" in rows["alpha"] or "this node" in shown.out
     where = first.addresses
-    assert f"peers {where['peers']}, programs {where['programs']}, operators {where['operators']}\n" in shown.out
+    assert f"peers {where['peers']}, clients {where['clients']}, admin {where['admin']}\n" in shown.out
     assert first.addresses["peers"] in shown.out and second.addresses["peers"] in shown.out
     assert " up " in rows["beta"] and rows["default"].split()[1] == "1"
     status = told(first, "status")
@@ -95,7 +95,7 @@ def test_status_for_people_and_for_programs(first: Process, second: Process) -> 
 def test_status_again_and_again_until_interrupt(first: Process) -> None:
     process = subprocess.Popen(
         [sys.executable, "-m", "crdtsync", "status", "--watch", "0.1", "-o", "ndjson", "--node",
-         first.addresses["operators"]], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, env=environment(),
+         first.addresses["admin"]], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, env=environment(),
     )  # fmt: skip
     assert process.stdout is not None
     ups = [json.loads(process.stdout.readline())["up_seconds"] for _ in range(3)]
@@ -108,7 +108,7 @@ def test_status_again_and_again_until_interrupt(first: Process) -> None:
 def test_operators_must_name_one_node_and_its_right_address(first: Process, folder: Path) -> None:
     for name in ("status", "members", "leave", "stop"):
         assert call(name).code == 2
-    done = call("status", "--node", first.addresses["programs"])
+    done = call("status", "--node", first.addresses["clients"])
     assert (done.code, done.out) == (3, "") and "serves programs, not operators" in done.err
     done = call("members", "--node", str(folder / "a"), "--node", str(folder / "b"))
     assert done.code == 2 and "one node" in done.err
@@ -120,7 +120,7 @@ def test_a_node_joins_leaves_and_stops(first: Process, second: Process, folder: 
         assert (missing.code, missing.out) == (3, "") and "127.0.0.1:1" in missing.err
         assert on(node, "leave").code == 2  # it is alone
         joined = on(node, "join", first.addresses["peers"])
-        assert joined == Done(0, "", "The node is now: member.\n")
+        assert joined == Done(0, "", "Node state: member.\n")
         until(lambda: states(second).get("delta") == "member")
         assert on(node, "incr", "from-delta").code == 0
         assert on(node, "leave").code == 0
@@ -156,7 +156,7 @@ def test_a_member_that_is_evicted_comes_back_with_a_rescue_file(first: Process, 
         alone.pncounter("stock").increment(100)
     assert on(first, "evict", "gamma").code == 2  # nobody can be asked
     assert on(first, "evict", "nobody", "--yes").code == 2
-    assert on(first, "evict", "gamma", "--yes") == Done(0, "", "gamma is evicted.\n")
+    assert on(first, "evict", "gamma", "--yes") == Done(0, "", "gamma was evicted.\n")
     until(lambda: states(second)["gamma"] == "evicted")
     with started(folder / "c", "--join", peers, *QUICK) as node:
         until(lambda: bool(told(node, "rescue", "show")))
@@ -171,7 +171,7 @@ def test_a_member_that_is_evicted_comes_back_with_a_rescue_file(first: Process, 
         assert on(node, "rescue", "replay", "nothing").code == 2
         until(lambda: told(node, "status")["state"] == "member")
         assert on(node, "rescue", "replay", file["name"]).out == "2 rows applied, 0 skipped\n"
-        assert on(node, "rescue", "show") == Done(0, "", "There is no rescue file.\n")
+        assert on(node, "rescue", "show") == Done(0, "", "There are no rescue files.\n")
         assert on(node, "rescue", "drop", file["name"], "--yes").code == 2
         assert node.end() == 0
     until(lambda: on(first, "get", "tags", "--type", "orset").out == 'seen\n{"$bytes": "dW5oZWFyZA=="}\n')
@@ -191,16 +191,16 @@ def test_a_minority_needs_force(folder: Path, tmp_path: Path) -> None:
 def test_evict_asks_on_a_terminal(first: Process, second: Process) -> None:
     """Under a terminal of its own: the question is on standard error, and "no" changes nothing."""
     parent, child = pty.openpty()
-    arguments = ["evict", "beta", "--node", first.addresses["operators"]]
+    arguments = ["evict", "beta", "--node", first.addresses["admin"]]
     process = subprocess.Popen(
         [sys.executable, "-m", "crdtsync", *arguments], stdin=child, stdout=subprocess.PIPE, stderr=child,
         env=environment(),
     )  # fmt: skip
     os.close(child)
     shown = b""
-    while b"for good?" not in shown and select.select([parent], [], [], PATIENCE)[0]:
+    while b"cluster?" not in shown and select.select([parent], [], [], PATIENCE)[0]:
         shown += os.read(parent, 1000)
-    assert b"Evict beta for good?" in shown
+    assert b"Evict beta from the cluster?" in shown
     os.write(parent, b"n\n")
     out, _ = process.communicate(timeout=PATIENCE)
     os.close(parent)
@@ -221,7 +221,7 @@ def test_a_status_that_is_none_is_refused(capsys: pytest.CaptureFixture[str]) ->
     with crdtsync.open(None, name="a") as node:
         whole = node.status()
     for status in ({}, {**whole, "storage": None}, {**whole, "members": {"b": {}}}, {**whole, "up_seconds": "x"}):
-        with pytest.raises(BadFrame, match="is not what this version shows"):
+        with pytest.raises(BadFrame, match="cannot format the node's status"):
             show(status, remote, False)
     assert capsys.readouterr().out == ""
     for text in ("", "[]", "[" * 100_000, "null"):
@@ -262,7 +262,7 @@ def test_an_interrupted_change_may_go_on(tmp_path: Path, monkeypatch: pytest.Mon
         finally:
             process.kill()
             go_on.set()
-    assert process.returncode == 130 and "The node may go on with what it was asked for." in err
+    assert process.returncode == 130 and "The node may still complete the request." in err
 
 
 def test_a_merge_that_is_cut_off_may_go_on(tmp_path: Path) -> None:
@@ -296,13 +296,33 @@ def test_the_summary_tells_what_is_wrong() -> None:
     status["storage"] |= {"checkpoint_error": "There is no room.", "journal_error": "EIO \x1b", "disk_free_bytes": 0}
     shown = list(lines(status))
     assert sum(line.startswith("!") for line in shown) == 11
-    assert "! The certificate, or its authority, ends in 3.0 days, at 2026-01-31T00:00:00Z." in shown
-    assert "! Replication is busy: what is said of peers is 12 s old." in shown
-    assert "! The last checkpoint failed, with 0 B free: There is no room." in shown
+    assert "! The node or CA certificate expires in 3.0 days, at 2026-01-31T00:00:00Z. Replace it." in shown
+    assert "! Replication is busy: the peer information above is 12 s old." in shown
+    assert "! The last checkpoint failed. Check the disk (0 B free). Error: There is no room." in shown
     assert not any("\x1b" in line for line in shown)
     assert any("down for 2 min  3 (2 min)" in line and "+77.000 s" in line for line in shown)
 
 
+def test_the_summary_warns_about_members_that_are_down_or_lag() -> None:
+    with crdtsync.open(None, name="a") as node:
+        status = node.status()
+
+    def warnings(absent: float | None, lag: float, gc_wait: float) -> list[str]:
+        status["members"] = {"b": {"state": "member", "address": "b:1", "absent": absent, "evicted_in": None}}
+        peer = {"state": "up", "last_heard": 0.0, "skew": 0.0, "skew_alarm": False, "lag": {}, "behind": {}}
+        status["peers"] = {"b": peer | {"lag_seconds": lag}}
+        status["collection"] = {"default": {"waits_for": {"b": gc_wait} if gc_wait else {}}}
+        return [line for line in lines(status) if line.startswith("!")]
+
+    assert warnings(None, 2.0, 2.0) == []
+    assert warnings(12.0, 0.0, 0.0) == ["! b has been unreachable for 12 s. Check that node and the network."]
+    assert "`crdtsync evict b`" in warnings(12.0, 12.0, 12.0)[1]
+    assert warnings(None, 90.0, 90.0) == ["! b is connected but has lagged for 90 s. Check its log, disk and load."]
+    assert warnings(None, 0.0, 90.0) == ["! Tombstone GC has waited 90 s for b. Check that node's status and log."]
+    status["state"] = "starting_over"
+    assert "full resync" in warnings(None, 0.0, 0.0)[0]
+
+
 def test_status_as_a_process_has_no_colours_without_a_terminal(first: Process) -> None:
-    done = command("status", "--node", first.addresses["operators"])
+    done = command("status", "--node", first.addresses["admin"])
     assert done.code == 0 and "\x1b" not in done.out

@@ -125,7 +125,7 @@ def test_nothing_is_written_through_a_link_to_nowhere(run: Run, tmp_path: Path) 
     run("add", "tags", "red")
     (tmp_path / "out.ndjson").symlink_to(tmp_path / "elsewhere")
     done = run("export", "--to", str(tmp_path / "out.ndjson"))
-    assert done.code != 0 and "is there" in done.err
+    assert done.code != 0 and "already exists" in done.err
     assert os.listdir(tmp_path) == ["out.ndjson"]
 
 
@@ -142,7 +142,7 @@ def test_addresses_that_may_not_be(tmp_path: Path, flag: str, address: str) -> N
 def test_names_write_no_lines_into_the_log(tmp_path: Path, form: str) -> None:
     node = Process(str(tmp_path / "a"), *FREE, "--log-format", form, "--log-level", "debug")
     try:
-        told = node.wait_for(r"is ready: .*programs (\S+), operators ")
+        told = node.wait_for(r"is ready: .*clients (\S+), admin ")
         at, operators = ("--node", told[1]), ("--node", str(tmp_path / "a"))
         call("add", f"tags{FORGED}", FORGED, *at)
         call("add", "tags", "red", "--bucket", FORGED, *at)

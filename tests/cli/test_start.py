@@ -21,8 +21,8 @@ from tests.system.integration.waiting import until
 def test_it_says_where_it_is_and_stops_on_sigterm(tmp_path: Path) -> None:
     with started(tmp_path / "a", "--name", "alpha") as node:
         assert node.name == "alpha"
-        assert set(node.addresses) == {"peers", "programs", "operators"}
-        assert node.addresses["operators"] == f"unix:{tmp_path}/a/admin.sock"
+        assert set(node.addresses) == {"peers", "clients", "admin"}
+        assert node.addresses["admin"] == f"unix:{tmp_path}/a/admin.sock"
         assert f"crdtsync status --node {tmp_path}/a" in node.stderr
         assert (tmp_path / "a" / "admin.sock").is_socket()
         assert node.end(signal.SIGTERM) == 0
@@ -45,7 +45,7 @@ def test_what_was_written_is_pushed_before_the_end(tmp_path: Path) -> None:
         with started(tmp_path / "a", "--join", peer.addresses["peers"], *never, *patient) as node:
             peer.send(signal.SIGSTOP)
             try:
-                with crdtsync.connect(node.addresses["programs"]) as client:
+                with crdtsync.connect(node.addresses["clients"]) as client:
                     for number in range(48):
                         client.lwwregister(f"k{number:02d}").set(bytes([number]) * 2**19)
                     client.pncounter("last").increment(7)
@@ -61,7 +61,7 @@ def test_what_was_written_is_pushed_before_the_end(tmp_path: Path) -> None:
 
 def test_a_retry_after_a_kill_is_answered_as_before(tmp_path: Path) -> None:
     def ask(node: Process) -> list[tuple[str, bool]]:
-        with Caller(node.addresses["programs"]) as caller:
+        with Caller(node.addresses["clients"]) as caller:
             answers = [caller.apply(add("n", 7), request_id=f"order-{number}") for number in range(20)]
         return [(answer.token, answer.repeated) for answer in answers]
 
@@ -90,7 +90,7 @@ def test_a_second_signal_ends_it_at_once_and_nothing_is_lost(tmp_path: Path) -> 
         with started(tmp_path / "b", "--join", peer, "--close-timeout", "10min", "--stop-timeout", "10min") as second:
             first.send(signal.SIGSTOP)
             try:
-                with Caller(second.addresses["programs"]) as caller:
+                with Caller(second.addresses["clients"]) as caller:
                     caller.apply(add("last", 7))
                 second.send(signal.SIGTERM)
                 second.wait_for("stopping on SIGTERM")
@@ -98,7 +98,7 @@ def test_a_second_signal_ends_it_at_once_and_nothing_is_lost(tmp_path: Path) -> 
                 assert second.wait() == 128 + signal.SIGTERM
             finally:
                 first.send(signal.SIGCONT)
-            assert "the journal holds what was acknowledged" in second.stderr
+            assert "acknowledged writes are safe in the WAL" in second.stderr
     with crdtsync.open(tmp_path / "b") as again:
         assert again.pncounter("last").value == 7
 
@@ -117,12 +117,12 @@ def test_stopping_has_a_deadline(tmp_path: Path) -> None:
         with started(tmp_path / "b", "--join", peer, "--close-timeout", "10min", "--stop-timeout", "100ms") as second:
             first.send(signal.SIGSTOP)
             try:
-                with Caller(second.addresses["programs"]) as caller:
+                with Caller(second.addresses["clients"]) as caller:
                     caller.apply(add("last", 7))
                 assert second.end(signal.SIGTERM) == 1
             finally:
                 first.send(signal.SIGCONT)
-            assert "ended at once" in second.stderr
+            assert "exiting immediately" in second.stderr
 
 
 def test_a_signal_while_it_waits_to_join_ends_it(tmp_path: Path) -> None:
@@ -252,7 +252,7 @@ def test_a_socket_whose_path_is_too_long(tmp_path: Path) -> None:
     told = refused(2, str(deep), "--listen", "127.0.0.1:0", "--serve", "127.0.0.1:0")
     assert "107 bytes" in told and "--admin" in told
     with started(deep, "--admin", f"unix:{tmp_path}/s") as node:
-        assert node.addresses["operators"] == f"unix:{tmp_path}/s"
+        assert node.addresses["admin"] == f"unix:{tmp_path}/s"
 
 
 def test_everything_can_come_from_a_file(tmp_path: Path) -> None:

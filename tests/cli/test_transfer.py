@@ -31,8 +31,8 @@ from crdtsync.client.objects import Object
 from crdtsync.errors import FileInUse, FileThere, InvalidValue
 from crdtsync.files.dump import formats as rows
 from crdtsync.files.dump import importer
-from crdtsync.files.dump.checkpoint import ExportPosition, ImportPosition, alone, save
-from crdtsync.files.dump.export_file import go_on, partial_of, write_export
+from crdtsync.files.dump.checkpoint import ExportPosition, ImportPosition, exclusive_use, save
+from crdtsync.files.dump.export_file import partial_of, resume_export, write_export
 from crdtsync.files.dump.formats import (
     Line,
     Source,
@@ -87,7 +87,7 @@ def objects(bucket: Any) -> list[tuple[str, str, str]]:
 @pytest.mark.parametrize("form", ["ndjson", "csv"])
 def test_what_is_exported_is_imported_exactly(run: Run, served: Process, tmp_path: Path, form: str) -> None:
     source, copy = os.environ["CRDTSYNC_BUCKET"], os.environ["CRDTSYNC_BUCKET"] + "-copy"
-    with crdtsync.connect(served.addresses["programs"]) as client:
+    with crdtsync.connect(served.addresses["clients"]) as client:
         fill(client.bucket(source), nested=form == "ndjson")
         first, second = tmp_path / f"first.{form}", tmp_path / f"second.{form}"
         done = run("export", "--to", str(first))
@@ -110,14 +110,14 @@ def test_a_field_of_two_types_is_exported_whole_and_imported_with_one(run: Run, 
         with crdtsync.open(tmp_path / "b", listen=here, join=[a.address]) as b, crdtsync.serve(b) as server:
             b.wait_for(a.token(), PATIENCE)
             done = run("export", "--to", str(file), "--node", server.address, "--bucket", "default")
-            assert done.code == 0 and "left out by imports: 2." in done.err
+            assert done.code == 0 and "import skips them): 2." in done.err
     plain = [json.loads(line) for line in file.read_text().splitlines()]
     assert [(one["path"], one["type"], one.get("beside")) for one in plain] == [
         (["x"], "flag", None), (["x"], "lwwregister", "flag"),
         (["y"], "flag", None), (["y", "inner"], "flag", "flag"), (["z"], "flag", None),
     ]  # fmt: skip
     done = run("import", str(file))
-    assert done.code == 0 and "hold another type: 2, the first in line 2." in done.err
+    assert done.code == 0 and "holds another type: 2, the first on line 2." in done.err
     assert json.loads(run("get", "m", "--type", "map", "-o", "json").out)["value"] == dict.fromkeys("xyz", True)
     with pytest.raises(InvalidValue, match="a flag and a lwwregister"):
         to_csv(from_ndjson(file.read_text().splitlines()[1]))
@@ -159,12 +159,12 @@ def test_objects_larger_than_a_message_come_through(run: Run, served: Process, t
     ("line", "told"),
     [
         ("{", "Not JSON"),
-        ("[1]", "Of a JSON array, jq"),
-        ('{"key":1,"type":"flag","value":true}', '"key" must be text'),
+        ("[1]", "JSON array to such lines, use jq"),
+        ('{"key":1,"type":"flag","value":true}', '"key" must be a string'),
         ('{"key":"k","path":"f","type":"flag","value":true}', '"path" a list'),
-        ('{"key":"k","type":"list","value":[]}', "no type 'list'"),
-        ('{"key":"k","type":"map","value":{}}', "a map is its fields"),
-        ('{"key":"k","type":"gcounter","value":-1}', "an integer from 0"),
+        ('{"key":"k","type":"list","value":[]}', "Unknown type 'list'"),
+        ('{"key":"k","type":"map","value":{}}', "a map as its fields"),
+        ('{"key":"k","type":"gcounter","value":-1}', "a non-negative integer"),
         ('{"key":"k","type":"pncounter","value":true}', "an integer"),
         ('{"key":"k","type":"orset","value":"a"}', "a list"),
         ('{"key":"k","type":"flag","value":1}', "true or false"),
@@ -206,10 +206,10 @@ def test_bytes_that_are_no_text_are_refused(run: Run, tmp_path: Path) -> None:
         ("key,key\n", "first row"),
         ("key,value\n", "no column type"),
         ("key,type,value\nk,flag\n", "line 2: The row has 2 cells; the first row has 3"),
-        ('key,type,value\nk,lwwregister,"a" b\n', "line 2: Not CSV"),
+        ('key,type,value\nk,lwwregister,"a" b\n', "line 2: Invalid CSV"),
         ("key,type,value\rk,flag,true\r", "Lines must end in LF or CR LF"),
         ("key,type,value\nk,gcounter,x\n", "line 2: The value of a gcounter"),
-        ("key,type,value\nk,mvregister,x\nk,mvregister,y\n", "Lines 2 and 3 set one mvregister twice"),
+        ("key,type,value\nk,mvregister,x\nk,mvregister,y\n", "Lines 2 and 3 set the same mvregister"),
     ],
 )
 def test_a_wrong_table_is_refused(run: Run, tmp_path: Path, text: str, told: str) -> None:
@@ -321,7 +321,7 @@ def cut_off(number: int, lines: list[bytes], fed: Callable[[], bool], *arguments
 def test_a_killed_import_goes_on_exactly_where_it_was(run: Run, served: Process, tmp_path: Path, number: int) -> None:
     file, position = tmp_path / "numbers.ndjson", tmp_path / "position"
     numbers(file, COUNT)
-    with crdtsync.connect(served.addresses["programs"]) as client:
+    with crdtsync.connect(served.addresses["clients"]) as client:
         bucket = client.bucket(os.environ["CRDTSYNC_BUCKET"])
         last = bucket.pncounter(f"k{FED // 500 * 500 - 1:06d}")
         lines = file.read_bytes().splitlines(keepends=True)[:FED]
@@ -416,7 +416,7 @@ def test_two_runs_do_not_go_on_from_one_position(run: Run, tmp_path: Path) -> No
     imports = ("import", str(file), "--resume", str(position))
     exports = ("export", "--to", str(out), "--force", "--resume", str(position))
     for arguments, used in ((imports, position), (exports, position), (exports, partial_of(out))):
-        with alone(used):
+        with exclusive_use(used):
             done = run(*arguments)
             assert done.code == 1 and f"{used} is in use" in done.err
             assert run("keys").out == "" and not position.exists() and not out.exists()
@@ -430,7 +430,7 @@ def test_a_lock_that_was_removed_while_it_was_waited_for_is_none(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("fcntl.flock", lambda *_: (tmp_path / "f.lock").unlink())  # the run before ends just now
-    with pytest.raises(FileInUse), alone(tmp_path / "f"):
+    with pytest.raises(FileInUse), exclusive_use(tmp_path / "f"):
         pass
 
 
@@ -452,7 +452,7 @@ def test_a_row_that_is_still_being_written_waits_for_the_next_run(
 ) -> None:
     file, arguments = tmp_path / f"f.{form}", ("--resume", str(tmp_path / "position"))
     whole = WHOLE[form].encode()
-    with crdtsync.connect(served.addresses["programs"]) as client:
+    with crdtsync.connect(served.addresses["clients"]) as client:
         bucket = client.bucket(os.environ["CRDTSYNC_BUCKET"])
         for end in range(1, len(half.encode()) + 1):  # a byte of a character may be missing, too
             file.write_bytes(whole + half.encode()[:end])
@@ -471,8 +471,8 @@ def test_a_stray_quote_does_not_hold_back_a_growing_file_in_silence(run: Run, tm
     for behind, code in ((0, 0), (OPEN_LINES_MAX, 0), (OPEN_LINES_MAX + 1, 5)):
         file.write_text(rows + "c,flag,true\n" * behind)
         done = run("import", str(file), "--resume", str(tmp_path / "position"), "--growing")
-        assert done.code == code and f"{file}, line 3: A quote is open" in done.err, done.err
-        assert f"line {3 + behind:,}: all that was left out" in done.err and run("keys").out == "a\n"
+        assert done.code == code and f"{file}, line 3: A quote in this row is still open" in done.err, done.err
+        assert f"line {3 + behind:,}; these lines were skipped" in done.err and run("keys").out == "a\n"
     file.write_text(file.read_text().replace("5 inch", '5"" wide"'))
     assert run("import", str(file), "--resume", str(tmp_path / "position"), "--growing").code == 0
     assert run("keys").out == "a\nb\nc\n"
@@ -514,7 +514,7 @@ def test_a_last_line_that_was_taken_for_whole_and_goes_on_is_told(run: Run, tmp_
     assert run(*wide, "--finished").code == 0
     file.write_text("sku,price\n1,12.50,1\n")
     done = run(*wide)
-    assert done.code == 5 and "Line 2 has gone on" in done.err
+    assert done.code == 5 and "Line 2 has grown" in done.err
 
 
 def test_a_killed_export_goes_on_where_it_was(run: Run, served: Process, tmp_path: Path) -> None:
@@ -531,7 +531,7 @@ def test_a_killed_export_goes_on_where_it_was(run: Run, served: Process, tmp_pat
             raise KeyboardInterrupt
 
     partial = tmp_path / "out.ndjson.partial"
-    with crdtsync.connect(served.addresses["programs"]) as client, partial.open("wb") as half:
+    with crdtsync.connect(served.addresses["clients"]) as client, partial.open("wb") as half:
         where = ExportPosition(prefix="", bucket=os.environ["CRDTSYNC_BUCKET"], format="ndjson")
         interval, exporter.SAVE_INTERVAL = exporter.SAVE_INTERVAL, 0.0
         try:
@@ -546,11 +546,11 @@ def test_a_killed_export_goes_on_where_it_was(run: Run, served: Process, tmp_pat
     whole = partial.read_bytes()
     partial.write_bytes(whole[:100])
     done = run(*arguments)
-    assert done.code == 5 and "fewer bytes" in done.err
+    assert done.code == 5 and "shorter than the position file" in done.err
     partial.write_bytes(whole)
     assert not out.exists()
     done = run(*arguments)
-    assert done.code == 0 and "Going on behind" in done.err
+    assert done.code == 0 and "Resuming after" in done.err
     assert out.read_bytes() == file.read_bytes()
     assert not position.exists() and not partial.exists()
 
@@ -587,7 +587,7 @@ def test_an_export_is_gone_on_with_wherever_it_ended(run: Run, tmp_path: Path) -
     arguments = ("export", "--to", str(out), "--resume", str(kept))
     fresh = ExportPosition(prefix="", bucket=os.environ["CRDTSYNC_BUCKET"], format="ndjson")
     with pytest.raises(KeyboardInterrupt):
-        go_on(out, False, fresh, False, lambda at: save(kept, at), failing(50))
+        resume_export(out, False, fresh, False, lambda at: save(kept, at), failing(50))
     assert kept.exists() and partial.exists() and not out.exists()
     kept.unlink()
     done = run(*arguments)
@@ -626,7 +626,7 @@ def test_an_object_without_end_is_refused_and_not_held(run: Run, tmp_path: Path,
     file.write_text(head + good + endless)
     done = run("import", str(file), "--line-bytes-max", "1000")
     assert done.code == 5 and "--line-bytes-max" in done.err, done.err
-    assert f"{file}, line " in done.err and "more than 1,000 bytes" in done.err
+    assert f"{file}, line " in done.err and "larger than 1,000 bytes" in done.err
     assert run("keys").out in ("a\n", "")  # as with any wrong line
     assert run("import", str(file), "--line-bytes-max", "0").code == 2
     assert run("import", str(file), "--dry-run", "--line-bytes-max", "1000").code == 5

@@ -27,7 +27,7 @@ PLACES = pytest.mark.parametrize("field", [(), ("--field", "f")], ids=["key", "f
 
 @pytest.fixture
 def client(served: Process) -> Iterator[Any]:
-    with crdtsync.connect(served.addresses["programs"]) as connected:
+    with crdtsync.connect(served.addresses["clients"]) as connected:
         yield connected
 
 
@@ -254,4 +254,4 @@ def test_a_dump_that_fits_in_no_response_ends_the_export_with_its_name(run: Run,
         for number in range(150):
             node.ledger("b").post(f"{number:0251d}", 1)
         done = run("export", "--force", *here)
-    assert done.code == 5 and "The ledger 'b' is larger than one response" in done.err
+    assert done.code == 5 and "The ledger 'b' exceeds the maximum response size" in done.err

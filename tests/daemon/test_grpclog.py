@@ -87,7 +87,7 @@ def test_a_stranger_writes_no_lines_of_its_own(tmp_path: Path) -> None:
         host, _, port = process.addresses["peers"].rpartition(":")
         with socket.create_connection((host, int(port)), 10) as line:
             line.sendall(hello.read())
-            process.wait_for("asks for 'x'")
+            process.wait_for("requested 'x'")
             process.wait_for("stderr: .*all is well")
         assert process.end() == 0
     assert not any(line.startswith(forged[:4]) and "all is well" in line for line in process.stderr.splitlines())
@@ -101,15 +101,15 @@ def test_a_process_says_which_mistake_it_was(tmp_path: Path) -> None:
     with started(tmp_path / "data", *files) as process:
         address = process.addresses["peers"]
         attempts = [
-            (grpc.insecure_channel(address), "speaks plaintext"),
+            (grpc.insecure_channel(address), "is not using TLS"),
             (
                 grpc.secure_channel(address, grpc.ssl_channel_credentials(authority("test").cert)),
-                "showed no certificate",
+                "presented no certificate",
             ),
-            (grpc.secure_channel(address, channel_credentials(stranger)), "not signed by an authority in tls_ca"),
+            (grpc.secure_channel(address, channel_credentials(stranger)), "not signed by a CA in tls_ca"),
             (
                 grpc.secure_channel(address, channel_credentials(stranger), name_options("example.org")),
-                re.escape("asks for 'example.org', which our certificate does not carry"),
+                re.escape("requested 'example.org', which is not in our certificate"),
             ),
         ]
         for channel, said in attempts:

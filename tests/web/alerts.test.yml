@@ -75,29 +75,29 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: crdtsync, instance: a}
             exp_annotations:
-              summary: "a does not answer scrapes."
-              action: "Look whether the process runs; its log tells why it ended.  Writers elsewhere go on."
+              summary: "a does not respond to scrapes."
+              action: "Check whether the process is running; its log shows why it exited. Other nodes still accept writes."
       - eval_time: 6m
         alertname: CrdtsyncNodeNotReady
-        exp_alerts: [{exp_labels: {severity: critical, instance: b}, exp_annotations: {summary: "b takes no writes.", action: "GET /readyz says why: it joins, leaves, starts over, is being closed, or its journal has failed."}}]
+        exp_alerts: [{exp_labels: {severity: critical, instance: b}, exp_annotations: {summary: "b is not accepting writes.", action: "GET /readyz gives the reason: the node is joining, leaving, doing a full resync or shutting down, or its WAL has failed."}}]
       - eval_time: 2m
         alertname: CrdtsyncNodeSuperseded
-        exp_alerts: [{exp_labels: {severity: critical, instance: b, state: superseded}, exp_annotations: {summary: "b runs beside a later start of the same node; what is written to it reaches nobody.", action: "Find out which of the two directories is the right one and stop the other.  Writes of this one travel once it alone is started again."}}]
+        exp_alerts: [{exp_labels: {severity: critical, instance: b, state: superseded}, exp_annotations: {summary: "b was superseded by a newer incarnation of the same node; its writes do not replicate.", action: "Decide which of the two data directories is correct and stop the other node. This node's writes replicate once it is restarted as the only one."}}]
       - eval_time: 6m
         alertname: CrdtsyncPeerUnreachable
-        exp_alerts: [{exp_labels: {severity: warning, instance: b, peer: a}, exp_annotations: {summary: "b does not reach a.", action: "Look at that node and at the network between.  One that is gone for good has to be evicted: until then nobody collects deleted rows."}}]
+        exp_alerts: [{exp_labels: {severity: warning, instance: b, peer: a}, exp_annotations: {summary: "b cannot reach a.", action: "Check that node and the network. If it is permanently lost, evict it: tombstone GC is blocked until then."}}]
       - eval_time: 5m
         alertname: CrdtsyncPeerLags
-        exp_alerts: [{exp_labels: {severity: warning, instance: b, peer: c}, exp_annotations: {summary: "c is linked to b and has lacked events for 5m 0s.", action: "Look at crdtsync_refusals_total, crdtsync_links_queued_bytes and the log on both: it refuses what it is sent, or is too slow for it."}}]
+        exp_alerts: [{exp_labels: {severity: warning, instance: b, peer: c}, exp_annotations: {summary: "c is connected to b but has lagged for 5m 0s.", action: "Check crdtsync_refusals_total, crdtsync_links_queued_bytes and the logs on both nodes. The peer is rejecting data or is too slow."}}]
       - eval_time: 11m
         alertname: CrdtsyncCollectionBlocked
-        exp_alerts: [{exp_labels: {severity: warning, instance: b, member: a}, exp_annotations: {summary: "Deleted rows on b have waited for a for 1h 11m 1s.", action: "Bring that member back.  If it is gone for good, evict it."}}]
+        exp_alerts: [{exp_labels: {severity: warning, instance: b, member: a}, exp_annotations: {summary: "Tombstone GC on b has waited for a for 1h 11m 1s.", action: "Bring that member back. If it is permanently lost, evict it."}}]
       - eval_time: 11m
         alertname: CrdtsyncClockSkew
-        exp_alerts: [{exp_labels: {severity: warning, instance: b, peer: c}, exp_annotations: {summary: "The clocks of b and c are 2s apart.", action: "Mend time synchronisation: of two writes to one register, the later one by these clocks stays."}}]
+        exp_alerts: [{exp_labels: {severity: warning, instance: b, peer: c}, exp_annotations: {summary: "The clocks of b and c are 2s apart.", action: "Fix time synchronization. Last-writer-wins registers use these clocks to order concurrent writes."}}]
       - eval_time: 6m
         alertname: CrdtsyncReplicationBusy
-        exp_alerts: [{exp_labels: {severity: warning, instance: b}, exp_annotations: {summary: "Replication on b has not answered for 40s.", action: "It takes in a large transfer, or the machine is overloaded; peers will suspect it."}}]
+        exp_alerts: [{exp_labels: {severity: warning, instance: b}, exp_annotations: {summary: "The replication thread on b has not responded for 40s.", action: "It is applying a large delta, or the machine is overloaded. Peers will suspect that the node has failed."}}]
 
   - name: disks
     interval: 1m
@@ -120,34 +120,34 @@ tests:
     alert_rule_test:
       - eval_time: 20m
         alertname: CrdtsyncSyncSlow
-        exp_alerts: [{exp_labels: {severity: warning, instance: a}, exp_annotations: {summary: "One sync in a hundred on a takes over 460ms.", action: "The disk is slow or shared: writers with durability each wait for it, and a power cut costs what was not synced."}}]
+        exp_alerts: [{exp_labels: {severity: warning, instance: a}, exp_annotations: {summary: "The p99 fsync latency on a is 460ms.", action: "The disk is slow or shared. Writers with durability=each wait for it, and a power failure loses writes that are not fsynced."}}]
       - eval_time: 25m
         alertname: CrdtsyncCheckpointsSlow
-        exp_alerts: [{exp_labels: {severity: warning, instance: a}, exp_annotations: {summary: "Checkpoints on a take 9.5s.", action: "The disk does not keep up with the writes; before dirty_bytes_max is reached, writers stall."}}]
+        exp_alerts: [{exp_labels: {severity: warning, instance: a}, exp_annotations: {summary: "Checkpoints on a take 9.5s.", action: "The disk cannot keep up with the writes. Writers stall when the memtable reaches dirty_bytes_max."}}]
       - eval_time: 3m
         alertname: CrdtsyncCheckpointFails
-        exp_alerts: [{exp_labels: {severity: critical, instance: a}, exp_annotations: {summary: "a cannot write its row table.", action: "Make room on the disk, or mend it.  Nothing is lost yet: the journal grows instead."}}]
+        exp_alerts: [{exp_labels: {severity: critical, instance: a}, exp_annotations: {summary: "a cannot write its row table.", action: "Free up disk space or repair the disk. Nothing is lost yet: the WAL grows instead."}}]
       - eval_time: 1m
         alertname: CrdtsyncJournalFailed
-        exp_alerts: [{exp_labels: {severity: critical, instance: a}, exp_annotations: {summary: "a takes no writes: its disk refused the journal.", action: "Check the disk, then start the node again."}}]
+        exp_alerts: [{exp_labels: {severity: critical, instance: a}, exp_annotations: {summary: "a is not accepting writes: its WAL has failed.", action: "Check the disk, then restart the node."}}]
       - eval_time: 15m
         alertname: CrdtsyncWritesStall
-        exp_alerts: [{exp_labels: {severity: warning, instance: a, name: write_stalls}, exp_annotations: {summary: "Writers on a wait for checkpoints.", action: "Writes come faster than the disk takes them: slow writers down, or raise dirty_bytes_max."}}]
+        exp_alerts: [{exp_labels: {severity: warning, instance: a, name: write_stalls}, exp_annotations: {summary: "Writers on a are stalled waiting for checkpoints.", action: "Writes arrive faster than the disk can store them. Slow the writers down, or raise dirty_bytes_max."}}]
       - eval_time: 6m
         alertname: CrdtsyncDiskLow
-        exp_alerts: [{exp_labels: {severity: critical, instance: a}, exp_annotations: {summary: "The disk of a has 953.7MiB left.", action: "Make room.  A full disk stops writes; what was written stays readable."}}]
+        exp_alerts: [{exp_labels: {severity: critical, instance: a}, exp_annotations: {summary: "The disk of a has 953.7MiB left.", action: "Free up disk space. A full disk stops writes; existing data stays readable."}}]
       - eval_time: 25m
         alertname: CrdtsyncDiskFillsUp
-        exp_alerts: [{exp_labels: {severity: warning, instance: b}, exp_annotations: {summary: "The disk of b will be full within four hours, if this goes on.", action: "See what grows; make room, or move the directory to a larger disk."}}]
+        exp_alerts: [{exp_labels: {severity: warning, instance: b}, exp_annotations: {summary: "At the current rate, the disk of b will be full within four hours.", action: "Find out what is growing. Free up space, or move the data directory to a larger disk."}}]
       - eval_time: 11m
         alertname: CrdtsyncRowsDamaged
-        exp_alerts: [{exp_labels: {severity: critical, instance: a, bucket: default}, exp_annotations: {summary: "2 rows of bucket default on a fail their checksums, and no peer has mended them.", action: "Is a peer that holds them in reach?  Replace the disk."}}]
+        exp_alerts: [{exp_labels: {severity: critical, instance: a, bucket: default}, exp_annotations: {summary: "2 rows of bucket default on a fail their checksums, and no peer has repaired them.", action: "Check that a peer with these rows is reachable, and replace the disk."}}]
       - eval_time: 11m
         alertname: CrdtsyncActorsRunOut
-        exp_alerts: [{exp_labels: {severity: warning, instance: a, bucket: default}, exp_annotations: {summary: "50000 starts of nodes have written to bucket default on a: three quarters of those that can.", action: "Find the node that starts again and again; then raise actors_per_part_max on every member."}}]
+        exp_alerts: [{exp_labels: {severity: warning, instance: a, bucket: default}, exp_annotations: {summary: "50000 actors have written to bucket default on a: at least three quarters of the limit.", action: "Each node restart can add an actor. Find the node that keeps restarting, then raise actors_per_part_max on every member."}}]
       - eval_time: 11m
         alertname: CrdtsyncRescueWaits
-        exp_alerts: [{exp_labels: {severity: warning, instance: a}, exp_annotations: {summary: "a has started over, and what it held alone is in 1 rescue files.", action: "Look at them, then replay or drop them."}}]
+        exp_alerts: [{exp_labels: {severity: warning, instance: a}, exp_annotations: {summary: "a did a full resync and saved its unreplicated writes in 1 rescue files.", action: "Review them with crdtsync rescue show, then replay or drop them."}}]
 
   - name: refusals, faults, certificates
     interval: 1m
@@ -165,27 +165,27 @@ tests:
     alert_rule_test:
       - eval_time: 6m
         alertname: CrdtsyncConsumerStalled
-        exp_alerts: [{exp_labels: {severity: warning, instance: a, bucket: b, consumer: stuck}, exp_annotations: {summary: "Consumer stuck of bucket b is 7 changes behind and does not commit.", action: "Restart its program before feed_retention is up, or remove it with crdtsync consumers delete."}}]
+        exp_alerts: [{exp_labels: {severity: warning, instance: a, bucket: b, consumer: stuck}, exp_annotations: {summary: "Consumer stuck of bucket b is 7 changes behind and does not commit.", action: "Restart the consumer before feed_retention expires, or remove it with crdtsync consumers delete."}}]
       - eval_time: 16m
         alertname: CrdtsyncRefusals
-        exp_alerts: [{exp_labels: {severity: warning, instance: a, error: batch_too_large}, exp_annotations: {summary: "a refuses 2 times a second: batch_too_large.", action: "The log has what was refused and why."}}]
+        exp_alerts: [{exp_labels: {severity: warning, instance: a, error: batch_too_large}, exp_annotations: {summary: "a rejects 2 requests per second: batch_too_large.", action: "The log shows what was rejected and why."}}]
       - eval_time: 10m
         alertname: CrdtsyncBug
-        exp_alerts: [{exp_labels: {severity: critical, instance: a, error: invariant_violated}, exp_annotations: {summary: "a has met a bug of its own.", action: "Please report it with the log."}}]
+        exp_alerts: [{exp_labels: {severity: critical, instance: a, error: invariant_violated}, exp_annotations: {summary: "a hit an internal error.", action: "This is a bug. Please report it with the log."}}]
       - eval_time: 10m
         alertname: CrdtsyncPeerFaults
-        exp_alerts: [{exp_labels: {severity: warning, instance: a, name: peer_faults}, exp_annotations: {summary: "A peer sends a what no correct node sends.", action: "The log names it.  It runs another version, has damaged memory, or is not a crdtsync node."}}]
+        exp_alerts: [{exp_labels: {severity: warning, instance: a, name: peer_faults}, exp_annotations: {summary: "A peer is sending a messages that violate the protocol.", action: "The log names the peer. It runs a different version, has faulty memory, or is not a crdtsync node."}}]
       - eval_time: 10m
         alertname: CrdtsyncCertificateEnds
         exp_alerts:
-          - {exp_labels: {severity: warning, instance: a, certificate: node}, exp_annotations: {summary: "The node certificate of a ends in 1d 0h 0m 0s.", action: "Put a new one in its place; it is taken up without a restart."}}
-          - {exp_labels: {severity: warning, instance: a, certificate: authority}, exp_annotations: {summary: "The authority certificate of a ends in 10d 0h 0m 0s.", action: "Put a new one in its place; it is taken up without a restart."}}
+          - {exp_labels: {severity: warning, instance: a, certificate: node}, exp_annotations: {summary: "The node certificate of a expires in 1d 0h 0m 0s.", action: "Replace the certificate file. The node reloads it without a restart."}}
+          - {exp_labels: {severity: warning, instance: a, certificate: authority}, exp_annotations: {summary: "The authority certificate of a expires in 10d 0h 0m 0s.", action: "Replace the certificate file. The node reloads it without a restart."}}
       - eval_time: 10m
         alertname: CrdtsyncCertificateEndsSoon
-        exp_alerts: [{exp_labels: {severity: critical, instance: a, certificate: node}, exp_annotations: {summary: "The node certificate of a ends in 1d 0h 0m 0s.", action: "Put a new one in its place now: afterwards no peer lets this node in."}}]
+        exp_alerts: [{exp_labels: {severity: critical, instance: a, certificate: node}, exp_annotations: {summary: "The node certificate of a expires in 1d 0h 0m 0s.", action: "Replace the certificate file now. Once it expires, peers reject this node."}}]
       - eval_time: 6m
         alertname: CrdtsyncTlsReloadFails
-        exp_alerts: [{exp_labels: {severity: warning, instance: a}, exp_annotations: {summary: "a cannot use its changed TLS files, and goes on with those before.", action: "The log says what is wrong with them."}}]
+        exp_alerts: [{exp_labels: {severity: warning, instance: a}, exp_annotations: {summary: "a cannot load its changed TLS files and is still using the previous ones.", action: "The log shows what is wrong with the files."}}]
 
   - name: a hub that is well
     interval: 1m
@@ -234,7 +234,7 @@ tests:
         exp_alerts: [{exp_labels: {severity: critical, flow: f}, exp_annotations: {summary: "10% of the events of f become dead letters.", action: "Read the reasons with crdtsync hub dlq list, remove the cause, and replay them."}}]
       - eval_time: 90m
         alertname: CrdtsyncHubSystemNotRun
-        exp_alerts: [{exp_labels: {severity: critical, system: erp}, exp_annotations: {summary: "No node runs the system erp.", action: "Start a hub on one of its nodes. More than half of them must be in reach."}}]
+        exp_alerts: [{exp_labels: {severity: critical, system: erp}, exp_annotations: {summary: "No node runs the system erp.", action: "Start a hub on one of its nodes. A majority of them must be reachable."}}]
       - eval_time: 90m
         alertname: CrdtsyncHubFlowFails
         exp_alerts: [{exp_labels: {severity: critical, flow: f, direction: in}, exp_annotations: {summary: "f (in) keeps failing.", action: "crdtsync hub status shows the error. The hub keeps trying, and loses nothing meanwhile."}}]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from crdtsync.cli.objects import given, write
+from crdtsync.cli.objects import parse_value, write
 from crdtsync.cli.options import Remote, field_option, json_option, write_options
 
 
@@ -17,7 +17,7 @@ from crdtsync.cli.options import Remote, field_option, json_option, write_option
     type=click.Choice(("orset", "gset")),
     default="orset",
     metavar="TYPE",
-    help="orset, from which elements can be taken, or gset.  [orset]",
+    help="orset (elements can be removed) or gset (grow-only).  [default: orset]",
 )
 @json_option
 @field_option
@@ -26,9 +26,9 @@ def command(
     remote: Remote, key: str, elements: tuple[str, ...], kind: str, as_json: bool, field: tuple[str, ...], bucket: str,
     sync: bool, token: bool,
 ) -> None:  # fmt: skip
-    """Add elements to a set, all or none.
+    """Add elements to a set, atomically.
 
-    They are text as they stand; with --json each is in the JSON form.
+    Elements are plain text. With --json, each one is parsed as a JSON value.
     """
-    content = [given(element, as_json) for element in elements]
-    write(remote, bucket, key, field, kind, lambda holder: holder.update(content), sync=sync, token=token)
+    content = [parse_value(element, as_json) for element in elements]
+    write(remote, bucket, key, field, kind, lambda set_: set_.update(content), sync=sync, token=token)

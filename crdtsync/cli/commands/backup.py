@@ -1,4 +1,4 @@
-"""`crdtsync backup create|verify|restore|merge`: copies of a store as files, and what comes of such files."""
+"""`crdtsync backup create|verify|restore|merge`: manages backup files."""
 
 from __future__ import annotations
 
@@ -21,16 +21,17 @@ from crdtsync.errors import BackupMismatch, InvalidToken, StoreInUse
 if TYPE_CHECKING:
     from crdtsync.backup import Summary
 
-INVALID = 5  # exit status: a backup is damaged, or backups do not go together
+INVALID = 5  # exit status: a backup is corrupt, or the backups do not form a chain
 FILE = FilePath(exists=True)
-Tell = Callable[[int, int | None], None]
+OnProgress = Callable[[int, int | None], None]
 
 
 @click.group("backup")
 def command() -> None:
-    """Make backups of a store, verify them, and restore them.
+    """Create, verify, restore and merge backups.
 
-    A backup is one file with the state of one node at one moment.  Every member of a cluster holds everything.
+    A backup is one file with a point-in-time snapshot of one node. Every member holds all data, so one node's backup
+    covers the cluster.
     """
 
 
@@ -39,32 +40,32 @@ def command() -> None:
 
 @command.command("create")
 @click.argument("paths", nargs=-1, required=True, type=click.Path(path_type=Path), metavar="[DIR] FILE")
-@click.option("--since", metavar="PARENT", help="Hold only what came after this backup: its file, or its token.")
+@click.option("--since", metavar="PARENT", help="Make an incremental backup on top of this backup file or token.")
 @click.option("--force", is_flag=True, help="Overwrite FILE.")
 @operator_options
 def create(remote: Remote, paths: tuple[Path, ...], since: str | None, force: bool) -> None:
-    """Write the state of a node to FILE.
+    """Back up a node to FILE.
 
-    DIR is the directory of a store, whether a node runs in it or not; without it, --node says which node to ask.
+    DIR is the node's data directory; the node may be running or stopped. Without DIR, name a running node with --node.
     """
     if len(paths) > 2:
-        raise click.UsageError("Name one directory and one file.")
+        raise click.UsageError("Too many arguments: expected [DIR] FILE.")
     *directory, file = paths
     if directory and not directory[0].is_dir():
         raise click.UsageError(f"{safe(str(directory[0]))} is not a directory.")
     if directory and click.get_current_context().get_parameter_source("node") == ParameterSource.COMMANDLINE:
-        raise click.UsageError("Name the node by its directory or with --node, not both.")
+        raise click.UsageError("Pass either DIR or --node, not both.")
     if directory:
-        summary = _create_from(directory[0], file, since, force, remote)
+        summary = _create_from_directory(directory[0], file, since, force, remote)
     else:
-        summary = _ask_for(remote, file, since, force)
+        summary = _create_remote(remote, file, since, force)
     kind = "incremental" if summary.incremental else "full"
     lines = [f"{file}: {kind} backup {summary.id}, {summary.rows:,} rows, {summary.bytes:,} bytes."]
     remote.printer.one(summary.plain(), [*map(safe, lines), f"token {summary.token}"])
 
 
-def _create_from(directory: Path, file: Path, since: str | None, force: bool, remote: Remote) -> Summary:
-    """From a directory: opened, or through the node that has it open."""
+def _create_from_directory(directory: Path, file: Path, since: str | None, force: bool, remote: Remote) -> Summary:
+    """Back up a data directory: open it directly, or go through the node that has it open."""
     from crdtsync import open as open_node
     from crdtsync.backup.writer import check_free, write_file
     from crdtsync.storage.directory import Directory
@@ -72,31 +73,31 @@ def _create_from(directory: Path, file: Path, since: str | None, force: bool, re
     parent = _file_of(since)
     check_free(file, force, parent or since)
     try:
-        Directory(directory, create=False).close()  # a mistyped name must not become a store
+        Directory(directory, create=False).close()  # a mistyped path must not create a new store
         with (
             open_node(directory) as node,
             node.backup_stream(since=parent or since) as stream,
-            _progress("rows") as tell,
+            _progress("rows") as advance,
         ):
-            return write_file(stream, file, force, tell, _check_bounds)
+            return write_file(stream, file, force, advance, _check_bounds)
     except StoreInUse as error:
         if not (directory / ADMIN_SOCKET).is_socket():
-            error.hint = "Without DIR, --node takes the address that the node there was given with --admin."
+            error.hint = "Omit DIR and pass the running node's --admin address with --node."
             raise
-    return _ask_for(Remote((str(directory),), remote.timeout, remote.output), file, since, force)
+    return _create_remote(Remote((str(directory),), remote.timeout, remote.output), file, since, force)
 
 
 def _check_bounds(partial: Path) -> None:
-    """Rows are judged by the settings of who wrote the file; here these are the defaults, not those of the node."""
+    """Verify the new backup. The store was opened with default settings, so its rows may exceed the recorded limits."""
     from crdtsync.backup import verify
 
     for problem in verify(partial).problems:
-        hint = "If its cluster has settings of its own: start the node with them, and back it up then."
-        raise BackupMismatch(f"The backup could not be restored: {problem}", hint=hint)
+        hint = "If the cluster has non-default settings, start the node with them and back it up while it runs."
+        raise BackupMismatch(f"The backup would not be restorable: {problem}", hint=hint)
 
 
 def _file_of(since: str | None) -> Path | None:
-    """The file that --since names; None for a token, which may be longer than a name may."""
+    """Return the file that --since names, or None for a token (which may be too long for a file name)."""
     from crdtsync.clocks.tokens import PREFIX
 
     if not since:
@@ -104,12 +105,12 @@ def _file_of(since: str | None) -> Path | None:
     if os.path.exists(since):
         return Path(since)
     if not since.startswith(PREFIX):
-        raise InvalidToken(f"--since is {since!r}: there is no such file, and it is no token.", hint="")
+        raise InvalidToken(f"--since is {since!r}: it is neither an existing file nor a token.", hint="")
     return None
 
 
-def _ask_for(remote: Remote, file: Path, since: str | None, force: bool) -> Summary:
-    """From a running node."""
+def _create_remote(remote: Remote, file: Path, since: str | None, force: bool) -> Summary:
+    """Back up a running node through its Admin service."""
     from crdtsync.backup import verify
     from crdtsync.backup.reader import Backup
     from crdtsync.backup.writer import check_free, write_pieces
@@ -129,20 +130,20 @@ def _ask_for(remote: Remote, file: Path, since: str | None, force: bool) -> Summ
         with Backup(parent_file) as before:
             token, parent = before.header.token, before.header.id
             clocks = {section.name: section.clock for section in before.sections}
-    with remote.operator() as operator, _progress("bytes") as tell:
-        if parent and (cluster := operator.status()["cluster"]):  # that of a restored one has another id
+    with remote.operator() as operator, _progress("bytes") as advance:
+        if parent and (cluster := operator.status()["cluster"]):  # a restored cluster has a different id
             token = make_token(int(cluster, 16), clocks)
-        write_pieces(_told(operator.backup(token, parent), tell), file, force, check)
+        write_pieces(_with_progress(operator.backup(token, parent), advance), file, force, check)
     return found[0]
 
 
-def _told(pieces: Iterator[bytes], tell: Tell | None) -> Iterator[bytes]:
+def _with_progress(chunks: Iterator[bytes], advance: OnProgress | None) -> Iterator[bytes]:
     done = 0
-    for piece in pieces:
-        yield piece
-        done += len(piece)
-        if tell is not None:
-            tell(done, None)
+    for chunk in chunks:
+        yield chunk
+        done += len(chunk)
+        if advance is not None:
+            advance(done, None)
 
 
 # ---- verify, restore, merge
@@ -152,14 +153,14 @@ def _told(pieces: Iterator[bytes], tell: Tell | None) -> Iterator[bytes]:
 @click.argument("files", type=FILE, nargs=-1, required=True, metavar="FILE...")
 @output_option
 def verify(files: tuple[Path, ...], output: str) -> int:
-    """Read every byte of one or more backups and say what is wrong.
+    """Verify one or more backups by reading them in full.
 
-    Several must form a chain: a full backup, and others that build on it.  Exit status 5 when something is wrong.
+    Several files must form a chain: a full backup and its incremental backups. Exit status 5 if there is a problem.
     """
     from crdtsync.backup import verify
 
-    with _progress("bytes") as tell:
-        report = verify(files, tell)
+    with _progress("bytes") as advance:
+        report = verify(files, advance)
     plain = {"ok": report.ok, "problems": report.problems, "backups": [backup.plain() for backup in report.backups]}
     Printer(output).one(plain, map(safe, report.lines()))
     return 0 if report.ok else INVALID
@@ -168,24 +169,24 @@ def verify(files: tuple[Path, ...], output: str) -> int:
 @command.command("restore")
 @click.argument("files", type=FILE, nargs=-1, required=True, metavar="FILE...")
 @click.argument("directory", type=click.Path(file_okay=False, path_type=Path), metavar="DIR")
-@click.option("--new-cluster", is_flag=True, help="Found a new cluster, instead of entering the old one again.")
-@click.option("--name", default="", metavar="NAME", help="Name of the node; without it one is made up.")
-@click.option("--force", is_flag=True, help="Replace the closed store in DIR.")
+@click.option("--new-cluster", is_flag=True, help="Start a new cluster instead of rejoining the original one.")
+@click.option("--name", default="", metavar="NAME", help="Node name.  [default: generated]")
+@click.option("--force", is_flag=True, help="Replace the store in DIR, which must not be in use.")
 @output_option
 def restore(files: tuple[Path, ...], directory: Path, new_cluster: bool, name: str, force: bool, output: str) -> None:
-    """Make a store in the empty directory DIR from a full backup and those that build on it.
+    """Restore a full backup and its incremental backups into the empty directory DIR.
 
-    The store belongs to the cluster of the backup, and is started with --join to be let in by a member; with
-    --new-cluster it begins a cluster of its own.
+    The restored node belongs to the backup's cluster: start it with --join, so that a member can admit it. With
+    --new-cluster it starts a cluster of its own.
     """
     from crdtsync.backup import restore
 
-    with _progress("bytes") as tell:
-        done = restore(files, directory, name=name, new_cluster=new_cluster, force=force, progress=tell)
+    with _progress("bytes") as advance:
+        done = restore(files, directory, name=name, new_cluster=new_cluster, force=force, progress=advance)
     lines = [f"{directory}: node {done.node} of cluster {done.cluster:016x}, {done.rows:,} rows."]
     if not new_cluster:
         known = ", ".join(done.members) or "the address of a member"
-        lines.append(f"Start it with --join ({known}), or once with --new-cluster to found a new cluster.")
+        lines.append(f"Start it with --join ({known}), or once with --new-cluster to start a new cluster.")
     plain = {**msgspec.structs.asdict(done), "cluster": f"{done.cluster:016x}", "backup": done.backup.plain()}
     Printer(output).one(plain, map(safe, lines))
 
@@ -194,29 +195,29 @@ def restore(files: tuple[Path, ...], directory: Path, new_cluster: bool, name: s
 @click.argument("files", type=FILE, nargs=-1, required=True, metavar="FILE...")
 @operator_options
 def merge(remote: Remote, files: tuple[Path, ...]) -> None:
-    """Merge a full backup and those that build on it into a running node, and so into its cluster.
+    """Merge a full backup and its incremental backups into a running node, and so into its cluster.
 
-    What the cluster has deleted stays deleted, what it has lost comes back, and merging twice is merging once.
+    Data that the cluster has deleted stays deleted, and data that it has lost comes back. Merging is idempotent.
     """
     size = sum(file.stat().st_size for file in files)
-    with remote.operator() as operator, _progress("bytes") as tell:
-        done = operator.merge(files, (lambda sent: tell(sent, size)) if tell else lambda sent: None)
+    with remote.operator() as operator, _progress("bytes") as advance:
+        done = operator.merge(files, (lambda sent: advance(sent, size)) if advance else lambda sent: None)
     lines = [f"{done['rows']:,} rows changed, {done['conflicts']:,} conflicts."]
     if done["rewritten"] or done["deleted"]:
-        lines.append(f"{done['rewritten']:,} registers written again, {done['deleted']:,} counter cells deleted again.")
+        lines.append(f"{done['rewritten']:,} registers rewritten, {done['deleted']:,} counter cells deleted again.")
     remote.printer.one(done, lines)
 
 
 @contextmanager
-def _progress(what: str) -> Iterator[Tell | None]:
-    """A bar on standard error when that is a terminal; nothing otherwise."""
+def _progress(unit: str) -> Iterator[OnProgress | None]:
+    """Yield a callback that draws a progress bar on standard error, or None if that is not a terminal."""
     if not sys.stderr.isatty():
         yield None
         return
     from rich.console import Console
     from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 
-    columns = (BarColumn(), TextColumn("{task.completed:,.0f} " + what), TimeElapsedColumn())
+    columns = (BarColumn(), TextColumn("{task.completed:,.0f} " + unit), TimeElapsedColumn())
     with Progress(*columns, console=Console(stderr=True), transient=True) as bar:
         task = bar.add_task("", total=None)
         yield lambda done, total: bar.update(task, completed=done, total=total)

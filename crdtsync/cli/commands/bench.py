@@ -1,4 +1,4 @@
-"""`crdtsync bench`: workloads, measured on this machine beside what else could do the job."""
+"""`crdtsync bench`: benchmarks crdtsync and comparable systems on this machine."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ if TYPE_CHECKING:
     from crdtsync.devtools.bench.workload import Workload
 
 RESULTS = Path("bench-results")
-WRONG = 5  # exit status: a check after a run has failed
-FAILED = 1  # exit status: a system came to no result
+CHECK_FAILED = 5  # exit status: a correctness check failed after a run
+FAILED = 1  # exit status: a system produced no result
 INTERRUPTED = 130  # exit status: ^C
-WORSE = 1  # exit status: a figure is worse, beyond noise
+WORSE = 1  # exit status: a measurement regressed by more than the noise
 SIZE = click.Choice(("quick", "default", "full"))
 FOLDER = click.Path(file_okay=False, path_type=Path)
 DOCUMENT = click.Path(exists=True, dir_okay=False, writable=True, path_type=Path)
@@ -30,16 +30,16 @@ RESULT = click.Path(exists=True, path_type=Path)
 
 @click.group("bench")
 def command() -> None:
-    """Measure workloads on this machine, beside other systems, and report.
+    """Benchmark crdtsync and other systems on this machine.
 
-    It needs: pip install 'crdtsync[bench]'.  Peers that are not installed are skipped.
+    Requires: pip install 'crdtsync[bench]'. Other systems that are not installed are skipped.
     """
 
 
 @command.command("list")
 @output_option
-def listing(output: str) -> int:
-    """List the workloads: what each stands for, and on which systems it runs."""
+def list_workloads(output: str) -> int:
+    """List the workloads, with what each measures and the systems it runs on."""
     from crdtsync.devtools.bench.workload import find, names
 
     rows = (
@@ -55,25 +55,30 @@ def listing(output: str) -> int:
 
 @command.command("run")
 @click.argument("workloads", nargs=-1, metavar="[WORKLOAD]...")
-@click.option("--size", type=SIZE, help="How large.  [default]")
-@click.option("--quick", is_flag=True, help="As --size quick: seconds in all, a look and no claim.")
-@click.option("--time", "seconds", type=click.FloatRange(min=0), metavar="S", help="No sample begins after S seconds.")
-@click.option("--repetitions", type=click.IntRange(min=1), metavar="N", help="Samples of each.  [the workload's]")
-@click.option("--warm-up", type=click.IntRange(min=0), default=1, metavar="N", help="Samples thrown away first.  [1]")
-@click.option("--system", "systems", multiple=True, metavar="NAME", help="Only this system; may be repeated.")
-@click.option("--param", "params", multiple=True, metavar="NAME=VALUE", help="Change a parameter; may be repeated.")
-@click.option("--seed", type=int, metavar="N", help="Seed of arrivals and orders.")
-@click.option("--directory", type=FOLDER, metavar="DIR", help="Where stores lie meanwhile: the disk to measure.")
-@click.option("--out", type=FOLDER, default=RESULTS, metavar="DIR", help=f"Where results go.  [{RESULTS}]")
-def running(
+@click.option("--size", type=SIZE, help="Workload size.  [default: default]")
+@click.option("--quick", is_flag=True, help="Same as --size quick: takes seconds, and gives only a rough result.")
+@click.option("--time", "seconds", type=click.FloatRange(min=0), metavar="S", help="Start no sample after S seconds.")
+@click.option(
+    "--repetitions", type=click.IntRange(min=1), metavar="N", help="Samples per system.  [default: set by the workload]"
+)
+@click.option("--warm-up", type=click.IntRange(min=0), default=1, metavar="N", help="Warm-up samples.  [default: 1]")
+@click.option("--system", "systems", multiple=True, metavar="NAME", help="Run only this system. Repeatable.")
+@click.option("--param", "params", multiple=True, metavar="NAME=VALUE", help="Override a parameter. Repeatable.")
+@click.option("--seed", type=int, metavar="N", help="Random seed for arrival times and ordering.")
+@click.option("--directory", type=FOLDER, metavar="DIR", help="Directory for temporary stores, on the disk to measure.")
+@click.option("--out", type=FOLDER, default=RESULTS, metavar="DIR", help=f"Results directory.  [default: {RESULTS}]")
+def run_workloads(
     workloads: tuple[str, ...], size: str | None, quick: bool, seconds: float | None, repetitions: int | None,
     warm_up: int, systems: tuple[str, ...], params: tuple[str, ...], seed: int | None, directory: Path | None,
     out: Path,
 ) -> int:  # fmt: skip
-    """Run workloads (names, groups such as everyday, or TOML files; else the default set), and write a JSON for each.
+    """Run workloads and write a JSON result file for each.
 
-    Every sample is taken in a process of its own, systems in turns.  Exit status 5 when a check after a sample fails,
-    1 when a system comes to no result; the others go on.  What was measured before ^C is kept.
+    WORKLOAD is a workload name, a group such as everyday, or a TOML file. Without one, the default set runs. Each
+    sample runs in its own process, and the systems take turns.
+
+    Exit status 5 if a correctness check fails after a sample, and 1 if a system produces no result (the other systems
+    still run). Results measured before ^C are kept.
     """
     import time
 
@@ -81,9 +86,9 @@ def running(
     from crdtsync.devtools.bench.results import save
     from crdtsync.devtools.bench.workload import with_changes
 
-    changes = dict(pair(text) for text in params)
+    changes = dict(parse_param(text) for text in params)
     if quick and size not in (None, "quick"):
-        raise ConfigError(f"--quick and --size {size} say different things.")
+        raise ConfigError(f"--quick contradicts --size {size}.")
     size = "quick" if quick else size or "default"
     until = None if seconds is None else time.monotonic() + seconds
     right, failed = True, False
@@ -105,18 +110,18 @@ def running(
         click.echo(str(path))
         if run.ended == runner.INTERRUPTED:
             return INTERRUPTED
-    return WRONG if not right else FAILED if failed else 0
+    return CHECK_FAILED if not right else FAILED if failed else 0
 
 
 @command.command("compare")
 @click.argument("before", type=RESULT)
 @click.argument("after", type=RESULT)
 @output_option
-def comparing(before: Path, after: Path, output: str) -> int:
-    """Compare two results, or two directories of them, figure by figure.
+def compare_results(before: Path, after: Path, output: str) -> int:
+    """Compare two result files, or two directories of them, measurement by measurement.
 
-    A difference counts when the medians differ by more than the noise of both runs.  Systems whose figures do not count
-    are left out, and named.  Exit status 1 when a figure is worse, or a system of AFTER does not count.
+    A difference is significant if the medians differ by more than the noise of both runs. Systems with invalid results
+    are skipped and listed. Exit status 1 if a measurement is worse, or if a system's results in AFTER are invalid.
     """
     from crdtsync.devtools.bench.compare import compare, uncounted
     from crdtsync.devtools.bench.report import latest
@@ -140,7 +145,7 @@ def comparing(before: Path, after: Path, output: str) -> int:
         for line in lines:
             say(f"{place}: {line}")
     if not rows:
-        raise ConfigError(f"{before} and {after} have no system in common whose figures count.")
+        raise ConfigError(f"{before} and {after} have no system with valid results in common.")
     columns = ("workload", "system", "figure", "unit", "before", "after", "change", "noise", "verdict")
     Printer(output).rows(rows, columns)
     return WORSE if left_out[1] or any(row["verdict"] == "worse" for row in rows) else 0
@@ -148,17 +153,17 @@ def comparing(before: Path, after: Path, output: str) -> int:
 
 @command.command("report")
 @click.argument("results", type=RESULT, default=RESULTS, metavar="[RESULTS]")
-@click.option("--out", type=FOLDER, metavar="DIR", help="Where the report goes.  [beside the results]")
+@click.option("--out", type=FOLDER, metavar="DIR", help="Report directory.  [default: next to the results]")
 @click.option(
     "--markdown",
     "documents",
     multiple=True,
     type=DOCUMENT,
     metavar="FILE",
-    help="Also write the table of targets into this document, between its marks; may be repeated.",
+    help="Also write the table of targets between the markers in this Markdown file. Repeatable.",
 )
-def reporting(results: Path, out: Path | None, documents: tuple[Path, ...]) -> int:
-    """Write report.html, which needs no other file, and report.md, from the last result of each workload."""
+def write_report(results: Path, out: Path | None, documents: tuple[Path, ...]) -> int:
+    """Write report.md and a self-contained report.html from the latest result of each workload."""
     from crdtsync.devtools.bench.report import latest, markdown, page, put_block
 
     runs = latest(results)
@@ -175,7 +180,10 @@ def reporting(results: Path, out: Path | None, documents: tuple[Path, ...]) -> i
 
 
 def chosen(workloads: tuple[str, ...], size: str) -> list[Workload]:
-    """The workloads that were named, or the default set: those that this size judges first, as time may be up."""
+    """Return the named workloads, or the default set with those that have a target at this size first.
+
+    The order matters because --time may end the run early.
+    """
     from crdtsync.devtools.bench.workload import find, names, select
 
     if workloads:
@@ -184,8 +192,8 @@ def chosen(workloads: tuple[str, ...], size: str) -> list[Workload]:
     return sorted(listed, key=lambda each: not any(target.size in ("", size) for target in each.targets))
 
 
-def pair(text: str) -> tuple[str, str]:
-    """NAME=VALUE."""
+def parse_param(text: str) -> tuple[str, str]:
+    """Split NAME=VALUE. Raises ConfigError."""
     name, sign, value = text.partition("=")
     if not sign or not name:
         raise ConfigError(f"--param is {text!r}; it must be NAME=VALUE.")
@@ -193,12 +201,12 @@ def pair(text: str) -> tuple[str, str]:
 
 
 def rounded(value: float) -> float:
-    """Four digits."""
+    """Round to four significant digits."""
     return float(f"{value:.4g}")
 
 
 def summarize(runs: list[Run]) -> None:
-    """The targets, on standard error."""
+    """Print each target and whether it is met on standard error."""
     from crdtsync.devtools.bench.targets import verdicts
 
     for row in verdicts(runs):

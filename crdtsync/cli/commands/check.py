@@ -1,4 +1,4 @@
-"""`crdtsync check DIR`: verifies a closed store and says what is wrong."""
+"""`crdtsync check DIR`: verifies the data directory of a stopped node."""
 
 from __future__ import annotations
 
@@ -9,16 +9,16 @@ import click
 from crdtsync.cli.options import output_option
 from crdtsync.cli.output import Printer
 
-INVALID = 5  # exit status: the data is damaged
+INVALID = 5  # exit status: the data is corrupt
 
 
 @click.command("check")
 @click.argument("directory", type=click.Path(exists=True, file_okay=False, path_type=Path), metavar="DIR")
 @output_option
 def command(directory: Path, output: str) -> int:
-    """Verify every row, log entry and clock of a closed store.
+    """Check the data directory of a stopped node for corruption.
 
-    DIR is the store's directory; nothing in it is changed.  Exit status 5 when something is wrong with the data.
+    Verifies every row, log entry and version vector in DIR, and changes nothing. Exit status 5 if the data is corrupt.
     """
     from crdtsync.storage.integrity.check import check
 

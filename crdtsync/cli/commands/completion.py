@@ -1,17 +1,17 @@
-"""`crdtsync completion SHELL`: the script that lets a shell complete commands and options."""
+"""`crdtsync completion SHELL`: prints a shell completion script."""
 
 from __future__ import annotations
 
 import click
 
 SHELLS = ("bash", "zsh", "fish")
-VARIABLE = "_CRDTSYNC_COMPLETE"  # click's own protocol: set when the shell asks for completions
+VARIABLE = "_CRDTSYNC_COMPLETE"  # part of click's protocol: the shell sets it to request completions
 
 
 @click.command("completion")
 @click.argument("shell", type=click.Choice(SHELLS), metavar="bash|zsh|fish")
 def command(shell: str) -> None:
-    """Print the completion script of a shell.
+    """Print a shell completion script.
 
     \b
     bash:  eval "$(crdtsync completion bash)"        in ~/.bashrc
@@ -24,5 +24,5 @@ def command(shell: str) -> None:
 
     kind = get_completion_class(shell)
     if kind is None:
-        raise click.UsageError(f"There is no completion for {shell}.")
+        raise click.UsageError(f"Completion is not available for {shell}.")
     click.echo(kind(crdtsync, {}, "crdtsync", VARIABLE).source())

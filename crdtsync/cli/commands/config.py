@@ -1,4 +1,4 @@
-"""`crdtsync config`: which settings there are, which hold, and whether a file of them is right."""
+"""`crdtsync config`: shows, validates and lists settings."""
 
 from __future__ import annotations
 
@@ -7,33 +7,33 @@ from typing import Any
 
 import click
 
-from crdtsync.cli.flags import SettingsCommand, config_option, given, shown
+from crdtsync.cli.flags import SettingsCommand, config_option, gather_settings, shown
 from crdtsync.cli.options import FilePath, output_option
 from crdtsync.cli.output import Printer, say
 
-INVALID = 5  # exit status: the file is wrong
+INVALID = 5  # exit status: the file is invalid
 
 
 @click.group("config")
 def command() -> None:
-    """Show, check and list settings.
+    """Show, validate and list settings.
 
-    A setting comes from its default, a TOML file, the environment or a flag; what comes later in this list wins.
+    Flags override environment variables, which override the TOML file, which overrides the defaults.
     """
 
 
 @command.command("show", cls=SettingsCommand)
 @config_option
-@click.option("--changed", is_flag=True, help="Only those that differ from their default.")
+@click.option("--changed", is_flag=True, help="Show only settings that a file, variable or flag sets.")
 @output_option
 def show(config: Path | None, changed: bool, output: str, **flags: Any) -> None:
-    """Show the settings that `crdtsync start` would run with, and where each comes from.
+    """Show the settings that `crdtsync start` would use, and where each one comes from.
 
-    It takes the same file, variables and flags as `crdtsync start`.
+    Accepts the same file, environment variables and flags as `crdtsync start`.
     """
     from crdtsync.daemon.settings.sources import DEFAULT, effective
 
-    result = effective(given(config, flags))
+    result = effective(gather_settings(config, flags))
     rows = [
         {"setting": name, "value": value, "origin": result.origins[name]}
         for name, value in result.values.items()
@@ -48,14 +48,14 @@ def show(config: Path | None, changed: bool, output: str, **flags: Any) -> None:
 @click.argument("file", type=FilePath(exists=True), metavar="FILE")
 @output_option
 def validate(file: Path, output: str) -> int:
-    """Check a TOML file of settings: names, types, ranges, and how they fit together.
+    """Validate a TOML settings file: names, types, ranges and combinations.
 
-    Nothing is read but the file.  Exit status 5 when something is wrong with it, with a line for each problem.
+    Only the file is read, not the environment. Prints one line per problem. Exit status 5 if the file is invalid.
     """
     from crdtsync.daemon.settings.sources import gather, problems
 
     found = [" ".join(part for part in (each.message, each.hint) if part) for each in problems(gather(file))]
-    for line in found or [f"{file} is right."]:
+    for line in found or [f"{file} is valid."]:
         say(line)
     if output != "table":
         Printer(output).one({"ok": not found, "problems": found}, ())
@@ -65,7 +65,10 @@ def validate(file: Path, output: str) -> int:
 @command.command("schema")
 @output_option
 def schema(output: str) -> None:
-    """List every setting with its names in a file, in the environment and as a flag, its unit and its default."""
+    """List every setting with its type, default and meaning.
+
+    With --output json or ndjson, each row also has the environment variable, the flag and the unit.
+    """
     from crdtsync.daemon.settings.table import settings
 
     rows: list[dict[str, Any]] = [

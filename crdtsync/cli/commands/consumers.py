@@ -12,16 +12,16 @@ COLUMNS = ("bucket", "name", "prefix", "state", "lag", "last_commit")
 
 @click.group("consumers")
 def command() -> None:
-    """List and delete the consumers of the change feed."""
+    """List and delete change feed consumers."""
 
 
 @command.command("list")
 @click.option("--bucket", metavar="NAME", help="Only the consumers of this bucket.")
 @remote_options
 def list_(remote: Remote, bucket: str | None) -> None:
-    """List the consumers with their lag: the objects that changed after each one's last commit.
+    """List consumers and their lag: the number of objects changed since the consumer's last commit.
 
-    The state is streaming, snapshot (one is under way) or expired (it will get a new snapshot).
+    The state is streaming, snapshot (a snapshot is in progress) or expired (it will get a new snapshot).
     """
     from crdtsync.cli.status_report import consumer_row
 
@@ -38,7 +38,7 @@ def list_(remote: Remote, bucket: str | None) -> None:
 def delete(remote: Remote, name: str, bucket: str) -> None:
     """Delete a consumer's cursor on all members.
 
-    The next program that opens NAME starts as a new consumer.  Stop a running one first: its next commit would store
+    The next program that opens NAME starts as a new consumer. Stop a running one first: its next commit would store
     the cursor again.
     """
     with remote.client() as client:

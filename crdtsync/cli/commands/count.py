@@ -13,7 +13,7 @@ from crdtsync.cli.options import Instant, Remote, field_option, write_options
 @click.command("count")
 @click.argument("key")
 @click.argument("level", type=int)
-@click.option("--at", type=Instant(), help="When it was counted, such as 2026-01-31T09:30:00Z.  [now]")
+@click.option("--at", type=Instant(), help="Time of the count, such as 2026-01-31T09:30:00Z.  [default: now]")
 @field_option
 @write_options
 def command(

@@ -1,33 +1,33 @@
-"""`crdtsync decr KEY [N]`: counts down."""
+"""`crdtsync decr KEY [N]`: decrements a counter."""
 
 from __future__ import annotations
 
 import click
 
 from crdtsync.cli.objects import write
-from crdtsync.cli.options import SECONDS, Remote, Whole, field_option, write_options
+from crdtsync.cli.options import SECONDS, Integer, Remote, field_option, write_options
 from crdtsync.errors import RightsElsewhere
 
 
 @click.command("decr")
 @click.argument("key")
-@click.argument("n", type=Whole(min=1), default=1, metavar="[N]")
+@click.argument("n", type=Integer(min=1), default=1, metavar="[N]")
 @click.option("--type", "kind", type=click.Choice(("pncounter", "boundedcounter")), default="pncounter", metavar="TYPE",
-              help="pncounter, or boundedcounter, which never goes below zero.  [pncounter]")  # fmt: skip
+              help="pncounter, or boundedcounter, which never goes below zero.  [default: pncounter]")  # fmt: skip
 @click.option("--wait", type=SECONDS, metavar="SECONDS",
-              help="For a boundedcounter: how long to wait until N can be taken.")  # fmt: skip
+              help="For a boundedcounter: how long to wait for N to become available.")  # fmt: skip
 @field_option
 @write_options
 def command(
     remote: Remote, key: str, n: int, kind: str, wait: float | None, field: tuple[str, ...], bucket: str, sync: bool,
     token: bool,
 ) -> None:  # fmt: skip
-    """Count a PN-Counter down, or a bounded counter.
+    """Decrement a counter.
 
-    It goes down by N, 1 unless given.  What others count at the same time counts, too.
+    N defaults to 1. Concurrent changes on other nodes are all counted.
 
-    If a bounded counter holds less than N, nothing is taken and the exit status is 1.  The same happens if other nodes
-    hold the rights to it and do not hand them over within two seconds, or within --wait.
+    If a bounded counter holds less than N, it is left unchanged and the exit status is 1. The same happens if other
+    nodes hold the rights to the amount and do not transfer them within two seconds, or within --wait.
     """
     if wait is not None and kind != "boundedcounter":
         raise click.UsageError("--wait needs --type boundedcounter.")
@@ -35,5 +35,5 @@ def command(
     try:
         write(remote, bucket, key, field, kind, lambda counter: counter.decrement(n, **options), sync=sync, token=token)
     except RightsElsewhere as error:
-        error.hint = "They have been asked for.  Try again, or wait longer with --wait SECONDS."
+        error.hint = "The rights have been requested. Try again, or wait longer with --wait SECONDS."
         raise

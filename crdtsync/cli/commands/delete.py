@@ -1,4 +1,4 @@
-"""`crdtsync delete KEY`: removes what lives under a key."""
+"""`crdtsync delete KEY`: deletes a key or field."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from crdtsync.daemon.escape import safe
 def command(
     remote: Remote, key: str, field: tuple[str, ...], kind: str | None, bucket: str, sync: bool, token: bool
 ) -> None:
-    """Remove everything under a key that the node knows, or only one type of it.
+    """Delete a key.
 
-    It goes away on every node; what others write under the key at the same time survives.  Nothing under the key is
-    no error.
+    Deletes every type stored under KEY, or only the one given with --type. The delete replicates to all nodes, but
+    covers only the writes that this node has seen: concurrent writes survive. Deleting a missing key is not an error.
     """
     if field and kind is not None:
-        raise click.UsageError("--type and --field do not go together: a field has one type.")
+        raise click.UsageError("--type and --field cannot be combined: a field has only one type.")
     from crdtsync.client.objects import handle
 
     with remote.client() as client:

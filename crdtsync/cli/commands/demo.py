@@ -18,19 +18,21 @@ SHOP_LINES, SHOP_PRODUCTS = 3_000, 300
     "--keep",
     type=click.Path(file_okay=False, path_type=Path),
     metavar="DIR",
-    help="Keep the data in DIR; started again on it, the demo goes on where it was.",
+    help="Keep the data in DIR; a later run with the same DIR resumes.",
 )
 @click.pass_context
 def command(context: click.Context, rows: int | None, keep: Path | None) -> int:
-    """Replay real data through failures: flights on three nodes, or a shop (`demo shop`).
+    """Run a demo that replays real data while nodes fail.
 
-    By default, one process per New York airport replays its departures of 2013 into its own node.  Half-way one process
-    is killed and another is cut off; at the end every replica is compared with what the file alone says.
-    Exit status 1 on any difference.
+    By default, one process per New York airport replays its departures of 2013 into its own node. Halfway through, one
+    process is killed and another is partitioned. At the end, every replica is compared with values computed from the
+    input file. Exit status 1 on any difference.
+
+    `crdtsync demo shop` shows the hub instead.
     """
     if context.invoked_subcommand:
         if rows or keep:
-            raise click.UsageError("Options before `shop` belong to the flights. See: crdtsync demo shop --help")
+            raise click.UsageError("Options before `shop` are for the flights demo. See: crdtsync demo shop --help")
         return 0
     from crdtsync.devtools.demo.coordinator import run
 
@@ -56,15 +58,15 @@ def command(context: click.Context, rows: int | None, keep: Path | None) -> int:
     help="Keep the hub file, the log and the data in DIR, which must be new or empty.",
 )
 def shop(lines: int | None, products: int | None, full: bool, postgres: str | None, keep: Path | None) -> int:
-    """Keep an ERP, two web shops and two tills in step while things fail.
+    """Keep an ERP, two web shops and two tills in sync while things fail.
 
-    Published grocery sales are replayed through stand-ins for Shopify and WooCommerce and two tills.  The hub is
+    Published grocery sales are replayed through stand-ins for Shopify and WooCommerce and two tills. The hub is
     killed, a till goes offline, a shop is down, webhooks are lost, and prices are edited in three places at once.
-    At the end each system is compared with values computed from the file.  Exit status 1 on any difference.
+    At the end each system is compared with values computed from the file. Exit status 1 on any difference.
     """
     if full and (lines or products):
-        raise click.UsageError("--full does not go with --lines or --products.")
-    os.environ.setdefault("GRPC_VERBOSITY", "NONE")  # or gRPC prints every attempt of the offline till to connect
+        raise click.UsageError("--full cannot be combined with --lines or --products.")
+    os.environ.setdefault("GRPC_VERBOSITY", "NONE")  # otherwise gRPC logs every reconnect of the offline till
     try:
         from crdtsync.devtools.demo.shop.main import run
     except ModuleNotFoundError as error:

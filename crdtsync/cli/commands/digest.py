@@ -1,4 +1,4 @@
-"""`crdtsync digest`: whether nodes hold the same."""
+"""`crdtsync digest`: checks whether nodes hold the same data."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from crdtsync.cli.options import Remote, remote_options
 @click.command("digest")
 @remote_options
 def command(remote: Remote) -> int:
-    """Print the digest of everything that each --node holds: equal replicas have equal ones.
+    """Print a hash of each node's data, to check that replicas have converged.
 
-    Exit status 1 when they differ.
+    Repeat --node to compare several nodes. Exit status 1 if their digests differ.
     """
     rows = []
     for node in remote.nodes:

@@ -15,6 +15,6 @@ from crdtsync.cli.options import Remote, field_option, write_options
 def command(remote: Remote, key: str, field: tuple[str, ...], bucket: str, sync: bool, token: bool) -> None:
     """Switch a flag off.
 
-    A node that switches it on at the same time wins.
+    A concurrent enable on another node wins.
     """
     write(remote, bucket, key, field, "flag", lambda flag: flag.disable(), sync=sync, token=token)

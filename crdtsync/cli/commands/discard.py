@@ -1,4 +1,4 @@
-"""`crdtsync discard KEY ELEMENT...`: takes elements out of a set."""
+"""`crdtsync discard KEY ELEMENT...`: removes elements from a set."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from crdtsync.cli.objects import given, write
+from crdtsync.cli.objects import parse_value, write
 from crdtsync.cli.options import Remote, field_option, json_option, write_options
 
 
@@ -20,14 +20,14 @@ def command(
     remote: Remote, key: str, elements: tuple[str, ...], as_json: bool, field: tuple[str, ...], bucket: str, sync: bool,
     token: bool,
 ) -> None:  # fmt: skip
-    """Take elements out of an OR-Set, all or none; what is not in it is no error.
+    """Remove elements from an OR-Set, atomically.
 
-    An element that another node adds at the same time stays.
+    Elements that are not in the set are ignored. A concurrent add on another node wins.
     """
-    content = [given(element, as_json) for element in elements]
+    content = [parse_value(element, as_json) for element in elements]
 
-    def discard(holder: Any) -> None:
+    def discard(orset: Any) -> None:
         for element in content:
-            holder.discard(element)
+            orset.discard(element)
 
     write(remote, bucket, key, field, "orset", discard, sync=sync, token=token)

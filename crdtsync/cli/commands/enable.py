@@ -15,6 +15,6 @@ from crdtsync.cli.options import Remote, field_option, write_options
 def command(remote: Remote, key: str, field: tuple[str, ...], bucket: str, sync: bool, token: bool) -> None:
     """Switch a flag on.
 
-    On wins over what switches it off at the same time.
+    Enabling wins over a concurrent disable on another node.
     """
     write(remote, bucket, key, field, "flag", lambda flag: flag.enable(), sync=sync, token=token)

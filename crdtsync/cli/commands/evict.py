@@ -1,4 +1,4 @@
-"""`crdtsync evict NODE`: declares a member gone for good."""
+"""`crdtsync evict NAME`: removes a lost member from the cluster."""
 
 from __future__ import annotations
 
@@ -13,24 +13,27 @@ from crdtsync.daemon.escape import safe
 
 @click.command("evict")
 @click.argument("name", metavar="NAME")
-@click.option("--force", is_flag=True, help="Ask no member for its vote.")
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--force", is_flag=True, help="Evict without a vote of the other members.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @operator_options
 def command(remote: Remote, name: str, force: bool, yes: bool) -> None:
-    """Declare a member gone for good, so that it no longer holds back the collection of deleted data.
+    """Remove a permanently lost member from the cluster.
 
-    What only that member has is lost to the cluster, unless it comes back: then it starts over, and what the others
-    lack goes to a rescue file there.  More than half of the members must vote for it within 5 seconds, or --force.
+    An unreachable member blocks garbage collection of tombstones until it is evicted. A majority of the members must
+    vote for the eviction within 5 seconds, unless you pass --force.
+
+    Writes that only the evicted member holds are lost to the cluster. If it comes back, it does a full resync and saves
+    those writes in a rescue file (see `crdtsync rescue`).
     """
     if not yes:
         confirm(name)
     with remote.operator() as operator:
         operator.evict(name, force)
-    say(f"{safe(name)} is evicted.")
+    say(f"{safe(name)} was evicted.")
 
 
 def confirm(name: str) -> None:
-    """Ask on a terminal; anywhere else there is nobody to ask."""
+    """Ask for confirmation. Raises click's UsageError if standard input is not a terminal."""
     if not sys.stdin.isatty():
-        raise click.UsageError("Nobody can be asked here: give --yes.")
-    click.confirm(f"Evict {safe(name)} for good?", abort=True, err=True)
+        raise click.UsageError("Cannot ask for confirmation without a terminal. Pass --yes.")
+    click.confirm(f"Evict {safe(name)} from the cluster?", abort=True, err=True)

@@ -1,4 +1,4 @@
-"""`crdtsync export [PREFIX]`: objects of a node into a file."""
+"""`crdtsync export [PREFIX]`: exports objects from a node to a file."""
 
 from __future__ import annotations
 
@@ -17,26 +17,25 @@ if TYPE_CHECKING:
     from crdtsync.files.dump.checkpoint import ExportPosition
 
 
-
-class Form(click.Choice):  # type: ignore[type-arg]  # older releases of click have no argument here
-    """What the file is; many another command takes the name of the file behind `-o`."""
+class FileFormat(click.Choice):  # type: ignore[type-arg]  # older releases of click are not generic here
+    """The file format. Its error mentions --to, because in many other tools `-o` names the output file."""
 
     def __init__(self) -> None:
         super().__init__(("ndjson", "csv"))
 
     def get_invalid_choice_message(self, value: Any, ctx: click.Context | None) -> str:
-        return f"{super().get_invalid_choice_message(value, ctx)}  The file is named by --to FILE."
+        return f"{super().get_invalid_choice_message(value, ctx)} To name the output file, use --to FILE."
 
 
 @click.command("export")
 @click.argument("prefix", default="")
 @click.option("--to", type=click.Path(dir_okay=False, allow_dash=True, path_type=Path), default="-", metavar="FILE",
-              help="Where to write; a file that is there is refused.  [standard output]")  # fmt: skip
-@click.option("--format", "--output", "-o", "form", type=Form(),
-              help="What to write.  [by the name of FILE; ndjson]")  # fmt: skip
+              help="Output file. It must not exist yet.  [default: standard output]")  # fmt: skip
+@click.option("--format", "--output", "-o", "form", type=FileFormat(),
+              help="File format.  [default: csv if FILE ends in .csv, otherwise ndjson]")  # fmt: skip
 @click.option("--resume", type=FilePath(), metavar="POSITION",
-              help="Keep in this file how far the export has come, and go on from there when it is there.")  # fmt: skip
-@click.option("--force", is_flag=True, help="Replace FILE when it is there.")
+              help="Save progress in this file, and resume from it if it exists.")  # fmt: skip
+@click.option("--force", is_flag=True, help="Overwrite FILE if it exists.")
 @bucket_option
 @after_option
 @connection_options
@@ -44,63 +43,64 @@ def command(
     remote: Remote, prefix: str, to: Path, form: str | None, resume: Path | None, force: bool, bucket: str,
     after: str | None,
 ) -> None:  # fmt: skip
-    """Write objects to a file: NDJSON, or CSV for flat data.
+    """Export objects to an NDJSON or CSV file.
 
-    Those whose key starts with PREFIX, in order, a line for each; a map is told field by field.  NDJSON holds every
-    type and value exactly; CSV has no place for maps in maps.  Each object is of one state; what others write meanwhile
-    may or may not be told.  docs/data-format.md has both forms.
+    Writes the objects whose key starts with PREFIX, in key order, one per line. A map is written field by field. NDJSON
+    preserves every type and value exactly; CSV cannot represent nested maps. Each object is read consistently, but
+    writes made during the export may or may not be included. docs/reference/data-format.md describes both formats.
 
-    FILE is there once it is whole; until then what has been written is beside it.  With --resume that is FILE.partial,
-    which an export that was cut off goes on with when it is started again with the same arguments.
+    FILE appears only when the export is complete; until then the output is in a temporary file next to it. With
+    --resume that file is FILE.partial, and rerunning an interrupted export with the same arguments continues it.
     """
     from crdtsync.cli.progress import Progress
-    from crdtsync.files.dump.checkpoint import ExportPosition, alone, load, save
-    from crdtsync.files.dump.export_file import go_on, is_stream, partial_of, write_export
+    from crdtsync.files.dump.checkpoint import ExportPosition, exclusive_use, load, save
+    from crdtsync.files.dump.export_file import is_stream, partial_of, resume_export, write_export
     from crdtsync.files.dump.exporter import export
 
-    plain = str(to) == "-" or (force and is_stream(to))
-    if resume is not None and plain:
+    streaming = str(to) == "-" or (force and is_stream(to))
+    if resume is not None and streaming:
         raise click.UsageError("--resume needs --to FILE.")
     kind = form or ("csv" if to.suffix.lower() == ".csv" else "ndjson")
     with ExitStack() as stack:
         if resume is not None:
-            stack.enter_context(alone(resume))
-            stack.enter_context(alone(partial_of(to)))  # two positions may be of one file
-        begun = load(resume, ExportPosition) if resume is not None else None
-        position = begun or ExportPosition(prefix=prefix, bucket=bucket, format=kind)
-        check(position, (prefix, bucket, kind), to, plain or force or position.done)
+            stack.enter_context(exclusive_use(resume))
+            stack.enter_context(exclusive_use(partial_of(to)))  # two position files could refer to the same output file
+        saved = load(resume, ExportPosition) if resume is not None else None
+        position = saved or ExportPosition(prefix=prefix, bucket=bucket, format=kind)
+        check(position, (prefix, bucket, kind), to, streaming or force or position.done)
         client = stack.enter_context(remote.client())
         within = remote.bucket(client, bucket, after)
-        if begun is not None:
-            say(f"Going on behind {begun.objects:,} objects, of which {resume} tells.")
+        if saved is not None:
+            say(f"Resuming after {saved.objects:,} objects, as recorded in {resume}.")
         progress = stack.enter_context(Progress("Exporting", "Exported", None))
-        keep = None if resume is None else (lambda at: save(resume, at))
+        save_position = None if resume is None else (lambda at: save(resume, at))
 
         def write(file: BinaryIO) -> None:
-            if beside := export(within, file, position, keep, progress.update):
-                say(f'Marked "beside", as their fields hold another type, and left out by imports: {beside:,}.')
+            if beside := export(within, file, position, save_position, progress.update):
+                say(f'Objects marked "beside" (their field also holds another type; import skips them): {beside:,}.')
 
         if str(to) == "-":
             write(sys.stdout.buffer)
-        elif plain:
+        elif streaming:
             with to.open("wb") as file:
                 write(file)
-        elif keep is None:
+        elif save_position is None:
             write_export(to, force, write)
         else:
-            go_on(to, force, position, begun is not None, keep, write)
+            resume_export(to, force, position, saved is not None, save_position, write)
         if resume is not None:
             resume.unlink(missing_ok=True)
 
 
-def check(position: ExportPosition, wanted: tuple[str, str, str], to: Path, may_be_there: bool) -> None:
-    """Refuse to overwrite a file, or to go on with another export.  Raises Misuse, FileThere."""
+def check(position: ExportPosition, wanted: tuple[str, str, str], to: Path, may_exist: bool) -> None:
+    """Refuse to overwrite a file or to resume a different export. Raises Misuse or FileThere."""
     from crdtsync.errors import FileThere, Misuse
 
     if (position.prefix, position.bucket, position.format) != wanted:
         raise Misuse(
-            f"The position is of an export of {position.prefix!r} from bucket {position.bucket} as {position.format}.",
-            hint="Give the same arguments, or another --resume file.",
+            f"The --resume file belongs to an export of {position.prefix!r} from bucket {position.bucket} "
+            f"as {position.format}.",
+            hint="Pass the same arguments, or another --resume file.",
         )
-    if not may_be_there and os.path.lexists(to):  # a link to nowhere is a file as well: nothing is written through it
-        raise FileThere(f"{to} is there.", hint="Name another file, or replace it with --force.")
+    if not may_exist and os.path.lexists(to):  # a dangling symlink counts too: never write through it
+        raise FileThere(f"{to} already exists.", hint="Choose another file, or overwrite it with --force.")

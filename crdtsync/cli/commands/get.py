@@ -1,10 +1,10 @@
-"""`crdtsync get KEY`: every object that lives under a key."""
+"""`crdtsync get KEY`: prints the value of a key."""
 
 from __future__ import annotations
 
 import click
 
-from crdtsync.cli.objects import absent, bare, for_table, row
+from crdtsync.cli.objects import bare, for_table, report_missing, row
 from crdtsync.cli.options import Remote, after_option, bucket_option, field_option, remote_options, type_option
 
 
@@ -16,10 +16,10 @@ from crdtsync.cli.options import Remote, after_option, bucket_option, field_opti
 @after_option
 @remote_options
 def command(remote: Remote, key: str, field: tuple[str, ...], kind: str | None, bucket: str, after: str | None) -> int:
-    """Print every type that lives under a key.
+    """Print the value of a key.
 
-    With --type only that object, and in a table its bare value: a line for each element of a set.  Exit status 1 when
-    there is nothing.
+    A key can hold one object of each type, and all of them are printed. With --type, only that object is printed, and
+    the table format shows just its value, one line per set element. Exit status 1 if the key does not exist.
     """
     from crdtsync.client.objects import objects
 
@@ -27,7 +27,7 @@ def command(remote: Remote, key: str, field: tuple[str, ...], kind: str | None, 
         found = objects(remote.bucket(client, bucket, after), key, field, kind)
         rows = [row(key, field, item.type, item.value) for item in found]
     if not rows:
-        return absent(key, field)
+        return report_missing(key, field)
     if kind is not None:
         remote.printer.one(rows[0], bare(rows[0]["value"]))
     else:

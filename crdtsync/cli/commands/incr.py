@@ -1,31 +1,31 @@
-"""`crdtsync incr KEY [N]`: counts up."""
+"""`crdtsync incr KEY [N]`: increments a counter."""
 
 from __future__ import annotations
 
 import click
 
 from crdtsync.cli.objects import write
-from crdtsync.cli.options import Remote, Whole, field_option, write_options
+from crdtsync.cli.options import Integer, Remote, field_option, write_options
 
 
 @click.command("incr")
 @click.argument("key")
-@click.argument("n", type=Whole(min=1), default=1, metavar="[N]")
+@click.argument("n", type=Integer(min=1), default=1, metavar="[N]")
 @click.option(
     "--type",
     "kind",
     type=click.Choice(("pncounter", "gcounter", "boundedcounter")),
     default="pncounter",
     metavar="TYPE",
-    help="pncounter, which also goes down; gcounter; or boundedcounter, which never goes below zero.  [pncounter]",
+    help="pncounter (up and down), gcounter (up only) or boundedcounter (never below zero).  [default: pncounter]",
 )
 @field_option
 @write_options
 def command(
     remote: Remote, key: str, n: int, kind: str, field: tuple[str, ...], bucket: str, sync: bool, token: bool
 ) -> None:
-    """Count a counter up.
+    """Increment a counter.
 
-    It goes up by N, 1 unless given.  What others count at the same time counts, too.
+    N defaults to 1. Concurrent changes on other nodes are all counted.
     """
     write(remote, bucket, key, field, kind, lambda counter: counter.increment(n), sync=sync, token=token)

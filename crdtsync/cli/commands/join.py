@@ -1,4 +1,4 @@
-"""`crdtsync join ADDRESS...`: has a running node join a cluster."""
+"""`crdtsync join ADDRESS...`: joins a running node to a cluster."""
 
 from __future__ import annotations
 
@@ -13,13 +13,14 @@ from crdtsync.cli.output import say
 @wait_option(30.0)
 @operator_options
 def command(remote: Remote, addresses: tuple[str, ...], wait: float) -> None:
-    """Have a running node join a cluster through the members at these addresses.
+    """Join a running node to a cluster.
 
-    It takes part from then on.  A node that has a cluster dials them, too; it cannot change clusters.
+    Each ADDRESS is the peer address (--listen) of a member. A node that already belongs to a cluster also connects to
+    these addresses, but it cannot change clusters.
     """
     with remote.operator() as operator:
         state = operator.join(list(addresses), wait)
     if remote.output == "table":
-        say(f"The node is now: {state}.")
+        say(f"Node state: {state}.")
     else:
         remote.printer.one({"state": state}, ())

@@ -1,21 +1,24 @@
-"""`crdtsync keys [PREFIX]`: names that hold something."""
+"""`crdtsync keys [PREFIX]`: lists keys."""
 
 from __future__ import annotations
 
 import click
 
-from crdtsync.cli.options import Remote, Whole, after_option, bucket_option, remote_options
+from crdtsync.cli.options import Integer, Remote, after_option, bucket_option, remote_options
 from crdtsync.daemon.escape import safe
 
 
 @click.command("keys")
 @click.argument("prefix", default="")
-@click.option("--limit", type=Whole(min=1), metavar="N", help="At most so many.")
+@click.option("--limit", type=Integer(min=1), metavar="N", help="Maximum number of keys.")
 @bucket_option
 @after_option
 @remote_options
 def command(remote: Remote, prefix: str, limit: int | None, bucket: str, after: str | None) -> None:
-    """List the keys that start with PREFIX, each once, in the order of their UTF-8 bytes."""
+    """List keys.
+
+    Prints each key that starts with PREFIX once, sorted by UTF-8 bytes.
+    """
     from itertools import islice
 
     with remote.client() as client:

@@ -1,4 +1,4 @@
-"""`crdtsync leave`: has a running node leave its cluster."""
+"""`crdtsync leave`: removes a running node from its cluster."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from crdtsync.cli.output import say
 @wait_option(60.0)
 @operator_options
 def command(remote: Remote, wait: float) -> None:
-    """Have a running node leave its cluster in good order.
+    """Remove a running node from its cluster gracefully.
 
-    It returns once another member holds everything that was written there.  The node takes no more writes; what it
-    holds can be read.  Started again with --join, it comes back.
+    Returns once another member holds all of the node's writes. The node then rejects writes but still serves reads. To
+    rejoin, restart it with --join.
     """
     with remote.operator() as operator:
         operator.leave(wait)

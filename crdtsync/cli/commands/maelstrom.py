@@ -10,11 +10,11 @@ from crdtsync.devtools.maelstrom.workloads import WORKLOADS
 @click.command("maelstrom")
 @click.argument("workload", type=click.Choice(tuple(WORKLOADS)), metavar="WORKLOAD")
 def command(workload: str) -> None:
-    """Speak the Maelstrom protocol, so that its tests can judge a cluster.
+    """Run as a node under the Maelstrom test harness.
 
-    JSON messages come on standard input and go to standard output.  WORKLOAD is broadcast, echo, g-counter, g-set,
-    pn-counter or unique-ids, the one that is tested, as in `maelstrom test -w g-set --bin .venv/bin/crdtsync --
-    maelstrom g-set`.  The node keeps its data in memory.
+    Reads JSON messages from standard input, writes to standard output, and keeps its data in memory. WORKLOAD is the
+    workload under test: broadcast, echo, g-counter, g-set, pn-counter or unique-ids. Example: `maelstrom test -w g-set
+    --bin .venv/bin/crdtsync -- maelstrom g-set`.
     """
     from crdtsync.devtools.maelstrom.program import main
 

@@ -1,4 +1,4 @@
-"""`crdtsync members`: who belongs to the cluster."""
+"""`crdtsync members`: lists the members of the cluster."""
 
 from __future__ import annotations
 
@@ -10,9 +10,11 @@ from crdtsync.cli.options import Remote, operator_options
 @click.command("members")
 @operator_options
 def command(remote: Remote) -> None:
-    """List the members of the cluster as a node knows them.
+    """List the members of the cluster.
 
-    States are joining, expired (it never became whole), member, left and evicted.
+    This is one node's view of the member list. STATE is joining, member, left, evicted, or expired (the node never
+    finished joining). EPOCH increases each time a node rejoins. To see which members are reachable, use `crdtsync
+    status`.
     """
     with remote.operator() as operator:
         remote.printer.rows(operator.members(), ("node", "state", "address", "epoch"))

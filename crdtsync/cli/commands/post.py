@@ -14,7 +14,7 @@ from crdtsync.cli.options import Instant, Remote, field_option, write_options
 @click.argument("key")
 @click.argument("id")
 @click.argument("amount", type=int)
-@click.option("--at", type=Instant(), help="When it happened, such as 2026-01-31T09:30:00Z.  [now]")
+@click.option("--at", type=Instant(), help="Time of the movement, such as 2026-01-31T09:30:00Z.  [default: now]")
 @field_option
 @write_options
 def command(
@@ -23,7 +23,7 @@ def command(
 ) -> None:  # fmt: skip
     """Record a movement in a ledger.
 
-    An ID counts once, however often and on whichever nodes it is posted; another AMOUNT revises it.  A negative amount
+    An ID counts once, however often and on whichever nodes it is posted; another AMOUNT revises it. A negative amount
     goes after --, as in: crdtsync post stock order-17 -- -3
     """
     write(remote, bucket, key, field, "ledger", lambda ledger: ledger.post(id, amount, at=at), sync=sync, token=token)

@@ -1,4 +1,4 @@
-"""`crdtsync rescue`: what a node set aside when it started over."""
+"""`crdtsync rescue`: manages the writes that a node saved before a full resync."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ from crdtsync.daemon.escape import safe
 
 @click.group("rescue")
 def command() -> None:
-    """Show, replay or drop what a node set aside when it started over.
+    """Show, replay or drop writes that a node saved before a full resync.
 
-    A node that was evicted, or is an old copy of a directory, takes the cluster's state when it meets it; what it held
-    that the cluster did not waits in a rescue file for a decision.
+    A node that was evicted, or was started from an old copy of its directory, replaces its data with the cluster's when
+    it reconnects. Writes that only this node held are saved in a rescue file until you replay or drop them.
     """
 
 
 @command.command("show")
-@click.option("--contents", is_flag=True, help="Every object of each file; with --output json or ndjson.")
+@click.option("--contents", is_flag=True, help="Include every object. Needs --output json or ndjson.")
 @operator_options
 def show(remote: Remote, contents: bool) -> None:
     """List the rescue files of a node."""
@@ -29,17 +29,17 @@ def show(remote: Remote, contents: bool) -> None:
         raise click.UsageError("--contents needs --output json or ndjson.")
     with remote.operator() as operator:
         files = operator.rescue(contents)
-    remote.printer.rows(files, ("name", "bucket", "node", "rows"), empty="There is no rescue file.")
+    remote.printer.rows(files, ("name", "bucket", "node", "rows"), empty="There are no rescue files.")
 
 
 @command.command("replay")
 @click.argument("name", metavar="NAME")
 @operator_options
 def replay(remote: Remote, name: str) -> None:
-    """Write what a rescue file holds, once; the file is gone afterwards.
+    """Apply the writes in a rescue file once, then delete the file.
 
-    Elements are added and removed, registers set where their write is later than what stands, counters moved by the
-    difference to what the cluster already has.
+    Set elements are added and removed. A register is set if the rescued write is newer than its current value. A
+    counter changes by the amount that the cluster does not have yet.
     """
     with remote.operator() as operator:
         done = operator.replay(name, remote.timeout)
@@ -48,14 +48,14 @@ def replay(remote: Remote, name: str) -> None:
 
 @command.command("drop")
 @click.argument("name", metavar="NAME")
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @operator_options
 def drop(remote: Remote, name: str, yes: bool) -> None:
-    """Give up what a rescue file holds."""
+    """Delete a rescue file and discard its writes."""
     if not yes:
         if not sys.stdin.isatty():
-            raise click.UsageError("Nobody can be asked here: give --yes.")
-        click.confirm(f"Give up what {safe(name)} holds?", abort=True, err=True)
+            raise click.UsageError("Cannot ask for confirmation without a terminal. Pass --yes.")
+        click.confirm(f"Discard the writes in {safe(name)}?", abort=True, err=True)
     with remote.operator() as operator:
         operator.drop(name)
-    say(f"{safe(name)} is dropped.")
+    say(f"{safe(name)} was dropped.")

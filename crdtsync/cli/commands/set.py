@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from crdtsync.cli.objects import given, write
+from crdtsync.cli.objects import parse_value, write
 from crdtsync.cli.options import Instant, Remote, field_option, json_option, ttl_option, write_options
 
 REGISTERS = ("lwwregister", "mvregister", "rankedregister", "maxregister", "minregister", "fwwregister")
@@ -17,10 +17,10 @@ REGISTERS = ("lwwregister", "mvregister", "rankedregister", "maxregister", "minr
 @click.argument("key")
 @click.argument("value")
 @click.option("--type", "kind", type=click.Choice(REGISTERS), metavar="TYPE",
-              help=f"One of {', '.join(REGISTERS)}.  [lwwregister]")  # fmt: skip
-@click.option("--mv", is_flag=True, help="An MV-Register, which keeps what others write at the same time.")
+              help=f"One of {', '.join(REGISTERS)}.  [default: lwwregister]")  # fmt: skip
+@click.option("--mv", is_flag=True, help="Use an MV-Register, which keeps all concurrent writes.")
 @click.option("--rank", metavar="RANK", help="For a rankedregister: the value with the greatest rank wins.")
-@click.option("--at", type=Instant(), help="For an fwwregister: the time of the write; the earliest wins.  [now]")
+@click.option("--at", type=Instant(), help="For an fwwregister: write time; the earliest wins.  [default: now]")
 @ttl_option
 @json_option
 @field_option
@@ -31,10 +31,10 @@ def command(
 ) -> None:  # fmt: skip
     """Set a register to a value.
 
-    VALUE is text as it stands; with --json it is in the JSON form: 12, true, null, {"a": [1]}, {"$bytes": "AAE="}.
+    VALUE is plain text. With --json it is parsed as a JSON value: 12, true, null, {"a": [1]}, {"$bytes": "AAE="}.
 
-    RANK, and the VALUE of a maxregister or minregister, are in the JSON form whenever they are valid JSON, so that 10
-    is greater than 9.  Anything else is text.  A write that loses to the present value is not an error.
+    RANK, and the VALUE of a maxregister or minregister, are parsed whenever they are valid JSON, so that 10 is greater
+    than 9. Anything else is text. A write that loses to the current value is not an error.
     """
     from crdtsync.files.dump.formats import from_cell
 
@@ -42,10 +42,12 @@ def command(
         raise click.UsageError(f"--mv contradicts --type {kind}.")
     kind = kind or ("mvregister" if mv else "lwwregister")
     if (rank is not None) != (kind == "rankedregister"):
-        raise click.UsageError("--rank and --type rankedregister need each other.")
+        raise click.UsageError("--rank and --type rankedregister must be used together.")
     if at is not None and kind != "fwwregister":
         raise click.UsageError("--at needs --type fwwregister.")
-    content = from_cell(value) if kind in ("maxregister", "minregister") and not as_json else given(value, as_json)
+    content = (
+        from_cell(value) if kind in ("maxregister", "minregister") and not as_json else parse_value(value, as_json)
+    )
     options: dict[str, Any] = {"ttl": ttl}
     if rank is not None:
         options["rank"] = from_cell(rank)

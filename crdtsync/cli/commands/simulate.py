@@ -1,4 +1,4 @@
-"""`crdtsync simulate`: the deterministic simulator, as a command."""
+"""`crdtsync simulate`: runs the deterministic simulator."""
 
 from __future__ import annotations
 
@@ -10,14 +10,13 @@ import click
 )
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED, metavar="")
 def command(arguments: tuple[str, ...]) -> int:
-    """Run clusters in virtual time, with every fault, from a seed.
+    """Run deterministic cluster simulations with fault injection.
 
-    The same as `python -m crdtsync.sim`: production code in one process, on simulated networks and disks.
-    `crdtsync simulate --seed 7 --trace` tells one run, `--seeds 0..999 --jobs 2 --report DIR` judges many and counts
-    what they met, `--without power` and `--only loss` choose the troubles, `--shrink` makes a small case of a seed that
-    fails.  `--nodes 10,100,1000 --report DIR` is the scale study: what clusters of these sizes cost and how soon they
-    agree, with 0, 5, 20 and 50 % of all messages lost, as JSON and (with the extra `study`) as plots.  `--help` has the
-    rest.
+    Same as `python -m crdtsync.sim`. It runs the production code in one process, in virtual time, on simulated networks
+    and disks. `--seed 7 --trace` traces one run. `--seeds 0..999 --jobs 2 --report DIR` checks many runs and counts the
+    situations that they covered. `--without power` and `--only loss` select faults, and `--shrink` minimizes a failing
+    seed. `--nodes 10,100,1000 --report DIR` runs the scale study: cost and convergence time at these cluster sizes with
+    0, 5, 20 and 50% message loss, as JSON and (with the `study` extra) as plots. See `--help` for all options.
     """
     from crdtsync.devtools.sim.__main__ import main
 

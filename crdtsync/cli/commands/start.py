@@ -1,4 +1,4 @@
-"""`crdtsync start DIR`: runs a node as a process of its own."""
+"""`crdtsync start DIR`: runs a node as a server process."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from crdtsync.cli.flags import SettingsCommand, config_option, given
+from crdtsync.cli.flags import SettingsCommand, config_option, gather_settings
 from crdtsync.cli.output import say
 from crdtsync.errors import ConfigError
 
@@ -31,17 +31,18 @@ if TYPE_CHECKING:
     "hub_file",
     type=click.Path(path_type=Path),
     metavar="FILE",
-    help="Run a hub from this file, too.  `crdtsync hub init` writes a starter file.",
+    help="Also run the hub that this file configures. `crdtsync hub init` writes a starter file.",
 )
 def command(directory: str | None, config: Path | None, hub_file: Path | None, **flags: Any) -> int:
-    """Run a node: open DIR, join the cluster, serve programs and operators.
+    """Run a node that stores its data in DIR.
 
-    DIR is made if it is not there.  Without --join it founds a cluster of one, which others join; with --join an empty
-    DIR waits until a member lets it in, and a DIR that has been a member goes on as one.  Every setting has a flag, a
-    variable and a name in a TOML file; flags win over variables, variables over the file.
+    DIR is created if it does not exist. Without --join, a new node starts a single-node cluster that others can join.
+    With --join, it waits until a member admits it. A node that is already a member resumes its membership.
 
-    SIGTERM and ^C stop it in good order: what the other nodes lack is pushed, everything is written down.  A second one
-    stops it at once, which loses nothing that was acknowledged.  Exit status 0 after SIGTERM, 130 after ^C.
+    Every setting can be given as a flag, as an environment variable or in a TOML file, in that order of precedence.
+
+    SIGTERM or ^C stops the node gracefully: it pushes pending writes to its peers and flushes everything to disk. A
+    second signal exits immediately, without losing acknowledged writes. Exit status 0 after SIGTERM, 130 after ^C.
     """
     from crdtsync.daemon.grpclog import GrpcLog
     from crdtsync.daemon.logs import configure
@@ -50,20 +51,20 @@ def command(directory: str | None, config: Path | None, hub_file: Path | None, *
 
     if directory is not None:
         flags["directory"] = directory
-    settings = effective(given(config, flags))
+    settings = effective(gather_settings(config, flags))
     service = settings.service
     if not service.directory:
-        raise click.UsageError("Missing argument 'DIR': the directory of the node's data.")
+        raise click.UsageError("Missing argument 'DIR': the node's data directory.")
     hub_config = None if hub_file is None else load_hub(hub_file)
-    tell = ready if service.log_format == "text" else ready_in_log
+    announce = print_ready if service.log_format == "text" else log_ready
     with GrpcLog() if settings.config.tls_cert else nullcontext() as handshakes:
         log_as = partial(configure, service.log_format, service.log_level)
         log_as(settings.config.name)
-        return run(settings, Path(service.directory), partial(opened, handshakes, tell), log_as, hub_config)
+        return run(settings, Path(service.directory), partial(on_ready, handshakes, announce), log_as, hub_config)
 
 
 def load_hub(path: Path) -> HubConfig:
-    """Raises ConfigError with the first of the file's mistakes."""
+    """Load a hub file. Raises ConfigError with the first of its errors."""
     from crdtsync import hub
 
     try:
@@ -74,26 +75,26 @@ def load_hub(path: Path) -> HubConfig:
         raise ConfigError(first, hint=hint, changed="") from None
 
 
-def opened(
-    handshakes: GrpcLog | None, tell: Callable[[Node, Addresses], None], node: Node, addresses: Addresses
+def on_ready(
+    handshakes: GrpcLog | None, announce: Callable[[Node, Addresses], None], node: Node, addresses: Addresses
 ) -> None:
-    """Say that the node can be reached; from here on its status has what is counted of TLS handshakes."""
+    """Announce that the node is ready, and add the TLS handshake counters to its status."""
     if handshakes is not None and node.tls is not None:
         handshakes.count_into(node.tls.counters)
-    tell(node, addresses)
+    announce(node, addresses)
 
 
-def ready(node: Node, addresses: Addresses) -> None:
-    """Say, on standard error, that the node can be reached, and where."""
-    say(f"crdtsync: {told(node, addresses)}.  Try: crdtsync status --node {shlex.quote(addresses.hint)}")
+def print_ready(node: Node, addresses: Addresses) -> None:
+    """Print the node's addresses on standard error."""
+    say(f"crdtsync: {ready_message(node, addresses)}. Try: crdtsync status --node {shlex.quote(addresses.hint)}")
 
 
-def ready_in_log(node: Node, addresses: Addresses) -> None:
-    """The same where standard error is for a machine."""
-    logging.getLogger("crdtsync.process").info("%s", told(node, addresses))
+def log_ready(node: Node, addresses: Addresses) -> None:
+    """Log the node's addresses, so that standard error stays valid JSON with `log_format` json."""
+    logging.getLogger("crdtsync.process").info("%s", ready_message(node, addresses))
 
 
-def told(node: Node, addresses: Addresses) -> str:
-    """Who is ready, and where."""
-    reached = {name: address for name, address in addresses._asdict().items() if address and name != "hint"}
-    return f"{node.name} is ready: " + ", ".join(f"{name} {address}" for name, address in reached.items())
+def ready_message(node: Node, addresses: Addresses) -> str:
+    """Return "NAME is ready: ..." with the addresses that the node listens on."""
+    listening = {name: address for name, address in addresses._asdict().items() if address and name != "hint"}
+    return f"{node.name} is ready: " + ", ".join(f"{name} {address}" for name, address in listening.items())

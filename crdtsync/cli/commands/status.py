@@ -1,4 +1,4 @@
-"""`crdtsync status`: how a node and its cluster are doing."""
+"""`crdtsync status`: shows the health of a node and its peers."""
 
 from __future__ import annotations
 
@@ -12,13 +12,23 @@ from crdtsync.cli.options import Remote, operator_options
 
 
 @click.command("status")
-@click.option("--watch", type=click.FloatRange(min=0.1), metavar="SECONDS", help="Show it again so often, until ^C.")
+@click.option("--watch", type=click.FloatRange(min=0.1), metavar="SECONDS", help="Refresh at this interval until ^C.")
 @operator_options
 def command(remote: Remote, watch: float | None) -> None:
-    """Show how a node is doing: its members and peers, who is behind, storage, alarms.
+    """Show a node's peers, replication lag, storage and warnings.
 
-    It also tells what the collection of deleted data waits for.  With --output json it is everything that the node
-    tells; docs/python-api.md, "Status", has the fields.
+    Lines that start with "!" are warnings. An event is one replicated change. The columns are:
+
+    \b
+    EVENTS TO SEND     events that the peer lacks, and how long it has lagged
+    EVENTS TO RECEIVE  events that the peer has and this node lacks
+    CLOCK SKEW         how far the peer's wall clock is ahead of this node's
+    NOT FSYNCED        events that this node could lose in a power failure
+    ACTORS             version vector entries: one per node start that wrote
+    TOMBSTONES         deleted rows that cannot be garbage-collected yet
+    GC WAITING FOR     members that have not confirmed those deletes
+
+    --output json prints every status field; see "Status" in docs/reference/python-api.md.
     """
     with remote.operator() as operator:
         show(operator.status(), remote, watch is not None)
@@ -27,18 +37,18 @@ def command(remote: Remote, watch: float | None) -> None:
             show(operator.status(), remote, True)
 
 
-def show(status: dict[str, Any], remote: Remote, again: bool) -> None:
-    """One snapshot; on a terminal it takes the place of the one before."""
+def show(status: dict[str, Any], remote: Remote, refresh: bool) -> None:
+    """Print one status snapshot. With `refresh`, clear the terminal first."""
     from crdtsync.cli.status_report import lines
     from crdtsync.errors import BadFrame
 
     try:
-        told = list(lines(status)) if remote.output == "table" else []
+        report = list(lines(status)) if remote.output == "table" else []
     except (KeyError, TypeError, ValueError, AttributeError) as error:
         raise BadFrame(
-            f"The node's status is not what this version shows: {error!r}.", hint="--output json shows it as it is."
+            f"This version cannot format the node's status: {error!r}.", hint="Use --output json to see the raw status."
         ) from None
-    if again and remote.output == "table" and sys.stdout.isatty():
+    if refresh and remote.output == "table" and sys.stdout.isatty():
         click.clear()
-    remote.printer.one(status, told)
+    remote.printer.one(status, report)
     sys.stdout.flush()

@@ -1,4 +1,4 @@
-"""`crdtsync stop`: ends a running node."""
+"""`crdtsync stop`: stops a running node."""
 
 from __future__ import annotations
 
@@ -12,18 +12,18 @@ from crdtsync.cli.options import Remote, operator_options, wait_option
 from crdtsync.cli.output import say
 from crdtsync.errors import WaitTimeout
 
-POLL = 0.02  # s between two looks at the store's lock
+POLL = 0.02  # seconds between attempts to take the store's lock
 
 
 @click.command("stop")
 @wait_option(30.0)
 @operator_options
 def command(remote: Remote, wait: float) -> None:
-    """End a running node in good order, as SIGTERM does.
+    """Stop a running node gracefully, as SIGTERM does.
 
-    Of a node that is named by its directory it returns once everything is written down there and the directory may
-    be copied, moved or opened; exit status 3 when that takes longer.  Of one that is named by its address it returns
-    when the node has taken the request.
+    If --node is a directory, the command returns once the node has flushed and closed it, so that it can be copied,
+    moved or opened. Exit status 3 if that takes longer than --wait. If --node is an address, the command returns once
+    the node has accepted the request.
     """
     with remote.operator() as operator:
         operator.stop()
@@ -36,19 +36,19 @@ def command(remote: Remote, wait: float) -> None:
 
 
 def wait_for_end(directory: Path, seconds: float) -> None:
-    """Return once no process holds the store.  Raises WaitTimeout."""
+    """Wait until no process holds the store's lock. Raises WaitTimeout after `seconds`."""
     from crdtsync.storage.directory import LOCK
 
-    ends = time.monotonic() + seconds
+    deadline = time.monotonic() + seconds
     with open(directory / LOCK, "rb") as file:
         while True:
             try:
                 fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
                 return
             except BlockingIOError:
-                if time.monotonic() > ends:
+                if time.monotonic() > deadline:
                     raise WaitTimeout(
                         f"The node is stopping, but still holds {directory} after {seconds:g} s.",
-                        hint="It ends by itself, after its stop_timeout at the latest.",
+                        hint="It will exit by itself, at the latest after its stop_timeout.",
                     ) from None
             time.sleep(POLL)

@@ -1,4 +1,4 @@
-"""`crdtsync tls`: an authority, certificates for nodes, clients and operators, and a look at what files hold."""
+"""`crdtsync tls`: creates a certificate authority (CA), issues certificates, and inspects them."""
 
 from __future__ import annotations
 
@@ -23,60 +23,61 @@ from crdtsync.storage.wal.mmap_disk import sync_directory
 if TYPE_CHECKING:
     from crdtsync.security.issue import Pair
 
-INVALID = 5  # exit status: something is wrong with a certificate
+INVALID = 5  # exit status: a certificate has a problem
 CA_DAYS, LEAF_DAYS = 3650, 365
 CA_CERT, CA_KEY = "ca.crt", "ca.key"
 FOLDER = click.Path(file_okay=False, path_type=Path)
 FILE = FilePath(exists=True)
 
-force_option: Decorator = click.option("--force", is_flag=True, help="Replace files that are there.")
+force_option: Decorator = click.option("--force", is_flag=True, help="Overwrite existing files.")
 ca_option: Decorator = click.option(
     "--ca", type=click.Path(exists=True, file_okay=False, path_type=Path), required=True, metavar="DIR",
-    help=f"Where `crdtsync tls ca` has put {CA_CERT} and {CA_KEY}.",
+    help=f"Directory with the {CA_CERT} and {CA_KEY} from `crdtsync tls ca`.",
 )  # fmt: skip
 ca_key_option: Decorator = click.option(
-    "--ca-key", type=FILE, metavar="FILE", help=f"The authority's private key.  [DIR/{CA_KEY}]"
+    "--ca-key", type=FILE, metavar="FILE", help=f"The CA's private key.  [default: DIR/{CA_KEY}]"
 )
-out_option: Decorator = click.option("--out", type=FOLDER, metavar="DIR", help="Where to write.  [the authority's]")
+out_option: Decorator = click.option("--out", type=FOLDER, metavar="DIR", help="Output directory.  [default: --ca]")
 
 
 def days_option(default: int) -> Decorator:
-    """How long a certificate is good for."""
+    """Return the `--days` option."""
     return click.option(
         "--days", type=click.FloatRange(0, 36_500, min_open=True), default=default, metavar="N",
-        help=f"How long it is good for.  [{default}]",
+        help=f"Validity in days.  [default: {default}]",
     )  # fmt: skip
 
 
 @click.group("tls")
 def command() -> None:
-    """Make and inspect certificates for nodes, clients and operators.
+    """Create and inspect TLS certificates.
 
-    Making them needs the package cryptography: pip install 'crdtsync[tls]'.
+    Creating certificates requires the cryptography package: pip install 'crdtsync[tls]'.
     """
 
 
 @command.command("ca")
 @click.argument("directory", type=FOLDER, metavar="DIR")
-@click.option("--name", default="crdtsync", metavar="NAME", help="What the authority is called.  [crdtsync]")
+@click.option("--name", default="crdtsync", metavar="NAME", help="Name of the CA.  [default: crdtsync]")
 @days_option(CA_DAYS)
 @force_option
 @output_option
 def ca(directory: Path, name: str, days: float, force: bool, output: str) -> None:
-    """Make an authority: DIR/ca.crt for every node and client, DIR/ca.key for nobody but you.
+    """Create a certificate authority (CA) in DIR.
 
-    Whoever has the key can make himself a node of the cluster: keep it off the nodes.
+    Distribute DIR/ca.crt to every node and client. Keep DIR/ca.key secret and off the nodes: anyone who has it can
+    issue a node certificate and join the cluster.
     """
     from crdtsync.security.issue import make_authority
 
-    _put(directory / CA_CERT, directory / CA_KEY, make_authority(name, days), force, output)
+    _save_pair(directory / CA_CERT, directory / CA_KEY, make_authority(name, days), force, output)
 
 
 @command.command("node")
 @click.argument("name", metavar="NAME")
 @ca_option
 @ca_key_option
-@click.option("--host", "hosts", multiple=True, metavar="HOST", help="A name or address that clients dial; repeatable.")
+@click.option("--host", "hosts", multiple=True, metavar="HOST", help="Host name or IP that clients use. Repeatable.")
 @days_option(LEAF_DAYS)
 @out_option
 @force_option
@@ -85,12 +86,12 @@ def node(
     name: str, ca: Path, ca_key: Path | None, hosts: tuple[str, ...], days: float, out: Path | None, force: bool,
     output: str,
 ) -> None:  # fmt: skip
-    """Make the certificate of node NAME, and its private key.
+    """Create a certificate and private key for node NAME.
 
-    Nodes know each other by NAME, wherever they are; --host is for clients that check the host they dial.
+    Nodes authenticate each other by NAME, regardless of address. --host is for clients that verify the host name.
     """
     if not hosts:
-        say("Without --host, clients that check the host they dial will not accept it.")
+        say("Without --host, clients that verify the host name will reject this certificate.")
     _issue("node", name, ca, ca_key, hosts, days, out, force, output)
 
 
@@ -98,7 +99,7 @@ def node(
 @click.argument("name", metavar="NAME")
 @ca_option
 @ca_key_option
-@click.option("--operator", is_flag=True, help="It may use the Admin service, too: status, evict, backup, stop ...")
+@click.option("--operator", is_flag=True, help="Also allow admin commands, such as status, evict, backup and stop.")
 @days_option(LEAF_DAYS)
 @out_option
 @force_option
@@ -106,9 +107,10 @@ def node(
 def client(
     name: str, ca: Path, ca_key: Path | None, operator: bool, days: float, out: Path | None, force: bool, output: str
 ) -> None:
-    """Make the certificate of client NAME, and its private key.  It cannot be used as a node's.
+    """Create a certificate and private key for client NAME.
 
-    Without --operator it is for data alone, and the Admin service of a node, where that is on TCP, refuses it.
+    A node cannot use this certificate. Without --operator it grants access to data only, and an Admin service that
+    listens on TCP rejects it.
     """
     _issue("operator" if operator else "client", name, ca, ca_key, (), days, out, force, output)
 
@@ -117,14 +119,14 @@ def client(
 @click.argument("files", type=FILE, nargs=-1, required=True, metavar="FILE...")
 @output_option
 def inspect(files: tuple[Path, ...], output: str) -> int:
-    """Show what certificates and keys say, and whether they fit each other.
+    """Show the contents of certificates and keys, and check that they match.
 
-    Given together, every certificate must be signed by one of the authorities and have one of the keys.
-    Exit status 5 when something is wrong.
+    If you pass several files, each certificate must be signed by one of the CAs and match one of the keys. Exit status
+    5 if there is a problem.
     """
-    from crdtsync.security.inspection import inspect as look
+    from crdtsync.security.inspection import inspect as inspect_files
 
-    findings = look(files)
+    findings = inspect_files(files)
     rows: list[dict[str, Any]] = [msgspec.to_builtins(finding) for finding in findings]
     if output == "table":
         rows = [{**row, "verdict": "; ".join(row["problems"] or row["notes"]) or "good"} for row in rows]
@@ -145,13 +147,16 @@ def _issue(
 
     authority = Pair((ca / CA_CERT).read_bytes(), (ca_key or ca / CA_KEY).read_bytes(), str(ca / CA_CERT))
     pair = issue(authority, Identity(role, name), hosts, days)
-    stem = quote(name, safe=" ")  # no name leads out of the folder, or hides in it
+    stem = quote(name, safe=" ")  # the name must not escape the directory or create a hidden file
     stem = "%2E" + stem[1:] if stem.startswith(".") else stem
     folder = out or ca
     for own in (ca / CA_CERT, ca_key or ca / CA_KEY):
         if any(_same(folder / f"{stem}{ending}", own) for ending in (".crt", ".key")):
-            raise FileThere(f"{str(own)!r} is the authority's: it is not replaced by a {role}'s.", hint="Use --out.")
-    _put(folder / f"{stem}.crt", folder / f"{stem}.key", pair, force, output)
+            raise FileThere(
+                f"{str(own)!r} belongs to the CA and cannot be replaced by a {role}'s file.",
+                hint="Choose another directory with --out.",
+            )
+    _save_pair(folder / f"{stem}.crt", folder / f"{stem}.key", pair, force, output)
 
 
 def _same(one: Path, other: Path) -> bool:
@@ -159,8 +164,8 @@ def _same(one: Path, other: Path) -> bool:
 
 
 @contextmanager
-def _alone_in(folder: Path) -> Iterator[None]:
-    """Wait for others who write certificates there: one's key with the other's certificate would be of no use."""
+def _locked(folder: Path) -> Iterator[None]:
+    """Lock the directory, so that concurrent runs cannot leave one's key next to the other's certificate."""
     fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         fcntl.flock(fd, fcntl.LOCK_EX)
@@ -169,27 +174,27 @@ def _alone_in(folder: Path) -> Iterator[None]:
         os.close(fd)
 
 
-def _put(cert: Path, key: Path, pair: Pair, force: bool, output: str) -> None:
-    """Write certificate and key, both or neither, and say where they are.  Raises FileThere, DiskFull, OSError."""
+def _save_pair(cert: Path, key: Path, pair: Pair, force: bool, output: str) -> None:
+    """Write both certificate and key or neither, and print their paths. Raises FileThere, DiskFull or OSError."""
     cert.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    with _alone_in(cert.parent):
+    with _locked(cert.parent):
         for path in (cert, key):
             check_free(path, force)
         fresh = {path: path.with_name(f"{path.name}.new") for path in (key, cert)}
         try:
             _write(fresh[key], key, pair.key, 0o600)
             _write(fresh[cert], cert, pair.cert, 0o644)
-            for path, whole in fresh.items():  # both are on the disk: an old key is of no use with a new certificate
-                whole.replace(path)
+            for path, complete in fresh.items():  # rename only after both are on disk, so that they always match
+                complete.replace(path)
         finally:
-            for whole in fresh.values():
-                whole.unlink(missing_ok=True)
+            for complete in fresh.values():
+                complete.unlink(missing_ok=True)
     sync_directory(cert.parent)
     Printer(output).one({"cert": str(cert), "key": str(key)}, [safe(f"{cert}"), safe(f"{key}")])
 
 
 def _write(fresh: Path, target: Path, text: bytes, mode: int) -> None:
-    """Write what will be `target`; made anew, as nobody may read a key before its mode is right."""
+    """Write the temporary file for `target`. It is recreated, so that a key is never readable with the wrong mode."""
     fresh.unlink(missing_ok=True)
     with opened(fresh, target, mode, os.O_EXCL) as file:
         file.write(text)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from crdtsync.cli.objects import absent
+from crdtsync.cli.objects import report_missing
 from crdtsync.cli.options import Remote, after_option, bucket_option, field_option, remote_options
 
 
@@ -17,8 +17,8 @@ from crdtsync.cli.options import Remote, after_option, bucket_option, field_opti
 def command(remote: Remote, key: str, field: tuple[str, ...], bucket: str, after: str | None) -> int:
     """Print the seconds until a key expires.
 
-    Prints "never", or null in JSON, if it has no deadline.  A field expires no later than its map.  Exit status 1 if
-    there is nothing under the key.
+    Prints "never", or null in JSON, if it has no deadline. A field expires no later than its map. Exit status 1 if
+    the key does not exist.
     """
     from crdtsync.client.raw_writes import place_of
 
@@ -27,6 +27,6 @@ def command(remote: Remote, key: str, field: tuple[str, ...], bucket: str, after
         place = place_of(within, key, field)
         left = within.view(place, "ttl")
         if left is None and not within.exists(place):
-            return absent(key, field)
+            return report_missing(key, field)
     remote.printer.one({"key": key, "path": list(field), "ttl": left}, ["never" if left is None else f"{left:.3f}"])
     return 0

@@ -6,7 +6,7 @@ import sys
 
 import click
 
-from crdtsync.cli.objects import given, write
+from crdtsync.cli.objects import parse_value, write
 from crdtsync.cli.options import Remote, field_option, ttl_option, write_options
 from crdtsync.errors import InvalidValue
 
@@ -21,12 +21,12 @@ def command(
     remote: Remote, key: str, record: str, ttl: float | None, field: tuple[str, ...], bucket: str, sync: bool,
     token: bool,
 ) -> None:  # fmt: skip
-    """Merge a JSON record into a map, as one batch.
+    """Merge a JSON record into a map, atomically.
 
-    RECORD is an object in the JSON form, such as {"title": "Widget", "price": {"$decimal": "12.50"}}; - reads it from
-    standard input.  Nested objects become nested maps, other values registers.  Fields that it lacks stay.
+    RECORD is a JSON object, such as {"title": "Widget", "price": {"$decimal": "12.50"}}; - reads it from standard
+    input. Nested objects become nested maps, and other values become registers. Fields not in RECORD are unchanged.
     """
-    fields = given(_standard_input() if record == "-" else record, as_json=True)
+    fields = parse_value(_standard_input() if record == "-" else record, as_json=True)
     if type(fields) is not dict:
         raise InvalidValue("RECORD must be a JSON object of fields.", hint="Write a single value with `crdtsync set`.")
     write(remote, bucket, key, field, "map", lambda map: map.update(fields, ttl=ttl), sync=sync, token=token)

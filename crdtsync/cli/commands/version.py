@@ -1,4 +1,4 @@
-"""`crdtsync version`: what is installed, for a bug report."""
+"""`crdtsync version`: prints version information for bug reports."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`crdtsync wait-for TOKEN`: returns once a node holds what a token names."""
+"""`crdtsync wait-for TOKEN`: waits until a node has caught up with a token."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from crdtsync.cli.options import Remote, remote_options
 @click.argument("token", metavar="TOKEN")
 @remote_options
 def command(remote: Remote, token: str) -> None:
-    """Return once a node holds all that a token names.
+    """Wait until a node has all writes that a token covers.
 
-    Exit status 3 when it does not within --timeout.
+    Exit status 3 if that takes longer than --timeout.
     """
     with remote.client() as client:
         client.wait_for(token, remote.timeout)

@@ -1,4 +1,5 @@
-"""Settings from everywhere: defaults, then a TOML file, then the environment, then flags; what comes later wins.
+"""Server settings, merged from the defaults, a TOML file, the environment and flags. Later sources win.
 
-`table` lists every setting once, made from the structs that hold them; `sources` reads the four.
+`table` lists every setting, derived from the settings structs. `sources` reads and merges the sources, `parse` converts
+text to values, and `service` defines the settings of the process itself.
 """

@@ -1,4 +1,4 @@
-"""What a setting's text means: plain numbers in the documented unit, or with a unit of its own ("64MiB", "2s")."""
+"""Parsing of setting values: plain numbers in the documented unit, or with a unit suffix ("64MiB", "2s")."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from crdtsync.errors import ConfigError
 SIZES = {"B": 1, "KIB": 2**10, "MIB": 2**20, "GIB": 2**30, "TIB": 2**40, "KB": 10**3, "MB": 10**6, "GB": 10**9}
 SIZES["TB"] = 10**12
 SECONDS = {"us": 1e-6, "ms": 1e-3, "s": 1.0, "min": 60.0, "h": 3600.0, "d": 86400.0}
-WORDS = {"true": True, "yes": True, "on": True, "1": True, "false": False, "no": False, "off": False, "0": False}
+BOOLEANS = {"true": True, "yes": True, "on": True, "1": True, "false": False, "no": False, "off": False, "0": False}
 AMOUNT = re.compile(r"\s*([0-9][0-9_]*(?:\.[0-9]+)?)\s*([A-Za-z]+)\s*\Z")
 
 
 def from_text(setting: Setting, text: str) -> Any:
-    """The value of a flag or variable.  Raises ConfigError."""
+    """Parse the value of a flag or environment variable. Raises ConfigError."""
     if setting.type is str:
         return text
     if setting.type == tuple[str, ...]:
@@ -29,19 +29,19 @@ def from_text(setting: Setting, text: str) -> Any:
 
 
 def checked(setting: Setting, value: Any) -> Any:
-    """A value from a file, of the setting's type.  Raises ConfigError."""
+    """Convert a value from a TOML file to the setting's type. Raises ConfigError."""
     if isinstance(value, str) and setting.unit:
         value = with_unit(setting, value)
     if isinstance(value, str) and setting.type == tuple[str, ...]:
         value = [value]
     try:
         return msgspec.convert(value, setting.type)
-    except (msgspec.ValidationError, UnicodeEncodeError):  # variables and flags may have bytes that are no text
-        raise _unfit(setting, value) from None
+    except (msgspec.ValidationError, UnicodeEncodeError):  # variables and flags may contain invalid UTF-8
+        raise _invalid(setting, value) from None
 
 
 def with_unit(setting: Setting, text: str) -> Any:
-    """ "64MiB" in bytes, "2s" in seconds; a text that is no amount comes back as it is, for `checked` to refuse."""
+    """Convert "64MiB" to bytes or "2s" to seconds. Other text is returned unchanged, for `checked` to reject."""
     match = AMOUNT.match(text)
     if match is None:
         return text
@@ -53,17 +53,17 @@ def with_unit(setting: Setting, text: str) -> Any:
             size = float(number) * SIZES[unit.upper()] if "." in number else int(number) * SIZES[unit.upper()]
             if size == int(size):
                 return int(size)
-    except (ValueError, OverflowError):  # "5_" is no number, and some are too long to be read
+    except (ValueError, OverflowError):  # a malformed number such as "5_", or one with too many digits
         pass
     return text
 
 
 def _boolean(setting: Setting, text: str) -> bool | None:
-    if text.lower() in WORDS:
-        return WORDS[text.lower()]
+    if text.lower() in BOOLEANS:
+        return BOOLEANS[text.lower()]
     if setting.type == bool | None and text.lower() in ("", "none"):
         return None
-    raise _unfit(setting, text)
+    raise _invalid(setting, text)
 
 
 def _number(setting: Setting, text: str) -> Any:
@@ -73,7 +73,7 @@ def _number(setting: Setting, text: str) -> Any:
         return with_unit(setting, text) if setting.unit else text
 
 
-def _unfit(setting: Setting, value: Any) -> ConfigError:
+def _invalid(setting: Setting, value: Any) -> ConfigError:
     example = {"bytes": ' such as 67108864 or "64MiB"', "seconds": ' such as 0.5 or "500ms"'}.get(setting.unit, "")
     unit = f" of {setting.unit}" if setting.unit else ""
     article = "an" if setting.kind[0] in "aeio" else "a"

@@ -1,4 +1,4 @@
-"""Settings of the process that `crdtsync start` runs, beside those of the node in it."""
+"""Settings of the `crdtsync start` process, as opposed to those of its node."""
 
 from __future__ import annotations
 
@@ -8,37 +8,39 @@ from crdtsync.config import SECONDS_MAX, Config, check_address, is_socket
 from crdtsync.errors import ConfigError
 from crdtsync.web.addresses import check_metrics
 
-LISTEN = "127.0.0.1:7400"  # where peers are accepted when nothing else is said
-SERVE = "127.0.0.1:7410"  # where programs are served, and where the command line looks for a node
+LISTEN = "127.0.0.1:7400"  # default address for peers
+SERVE = "127.0.0.1:7410"  # default address for clients, and the default `--node` of data commands
 LOG_FORMATS = ("text", "json")
 LOG_LEVELS = ("debug", "info", "warning", "error")
 
 
 class ServiceSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """Settings of one process.  They come from the same places, and under the same kinds of names, as a node's."""
+    """Settings of the process. They have the same sources and naming rules as the node's settings."""
 
-    # -- the process (`crdtsync start`)
-    directory: str = ""  # where the data is; the argument DIR
-    serve: str = SERVE  # address to serve programs on: host:port or unix:PATH; empty: none
-    admin: str = ""  # address for operators, host:port or unix:PATH; empty: unix:DIR/admin.sock
-    metrics: str = ""  # host:port to answer HTTP on with metrics and health; empty: none
-    log_format: str = "text"  # text | json: one object a line
-    log_level: str = "info"  # debug | info | warning | error: the least that is told
+    # -- process
+    directory: str = ""  # data directory; the DIR argument
+    serve: str = SERVE  # address for clients, host:port or unix:PATH; empty disables it
+    admin: str = ""  # address for admin commands, host:port or unix:PATH; empty means unix:DIR/admin.sock
+    metrics: str = ""  # host:port for HTTP metrics and health checks; empty disables them
+    log_format: str = "text"  # text, or json for one object per line
+    log_level: str = "info"  # minimum log level: debug, info, warning or error
 
-    stop_timeout: float = 25.0  # s that stopping may take in all; then the process ends as it is, and loses nothing
+    stop_timeout: float = 25.0  # seconds allowed for a graceful shutdown; then the process exits, without data loss
 
     def validate(self) -> ServiceSettings:
-        """Return self, or raise ConfigError that names the setting and what it may be."""
-        if not 0 < self.stop_timeout <= SECONDS_MAX:  # NaN is neither
-            raise ConfigError(f"stop_timeout is {self.stop_timeout}; it must be from above 0 to {SECONDS_MAX:,.0f}.")
+        """Return self, or raise a ConfigError that names the invalid setting and its allowed values."""
+        if not 0 < self.stop_timeout <= SECONDS_MAX:  # also rejects NaN
+            raise ConfigError(
+                f"stop_timeout is {self.stop_timeout}; it must be above 0 and at most {SECONDS_MAX:,.0f}."
+            )
         for name, allowed in (("log_format", LOG_FORMATS), ("log_level", LOG_LEVELS)):
             if getattr(self, name) not in allowed:
-                raise ConfigError(f"{name} is {getattr(self, name)!r}; it may be one of {', '.join(allowed)}.")
+                raise ConfigError(f"{name} is {getattr(self, name)!r}; it must be one of {', '.join(allowed)}.")
         return self
 
 
 def check_listeners(service: ServiceSettings, config: Config) -> None:
-    """Refuse addresses at which a node with this `config` would not serve.  Raises ConfigError, InsecureAddress."""
+    """Check that a node with `config` may listen on these addresses. Raises ConfigError or InsecureAddress."""
     for what, address in (("serve", service.serve), ("admin", service.admin)):
         if address and not is_socket(what, address):
             check_address(what, address, config.anywhere)
@@ -46,5 +48,5 @@ def check_listeners(service: ServiceSettings, config: Config) -> None:
         check_metrics(service.metrics, config.insecure)
 
 
-# Where a process that is there to be reached differs from a node inside a program.
+# Defaults of `crdtsync start` that differ from those of an embedded node.
 START_DEFAULTS = {"listen": LISTEN}

@@ -1,4 +1,4 @@
-"""Where settings come from, and what they come to together: file, environment and flags over the defaults."""
+"""Reads settings from a file, the environment and flags, and merges them over the defaults."""
 
 from __future__ import annotations
 
@@ -16,12 +16,13 @@ from crdtsync.daemon.settings.table import OTHER_VARIABLES, PREFIX, SERVER, Sett
 from crdtsync.errors import ConfigError, CrdtsyncError
 
 DEFAULT = "default"
-# Kubernetes tells every pod of a Service "crdtsync" or "crdtsync-data" in variables like CRDTSYNC_DATA_SERVICE_HOST.
+# For a Service named "crdtsync" or "crdtsync-data", Kubernetes injects variables such as CRDTSYNC_DATA_SERVICE_HOST
+# into every pod. They are not settings.
 KUBERNETES = re.compile(r"_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?)\Z")
 
 
 class Given(NamedTuple):
-    """A setting as it was given, or what is wrong with it."""
+    """One value from one source, or the error that reading it caused."""
 
     name: str
     value: Any
@@ -30,19 +31,22 @@ class Given(NamedTuple):
 
 
 class Effective(NamedTuple):
-    """What all sources come to."""
+    """The merged and validated settings."""
 
     values: dict[str, Any]
     origins: dict[str, str]
     config: Config
     service: ServiceSettings
-    server: dict[str, Any]  # what crdtsync.serve takes
+    server: dict[str, Any]  # keyword arguments for crdtsync.serve
 
 
 def gather(
     file: Path | None = None, environment: Mapping[str, str] | None = None, flags: Mapping[str, str] | None = None
 ) -> list[Given]:
-    """What was given, weakest first: a file, then variables, then flags ({setting name: text}).  Raises OSError."""
+    """Return the values from the file, the environment and `flags`, lowest precedence first.
+
+    `flags` maps setting names to text. Raises OSError if the file cannot be read.
+    """
     return [
         *(from_file(file) if file is not None else ()),
         *from_environment(environment or {}),
@@ -51,7 +55,7 @@ def gather(
 
 
 def effective(given: Iterable[Given]) -> Effective:
-    """The settings that hold, each with its origin.  Raises ConfigError that says where the wrong one came from."""
+    """Merge and validate the settings. Raises a ConfigError that names the source of the invalid value."""
     values = {name: setting.default for name, setting in settings().items()}
     origins = dict.fromkeys(values, DEFAULT)
     for each in given:
@@ -65,12 +69,12 @@ def effective(given: Iterable[Given]) -> Effective:
         make_serve_config({**server, "admin": "unix:checked-later"})
         check_listeners(service, config)
     except ConfigError as error:
-        raise _traced(error, origins) from None
+        raise _with_origins(error, origins) from None
     return Effective(values, origins, config, service, server)
 
 
 def problems(given: Iterable[Given]) -> list[ConfigError]:
-    """Everything that is wrong: names and types each on their own, and, when these are right, how they fit together."""
+    """Return all errors in names and types or, if there are none, the first error in the merged settings."""
     given = list(given)
     found = [each.problem for each in given if each.problem is not None]
     if not found:
@@ -99,32 +103,32 @@ def _for_server(values: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def _traced(error: ConfigError, origins: Mapping[str, str]) -> ConfigError:
-    """The same error, with where the settings that it names were set."""
+def _with_origins(error: ConfigError, origins: Mapping[str, str]) -> ConfigError:
+    """Return a copy of the error that also gives the source of each setting it mentions."""
     words = re.findall(r"[a-z_]+(?:\.[a-z_]+)?", error.message)
     named = dict.fromkeys(name for word in words for name in (word, SERVER + word))
     where = [f"{name}: {origins[name]}" for name in named if origins.get(name, DEFAULT) != DEFAULT]
-    told = f"{error.message.rstrip('.')} ({'; '.join(where)})." if where else error.message
-    return type(error)(told, hint=error.hint, changed=error.changed)
+    message = f"{error.message.rstrip('.')} ({'; '.join(where)})." if where else error.message
+    return type(error)(message, hint=error.hint, changed=error.changed)
 
 
 # ---- the file --------------------------------------------------------------------------------------------------------
 
 
 def from_file(path: Path) -> Iterator[Given]:
-    """What a TOML file sets.  Raises OSError when it cannot be read."""
+    """Yield the settings in a TOML file. Raises OSError if it cannot be read."""
     try:
         text = path.read_text(encoding="utf-8")
         content = tomllib.loads(text)
-    except (ValueError, RecursionError) as error:  # besides tomllib's own: no UTF-8, a number of too many digits
-        yield Given("", None, str(path), ConfigError(f"{path} is not TOML: {error}."))
+    except (ValueError, RecursionError) as error:  # also covers invalid UTF-8 and numbers with too many digits
+        yield Given("", None, str(path), ConfigError(f"{path} is not valid TOML: {error}."))
         return
     for name, value in _flat(content):
         line = line_of(text, name)
         origin = f"{path}, line {line}" if line else str(path)
         setting = settings().get(name)
         if setting is None:
-            yield Given(name, value, origin, _unknown(f"{origin}: There is no setting {name}.", name, settings()))
+            yield Given(name, value, origin, _unknown(f"{origin}: Unknown setting {name}.", name, settings()))
         else:
             yield _read(setting, value, origin)
 
@@ -132,13 +136,13 @@ def from_file(path: Path) -> Iterator[Given]:
 def _flat(content: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
     for name, value in content.items():
         if isinstance(value, dict):
-            yield from ((f"{name}.{inner}", of_it) for inner, of_it in value.items())
+            yield from ((f"{name}.{inner}", inner_value) for inner, inner_value in value.items())
         else:
             yield name, value
 
 
 def line_of(text: str, name: str) -> int:
-    """The line, from 1, that sets `name` in a TOML text; 0 when it is written in a way that is not searched for."""
+    """Return the 1-based line that sets `name` in a TOML text, or 0 if this simple search cannot find it."""
     table, _, last = name.rpartition(".")
     here = ""
     for number, line in enumerate(text.splitlines(), 1):
@@ -156,7 +160,7 @@ def line_of(text: str, name: str) -> int:
 
 
 def from_environment(environment: Mapping[str, str]) -> Iterator[Given]:
-    """What variables set.  One that begins with CRDTSYNC_ and is no setting is a problem."""
+    """Yield the settings in the environment. An unknown variable that starts with CRDTSYNC_ is an error."""
     by_variable = {setting.variable: setting for setting in settings().values()}
     for variable in sorted(environment):
         setting = by_variable.get(variable)
@@ -165,14 +169,14 @@ def from_environment(environment: Mapping[str, str]) -> Iterator[Given]:
         if setting is None and KUBERNETES.search(variable):
             continue
         if setting is None:
-            message = f"There is no setting for the environment variable {variable}."
+            message = f"The environment variable {variable} is not a known setting."
             yield Given(variable, None, variable, _unknown(message, variable, by_variable))
         else:
             yield _read(setting, environment[variable], f"environment variable {variable}")
 
 
 def _read(setting: Setting, value: Any, origin: str) -> Given:
-    """A value of any source: variables and flags are texts, what a file has is typed."""
+    """Parse one value. Variables and flags are text, whereas TOML values are already typed."""
     plain_text = origin.startswith(("flag ", "environment "))
     try:
         return Given(setting.name, (from_text if plain_text else checked)(setting, value), origin)
@@ -183,5 +187,5 @@ def _read(setting: Setting, value: Any, origin: str) -> Given:
 def _unknown(message: str, name: str, known: Iterable[str]) -> ConfigError:
     within_cluster = [f"cluster.{name}"] if f"cluster.{name}" in settings() else []
     near = within_cluster or difflib.get_close_matches(name, list(known), 1)
-    hint = f"Did you mean {near[0]}?" if near else "`crdtsync config schema` lists them."
+    hint = f"Did you mean {near[0]}?" if near else "`crdtsync config schema` lists all settings."
     return ConfigError(message, hint=hint)

@@ -1,6 +1,8 @@
-"""The one table of settings: each with its names in a file, in the environment and as a flag, and what it means.
+"""The table of all settings, with their TOML names, environment variables, flags and descriptions.
 
-It is made from the structs; the meaning is the comment beside the field, so that a setting is written down once.
+The table is derived from the settings structs. A description is the comment next to the field and a section is a `# --
+heading` comment, so each setting is defined in one place. The description of a duration must start with "seconds" or
+"s": that is what enables unit suffixes such as "500ms".
 """
 
 from __future__ import annotations
@@ -18,23 +20,23 @@ from crdtsync.config import ClusterSettings, Config, ServeConfig
 from crdtsync.daemon.settings.service import START_DEFAULTS, ServiceSettings
 
 PREFIX = "CRDTSYNC_"
-SERVER = "server."  # the table of what bounds the service to programs and operators
-# Variables that are no settings: they choose the build, the settings' file, and what client commands talk to.
+SERVER = "server."  # the TOML table with the limits of the client and admin services
+# Variables that are not settings. They select the build, the settings file, or options of client commands.
 OTHER_VARIABLES = {
-    "CRDTSYNC_CONFIG": "TOML file of settings, as `--config`",
-    "CRDTSYNC_NODE": "node to talk to, as `--node`; several are separated by commas",
-    "CRDTSYNC_BUCKET": "bucket, as `--bucket`",
-    "CRDTSYNC_TIMEOUT": "seconds that a command may take, as `--timeout`",
-    "CRDTSYNC_OUTPUT": "form of the output, as `--output`",
-    "CRDTSYNC_KERNELS": "native or pure: the kernels to use, instead of the fastest that are there",
-    "CRDTSYNC_PURE": "1 when crdtsync is installed: build it without compiled kernels",
+    "CRDTSYNC_CONFIG": "TOML settings file, like `--config`",
+    "CRDTSYNC_NODE": "node to connect to, like `--node`; separate several with commas",
+    "CRDTSYNC_BUCKET": "bucket, like `--bucket`",
+    "CRDTSYNC_TIMEOUT": "request timeout in seconds, like `--timeout`",
+    "CRDTSYNC_OUTPUT": "output format, like `--output`",
+    "CRDTSYNC_KERNELS": "native or pure: use these kernels instead of the fastest available",
+    "CRDTSYNC_PURE": "set to 1 during installation to build without the compiled kernels",
 }
 
 
 class Setting(NamedTuple):
     """One setting."""
 
-    name: str  # in a file; those of a table have its name before a dot
+    name: str  # the TOML name: "table.key" for a setting in a table
     type: Any
     default: Any
     meaning: str
@@ -42,62 +44,62 @@ class Setting(NamedTuple):
 
     @property
     def variable(self) -> str:
-        """Its name in the environment."""
+        """Return the name of the environment variable."""
         return PREFIX + self.name.upper().replace(".", "__")
 
     @property
     def flag(self) -> str:
-        """Its name on the command line."""
+        """Return the command-line flag."""
         return "--" + self.name.replace(".", "-").replace("_", "-")
 
     @property
     def unit(self) -> str:
-        """bytes, seconds, or nothing."""
+        """Return "bytes", "seconds" or ""."""
         if self.type is int and "bytes" in self.name:
             return "bytes"
-        return "seconds" if self.type is float and re.match(r"s\b", self.meaning) else ""
+        return "seconds" if self.type is float and re.match(r"(s|[Ss]econds)\b", self.meaning) else ""
 
     @property
     def description(self) -> str:
-        """What it means, where its unit is not told beside it."""
+        """Return the description with a leading "s" spelled out as "seconds"."""
         return re.sub(r"^s\b", "seconds", self.meaning)
 
     @property
     def kind(self) -> str:
-        """What it takes, in a word."""
+        """Return the name of the value's type, for messages."""
         plain = {int: "integer", float: "number", bool: "boolean", str: "text", bool | None: "boolean or none"}
         return plain.get(self.type, "list of texts")
 
 
 @cache
 def settings() -> dict[str, Setting]:
-    """Every setting by name, in the order of the structs."""
+    """Return every setting by name, in the order of the structs."""
     found = [
         *_of(ServiceSettings),
         *_of(Config),
-        *_of(ClusterSettings, "cluster.", "the same on all members"),
+        *_of(ClusterSettings, "cluster.", "cluster-wide (must match on all members)"),
         *(setting for setting in _of(ServeConfig, SERVER) if not is_shared(setting.name.removeprefix(SERVER))),
     ]
     return {setting.name: setting for setting in found}
 
 
 def is_shared(name: str) -> bool:
-    """Whether a field of ServeConfig has its value from the setting of the same name outside of the table `server`."""
+    """Return whether a ServeConfig field takes its value from the top-level setting of the same name."""
     return name in ("serve", "admin", "insecure") or name.startswith("tls_")
 
 
 def _of(struct: type[msgspec.Struct], within: str = "", section: str = "") -> Iterator[Setting]:
-    said = comments(struct)
+    documented = comments(struct)
     for field in msgspec.structs.fields(struct):
         if field.type is not ClusterSettings:
-            meaning, heading = said.get(field.name, ("", ""))
+            meaning, heading = documented.get(field.name, ("", ""))
             default = START_DEFAULTS.get(within + field.name, field.default)
-            heading = section or (f"serving: {heading}" if within == SERVER else heading)
+            heading = section or (f"gRPC server: {heading}" if within == SERVER else heading)
             yield Setting(within + field.name, field.type, default, meaning, heading)
 
 
 def comments(struct: type) -> dict[str, tuple[str, str]]:
-    """{field: (its comment, heading of its section)} of a struct's source; nothing where only bytecode is installed."""
+    """Return {field: (comment, section heading)} from a struct's source, or {} if only bytecode is installed."""
     try:
         lines = inspect.getsource(struct).splitlines()
     except OSError:
@@ -116,7 +118,7 @@ def _comments(lines: list[str], fields: dict[int | None, str]) -> Iterator[tuple
     for number, line in enumerate(lines, 1):
         text = line.strip()
         if number not in fields and text.startswith("# ") and not text.startswith("# -- "):
-            meaning += " " + text[2:]  # goes on from the line before
+            meaning += " " + text[2:]  # continues the previous line's comment
             continue
         if name:
             yield name, (meaning, section)

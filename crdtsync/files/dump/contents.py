@@ -19,7 +19,7 @@ from crdtsync.transport.pb import data_pb2 as pb
 if TYPE_CHECKING:
     from crdtsync.client.sync.bucket import RemoteBucket
 
-FIELDS_AT_ONCE = 64  # fields of a map that are read by one call, as long as their values fit into its response
+FIELDS_AT_ONCE = 64  # map fields read per call, if their values fit in one response
 
 Path = tuple[str, ...]
 Slot = tuple[Path, Sequence[pb.Item]]  # a key or field, and its objects: several where it holds several types
@@ -30,18 +30,18 @@ class Contents:
 
     def __init__(self, bucket: RemoteBucket) -> None:
         self._bucket = bucket
-        self._timed = False  # whether the current page may have deadlines
+        self._has_deadlines = False  # whether the current page may have deadlines
 
     def of(self, page: Found) -> Iterator[Object]:
-        """The objects of one page of a listing.
+        """Return the objects of one page of a listing.
 
-        Raises ValueTooLarge for an MV-Register or a dump that is larger than one response may be.
+        Raises ValueTooLarge for an MV-Register or a dump that exceeds the maximum response size.
         """
-        self._timed = page.deadlines
+        self._has_deadlines = page.deadlines
         return self._slots([((), [item]) for item in page.items])
 
     def _slots(self, slots: list[Slot]) -> Iterator[Object]:
-        """The objects in some keys, or in some fields of a map."""
+        """Yield the objects in some keys, or in some fields of a map."""
         deadlines = self._deadlines([pb.Place(key=items[0].key, path=path) for path, items in slots])
         dumped = [(path, item) for path, items in slots for item in items if has_dump(item.type)]
         dumps = self._results([pb.Query(place=_place(item, path), view="dump") for path, item in dumped])
@@ -78,33 +78,33 @@ class Contents:
             yield from self._slots([slot for slot in slots if slot[1]])
 
     def _types(self, key: str, path: Path) -> list[pb.Item]:
-        """The objects, without their values, of a field that is too large for one response."""
+        """Return the objects, without their values, of a field that is too large for one response."""
         return [pb.Item(key=key, type=kind, omitted=True) for kind in sorted(BY_NAME) if self._holds(key, path, kind)]
 
     def _holds(self, key: str, path: Path, kind: str) -> bool:
         try:
             return ask(self._bucket, [pb.Query(place=pb.Place(key=key, path=path, type=kind), exists=True)])[0].truth
-        except InvalidValue:  # the node is of a version without this type
+        except InvalidValue:  # the node's version does not have this type
             return False
 
     def _deadlines(self, places: list[pb.Place]) -> list[tuple[bool, datetime | None]]:
-        """For each key or field, whether it still exists, and its deadline.
+        """Return, for each key or field, whether it still exists and its deadline.
 
-        One that has expired since it was read has no time to live either, and must not be exported as permanent.
+        One that has expired since it was read also has no TTL, and must not be exported as permanent.
         """
-        if not self._timed or not places:
+        if not self._has_deadlines or not places:
             return [(True, None)] * len(places)
         queries = [pb.Query(place=place, view="own_ttl") for place in places]
         queries += [pb.Query(place=place, exists=True) for place in places]
         now, results = datetime.now(UTC), ask(self._bucket, queries)
-        lefts = (plain(result.value) for result in results[: len(places)])
+        ttls = (plain(result.value) for result in results[: len(places)])
         return [
-            (exists.truth, None if left is None else now + timedelta(seconds=left))
-            for left, exists in zip(lefts, results[len(places) :], strict=True)
+            (exists.truth, None if ttl is None else now + timedelta(seconds=ttl))
+            for ttl, exists in zip(ttls, results[len(places) :], strict=True)
         ]
 
     def _results(self, queries: list[pb.Query]) -> Iterator[pb.Result | None]:
-        """The results of queries, in as many calls as their size needs; None for one that fits in no response."""
+        """Yield the query results, splitting the call as needed. A result too large for any response is None."""
         try:
             results = ask(self._bucket, queries) if queries else ()
         except ValueTooLarge:
@@ -124,7 +124,7 @@ def _place(item: pb.Item, path: Path) -> pb.Place:
 def _dumped(item: pb.Item, path: Path, result: pb.Result | None) -> Iterator[Object]:
     if result is None:
         raise ValueTooLarge(
-            f"The {item.type} {'/'.join([item.key, *path])!r} is larger than one response may be.",
+            f"The {item.type} {'/'.join([item.key, *path])!r} exceeds the maximum response size.",
             hint="Raise message_bytes_max on the node, or move the data in a backup.",
         )
     entries: list[Any] = plain(result.value)

@@ -1,4 +1,4 @@
-"""Exports as files: named when they are whole, and gone on with when they were cut off."""
+"""Export files, which get their final name only when complete and can be resumed after an interruption."""
 
 from __future__ import annotations
 
@@ -13,51 +13,51 @@ from crdtsync.files.dump.checkpoint import ExportPosition
 from crdtsync.storage.util.atomic_file import Write, give_name, opened, write_whole
 from crdtsync.storage.wal.mmap_disk import sync_directory
 
-RIGHTS = 0o666  # less the umask, as of any file that a command writes
+MODE = 0o666  # the usual file mode, before the umask
 
 
 def is_stream(target: Path) -> bool:
-    """Whether it is a device, a pipe or the like, which is written as it stands: it has no name to be replaced."""
+    """Return whether `target` is a device, pipe or similar, which is written directly instead of being replaced."""
     return target.exists() and not target.is_file()
 
 
 def partial_of(target: Path) -> Path:
-    """Where the bytes of an export that can be gone on with are until it is whole."""
+    """Return the path that holds a resumable export until it is complete."""
     return target.with_name(f"{target.name}.partial")
 
 
 def write_export(target: Path, force: bool, write: Write) -> None:
-    """Have `write` fill a file that is then named `target`; nothing stays when it raises.
+    """Call `write` on a temporary file, then rename it to `target`. If `write` raises, the file is removed.
 
-    Raises FileThere without `force`, DiskFull, OSError.
+    Raises FileThere if `target` exists and `force` is not set, DiskFull or OSError.
     """
-    write_whole(target, force, keeping_rights(target, write), rights=RIGHTS)
+    write_whole(target, force, preserving_mode(target, write), rights=MODE)
 
 
-def go_on(
-    target: Path, force: bool, position: ExportPosition, begun: bool, save: Callable[[ExportPosition], None],
+def resume_export(
+    target: Path, force: bool, position: ExportPosition, resuming: bool, save: Callable[[ExportPosition], None],
     write: Write,
 ) -> None:  # fmt: skip
-    """The same, going on behind a position; what has been written stays when `write` raises.
+    """Like `write_export`, but continue from `position`, and keep the partial file if `write` raises.
 
-    Raises FileThere without `force`, InvalidValue when the bytes that the position tells of are not there, DiskFull.
+    Raises FileThere without `force`, InvalidValue if the partial file is shorter than `position` records, or DiskFull.
     """
     partial = partial_of(target)
-    if not begun and not force and os.path.lexists(partial):
-        raise FileThere(f"{partial} is there, of an export without this position.", hint="Remove it, or give --force.")
+    if not resuming and not force and os.path.lexists(partial):
+        raise FileThere(f"{partial} already exists, from a different export.", hint="Remove it, or pass --force.")
     if not position.done:
-        save(position)  # before there is a file: whatever is found later belongs to a position
-        with opened(partial, target, RIGHTS) as file:
+        save(position)  # save first, so that a partial file always has a position file
+        with opened(partial, target, MODE) as file:
             if file.seek(0, os.SEEK_END) < position.end:
                 raise InvalidValue(
-                    f"{partial} has fewer bytes than the position tells of.", hint="Remove both, and begin anew."
+                    f"{partial} is shorter than the position file records.", hint="Remove both files and export again."
                 )
             file.seek(position.end)
             file.truncate()
-            keeping_rights(target, write)(file)
+            preserving_mode(target, write)(file)
         position.done = True
         save(position)
-    if partial.exists():  # else it has been named before, and only the position was left
+    if partial.exists():  # otherwise an earlier run renamed it and left only the position file
         if target.exists() and target.samefile(partial):
             partial.unlink()
         else:
@@ -67,12 +67,12 @@ def go_on(
     sync_directory(target.parent)
 
 
-def keeping_rights(target: Path, write: Write) -> Write:
-    """`write`, with the rights of the file that is replaced."""
+def preserving_mode(target: Path, write: Write) -> Write:
+    """Wrap `write` so that the new file gets the permissions of the file it replaces."""
 
-    def begin(file: BinaryIO) -> object:
+    def write_with_mode(file: BinaryIO) -> object:
         if target.is_file():
             os.fchmod(file.fileno(), target.stat().st_mode & 0o777)
         return write(file)
 
-    return begin
+    return write_with_mode

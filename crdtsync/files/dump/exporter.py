@@ -1,4 +1,4 @@
-"""Objects of a node into a file, page by page; an export that was cut off goes on behind what its position names."""
+"""Exports a node's objects to a file page by page, starting at a saved position."""
 
 from __future__ import annotations
 
@@ -15,18 +15,18 @@ from crdtsync.files.dump.formats import COLUMNS, to_csv, to_ndjson
 if TYPE_CHECKING:
     from crdtsync.client.sync.bucket import RemoteBucket
 
-PAGE_OBJECTS = 500  # objects that are asked for at a time
-SAVE_INTERVAL = 1.0  # s between saved positions
+PAGE_OBJECTS = 500  # objects requested per page
+SAVE_INTERVAL = 1.0  # seconds between saves of the position
 
 
 def export(
     bucket: RemoteBucket, file: BinaryIO, position: ExportPosition, save: Callable[[ExportPosition], None] | None,
-    told: Callable[[int], None],
+    on_progress: Callable[[int], None],
 ) -> int:  # fmt: skip
-    """Write every object behind the position; `save` keeps positions, `told` hears how many objects there are.
+    """Write every object after `position`. `save` stores a position, and `on_progress` receives the object count.
 
-    Each object is of one state; a map is read field by field.  Returns how many of them stand in a field beside another
-    type, which an import passes over.  Raises InvalidValue for what CSV has no place for.
+    Each object is read consistently; a map is read field by field. Returns the number of objects that share a field
+    with another type, which an import skips. Raises InvalidValue for data that CSV cannot represent.
     """
     line = to_csv if position.format == "csv" else to_ndjson
     if position.format == "csv" and position.end == 0:
@@ -39,7 +39,7 @@ def export(
             position.objects += 1
             beside += bool(one.beside)
         position.cursor = text_of(found.cursor)
-        told(position.objects)
+        on_progress(position.objects)
         if save is not None and found.cursor and time.monotonic() - saved_at > SAVE_INTERVAL:
             file.flush()
             os.fsync(file.fileno())

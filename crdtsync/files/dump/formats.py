@@ -1,4 +1,4 @@
-"""Objects as lines: NDJSON for everything, CSV for what is flat.  docs/data-format.md has the rules."""
+"""The NDJSON and CSV encodings of objects, as specified in docs/reference/data-format.md."""
 
 from __future__ import annotations
 
@@ -20,35 +20,35 @@ from crdtsync.rows import jsonform
 TYPES = tuple(sorted({*BY_NAME, DEADLINE} - {"map"}))
 LISTS = (*SETS, "mvregister", *filter(has_dump, TYPES))  # their value is a list, and CSV has a row for each item
 COLUMNS = ("key", "field", "type", "value")
-RECODE = "Save the file as UTF-8; iconv converts it, too."
-LINE_BYTES_MAX = 2**28  # bytes of one object in a file, unless `--line-bytes-max` says otherwise: it is held in memory
-CHECKED_BYTES = 2**26  # of what has been imported: read again by each run that goes on, which takes 0.1 s
+ENCODING_HINT = "Save the file as UTF-8, or convert it with iconv."
+LINE_BYTES_MAX = 2**28  # default of `--line-bytes-max`; each object is held in memory
+CHECKED_BYTES = 2**26  # length of the checksummed prefix; every resumed run rereads it, in about 0.1 s
 
 
 class Line(NamedTuple):
-    """An object and where in its file it stands."""
+    """An object and its location in the file."""
 
     object: Object
-    number: int  # of its last line, from 1
-    end: int  # bytes of the file up to its end
-    length: int  # bytes of its lines
-    crc: int  # CRC-32 of them
+    number: int  # 1-based number of its last line
+    end: int  # file offset of its end
+    length: int  # size of its lines in bytes
+    crc: int  # CRC-32 of its lines
     start: int = 0  # `checksum` of the file up to its end
 
 
-class Left(NamedTuple):
-    """An object at the end of a file that may be half written, and was left out."""
+class PartialRow(NamedTuple):
+    """A row at the end of a file that was skipped because it may be incomplete."""
 
-    first: int  # its lines
+    first: int  # first and last line number
     last: int
-    quoted: bool  # a line has ended in it: it is a row of CSV in which a quote is open
+    quoted: bool  # whether it is a multi-line CSV row with an unclosed quote
 
 
 # ---- NDJSON
 
 
 def to_ndjson(one: Object) -> str:
-    """One line."""
+    """Encode an object as one line."""
     plain = {"key": one.key, "path": list(one.path), "type": one.type, "value": jsonform.encode(one.value)}
     if not one.path:
         del plain["path"]
@@ -58,14 +58,14 @@ def to_ndjson(one: Object) -> str:
 
 
 def from_ndjson(text: str) -> Object:
-    """The object of a line.  Raises InvalidValue."""
+    """Decode one line. Raises InvalidValue."""
     plain = jsonform.parse(text) if text.lstrip().startswith("{") else {}
     if not {"key", "type", "value"} <= plain.keys():
-        hint = "" if plain else "Of a JSON array, jq -c '.[]' makes such lines."
+        hint = "" if plain else "To convert a JSON array to such lines, use jq -c '.[]'."
         raise InvalidValue('A line must be an object with "key", "type" and "value".', hint=hint)
     path = plain.get("path", [])
     if type(plain["key"]) is not str or type(path) is not list or not all(type(name) is str for name in path):
-        raise InvalidValue('"key" must be text, and "path" a list of texts.', hint="")
+        raise InvalidValue('"key" must be a string, and "path" a list of strings.', hint="")
     value, beside = jsonform.decode(plain["value"]), str(plain.get("beside") or "")
     return _checked(Object(plain["key"], tuple(path), plain["type"], value, beside))
 
@@ -74,28 +74,26 @@ def from_ndjson(text: str) -> Object:
 
 
 def to_csv(one: Object) -> str:
-    """Its lines: one for each element of a set, value of an MV-Register or entry of a dump.
+    """Encode an object as CSV, with one row per set element, MV-Register value or dump entry.
 
-    Raises InvalidValue for maps in maps and for a field of two types.
+    Raises InvalidValue for nested maps and for a field that holds two types.
     """
     if len(one.path) > 1:
-        raise InvalidValue(
-            f"{one.key!r} holds a map in a map, which CSV has no place for.", hint="Export it as NDJSON."
-        )
+        raise InvalidValue(f"{one.key!r} holds a nested map, which CSV cannot represent.", hint="Export it as NDJSON.")
     if one.beside:
         raise InvalidValue(
-            f"The field {one.path[0]!r} of {one.key!r} holds a {one.beside} and a {one.type}; CSV has a place for one.",
-            hint="Export it as NDJSON, or delete the field and write it anew.",
+            f"The field {one.path[0]!r} of {one.key!r} holds a {one.beside} and a {one.type}; CSV allows only one.",
+            hint="Export it as NDJSON, or delete the field and write it again.",
         )
     out = io.StringIO()
-    writer = csv.writer(out)  # lines end in CR LF, so that either is quoted in a cell
+    writer = csv.writer(out)  # with CR LF line endings, a cell that contains CR or LF gets quoted
     for value in one.value if one.type in LISTS else [one.value]:
         writer.writerow([_field(one.key), _field(one.path[0]) if one.path else "", one.type, to_cell(value)])
     return out.getvalue()
 
 
 def _field(name: str) -> str:
-    """A name in a cell; the empty field name is written as "" in quotes, since an empty cell is no field."""
+    """Encode a key or field name. The empty name is written as "", because an empty cell means no field."""
     return json.dumps(name, ensure_ascii=False) if name == "" or name.startswith('"') else name
 
 
@@ -104,19 +102,19 @@ def _name(cell: str) -> str:
         return cell
     name = jsonform.parse(cell)
     if type(name) is not str:
-        raise InvalidValue(f"{cell[:80]} is no name.", hint="")
+        raise InvalidValue(f"{cell[:80]} is not a valid key or field name.", hint="")
     return name
 
 
 def to_cell(value: Any) -> str:
-    """A value in a cell: text as it is unless it reads as JSON, everything else in the JSON form."""
+    """Encode a value: a string unchanged unless it would parse as JSON, and anything else in the JSON form."""
     if type(value) is str and not _reads_as_json(value):
         return value
     return jsonform.dumps(value)
 
 
 def from_cell(text: str) -> Any:
-    """The value in a cell: JSON when it reads as that, else text.  Raises InvalidValue for JSON that is no value."""
+    """Decode a cell as JSON if it parses, otherwise as text. Raises InvalidValue for an invalid JSON form."""
     return jsonform.loads(text) if _reads_as_json(text) else text
 
 
@@ -131,7 +129,7 @@ def _reads_as_json(text: str) -> bool:
 
 
 def from_row(row: dict[str, str]) -> Object:
-    """The object of a row with the columns key, field, type and value.  Raises InvalidValue."""
+    """Decode a row with the columns key, field, type and value. Raises InvalidValue."""
     field = row.get("field") or ""
     value = from_cell(row["value"])
     kind = row["type"]
@@ -143,14 +141,14 @@ def from_row(row: dict[str, str]) -> Object:
 
 
 class Wide(NamedTuple):
-    """How a table with a row for each key becomes maps: each other column is a field that holds a register."""
+    """Maps a table with one row per key to maps: every other column becomes a field that holds a register."""
 
     key_column: str
     prefix: str
     as_json: bool
 
     def objects(self, row: dict[str, str]) -> Iterator[Object]:
-        """The registers of a row; an empty cell is none.  Raises InvalidValue."""
+        """Yield a register for each non-empty cell of a row. Raises InvalidValue."""
         if not row[self.key_column]:
             raise InvalidValue(f"The row has no key in column {self.key_column}.", hint="")
         key = self.prefix + row[self.key_column]
@@ -159,11 +157,11 @@ class Wide(NamedTuple):
                 yield Object(key, (column,), "lwwregister", from_cell(text) if self.as_json else text)
 
 
-# ---- what both refuse
+# ---- validation for both formats
 
 _KINDS: dict[str, tuple[Callable[[Any], bool], str]] = {
     "flag": (lambda value: type(value) is bool, "true or false"),
-    "gcounter": (lambda value: type(value) is int and value >= 0, "an integer from 0"),
+    "gcounter": (lambda value: type(value) is int and value >= 0, "a non-negative integer"),
     "pncounter": (lambda value: type(value) is int, "an integer"),
     **dict.fromkeys(LISTS, (lambda value: type(value) is list, "a list")),
     DEADLINE: (
@@ -176,8 +174,8 @@ _KINDS: dict[str, tuple[Callable[[Any], bool], str]] = {
 def _checked(one: Object) -> Object:
     if one.type not in TYPES:
         raise InvalidValue(
-            f"There is no type {one.type!r}.",
-            hint=f"Types are {', '.join(TYPES)}; a map is its fields, each by its path.",
+            f"Unknown type {one.type!r}.",
+            hint=f"Types are {', '.join(TYPES)}; write a map as its fields, each with its path.",
         )
     fits, what = _KINDS.get(one.type, (lambda value: True, ""))
     if not fits(one.value):
@@ -189,105 +187,104 @@ def _checked(one: Object) -> Object:
 
 
 def checksum(data: bytes, at: int, before: int = 0) -> int:
-    """CRC-32 of the first CHECKED_BYTES of a file: `data` is what stands at byte `at`, `before` that of all before."""
+    """Update the CRC-32 of a file's first CHECKED_BYTES. `data` starts at offset `at`; `before` is the CRC so far."""
     return zlib.crc32(data[: max(0, CHECKED_BYTES - at)], before)
 
 
 class Source:
-    """The lines of a file, counted: of each row, where it ends and what bytes it was."""
+    """A file reader that tracks the line number, end offset and checksum of each row."""
 
     def __init__(
         self, file: BinaryIO, name: str, number: int = 0, end: int = 0, line_bytes_max: int = LINE_BYTES_MAX,
-        left: Callable[[Left], None] | None = None,
+        left: Callable[[PartialRow], None] | None = None,
     ) -> None:  # fmt: skip
-        """`number` lines, `end` bytes, have been read before; no object may have more than `line_bytes_max` bytes.
+        """`number` lines and `end` bytes have already been read. `line_bytes_max` limits the size of one object.
 
-        With `left`, an object at the end that may be half written is left out, and `left` hears of it; without it the
-        file is taken for whole.
+        With `left`, a last row that may be incomplete is skipped and passed to `left`. Without it, the file is assumed
+        to be complete.
         """
-        self._file, self._name, self._line_bytes_max, self._left = file, name, line_bytes_max, left
+        self._file, self._name, self._line_bytes_max, self._on_partial = file, name, line_bytes_max, left
         self.number, self.end, self.start = number, end, 0
-        self._over = False
+        self._at_eof = False
         self._dialect: dict[str, Any] = {}
         self._begin()
 
-    def go_on(self, number: int, end: int, start: int) -> None:
-        """The file has been read on, and `number` lines, `end` bytes with this checksum, are behind us now."""
-        self.number, self.end, self.start, self._over = number, end, start, False
+    def resume_at(self, number: int, end: int, start: int) -> None:
+        """Continue after the caller has advanced the file to line `number` and offset `end`, with checksum `start`."""
+        self.number, self.end, self.start, self._at_eof = number, end, start, False
         self._begin()
 
     def _begin(self) -> None:
-        """An object ends here, and another may begin."""
+        """Mark the boundary between two objects."""
         self._first, self._length, self._crc, self._quoted = self.number + 1, 0, 0, False
 
-    def texts(self, may_be_half: Callable[[bytes], bool]) -> Iterator[str]:
-        """Its lines.  Raises InvalidValue for what is not UTF-8, or too long: a CSV row may have several of them.
+    def texts(self, may_be_partial: Callable[[bytes], bool]) -> Iterator[str]:
+        """Yield the decoded lines. Raises InvalidValue for invalid UTF-8 or an oversized (possibly multi-line) row.
 
-        `may_be_half` is asked of a last line without a line break: whether more of it may follow.
+        `may_be_partial` is called with a last line that has no line break, and returns whether it may be incomplete.
         """
-        while not self._over and (raw := self._file.readline(self._line_bytes_max - self._length + 1)):
+        while not self._at_eof and (raw := self._file.readline(self._line_bytes_max - self._length + 1)):
             self.number += 1
             self.start = checksum(raw, self.end, self.start)
             self.end += len(raw)
             self._length += len(raw)
             if self._length > self._line_bytes_max:
-                raise self.wrong(
+                raise self.with_location(
                     InvalidValue(
-                        f"An object of more than {self._line_bytes_max:,} bytes, line_bytes_max.",
-                        hint="A quote may be open, or a line break missing; else allow more with --line-bytes-max.",
+                        f"An object is larger than {self._line_bytes_max:,} bytes (line_bytes_max).",
+                        hint="Check for an unclosed quote or a missing line break, or raise --line-bytes-max.",
                     )
                 )
             self._crc = zlib.crc32(raw, self._crc)
-            self._over = not raw.endswith(b"\n")  # what is written from now on would begin within a line
-            self._quoted |= not self._over
-            if self._over and self._left is not None and may_be_half(raw):
+            self._at_eof = not raw.endswith(b"\n")  # data appended later would start in the middle of a line
+            self._quoted |= not self._at_eof
+            if self._at_eof and self._on_partial is not None and may_be_partial(raw):
                 return
             try:
                 yield raw.decode("utf-8-sig" if self.number == 1 else "utf-8")
             except UnicodeDecodeError as error:
-                raise self.wrong(InvalidValue(f"Not UTF-8: byte {error.start} of the line.", hint=RECODE)) from None
-        self._over = True
+                raise self.with_location(
+                    InvalidValue(f"Not UTF-8: byte {error.start} of the line.", hint=ENCODING_HINT)
+                ) from None
+        self._at_eof = True
 
-    def _tell_left(self) -> None:
-        if self._length and self._left is not None:  # lines of an object that has not ended
-            self._left(Left(self._first, self.number, self._quoted))
+    def _report_partial(self) -> None:
+        if self._length and self._on_partial is not None:  # an unfinished object has been read
+            self._on_partial(PartialRow(self._first, self.number, self._quoted))
 
-    def wrong(self, error: CrdtsyncError) -> CrdtsyncError:
-        """The error with the place that it is about."""
+    def with_location(self, error: CrdtsyncError) -> CrdtsyncError:
+        """Return a copy of the error, prefixed with the file name and line number."""
         return type(error)(f"{self._name}, line {self.number}: {error.message}", hint=error.hint)
 
     def ndjson(self) -> Iterator[Line]:
-        """The objects of an NDJSON file; empty lines are passed over.  Raises InvalidValue."""
-        for text in self.texts(_is_no_object):
+        """Yield the objects of an NDJSON file, skipping empty lines. Raises InvalidValue."""
+        for text in self.texts(_is_incomplete):
             if text.strip():
                 yield from self._lines(lambda: [from_ndjson(text)])  # noqa: B023 - called at once
             else:
                 self._begin()
-        self._tell_left()
+        self._report_partial()
 
     def csv(self, head: list[str], wide: Wide | None) -> Iterator[Line]:
-        """The objects of a CSV file behind its head.  Raises InvalidValue."""
+        """Yield the objects of a CSV file after its header. Raises InvalidValue."""
         rows = self._rows(self.texts(lambda raw: True))
         while (cells := self._next(rows)) is not None:
-            if any(cells[1:]) or "".join(cells).strip():  # a spreadsheet's empty row is one of separators
+            if any(cells[1:]) or "".join(cells).strip():  # spreadsheets write an empty row as separators only
                 yield from self._lines(lambda: _objects_of(head, cells, wide))
             self._begin()
-        self._tell_left()
+        self._report_partial()
 
     def head(self) -> list[str]:
-        """The first row of a CSV file: the names of its columns, or none while it may be half written.
-
-        Raises InvalidValue.
-        """
+        """Return the column names of a CSV file, or [] if the header may still be incomplete. Raises InvalidValue."""
         texts = self.texts(lambda raw: True)
         first = next(texts, "")
         self._dialect = _dialect_of(first)
         head = self._next(self._rows(chain([first], texts))) or []
-        if not head and self._over and self._left is not None:
-            return []  # `csv` finds nothing more, and tells of what there is
+        if not head and self._at_eof and self._on_partial is not None:
+            return []  # `csv` will find no more lines and report the partial row
         self._begin()
         if len(set(head)) < len(head) or not head:
-            raise self.wrong(InvalidValue("The first row must name every column, each once.", hint=""))
+            raise self.with_location(InvalidValue("The first row must name every column, each once.", hint=""))
         return head
 
     def _rows(self, texts: Iterable[str]) -> Iterator[list[str]]:
@@ -298,25 +295,25 @@ class Source:
         try:
             return next(rows, None)
         except csv.Error as error:
-            if self._over and self._left is not None:  # a quote is open
+            if self._at_eof and self._on_partial is not None:  # a quote is open
                 return None
             hint = "Lines must end in LF or CR LF, not in CR alone." if "new-line" in str(error) else ""
-            raise self.wrong(InvalidValue(f"Not CSV: {error}.", hint=hint)) from None
+            raise self.with_location(InvalidValue(f"Invalid CSV: {error}.", hint=hint)) from None
 
     def _lines(self, read: Callable[[], Iterable[Object]]) -> Iterator[Line]:
-        """The objects of one row, all read before the first is told."""
+        """Yield the objects of one row, after all of them have been parsed."""
         try:
             found = list(read())
         except CrdtsyncError as error:
-            raise self.wrong(error) from None
+            raise self.with_location(error) from None
         length, crc = self._length, self._crc
         self._begin()
         for one in found:
             yield Line(one, self.number, self.end, length, crc, self.start)
 
 
-def _is_no_object(raw: bytes) -> bool:
-    """Whether an NDJSON line is not one yet: an object shows where it ends."""
+def _is_incomplete(raw: bytes) -> bool:
+    """Return whether an NDJSON line is incomplete. A complete JSON object needs no line break."""
     try:
         return bool(raw.strip()) and type(json.loads(raw)) is not dict
     except (ValueError, RecursionError):
@@ -324,20 +321,20 @@ def _is_no_object(raw: bytes) -> bool:
 
 
 def _dialect_of(first: str) -> dict[str, Any]:
-    """What parts the cells, as the names in the first line show: commas, semicolons or tabs, or these and a space."""
+    """Detect the delimiter from the header: a comma, semicolon or tab, optionally followed by a space."""
     plain = re.sub('"[^"]*"', "", first)
     delimiter = next((mark for mark in ",;\t" if mark in plain), ",")
     return {"delimiter": delimiter, "skipinitialspace": plain.count(delimiter) == plain.count(f"{delimiter} ")}
 
 
 def check_head(head: list[str], wide: Wide | None) -> None:
-    """Refuse a CSV file without the columns that it needs.  Raises InvalidValue."""
+    """Check that a CSV header has the required columns. Raises InvalidValue."""
     needed = [wide.key_column] if wide is not None else ["key", "type", "value"]
     missing = [column for column in needed if column not in head]
     if missing:
         raise InvalidValue(
             f"The CSV file has no column {', '.join(missing)}; it has {', '.join(head)}.",
-            hint="--key-column NAME reads a table with a row for each key." if wide is None else "",
+            hint="To import a table with one row per key, pass --key-column NAME." if wide is None else "",
         )
 
 

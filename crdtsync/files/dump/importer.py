@@ -1,8 +1,8 @@
-"""Objects of a file into a node, in batches; an import that was cut off goes on exactly where it was.
+"""Imports objects into a node in batches. An interrupted import resumes exactly where it stopped.
 
-The file is cut into batches in the same way every time, and each has a request id of its own, so that a batch which had
-been written before, by a run that could not note that down any more, is not written again.  Before a position is saved
-the node is asked to have everything on its disk: what the position calls done survives a power cut of the node.
+Batch boundaries are deterministic and each batch has its own idempotency key (request id). A batch that an earlier run
+wrote but did not record is therefore not applied twice. The node fsyncs before each position is saved, so everything
+that the position covers survives a power failure on the node.
 """
 
 from __future__ import annotations
@@ -27,10 +27,10 @@ if TYPE_CHECKING:
     from crdtsync.client.sync.bucket import RemoteBucket
     from crdtsync.node import Bucket
 
-BATCH_OBJECTS = 500  # objects of one batch
-BATCH_BYTES = 512 * 1024  # what one batch may weigh, unless the cluster's batches must be smaller
-ROW_BYTES = 100  # what a row weighs beyond its key and value: context, dots, checksum
-SAVE_INTERVAL = 1.0  # s between saved positions
+BATCH_OBJECTS = 500  # maximum objects per batch
+BATCH_BYTES = 512 * 1024  # maximum batch size, unless the cluster's limit is lower
+ROW_BYTES = 100  # estimated overhead of a row beyond its key and value: context, dots, checksum
+SAVE_INTERVAL = 1.0  # seconds between saves of the position
 
 
 class Importer:
@@ -38,38 +38,38 @@ class Importer:
 
     def __init__(
         self, client: Client, position: ImportPosition, save: Callable[[ImportPosition], None],
-        told: Callable[[int, int], None],
+        on_progress: Callable[[int, int], None],
     ) -> None:  # fmt: skip
-        """`save` keeps a position; `told` hears of progress: objects, and bytes of the file."""
+        """`save` stores a position. `on_progress` receives the number of objects and file bytes imported so far."""
         self._client, self._bucket = client, client.bucket(position.bucket)
-        self.position, self._save, self._told = position, save, told
+        self.position, self._save, self._on_progress = position, save, on_progress
         self.objects = 0
-        self._saved_at, self._ahead = time.monotonic(), False
+        self._saved_at, self._unsaved = time.monotonic(), False
 
     def run(self, lines: Iterable[Line]) -> None:
-        """Write everything.  Raises what the node refuses, with the lines that it is about."""
+        """Import all lines. Errors from the node are raised with the affected line numbers."""
         try:
             here = self.position
-            for batch in batches(lines, here.batch_objects, here.batch_bytes, here.ahead, self._announce):
+            for batch in batches(lines, here.batch_objects, here.batch_bytes, here.ahead, self._record_last_batch):
                 self._write(batch)
                 if time.monotonic() - self._saved_at > SAVE_INTERVAL:
                     self.save()
         finally:
             self.save()
 
-    def _announce(self, end: int) -> None:
-        """Note down where the last batch ends: it would be another one, under the same id, once the file has grown."""
-        self.position, self._ahead = replace(self.position, ahead=end), True
+    def _record_last_batch(self, end: int) -> None:
+        """Record where the last batch ends. Otherwise, once the file grows, its request id would cover more lines."""
+        self.position, self._unsaved = replace(self.position, ahead=end), True
         self.save()
 
     def save(self) -> None:
-        """Have the node write everything down, then keep the position."""
-        if self._ahead:
+        """Make the node fsync, then save the position."""
+        if self._unsaved:
             self._client.sync()
             self._save(self.position)
-            self._saved_at, self._ahead = time.monotonic(), False
+            self._saved_at, self._unsaved = time.monotonic(), False
 
-    def _carry_out(self, piece: list[Line], request_id: str) -> None:
+    def _commit(self, piece: list[Line], request_id: str) -> None:
         try:
             with self._bucket.batch(request_id=request_id):
                 for line in piece:
@@ -80,24 +80,24 @@ class Importer:
     def _write(self, batch: list[Line]) -> None:
         here = self.position
         for number, piece in enumerate(pieces(batch, here.batch_bytes)):
-            at_lines(piece, lambda: self._carry_out(piece, f"{here.id}-{here.batch}-{number}"))  # noqa: B023 - at once
+            at_lines(piece, lambda: self._commit(piece, f"{here.id}-{here.batch}-{number}"))  # noqa: B023 - at once
         self.objects += len(batch)
         last = batch[-1]
-        # One step: an interruption finds the old position or the new one.
+        # A single assignment, so that an interruption leaves either the old position or the new one.
         self.position = replace(
             here, batch=here.batch + 1, line=last.number, end=last.end, length=last.length, crc=last.crc,
             start=last.start, ahead=0,
         )  # fmt: skip
-        self._ahead = True
-        self._told(self.objects, last.end)
+        self._unsaved = True
+        self._on_progress(self.objects, last.end)
 
 
 def at_lines(batch: list[Line], act: Callable[[], Any]) -> None:
-    """Do it; a refusal says which lines it is about."""
+    """Call `act`, and add the batch's line numbers to any error that it raises."""
     try:
         act()
     except CrdtsyncError as error:
-        if not hasattr(error, "lines"):  # the nearest lines are the right ones
+        if not hasattr(error, "lines"):  # the innermost call has the most precise lines
             first, last = batch[0].number, batch[-1].number
             error.lines = (first, last)  # type: ignore[attr-defined]
             error.message = f"{f'Line {first}' if first == last else f'Lines {first} to {last}'}: {error.message}"
@@ -105,12 +105,12 @@ def at_lines(batch: list[Line], act: Callable[[], Any]) -> None:
 
 
 def _with_its_line(error: CrdtsyncError, batch: list[Line]) -> CrdtsyncError:
-    """The node refuses a bad entry of a dump without saying which operation it was in; a dry run finds the line."""
+    """Find the line of an invalid dump entry with a dry run, because the node's error does not identify it."""
     if not hasattr(error, "lines"):
         try:
             check(line for line in batch if has_dump(line.object.type))
         except CrdtsyncError as found:
-            if found.message.endswith(error.message):  # else it is about a bound that this cluster has raised
+            if found.message.endswith(error.message):  # otherwise it hit a default limit that this cluster has raised
                 return found
     return error
 
@@ -118,9 +118,10 @@ def _with_its_line(error: CrdtsyncError, batch: list[Line]) -> CrdtsyncError:
 def batches(
     lines: Iterable[Line], objects: int, bytes_max: int, ahead: int = 0, at_end: Callable[[int], None] | None = None
 ) -> Iterator[list[Line]]:
-    """Lines in batches, cut in the same way from whichever batch on they are read.
+    """Group lines into batches. The boundaries are the same whichever batch the input starts at.
 
-    The first one ends at the byte `ahead`, unless that is 0; `at_end` hears where the last one will end.
+    If `ahead` is not 0, the first batch ends at that offset. `at_end` receives the end offset of the last batch before
+    that batch is yielded.
     """
     batch: list[Line] = []
     size = 0
@@ -140,23 +141,23 @@ def batches(
 
 
 def weight_of(line: Line) -> int:
-    """About as many bytes as the line's rows take, rather more than fewer."""
+    """Estimate the size in bytes of the line's rows, erring on the high side."""
     one = line.object
     return line.length + row_bytes(one) * (len(one.value) if _divisible(one) else 1)
 
 
 def _divisible(one: Object) -> bool:
-    """Whether its value is a list whose items take a row each, and can be written in several batches."""
+    """Return whether the value is a list with one row per item, which can be split across batches."""
     return one.type in SETS or has_dump(one.type)
 
 
 def row_bytes(one: Object) -> int:
-    """What a row of an object takes beyond its element or value."""
+    """Estimate the size of one of the object's rows, excluding its element or value."""
     return ROW_BYTES + sum(len(name.encode(errors="replace")) + 2 for name in (one.key, *one.path))
 
 
 def pieces(batch: list[Line], bytes_max: int) -> Iterator[list[Line]]:
-    """A batch as what is written at once: a set or dump that is too large for that, alone and in several parts."""
+    """Yield the batch unchanged, or split it if it is a single set or dump that exceeds `bytes_max`."""
     if len(batch) > 1 or not _divisible(batch[0].object) or weight_of(batch[0]) <= bytes_max:
         yield batch
         return
@@ -166,44 +167,44 @@ def pieces(batch: list[Line], bytes_max: int) -> Iterator[list[Line]]:
 
 
 def check(lines: Iterable[Line]) -> int:
-    """Read everything and write nothing; the number of objects.  Raises what a node with default bounds would."""
+    """Validate the lines in a dry run and return the object count. Raises what a node with default limits would."""
     from crdtsync.node import open as open_node
 
     count = 0
-    with open_node(None) as nowhere:
-        bucket = nowhere.bucket("dry-run")
+    with open_node(None) as scratch:
+        bucket = scratch.bucket("dry-run")
         for line in lines:
-            at_lines([line], lambda: _try(bucket, line))  # noqa: B023 - at once
+            at_lines([line], lambda: _check_line(bucket, line))  # noqa: B023 - at once
             count += 1
     return count
 
 
-def _try(bucket: Bucket, line: Line) -> None:
+def _check_line(bucket: Bucket, line: Line) -> None:
     """Check one object, and leave the bucket empty."""
-    if has_dump(line.object.type):  # only its verb can check the entries, and that runs when a batch ends
+    if has_dump(line.object.type):  # only its operation validates the entries, and that runs at commit
         try:
             for (piece,) in pieces([line], BATCH_BYTES):
                 put(bucket, piece.object)
-        except (NegativeStep, CounterOverflow) as error:  # in a file, these are invalid data and not wrong usage
+        except (NegativeStep, CounterOverflow) as error:  # in a file, these are invalid data rather than usage errors
             raise InvalidValue(error.message, hint="") from None
         bucket.delete(line.object.key)
         return
-    with contextlib.suppress(Enough), bucket.batch():
+    with contextlib.suppress(Rollback), bucket.batch():
         put(bucket, line.object)
-        raise Enough
+        raise Rollback
 
 
-class Enough(Exception):
-    """Gives up a batch that was only to be checked."""
+class Rollback(Exception):
+    """Aborts a batch that was only being validated."""
 
 
 # ---- one object
 
 
 def put(bucket: RemoteBucket | Bucket, one: Object) -> None:
-    """Write an object: counters grow by the value, sets get the elements, registers and flags are set.
+    """Write one object: increment a counter, add to a set, or set a register or flag.
 
-    An extension type loads its entries.  A deadline that has passed removes its key or field.
+    An extension type loads its entries. A deadline that has passed removes its key or field.
     """
     if one.type == DEADLINE:
         raw_writes.expire(bucket, one.key, one.path, max(one.value - datetime.now(UTC), timedelta(0)))
@@ -213,62 +214,62 @@ def put(bucket: RemoteBucket | Bucket, one: Object) -> None:
         _PUT[one.type](handle(bucket, one.key, one.path, one.type), one.value)
 
 
-def _count(counter: Any, value: int) -> None:
+def _put_pncounter(counter: Any, value: int) -> None:
     if value:
         counter.increment(value)
-    else:  # a counter that stands at 0 is there
+    else:  # a counter with the value 0 must still be created
         counter.increment(1)
         counter.decrement(1)
 
 
-def _several(register: Any, value: list[Any]) -> None:
+def _put_mvregister(register: Any, value: list[Any]) -> None:
     if len(value) != 1:
         raise InvalidValue(
-            f"The mvregister has {len(value)} values; one writer can write one.",
-            hint="Resolve the conflict before the export, leave one value here, or move a backup, which keeps all.",
+            f"The mvregister has {len(value)} values, but an import can write only one.",
+            hint="Resolve the conflict before exporting, keep one value in the file, or use a backup, which keeps all.",
         )
     register.set(value[0])
 
 
 _PUT: dict[str, Callable[[Any, Any], None]] = {
     "gcounter": lambda counter, value: counter.increment(value),
-    "pncounter": _count,
-    "gset": lambda holder, value: holder.update(value),
-    "orset": lambda holder, value: holder.update(value),
+    "pncounter": _put_pncounter,
+    "gset": lambda set_, value: set_.update(value),
+    "orset": lambda set_, value: set_.update(value),
     "lwwregister": lambda register, value: register.set(value),
-    "mvregister": _several,
+    "mvregister": _put_mvregister,
     "flag": lambda flag, value: flag.enable() if value else flag.disable(),
 }
 
 
-def one_type(lines: Iterable[Line], passed: Callable[[int], None]) -> Iterator[Line]:
-    """Lines without the objects that stand in a field beside another type: one writer cannot make that.
+def skip_type_conflicts(lines: Iterable[Line], on_skip: Callable[[int], None]) -> Iterator[Line]:
+    """Skip objects that share a field with another type, since a single writer cannot create that state.
 
-    `passed` hears the number of each line that is passed over.
+    `on_skip` receives the number of each skipped line.
     """
     for line in lines:
         if line.object.beside:
-            passed(line.number)
+            on_skip(line.number)
         else:
             yield line
 
 
-def only_once(lines: Iterable[Line]) -> Iterator[Line]:
-    """Lines, unless two in a row set the same MV-Register: the second would replace the first.  Raises InvalidValue."""
+def reject_repeated_mvregister(lines: Iterable[Line]) -> Iterator[Line]:
+    """Raise InvalidValue if consecutive lines set the same MV-Register: the second would overwrite the first."""
     before: Line | None = None
     for line in lines:
         if before is not None and line.object.type == "mvregister" and line.object[:3] == before.object[:3]:
             raise InvalidValue(
-                f"Lines {before.number} and {line.number} set one mvregister twice.", hint="Leave one of its values."
+                f"Lines {before.number} and {line.number} set the same mvregister.", hint="Keep only one of its values."
             )
         yield line
         before = line
 
 
-def deadlines_last(lines: Iterable[Line], resumed: bool) -> Iterator[Line]:
-    """Lines, unless a deadline does not follow its data, as in a sorted file: the data would never expire.
+def reject_misplaced_deadlines(lines: Iterable[Line], resumed: bool) -> Iterator[Line]:
+    """Raise InvalidValue if a deadline does not follow its data, as in a sorted file: the data would never expire.
 
-    `resumed`: the line before the first one has been imported.  Raises InvalidValue.
+    `resumed` means that the line before the first one has already been imported.
     """
     before: Object | None = None
     for line in lines:
@@ -288,9 +289,10 @@ def deadlines_last(lines: Iterable[Line], resumed: bool) -> Iterator[Line]:
 
 
 def skip(file: BinaryIO, position: ImportPosition, read: int, start: int) -> tuple[int, int]:
-    """Read on from where a position stands, `read` bytes with the checksum `start` having been read; both then.
+    """Advance `file` to `position`, and return the new offset and checksum.
 
-    Raises InvalidValue for another file, and for a last line that has gone on since.
+    `read` bytes with the checksum `start` have already been consumed. Raises InvalidValue if this is a different file,
+    or if the last imported line has grown since.
     """
     at = position.end - position.length
     if file.seekable():
@@ -306,14 +308,14 @@ def skip(file: BinaryIO, position: ImportPosition, read: int, start: int) -> tup
     if zlib.crc32(last) != position.crc or position.start not in (None, start):
         raise InvalidValue(
             f"The file is not the one whose first {position.line:,} lines have been imported.",
-            hint="Name that file, or another --resume file to begin anew.",
+            hint="Pass the original file, or use another --resume file to start from the beginning.",
         )
     if last.endswith(b"\n"):
         return position.end, start
     rest = file.readline(3)  # a line break, if anything
     if rest.strip(b"\r\n"):
         raise InvalidValue(
-            f"Line {position.line:,} has gone on since it was imported: half of it was taken for all.",
-            hint="Correct what it has written, and import the lines behind it as a file of their own.",
+            f"Line {position.line:,} has grown since it was imported: an incomplete line was imported as complete.",
+            hint="Correct the data that it wrote, and import the lines after it from a separate file.",
         )
     return position.end + len(rest), checksum(rest, position.end, start)

@@ -1,12 +1,12 @@
-"""Metrics and health over HTTP, for Prometheus and whoever starts processes.
+"""Prometheus metrics and health checks over HTTP.
 
     server = MetricsServer(node, "127.0.0.1:9420")      # /metrics, /livez, /readyz
     server.start()
     ...
     server.close()
 
-`table` says what is measured, `reading` finds it in a node's `status()`, `collector` hands it to prometheus_client,
-`hub` adds a hub's metrics, `server` answers.  docs/metrics.md describes every metric.
+`definitions` lists the metrics, `samples` extracts their values from a node's `status()`, `collector` passes them to
+prometheus_client, `hub` adds a hub's metrics, and `server` serves them. docs/reference/metrics.md describes every one.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The bridge to prometheus_client: at each scrape, one snapshot of a node, turned into families of samples."""
+"""A prometheus_client collector that turns one status snapshot per scrape into metric families."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from crdtsync.node.node import Node
 from crdtsync.web.metrics import definitions
 from crdtsync.web.metrics.samples import Status
 
-STATUS_TIMEOUT = 2.0  # s that replication has for its figures: scrapes give up after 10 s by default
+STATUS_TIMEOUT = 2.0  # seconds to wait for the replication status; scrapes time out after 10 s by default
 
 
 class NodeCollector(Collector):
@@ -23,24 +23,24 @@ class NodeCollector(Collector):
         self._node = node
 
     def describe(self) -> list[Metric]:
-        """Nothing in advance: a node that is still opening has no figures."""
+        """Describe nothing in advance, because a node that is still opening has no status."""
         return []
 
     def collect(self) -> Iterator[Metric]:
-        """Raises Closed, WaitTimeout."""
+        """Yield the node's metrics. Raises Closed or WaitTimeout."""
         ready = self._node.health().ready
         yield from families(self._node.status(STATUS_TIMEOUT) | {"version": __version__, "ready": ready})
 
 
 def families(status: Status) -> Iterator[Metric]:
-    """The families that one snapshot makes; one without a sample is left out."""
+    """Yield the metric families of one snapshot, omitting those without samples."""
     yield from simple_families(definitions.METRICS, status)
-    for times in definitions.HISTOGRAMS:
-        yield _histogram(times, status["storage"][times.field])
+    for histogram in definitions.HISTOGRAMS:
+        yield _histogram(histogram, status["storage"][histogram.field])
 
 
 def simple_families(metrics: Iterable[definitions.Metric], status: Status) -> Iterator[Metric]:
-    """Counters and gauges."""
+    """Yield the counters and gauges that have samples."""
     for metric in metrics:
         kind = CounterMetricFamily if metric.kind == definitions.COUNTER else GaugeMetricFamily
         family = kind(metric.name.removesuffix("_total"), metric.text, labels=metric.labels)
@@ -50,8 +50,8 @@ def simple_families(metrics: Iterable[definitions.Metric], status: Status) -> It
             yield family
 
 
-def _histogram(times: definitions.Times, shown: dict[str, Any]) -> HistogramMetricFamily:
-    buckets = [*shown["buckets"].items(), ("+Inf", shown["count"])]
-    family = HistogramMetricFamily(times.name, times.text)
-    family.add_metric((), buckets=buckets, sum_value=shown["seconds"])
+def _histogram(histogram: definitions.Histogram, timing: dict[str, Any]) -> HistogramMetricFamily:
+    buckets = [*timing["buckets"].items(), ("+Inf", timing["count"])]
+    family = HistogramMetricFamily(histogram.name, histogram.text)
+    family.add_metric((), buckets=buckets, sum_value=timing["seconds"])
     return family

@@ -1,4 +1,4 @@
-"""The metrics of a hub.  Counters and histograms are this node's; gauges come from the store, so all nodes agree."""
+"""The metrics of a hub. Counters and histograms are this node's; gauges come from the store, so all nodes agree."""
 
 from __future__ import annotations
 
@@ -62,11 +62,11 @@ METRICS = (
         lambda found: (((row["name"],), bool(row["node"])) for row in found["systems"]), ("system",),
     ),
     definitions.Metric(
-        "crdtsync_hub_inbox_events", GAUGE, "Events that were received and wait to be applied.",
+        "crdtsync_hub_inbox_events", GAUGE, "Events received but not yet applied.",
         lambda found: (((row["name"],), row["inbox"]) for row in found["systems"]), ("system",),
     ),
     definitions.Metric(
-        "crdtsync_hub_lag_changes", GAUGE, "Changes that an outbound flow has yet to go through.",
+        "crdtsync_hub_lag_changes", GAUGE, "Changes that an outbound flow has not processed yet.",
         _per_flow(lambda row: row["lag"] if row["direction"] == "out" else None), FLOW,
     ),
     definitions.Metric(
@@ -90,11 +90,11 @@ METRICS = (
         _per_flow(_backfilled), FLOW,
     ),
     definitions.Metric(
-        "crdtsync_hub_dead_letters", GAUGE, "Dead letters that wait for a replay or a drop.",
+        "crdtsync_hub_dead_letters", GAUGE, "Dead letters awaiting replay or drop.",
         lambda found: (((row["name"],), row["dead_letters"]) for row in found["systems"]), ("system",),
     ),
     definitions.Metric(
-        "crdtsync_hub_open_conflicts", GAUGE, "Conflicts that wait for a person.",
+        "crdtsync_hub_open_conflicts", GAUGE, "Conflicts awaiting manual resolution.",
         lambda found: (((name,), number) for name, number in found["conflicts_by_entity"].items()), ("entity",),
     ),
     definitions.Metric(
@@ -113,7 +113,7 @@ class HubCollector(Collector):
         return []
 
     def collect(self) -> Iterator[Metric]:
-        """Raises Closed."""
+        """Yield the hub's metrics. Raises Closed."""
         found, totals = status(self._pipeline.state), self._pipeline.stats.totals()
         # These start at 0, because Prometheus does not count the first sample of a series as an increase.
         zeros = {

@@ -1,4 +1,4 @@
-"""Where the figures stand in `status()`: samples, each of label values and a number."""
+"""Functions that extract samples from `status()`. A sample is a tuple of label values and a number."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ Status = dict[str, Any]
 Sample = tuple[tuple[str, ...], float]
 Read = Callable[[Status], Iterable[Sample]]
 
-# What is worth an alert begins with 0: of a series that begins with 1, Prometheus sees no increase.
+# Counters that are exported even at 0, so that alerts work: Prometheus sees no increase in a series that starts at 1.
 ALWAYS = (
     "background_failed", "bytes_received", "bytes_sent", "checkpoints", "conflicts", "consumer_snapshots",
     "damage_accepted", "deletion_log_damaged",
@@ -25,7 +25,7 @@ ALWAYS = (
 
 
 def at(*path: str) -> Read:
-    """One number, at the end of a path; none when it is None there."""
+    """Return a reader for the number at `path`. It yields no sample if the value is None."""
 
     def read(status: Status) -> Iterator[Sample]:
         found: Any = status
@@ -38,17 +38,17 @@ def at(*path: str) -> Read:
 
 
 def per_bucket(field: str, part: str = "buckets") -> Read:
-    """A number of each bucket."""
+    """Return a reader for one field of each bucket."""
 
     def read(status: Status) -> Iterator[Sample]:
-        for name, figures in status[part].items():
-            yield (name,), float(figures[field])
+        for name, stats in status[part].items():
+            yield (name,), float(stats[field])
 
     return read
 
 
-def others(status: Status) -> list[str]:
-    """The other members, those that join included: who is waited for."""
+def other_members(status: Status) -> list[str]:
+    """Return the names of the other members, including those that are joining."""
     return [
         name
         for name, record in status["members"].items()
@@ -56,13 +56,13 @@ def others(status: Status) -> list[str]:
     ]
 
 
-def per_peer(figure: Callable[[dict[str, Any]], float | None]) -> Read:
-    """A number of each other member that this node has heard of since it was started."""
+def per_peer(value_of: Callable[[dict[str, Any]], float | None]) -> Read:
+    """Return a reader for one value of each other member that this node has heard from since it started."""
 
     def read(status: Status) -> Iterator[Sample]:
-        for name in others(status):
+        for name in other_members(status):
             peer = status["peers"].get(name)
-            value = None if peer is None else figure(peer)
+            value = None if peer is None else value_of(peer)
             if value is not None:
                 yield (name,), float(value)
 
@@ -70,10 +70,10 @@ def per_peer(figure: Callable[[dict[str, Any]], float | None]) -> Read:
 
 
 def per_member(field: str) -> Read:
-    """A number of the member list, of each other member that has it."""
+    """Return a reader for one field of each other member's record, skipping None."""
 
     def read(status: Status) -> Iterator[Sample]:
-        for name in others(status):
+        for name in other_members(status):
             value = status["members"][name][field]
             if value is not None:
                 yield (name,), float(value)
@@ -82,8 +82,8 @@ def per_member(field: str) -> Read:
 
 
 def peers_up(status: Status) -> Iterator[Sample]:
-    """1 or 0 of each other member, heard of or not."""
-    for name in others(status):
+    """Yield 1 or 0 for each other member, including those never heard from."""
+    for name in other_members(status):
         peer = status["peers"].get(name)
         yield (name,), float(peer is not None and peer["state"] == "up")
 
@@ -100,10 +100,10 @@ def members(status: Status) -> Iterator[Sample]:
 
 
 def waits_for(status: Status) -> Iterator[Sample]:
-    """Of each member that some bucket's collection waits for, the longest wait."""
+    """Yield, for each member that blocks garbage collection, the longest wait across buckets."""
     longest: dict[str, float] = {}
-    for figures in status["collection"].values():
-        for name, seconds in figures["waits_for"].items():
+    for stats in status["collection"].values():
+        for name, seconds in stats["waits_for"].items():
             longest[name] = max(seconds, longest.get(name, 0.0))
     for name, seconds in sorted(longest.items()):
         yield (name,), seconds
@@ -116,13 +116,13 @@ def _error_names(kind: type[CrdtsyncError]) -> Iterator[str]:
 
 
 def refusals(status: Status) -> Iterator[Sample]:
-    """The counters that are named after errors, those that never happened included."""
+    """Yield the counters that are named after errors, including those at 0."""
     for name in sorted(set(_error_names(CrdtsyncError))):
         yield (name,), float(status["counters"].get(name, 0))
 
 
 def events(status: Status) -> Iterator[Sample]:
-    """All other counters."""
+    """Yield the counters that are not named after errors."""
     errors = set(_error_names(CrdtsyncError))
     for name in sorted({*ALWAYS, *status["counters"]} - errors):
         yield (name,), float(status["counters"].get(name, 0))
@@ -147,7 +147,7 @@ def queued_bytes(status: Status) -> Iterator[Sample]:
 
 
 def count_of(field: str) -> Read:
-    """Length of a list."""
+    """Return a reader for the length of a list."""
     return lambda status: [((), float(len(status[field])))]
 
 
@@ -155,9 +155,9 @@ def longest_watcher(status: Status) -> Iterator[Sample]:
     yield (), float(max((watcher["pending"] for watcher in status["watchers"]), default=0))
 
 
-def per_consumer(figure: Callable[[dict[str, Any]], float]) -> Read:
-    """A number for each consumer, labelled with bucket and name."""
-    return lambda status: [((each["bucket"], each["name"]), float(figure(each))) for each in status["consumers"]]
+def per_consumer(value_of: Callable[[dict[str, Any]], float]) -> Read:
+    """Return a reader for one value of each consumer, labelled with bucket and name."""
+    return lambda status: [((each["bucket"], each["name"]), float(value_of(each))) for each in status["consumers"]]
 
 
 def unsynced_records(status: Status) -> Iterator[Sample]:
@@ -166,7 +166,7 @@ def unsynced_records(status: Status) -> Iterator[Sample]:
 
 
 def failed(field: str) -> Read:
-    """1 when there is a text of an error."""
+    """Return a reader that yields 1 if a storage error field is set, otherwise 0."""
     return lambda status: [((), float(bool(status["storage"][field])))]
 
 
@@ -187,13 +187,13 @@ def reload_failed(status: Status) -> Iterator[Sample]:
 
 
 def calls(field: str) -> Read:
-    """A figure of each method that was called, over all servers of the node."""
+    """Return a reader for one statistic of each called method, summed over the node's servers."""
 
     def read(status: Status) -> Iterator[Sample]:
         sums: dict[str, float] = {}
         for server in status["service"]:
-            for name, figures in server.get("methods", {}).items():
-                sums[name] = sums.get(name, 0.0) + figures[field]
+            for name, stats in server.get("methods", {}).items():
+                sums[name] = sums.get(name, 0.0) + stats[field]
         for name, value in sorted(sums.items()):
             yield (name,), value
 

@@ -1,4 +1,4 @@
-"""The HTTP server of metrics and health: three pages, no state, and bounds on whatever a caller may hold on to."""
+"""A stateless HTTP server for metrics and health checks, with limits on concurrent requests and their duration."""
 
 from __future__ import annotations
 
@@ -33,25 +33,25 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("crdtsync.metrics")
 
-REQUESTS_MAX = 8  # requests answered at the same time; more are turned away
-REQUEST_TIMEOUT = 10.0  # s from the first byte to the last of a request and its answer
-POLL = 0.25  # s between looks at the requests that take too long, and at the end
+REQUESTS_MAX = 8  # concurrent requests; further ones are rejected
+REQUEST_TIMEOUT = 10.0  # seconds allowed for a request and its response together
+POLL = 0.25  # seconds between checks for timed-out requests and for shutdown
 PLAIN = "text/plain; charset=utf-8"
 
 Page = tuple[HTTPStatus, str, bytes]  # status, content type, body
 
 
 class MetricsServer:
-    """Serves /metrics, /livez and /readyz of one node, from `start` to `close`.  A context manager that does both."""
+    """Serves /metrics, /livez and /readyz for one node. Call `start` and `close`, or use it as a context manager."""
 
     def __init__(
         self, node: Node, address: str, insecure: bool = False, health: Callable[[], Health] | None = None
     ) -> None:
-        """`address`: host:port, port 0 picks a free one.  `insecure` allows one that is not loopback.
+        """`address` is host:port, where port 0 picks a free port. `insecure` allows a non-loopback address.
 
-        `health` is asked instead of `node.health`, where more than the node has to be ready.
+        `health` replaces `node.health` when readiness depends on more than the node.
 
-        Raises ConfigError, InsecureAddress.
+        Raises ConfigError or InsecureAddress.
         """
         host, self._port = split_address("metrics", address)
         check_metrics(address, insecure)
@@ -67,7 +67,7 @@ class MetricsServer:
 
     @property
     def address(self) -> str:
-        """host:port that is listened on; empty before `start` and after `close`."""
+        """Return the host:port being listened on, or "" before `start` and after `close`."""
         if self._server is None:
             return ""
         host, port = self._server.server_address[:2]
@@ -80,9 +80,9 @@ class MetricsServer:
         self._registry.register(HubCollector(hub))
 
     def start(self) -> None:
-        """Listen.  Raises ListenFailed, Misuse for a second time."""
+        """Start listening. Raises ListenFailed, or Misuse if the server is already running."""
         if self._server is not None:
-            raise Misuse("The metrics server has been started already.")
+            raise Misuse("The metrics server is already running.")
         try:
             self._server = _Server(self._host, self._port, self._answer)
         except OSError as error:
@@ -94,13 +94,13 @@ class MetricsServer:
         log.info("%s: metrics on http://%s/metrics", self._node.name, self.address)
 
     def close(self) -> None:
-        """Stop listening and cut off who is being answered.  May be called again."""
+        """Stop listening and abort requests in progress. Idempotent."""
         server, self._server = self._server, None
         if server is not None and self._thread is not None:
             server.shutdown()
             self._thread.join()
             server.server_close()
-            server.cut_off(0.0)
+            server.abort_older_than(0.0)
 
     def __enter__(self) -> MetricsServer:
         self.start()
@@ -114,13 +114,13 @@ class MetricsServer:
     def _answer(self, path: str, accept: str) -> Page:
         page = self._pages.get(path.partition("?")[0])
         if page is None:
-            return HTTPStatus.NOT_FOUND, PLAIN, b"There are /metrics, /livez and /readyz.\n"
+            return HTTPStatus.NOT_FOUND, PLAIN, b"Not found. Try /metrics, /livez or /readyz.\n"
         return page(accept)
 
     def _metrics(self, accept: str) -> Page:
         try:
             encode, content_type = choose_encoder(accept)
-        except (ValueError, TypeError):  # a version that is none: as if nothing had been said
+        except (ValueError, TypeError):  # malformed version in the Accept header: use the default format
             encode, content_type = choose_encoder("")
         try:
             return HTTPStatus.OK, content_type, encode(self._registry)
@@ -129,28 +129,28 @@ class MetricsServer:
 
     def _livez(self, accept: str) -> Page:
         health = self._health()
-        return _verdict(health.alive, health.reasons)
+        return _health_page(health.alive, health.reasons)
 
     def _readyz(self, accept: str) -> Page:
         health = self._health()
-        return _verdict(health.ready, health.reasons)
+        return _health_page(health.ready, health.reasons)
 
 
-def _verdict(good: bool, reasons: tuple[str, ...]) -> Page:
+def _health_page(good: bool, reasons: tuple[str, ...]) -> Page:
     if good:
         return HTTPStatus.OK, PLAIN, b"ok\n"
     return HTTPStatus.SERVICE_UNAVAILABLE, PLAIN, "".join(f"{reason}\n" for reason in reasons).encode()
 
 
 class _Server(TCPServer):
-    """A thread for each request, REQUESTS_MAX of them; whoever takes longer than REQUEST_TIMEOUT is cut off."""
+    """Runs each request in a thread, at most REQUESTS_MAX at a time, and aborts it after REQUEST_TIMEOUT."""
 
     allow_reuse_address = True
     request_queue_size = 64
 
     def __init__(self, host: str, port: int, answer: Callable[[str, str], Page]) -> None:
         self.answer = answer
-        self._running: dict[socket.socket, float] = {}  # connection -> when it began
+        self._running: dict[socket.socket, float] = {}  # connection -> start time
         self._lock = threading.Lock()
         self.address_family, _, _, _, where = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
         super().__init__(where, _Handler)  # type: ignore[arg-type]
@@ -161,7 +161,7 @@ class _Server(TCPServer):
             if not full:
                 self._running[request] = time.monotonic()
         if full:
-            log.warning("a request for metrics from %s is turned away: %d are running", client_address, REQUESTS_MAX)
+            log.warning("rejected a metrics request from %s: %d are already running", client_address, REQUESTS_MAX)
             self.shutdown_request(request)
             return
         thread = threading.Thread(
@@ -169,7 +169,7 @@ class _Server(TCPServer):
         )
         try:
             thread.start()
-        except RuntimeError:  # no thread is to be had: later, one may
+        except RuntimeError:  # out of threads: free the slot for a later request
             self._forget(request)
             raise
 
@@ -187,39 +187,39 @@ class _Server(TCPServer):
             self.shutdown_request(request)
 
     def handle_error(self, request: Any, client_address: Any) -> None:
-        """A caller that went away, or one that was cut off, is no news; what is ours goes to the log."""
+        """Log at debug level, since disconnects and timeouts are routine. `_Handler` logs internal errors itself."""
         log.debug("a request for metrics from %s ended early", client_address, exc_info=True)
 
     def service_actions(self) -> None:
         """Called by serve_forever every POLL seconds."""
-        self.cut_off(REQUEST_TIMEOUT)
+        self.abort_older_than(REQUEST_TIMEOUT)
 
-    def cut_off(self, age: float) -> None:
-        """End connections that are older than `age` seconds."""
+    def abort_older_than(self, age: float) -> None:
+        """Abort connections that are at least `age` seconds old."""
         now = time.monotonic()
         with self._lock:
             late = [request for request, began in self._running.items() if now - began >= age]
             for request in late:
                 try:
                     request.shutdown(socket.SHUT_RDWR)
-                except OSError:  # its caller has gone
+                except OSError:  # the client has already disconnected
                     pass
 
 
 class _Handler(BaseHTTPRequestHandler):
-    """One request: HTTP/1.0, so the connection ends with the answer."""
+    """Handles one request. It uses HTTP/1.0, so the connection closes after the response."""
 
     server: _Server
-    timeout = REQUEST_TIMEOUT  # s for a single read or write
+    timeout = REQUEST_TIMEOUT  # seconds for a single read or write
     server_version = "crdtsync"
     sys_version = ""
 
     def do_GET(self) -> None:
-        """Answer, with a body."""
+        """Send the headers and the body."""
         self._send(body=True)
 
     def do_HEAD(self) -> None:
-        """Answer without the body."""
+        """Send only the headers."""
         self._send(body=False)
 
     def _send(self, body: bool) -> None:
@@ -227,7 +227,7 @@ class _Handler(BaseHTTPRequestHandler):
             status, content_type, content = self.server.answer(self.path, self.headers.get("Accept", ""))
         except Exception:
             log.exception("a request for %s failed", self.path[:100])
-            status, content_type, content = HTTPStatus.INTERNAL_SERVER_ERROR, PLAIN, b"A bug; the log has the rest.\n"
+            status, content_type, content = HTTPStatus.INTERNAL_SERVER_ERROR, PLAIN, b"Internal error; see the log.\n"
         self.send_response(status)
         self.send_header("Content-Type", content_type)
         self.send_header("Content-Length", str(len(content)))
@@ -236,5 +236,5 @@ class _Handler(BaseHTTPRequestHandler):
             self.wfile.write(content)
 
     def log_message(self, format: str, *args: Any) -> None:
-        """Requests are not worth a line, unless somebody looks for them."""
+        """Log requests at debug level only."""
         log.debug("%s: " + format, self.client_address, *args)

@@ -32,8 +32,8 @@ COMMANDS = (
 
 @click.group("hub", cls=HubGroup, commands=COMMANDS)
 def command() -> None:
-    """Set up, inspect and steer the hub, which keeps databases, shops and caches in step.
+    """Set up, inspect and control the hub, which syncs databases, shops and caches.
 
-    `crdtsync start DIR --hub FILE` runs a hub.  Only init, check and reconcile need the file; the other commands work
+    `crdtsync start DIR --hub FILE` runs a hub. Only init, check and reconcile need the file; the other commands work
     through any node of the cluster.
     """

@@ -16,7 +16,7 @@ from typing import Any
 
 import click
 
-from crdtsync.cli.options import Decorator, Function, Instant, Remote, Whole, connection_options
+from crdtsync.cli.options import Decorator, Function, Instant, Integer, Remote, connection_options
 from crdtsync.cli.output import FORMS, Printer, as_json, cell, say, table
 from crdtsync.daemon.escape import safe
 
@@ -48,13 +48,13 @@ since_option: Decorator = click.option(
 )
 limit_option: Decorator = click.option(
     "--limit",
-    type=Whole(min=0),
+    type=Integer(min=0),
     metavar="N",
-    help=f"At most so many rows; 0 for all.  [{TABLE_ROWS} in a table, else all]",
+    help=f"Maximum number of rows; 0 for all.  [default: {TABLE_ROWS} in a table, else all]",
 )
 list_output_option: Decorator = click.option(
     "--output", "-o", type=click.Choice((*FORMS, "csv")), default="table", envvar="CRDTSYNC_OUTPUT",
-    help="A table for people, one JSON document, a line of JSON for each row, or CSV.  [CRDTSYNC_OUTPUT; table]",
+    help="A table, one JSON document, one JSON line per row, or CSV.  [env: CRDTSYNC_OUTPUT; default: table]",
 )  # fmt: skip
 yes_option: Decorator = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 
@@ -69,12 +69,12 @@ def filter_option(name: str, text: str = "", choices: Sequence[str] = ()) -> Dec
 def patience_option(default: float) -> Decorator:
     return click.option(
         "--wait", type=click.FloatRange(min=0), default=default, metavar="SECONDS",
-        help=f"How long to wait for the outcome.  The request stays queued after that.  [{default:g}]",
+        help=f"How long to wait for the outcome. The request stays queued after that.  [default: {default:g}]",
     )  # fmt: skip
 
 
 def with_hub(function: Function) -> Function:
-    """Adds the options that name a node.  The command gets the hub's `State` and the form of the output."""
+    """Adds the options that name a node. The command gets the hub's `State` and the form of the output."""
 
     @functools.wraps(function)
     def command(remote: Remote, bucket: str | None, **given: Any) -> Any:

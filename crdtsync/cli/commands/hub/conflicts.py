@@ -42,7 +42,7 @@ def conflicts() -> None:
 
 
 @conflicts.command("list")
-@filter_option("status", "Which conflicts to list.  [open]", ("open", "merged", "resolved", "lapsed", "all"))
+@filter_option("status", "Which conflicts to list.  [default: open]", ("open", "merged", "resolved", "lapsed", "all"))
 @filter_option("entity")
 @filter_option("key")
 @filter_option("system", "Only conflicts in which this system has a side.")
@@ -88,7 +88,7 @@ def show(store: State, output: str, id: str) -> None:
 @click.option("--value", metavar="VALUE", help="Take this value. For a ledger it is a count.")
 @json_option
 @click.option("--reason", required=True, metavar="TEXT", help="Why; it goes into the conflict log.")
-@click.option("--by", metavar="NAME", help="Who decided.  [your user name]")
+@click.option("--by", metavar="NAME", help="Who decided.  [default: your user name]")
 @click.option(
     "--hub", "file", type=FilePath(), metavar="FILE", help="The hub file, whose key encrypts a personal value."
 )
@@ -101,7 +101,7 @@ def resolve(
 ) -> int:  # fmt: skip
     """Settle a conflict with one side's value, or with another value.
 
-    The value then goes to every system.  The exit code is 3 if the hub has not applied it in time.
+    The value then goes to every system. The exit code is 3 if the hub has not applied it in time.
     """
     from crdtsync.hub import jsontext, load
     from crdtsync.hub.operations import actions

@@ -91,7 +91,7 @@ def show(store: State, output: str, id: str) -> None:
 def replay(store: State, output: str, ids: tuple[str, ...], everything: bool, wait: float, **filters: Any) -> int:
     """Try dead letters again, and report what became of each.
 
-    An event goes through its flow again.  A delivery sends the record as it is now.  What fails again is a dead letter
+    An event goes through its flow again. A delivery sends the record as it is now. What fails again is a dead letter
     again, and the exit code is 1; it is 3 if some are still queued.
     """
     from crdtsync.hub.operations import letters

@@ -68,7 +68,7 @@ def _flow_row(row: Row) -> Row:
 
 @click.command("backfill")
 @name_argument
-@click.option("--direction", type=click.Choice(("in", "out")), help="Only read, or only deliver.  [both]")
+@click.option("--direction", type=click.Choice(("in", "out")), help="Only read, or only deliver.  [default: both]")
 @click.option("--detach", is_flag=True, help="Return at once. `crdtsync hub status` shows the progress.")
 @with_hub
 def backfill(store: State, output: str, name: str, direction: str | None, detach: bool) -> None:
@@ -123,7 +123,7 @@ def _obstacle(store: State, flow: str, direction: str) -> str:
 def pause(store: State, output: str, name: str) -> None:
     """Pause a flow, or all flows of a system.
 
-    Nothing is lost: webhooks wait in the inbox, and changes in the store.  The pause outlasts restarts.  Pausing one
+    Nothing is lost: webhooks wait in the inbox, and changes in the store. The pause outlasts restarts. Pausing one
     inbound flow stops reading for all flows of its system.
     """
     from crdtsync.hub.operations import actions

@@ -22,7 +22,7 @@ from crdtsync.cli.commands.hub.common import (
     with_hub,
     yes_option,
 )
-from crdtsync.cli.options import FilePath, Remote, Whole, connection_options, output_option
+from crdtsync.cli.options import FilePath, Integer, Remote, connection_options, output_option
 from crdtsync.cli.output import Printer, as_json, say
 from crdtsync.daemon.escape import safe
 
@@ -77,11 +77,15 @@ def _edit(row: Row) -> Row:
 @filter_option("entity")
 @click.option("--fix", is_flag=True, help="Have the hub take in what it has missed, and deliver what a system lacks.")
 @click.option(
-    "--max-deletes", type=Whole(min=0), default=100, metavar="N",
-    help="With --fix: if a flow has missed more deletions than this, apply none of them.  [100]",
+    "--max-deletes", type=Integer(min=0), default=100, metavar="N",
+    help="With --fix: if a flow has missed more deletions than this, apply none of them.  [default: 100]",
 )  # fmt: skip
 @click.option(
-    "--limit", type=Whole(min=0), default=20, metavar="N", help="Differences to list for each flow; 0 for all.  [20]"
+    "--limit",
+    type=Integer(min=0),
+    default=20,
+    metavar="N",
+    help="Differences to list for each flow; 0 for all.  [default: 20]",
 )
 @connection_options
 @list_output_option
@@ -90,8 +94,8 @@ def reconcile(
 ) -> int:
     """Compare systems with the store, or two systems with each other.
 
-    It reads every record of SYSTEM, which can also be a flow, or of all systems that can list theirs.  It reports
-    missing, extra and differing records.  The exit code is 1 if the comparison is incomplete, or if there are
+    It reads every record of SYSTEM, which can also be a flow, or of all systems that can list theirs. It reports
+    missing, extra and differing records. The exit code is 1 if the comparison is incomplete, or if there are
     differences that --fix has not queued a repair for.
     """
     from crdtsync.hub import load
@@ -159,8 +163,8 @@ def _side(row: Row, name: str) -> str | None:
 def forget(store: State, output: str, entity: str, key: str, unknown: bool, yes: bool, wait: float) -> int:
     """Erase a person in the store, the views and every target.
 
-    It cannot be undone, and later events for the key are ignored.  The exit code is 1 if a target refuses, and 3 if
-    one is still pending.  Run it again to see how far the erasure has come.
+    It cannot be undone, and later events for the key are ignored. The exit code is 1 if a target refuses, and 3 if
+    one is still pending. Run it again to see how far the erasure has come.
     """
     from crdtsync.hub.operations import NotFound, actions
     from crdtsync.hub.operations.description import describe

@@ -20,7 +20,7 @@ from crdtsync.daemon.escape import safe
 def init(file: Path, force: bool) -> None:
     """Write a commented starter file that runs without any server.
 
-    FILE is hub.toml by default.  The two SQLite databases that it keeps in step are created beside it.
+    FILE is hub.toml by default. The two SQLite databases that it keeps in step are created beside it.
     """
     from crdtsync.hub.operations.starter import write_starter
 
@@ -37,7 +37,7 @@ def init(file: Path, force: bool) -> None:
 def check(file: Path, offline: bool, output: str) -> int:
     """Check a hub file, and each system's connection and permissions.
 
-    Each finding names the line that it is about.  Nothing is changed.  The exit code is 1 if there is an error.
+    Each finding names the line that it is about. Nothing is changed. The exit code is 1 if there is an error.
     """
     from crdtsync.hub.operations.check import check as findings_of
 

@@ -21,7 +21,7 @@ from crdtsync.cli.commands.hub.common import (
     since_option,
     with_hub,
 )
-from crdtsync.cli.options import Whole
+from crdtsync.cli.options import Integer
 from crdtsync.cli.output import Printer, say
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ def print_view(store: State, output: str, name: str, limit: int | None, filters:
 def events(store: State, output: str, limit: int | None, **filters: Any) -> None:
     """List the events that the hub has received, newest first.
 
-    JSON and CSV include each event's id, checksum and payload.  Records that a backfill reads are not events.
+    JSON and CSV include each event's id, checksum and payload. Records that a backfill reads are not events.
     """
     print_view(store, output, "source_events", limit, filters, "There are no such events.")
 
@@ -78,7 +78,7 @@ def events(store: State, output: str, limit: int | None, **filters: Any) -> None
 def view(store: State, output: str, name: str, limit: int | None, **filters: Any) -> None:
     """List one of the five views as a table, JSON or CSV.
 
-    VIEW is source_events, sync_state, conflict_log, dead_letters or sync_metrics.  A table has the main columns; the
+    VIEW is source_events, sync_state, conflict_log, dead_letters or sync_metrics. A table has the main columns; the
     other forms have all.
     """
     from crdtsync.hub.operations.views import VIEWS
@@ -90,8 +90,10 @@ def view(store: State, output: str, name: str, limit: int | None, **filters: Any
 
 
 @click.command("report")
-@click.option("--day", type=click.DateTime(["%Y-%m-%d"]), metavar="DATE", help="The day to sum up, in UTC.  [today]")
-@click.option("--days", type=Whole(1, 3660), default=7, metavar="N", help="The length of the trend.  [7]")
+@click.option(
+    "--day", type=click.DateTime(["%Y-%m-%d"]), metavar="DATE", help="The day to sum up, in UTC.  [default: today]"
+)
+@click.option("--days", type=Integer(1, 3660), default=7, metavar="N", help="The length of the trend.  [default: 7]")
 @with_hub
 @list_output_option
 def report(store: State, output: str, day: datetime | None, days: int) -> None:
