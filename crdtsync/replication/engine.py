@@ -75,8 +75,8 @@ class Engine:
         self.repair = Repair(core, self.transfers, self.entry)
         self.lost_events = Tokens(core)
         self._components = (
-            self.handshake, self.dialer, self.entry, self.membership, self.eviction, self.auto_eviction, self.gossip,
-            self.heartbeats, self.repair, self.gc, self.compatibility,
+            self.handshake, self.dialer, self.entry, self.membership, self.eviction, self.auto_eviction,
+            self.gossip, self.heartbeats, self.repair, self.gc, self.compatibility,
             self.transfers,  # last, so that the other components' messages go out before bulk data
         )  # fmt: skip
         self._dues = [part.due for part in self._components]  # polled after every event

@@ -16,14 +16,14 @@ from crdtsync.replication.sync.transfers import Transfers
 
 
 def snapshot(
-    core: Context, transfers: Transfers, gc: GarbageCollector, entry: Bootstrap, auto_eviction: AutoEviction
+    core: Context, transfers: Transfers, gc: GarbageCollector, bootstrap: Bootstrap, auto_eviction: AutoEviction
 ) -> dict[str, Any]:
     """Return the current state of members, peers, transfers, garbage collection and corrupt rows."""
     store = core.store
     lacking = missing_features(store.members().values(), store.features, store.node)
     return {
         "node": store.node, "state": core.state, "cluster": store.cluster(), "start": store.start,
-        "address": core.address, "sponsor": entry.sponsor, "buckets_to_take": sorted(entry.pending),
+        "address": core.address, "sponsor": bootstrap.sponsor, "buckets_to_take": sorted(bootstrap.pending),
         "members": {
             record.node: {"state": record.state, "epoch": record.epoch, "address": record.address}
             | {"missing_features": sorted(lacking.get(record.node, ()))}

@@ -47,11 +47,11 @@ class Heartbeats:
         handshake: Handshake,
         dialer: Dialer,
         membership: Membership,
-        entry: Bootstrap,
+        bootstrap: Bootstrap,
         gossip: Gossip,
     ) -> None:
         self.core, self.handshake, self.dialer = core, handshake, dialer
-        self.membership, self.entry, self.gossip = membership, entry, gossip
+        self.membership, self.bootstrap, self.gossip = membership, bootstrap, gossip
         self.beat_at = core.now + core.jitter(core.settings.heartbeat_interval)
         self.beats = 0
 
@@ -218,7 +218,7 @@ class Heartbeats:
         if _listed(announce):
             peer.last_announce = announce
             self.dialer.hint(announce.members)
-            self.entry.check_sponsor_list(announce.node, announce.members)
+            self.bootstrap.check_sponsor_list(announce.node, announce.members)
         self._note(peer, announce)
         peer.uncounted.clear()
 

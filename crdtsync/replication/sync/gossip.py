@@ -53,10 +53,10 @@ class Gossip:
         compatibility: Compatibility,
         membership: Membership,
         transfers: Transfers,
-        entry: Bootstrap,
+        bootstrap: Bootstrap,
     ) -> None:
         self.core, self.compatibility, self.membership = core, compatibility, membership
-        self.transfers, self.entry = transfers, entry
+        self.transfers, self.bootstrap = transfers, bootstrap
         self.dirty: set[str] = set()  # buckets with something to push
         self.push_at, self.last_push = NEVER, float("-inf")
         self.behind: dict[str, tuple[float, str]] = {}  # bucket -> when to pull, from whom
@@ -216,7 +216,7 @@ class Gossip:
             core.counters["pushes_" + verdict] += 1
             self._refuse(link, part, verdict if verdict != verdicts.OLD_NEWS else verdicts.BELOW_FLOOR)
             if verdict == verdicts.BELOW_FLOOR:
-                self.entry.behind_horizon(part.bucket, peer)
+                self.bootstrap.behind_horizon(part.bucket, peer)
 
     def _park(self, link: Link, peer: Peer, part: Part, staged: Incoming) -> None:
         self.core.counters["pushes_parked"] += 1
@@ -358,7 +358,7 @@ class Gossip:
         bucket = asked.pull.bucket
         self.refuse_parked(bucket)
         if code == verdicts.BELOW_FLOOR:
-            self.entry.behind_horizon(bucket, asked.peer)
+            self.bootstrap.behind_horizon(bucket, asked.peer)
         elif self.core.is_active():
             self.schedule_pull(bucket, asked.peer, self.core.jitter(self.core.settings.heartbeat_interval / 4))
 

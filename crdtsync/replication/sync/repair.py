@@ -35,8 +35,8 @@ class Attempt:
 class Repair:
     """Repairs this node's corrupt rows, and answers the repair requests of peers."""
 
-    def __init__(self, core: Context, transfers: Transfers, entry: Bootstrap) -> None:
-        self.core, self.transfers, self.entry = core, transfers, entry
+    def __init__(self, core: Context, transfers: Transfers, bootstrap: Bootstrap) -> None:
+        self.core, self.transfers, self.bootstrap = core, transfers, bootstrap
         self.check_at = core.now
         self.attempts: dict[str, Attempt] = {}
         self.unable: dict[str, dict[str, float]] = {}  # bucket -> member -> when it first could not help
@@ -102,7 +102,7 @@ class Repair:
         if 0 < core.links_wanted() <= len(linked):
             others = linked
         if others and all(core.now - unable.get(name, core.now) > RESYNC_AFTER for name in others):
-            self.entry.begin_resync(f"no member can repair the corrupt rows of bucket {bucket!r}")
+            self.bootstrap.begin_resync(f"no member can repair the corrupt rows of bucket {bucket!r}")
 
     # -- answering
     def on_request(self, link: Link, peer: Peer, request: RepairRequest) -> None:
