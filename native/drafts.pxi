@@ -263,7 +263,7 @@ cdef uint64_t journal_draft(Writer writer, Draft draft, Py_ssize_t* journaled) e
             return 0
         return writer.tail.add(out.data, out.size, 0)
     except OSError as error:
-        writer.core.journal.fail(error)
+        writer.core.wal.journal.fail(error)
         return 0
     finally:
         close_buffer(&out)
@@ -283,7 +283,7 @@ cdef int install_draft(Writer writer, Draft draft, Py_ssize_t dirty) except -1:
             seq += 1
         writer.advance(bucket, who, last, dirty)
     except BaseException:  # out of memory
-        writer.core.journal.get_ahead()
+        writer.core.wal.journal.get_ahead()
         raise
     if not writer.appended.up:
         writer.appended.set()

@@ -175,7 +175,7 @@ cdef class Writer:
         try:
             self.tail.put_step(seq, ups, downs)
         except OSError as error:
-            self.core.journal.fail(error)
+            self.core.wal.journal.fail(error)
             return False
         except Exception:
             return False
@@ -268,7 +268,7 @@ cdef class Writer:
         try:
             self.install(bucket, place.name, actor, seq, rowkey, before, image, journaled)
         except BaseException:  # out of memory
-            self.core.journal.get_ahead()
+            self.core.wal.journal.get_ahead()
             raise
         if journaled and not self.appended.up:
             self.appended.set()
@@ -290,9 +290,9 @@ cdef class Writer:
 
     cdef int notify_all(self, BucketState bucket, list rowkeys) except -1:
         try:
-            self.core.tell(bucket, rowkeys, True)
+            self.core.notify(bucket, rowkeys, True)
         except BaseException:
-            self.core.tell(bucket, rowkeys, True)
+            self.core.notify(bucket, rowkeys, True)
             raise
         return 0
 
@@ -389,7 +389,7 @@ cdef class Writer:
             else:
                 record = self.tail.add(out.data, out.size, 0)
         except OSError as error:
-            self.core.journal.fail(error)
+            self.core.wal.journal.fail(error)
             return 0
         finally:
             close_buffer(&out)
@@ -422,7 +422,7 @@ cdef class Writer:
                     moved.append((bucket, bucket.unsynced))
                     bucket.unsynced = {}
             self.syncing = True
-            self.core._syncer = PyThread_get_thread_ident()
+            self.core.wal.syncer = PyThread_get_thread_ident()
         finally:
             self.lock.leave()
         began = _monotonic()
@@ -431,7 +431,7 @@ cdef class Writer:
                 failure = errno
         while failure:
             try:
-                error = self.core.sync_failed(OSError(failure, _strerror(failure)), moved)
+                error = self.core.wal.sync_failed(OSError(failure, _strerror(failure)), moved)
             except BaseException as raised:  # as in Core.flush
                 interrupt = raised
                 continue
@@ -444,7 +444,7 @@ cdef class Writer:
         self.held += 1  # this only updates WAL state, so an open run may stay open
         try:
             self.syncing = False
-            self.core._syncer = 0
+            self.core.wal.syncer = 0
             tail.synced = max(tail.synced, last)
             if tail.segment is segment:
                 tail.synced_offset = offset
@@ -453,8 +453,8 @@ cdef class Writer:
             while True:
                 try:  # this runs Python code, and with it the handler of any signal that arrived during the sync
                     if self.lock.waiting or not (self.each and self.appended.up):
-                        self.core.sync_ended()
-                    self.core.sync_times.add(_monotonic() - began)
+                        self.core.wal.sync_ended()
+                    self.core.wal.sync_times.add(_monotonic() - began)
                     break
                 except BaseException as raised:
                     if interrupt is not None:

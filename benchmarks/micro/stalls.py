@@ -31,7 +31,7 @@ CLUSTER = 7
 
 def open_store(path: Path, name: str) -> Store:
     store = Store.open(path, Config(name=name, checkpoint_interval=60.0))
-    store.publish(CLUSTER)
+    store.identity.publish(CLUSTER)
     return store
 
 
@@ -89,14 +89,14 @@ def finishing(directory: Path, rows: int) -> tuple[Store, Callable[[], object]]:
     server, reader = open_store(directory / "server", "server"), open_store(directory / "reader", "reader")
     fill(server, 0, rows)
     fill(reader, rows // 2, rows)
-    clock, after = server.clock("default"), b""
+    clock, after = server.buckets.clock("default"), b""
     while True:
-        part, after = server.scan("default", after, server.config.part_bytes)
-        reader.stage_scan("default", clock, reader.stage("default", part), after)
+        part, after = server.deltas.scan("default", after, server.config.part_bytes)
+        reader.staging.add("default", clock, reader.applier.decode("default", part), after)
         if not after:
             break
     server.close()
-    return reader, lambda: reader.finish_scan("default", [], clock, {}, 0)
+    return reader, lambda: reader.installer.finish("default", [], clock, {}, 0)
 
 
 def serving(directory: Path, rows: int) -> tuple[Store, Callable[[], object]]:
@@ -105,7 +105,7 @@ def serving(directory: Path, rows: int) -> tuple[Store, Callable[[], object]]:
     store = open_store(directory / "sender", "sender")
     fill(store, 0, rows // 2)
     fill(store, rows // 2, rows)
-    return store, lambda: store.answer("default", {}, store.config.part_bytes, NO_BOUND)
+    return store, lambda: store.deltas.read("default", {}, store.config.part_bytes, NO_BOUND)
 
 
 def measure(what: str, store: Store, work: Callable[[], object]) -> None:

@@ -168,10 +168,10 @@ def _build(chain: Chain, stage: FilePath, name: str, new_cluster: bool, progress
     store = open_loaded(chain, stage, config, progress)
     try:
         _assign_cluster(store, header.cluster, new_cluster)
-        rows = sum(bucket.count() for bucket in store.named.values())
+        rows = sum(bucket.count() for bucket in store.core.named.values())
         return Restored(
             node=store.node,
-            cluster=store.cluster(),
+            cluster=store.identity.cluster(),
             rows=rows,
             backup=chain.last.summary(),
             members=[address for _, state, address in header.members if state == MEMBER and address],
@@ -202,22 +202,22 @@ def load(store: Store, backup: Backup, progress: Progress | None) -> None:
     for part in backup.parts():
         section = sections[part.section]
         if isinstance(part, Rows):
-            keys = store.load_rows(section.name, part.staged, section.clock)
+            keys = store.loader.load_rows(section.name, part.staged, section.clock)
             written.update(keys if section.kept else ())
         else:
-            store.load_kept(section.name, starts[part.section], part.until, part.keys, written)
+            store.loader.load_kept(section.name, starts[part.section], part.until, part.keys, written)
             starts[part.section] = part.until
             written = set()
         if progress is not None:
             progress(backup.offset, backup.bytes)
     for section in sections:
-        store.load_claim(section.name, section.clock, section.floor, section.stamp_floor)
+        store.loader.load_versions(section.name, section.clock, section.floor, section.stamp_floor)
 
 
 def _check_digests(store: Store, backup: Backup) -> None:
     """Check that each bucket has the same digest as it had at the source."""
     for section in backup.sections:
-        bucket = store.bucket(section.name)
+        bucket = store.buckets.get(section.name)
         if section.digest is not None and bucket is not None:
             digest = bucket.digest().to_bytes(16, "big")
             if digest != section.digest:
@@ -226,6 +226,6 @@ def _check_digests(store: Store, backup: Backup) -> None:
 
 def _assign_cluster(store: Store, cluster: int, new_cluster: bool) -> None:
     """Make the store a joining node of its old cluster, or the first member of a new one."""
-    store.publish(store.random.getrandbits(64) | 1 if new_cluster else cluster)
+    store.identity.publish(store.core.random.getrandbits(64) | 1 if new_cluster else cluster)
     state = MEMBER if new_cluster else JOINING
-    store.put_members([MemberRecord(node=store.node, epoch=1, state=state, start=store.start)])
+    store.identity.put_members([MemberRecord(node=store.node, epoch=1, state=state, start=store.identity.start)])

@@ -23,7 +23,7 @@ from crdtsync.errors import BackupMismatch, CrdtsyncError, FileThere, Membership
 from crdtsync.kernels import CELL, row_kind, row_log_dots
 from crdtsync.rows.keys import after_object, object_prefix
 from crdtsync.rows.packed import PackedRows, Row
-from crdtsync.storage.backup.snapshot import CutBucket
+from crdtsync.storage.backup.snapshot import SnapshotBucket
 from crdtsync.storage.store import Store
 from crdtsync.storage.util import atomic_file
 
@@ -50,7 +50,7 @@ class Stream(Iterator[bytes]):
         Raises BackupMismatch if the store lacks events of `since`, StartingOver, MembershipMisuse, and the errors of
         `Store.cut`.
         """
-        self._store, self._cut = store, store.cut()
+        self._store, self._cut = store, store.backups.snapshot()
         try:
             self._check_bootstrapped()
             self.sections = self._contents(since)
@@ -86,8 +86,8 @@ class Stream(Iterator[bytes]):
         store = self._store
         return Header(
             id=secrets.token_hex(16),
-            created=store.now_ms(),
-            cluster=store.cluster(),
+            created=store.core.now_ms(),
+            cluster=store.identity.cluster(),
             node=store.node,
             members=[(record.node, record.state, record.address) for record in self._cut.members],
             token=token({bucket.name: bucket.clock for bucket in self._cut.buckets}),
@@ -109,7 +109,7 @@ class Stream(Iterator[bytes]):
         return next(self._pieces)
 
     def _generate(self) -> Generator[bytes, None, None]:
-        with contextlib.closing(self._cut), self._store.counting():
+        with contextlib.closing(self._cut), self._store.core.errors:
             framer = self._framer
             yield framing.MAGIC + framer.record(framing.HEADER, content.encode(self._header))
             yield framer.record(framing.CONTENTS, content.encode(self.sections))
@@ -120,7 +120,7 @@ class Stream(Iterator[bytes]):
             self.summary = self._summarize()
             self._store.counters["backups_made"] += 1
 
-    def _bucket(self, number: int, bucket: CutBucket) -> Iterator[bytes]:
+    def _bucket(self, number: int, bucket: SnapshotBucket) -> Iterator[bytes]:
         section = self.sections[number]
         if section.kept:
             yield from self._key_ranges(number, bucket, section.base)
@@ -136,9 +136,9 @@ class Stream(Iterator[bytes]):
                 part, size = [], 0
         yield from self._rows(number, part)
 
-    def _key_ranges(self, number: int, bucket: CutBucket, base: Clock) -> Iterator[bytes]:
+    def _key_ranges(self, number: int, bucket: SnapshotBucket, base: Clock) -> Iterator[bytes]:
         """Yield changed rows and kept keys, range by range in key order. A range never splits a counter's cells."""
-        known = self._store.actors.inward(base)
+        known = self._store.core.actors.inward(base)
         rows: list[Row] = []
         kept: list[bytes] = []
         size, until = 0, b""
@@ -159,14 +159,14 @@ class Stream(Iterator[bytes]):
 
     def _key_range(self, number: int, rows: list[Row], kept: list[bytes], until: bytes) -> Iterator[bytes]:
         yield from self._rows(number, rows)
-        keys = self._store.packed_keys(kept)
+        keys = self._store.packer.pack_keys(kept)
         self.kept += keys.count
         self.rows_read += keys.count
         record = content.KeptRecord(number, until, list(keys.actors), keys.count, keys.keys)
         yield self._framer.record(framing.KEPT, content.encode(record))
 
     def _rows(self, number: int, rows: list[Row]) -> Iterator[bytes]:
-        for part in self._store.packed_parts(rows):
+        for part in self._store.packer.pack_all(rows):
             self.rows += part.count
             self.rows_read += part.count
             yield self._framer.record(framing.ROWS, content.encode(_rows_record(number, part)))
@@ -193,7 +193,7 @@ class Stream(Iterator[bytes]):
         self.close()
 
 
-def _section(bucket: CutBucket, base: Clock, follows: bool) -> Section:
+def _section(bucket: SnapshotBucket, base: Clock, follows: bool) -> Section:
     """Build a bucket's section. `follows` is true for an incremental backup, even if this bucket's `base` is empty."""
     # A row that was live at `base`, or that an intermediate backup holds, can be missing only if its removal is newer
     # than `base` and the tombstone has been garbage-collected here.

@@ -202,7 +202,7 @@ class AioBatch:
 
         await patiently_async(attempt, batch.timeout)
         if not batch.empty and (batch.sync or local.config.durability == "each"):
-            await to_thread(local.store.wait_durable, local.store.last_record)
+            await to_thread(local.store.wal.wait_durable, local.store.wal.last_record)
 
 
 class Wake:

@@ -99,7 +99,7 @@ class Backups:
         """Merge a chain of backups into this node."""
         self._local.check()
         try:
-            self._store.check_apart()
+            self._store.core.check_not_reentrant()
             with self._merging:
                 self._local.check_writable()  # if the node was closed meanwhile, another may own the directory
                 with self._scratch() as scratch:
@@ -172,7 +172,7 @@ class Backups:
         """Raise UnsupportedByMember if the backup contains a row that a member cannot read."""
         gaps = self._store.gaps
         if gaps is not None:
-            _, parts = source.changes(bucket, self._store.clock(bucket), self._local.config.part_bytes)
+            _, parts = source.deltas.stream(bucket, self._store.buckets.clock(bucket), self._local.config.part_bytes)
             with closing(parts):
                 for part in parts:
                     gaps.refuse(first_packed_need(part, gaps.features))
@@ -188,10 +188,10 @@ class Backups:
                 f"The backup adds more than {config.merge_bytes_max:,} bytes to bucket {section.name!r} at once.",
                 hint="Restore it into an empty directory and let that node join, or raise merge_bytes_max.",
             )
-        staged = [store.stage(section.name, part) for part in answer.parts]
+        staged = [store.applier.decode(section.name, part) for part in answer.parts]
         with store.lock:
             self._check_state()
-            return store.merge(section.name, staged, section.clock, section.floor, section.stamp_floor)
+            return store.merger.merge(section.name, staged, section.clock, section.floor, section.stamp_floor)
 
     def _check_state(self) -> None:
         """Raise if the node takes no writes. Needs the store lock, which keeps the state from changing."""

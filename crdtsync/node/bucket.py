@@ -200,7 +200,7 @@ class Bucket(Objects, BulkCalls):
     @property
     def uses_expiry(self) -> bool:
         """Whether anything in this bucket has had a deadline since the node was opened."""
-        rows = self._store.named.get(self.name)
+        rows = self._store.core.named.get(self.name)
         return rows is not None and rows.deadlines.used
 
     def _ttl(self, place: Place, inherited: bool) -> float | None:
@@ -212,7 +212,7 @@ class Bucket(Objects, BulkCalls):
             at = bucket.deadlines.first_of(scopes)
             if at == NEVER or not self.exists(place):
                 return None
-            return max(0, at - self._store.hybrid.now_us()) / 1e6
+            return max(0, at - self._store.core.hybrid.now_us()) / 1e6
 
     def rows(self, place: Place, limit: int | None = None) -> list[Row]:
         """Return a consistent read of the object's rows, including tombstones; with `limit`, about that many at most.
@@ -366,7 +366,7 @@ class Bucket(Objects, BulkCalls):
     def clock(self) -> dict[int, int]:
         """Return the bucket's version vector on this replica: {actor id: number of its events}."""
         self._local.check()
-        return dict(self._store.clock(self.name))
+        return dict(self._store.buckets.clock(self.name))
 
     def digest(self) -> str:
         """Return a hash of the contents as 32 hex digits. It does not depend on who wrote them, or in what order."""

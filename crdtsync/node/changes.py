@@ -64,7 +64,7 @@ class ChangeMaker:
         return _new_tuple(Change, (bucket, name, TYPES[code].name, path, value, deleted, token))
 
     def _node(self, actor: int) -> str | None:
-        name = self._store.node_of(self._store.actors.ids[actor]) if actor >= 0 else None
+        name = self._store.identity.node_of(self._store.core.actors.ids[actor]) if actor >= 0 else None
         if name is not None:
             self._nodes[actor] = name
         return name

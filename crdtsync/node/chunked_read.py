@@ -33,7 +33,7 @@ def read_large(
                     return None
                 if reading.step(store.bucket(name)):
                     break
-            store.let_others_in()
+            store.core.let_others_in()
     finally:
         hub.unsubscribe(key, reading.note)
     return reading.rows()

@@ -85,7 +85,7 @@ class FeedReader:
             return None if bucket is None else cursor.read(bucket.get(self._place.prefix))
 
     def _create(self) -> Cursor:
-        created = self._cursor(self._store.clock(self.options.bucket), b"" if self.options.snapshot else None)
+        created = self._cursor(self._store.buckets.clock(self.options.bucket), b"" if self.options.snapshot else None)
         self._save(created)
         return created
 
@@ -121,7 +121,7 @@ class FeedReader:
         Raises RowDamaged, and the errors of a write.
         """
         self._local.check()
-        self._store.check_apart()
+        self._store.core.check_not_reentrant()
         before, self.more = self.position, False
         try:
             try:
@@ -147,7 +147,7 @@ class FeedReader:
 
         If this member lags, it delivers old values. A newer cursor from elsewhere would then skip their replacement.
         """
-        if len(self._store.members()) > 1:
+        if len(self._store.identity.members()) > 1:
             self._local.carry_out(self.options.bucket, [(cursor.RENEW, self._place, None)])
         self._delivering = True
 
@@ -181,9 +181,9 @@ class FeedReader:
         """Return where the next log scan starts, skipping a long run of events that did not touch the prefix."""
         if last is None:
             return position_of(self._local, self.options.bucket, self.position)
-        after, bucket = last.position(), self._store.bucket(self.options.bucket)
+        after, bucket = last.position(), self._store.buckets.get(self.options.bucket)
         if self._quiet and bucket is not None and bucket.told is None:
-            now = self._store.clock(bucket.name)
+            now = self._store.buckets.clock(bucket.name)
             if (events := sum(now.values()) - sum(after.values())) > WINDOW:
                 self._skipped += events
                 return now
@@ -197,7 +197,7 @@ class FeedReader:
                 clock = position_of(self._local, options.bucket, self.position)
                 clock = self._open_log(clock).position()  # raises TokenTooOld if the snapshot has taken too long
             else:
-                clock = self._store.clock(options.bucket)
+                clock = self._store.buckets.clock(options.bucket)
         scan = self._scan if isinstance(self._scan, KeyScan) else None
         scan = scan or KeyScan(self._store, options.bucket, self._prefix, options.records, resume)
         changes: list[Change] = []
@@ -219,7 +219,7 @@ class FeedReader:
                 objects = read_objects(store, bucket, heads, maker.rows_max, room) if found else []
             if not found:
                 steps -= 1
-                store.let_others_in()
+                store.core.let_others_in()
                 continue
             count = 0
             for changed, (rows, size, complete) in zip(found, objects, strict=False):
@@ -364,14 +364,14 @@ def list_consumers(local: Local, bucket: str | None, name: str | None = None) ->
     """List the consumers of a bucket (None: all), or the one called `name`. Corrupt rows hide a bucket's consumers."""
     store, found = local.store, []
     start = cursor.ROWS if name is None else cursor.place_of(name).prefix
-    for each in store.buckets() if bucket is None else [bucket]:
+    for each in store.buckets.names() if bucket is None else [bucket]:
         with suppress(RowDamaged):  # status() must work while a row waits for its repair
             with store.lock:
-                held = store.bucket(each)
+                held = store.buckets.get(each)
                 rows = [] if held is None else list(rows_below(held, start))
             for rowkey, image in rows:
                 if (position := cursor.read(image)) is not None:
-                    age = max(store.now_ms() - ms_of_stamp(row_latest(image)[0]), 0) / 1000
+                    age = max(store.core.now_ms() - ms_of_stamp(row_latest(image)[0]), 0) / 1000
                     lag = _lag(local, each, position)
                     found.append(ConsumerInfo(each, cursor.name_of(rowkey), position.prefix, *lag, age))
     return found
@@ -394,8 +394,8 @@ def _lag(local: Local, bucket: str, position: Cursor) -> tuple[str, int, bool]:
             if scan.found:
                 lag += len(scan.found)
                 scan.advance(len(scan.found))
-            store.let_others_in()
+            store.core.let_others_in()
         return state, lag + scan.unread(), scan.done
     except TokenTooOld:
-        events = sum(max(seq - after.get(actor, 0), 0) for actor, seq in store.clock(bucket).items())
+        events = sum(max(seq - after.get(actor, 0), 0) for actor, seq in store.buckets.clock(bucket).items())
         return state if position.resume == b"" else "expired", events, False

@@ -81,8 +81,8 @@ class Escrow:
             raise MembershipMisuse(
                 f"Node {values.load(argument)!r} is a member and may still spend its rights.", hint="Evict it first."
             )
-        bucket = self._store.named.get(name)
-        if bucket is None or not self._store.cluster():
+        bucket = self._store.core.named.get(name)
+        if bucket is None or not self._store.identity.cluster():
             yield
             return
         agenda = self._agenda(bucket)
@@ -127,7 +127,7 @@ class Escrow:
             found: set[tuple[str, bytes]] = set()
             for file in files:
                 with suppress(StoreDamaged, FileNotFoundError):  # it cannot be replayed either
-                    content = decode_rescue(self._store.disk.read(file))
+                    content = decode_rescue(self._store.core.disk.read(file))
                     for part in content.parts:
                         rowkeys = keys_unpack(part.count, part.keys, len(part.actors))
                         found |= {(content.bucket, head) for head in map(object_prefix, rowkeys) if head[-1:] == CODE}
@@ -166,7 +166,7 @@ class Escrow:
                 if tried + WITHDRAW_AFTER < time.monotonic():
                     del agenda.needs[prefix]
                     agenda.dirty[prefix] = None
-        if agenda.dirty or (timers and timers[0][0] <= self._store.hybrid.now_us()):
+        if agenda.dirty or (timers and timers[0][0] <= self._store.core.hybrid.now_us()):
             try:
                 self._local.change(bucket.name, lambda txn: self._work(txn, bucket, agenda, cluster))
             except BaseException:
@@ -174,10 +174,10 @@ class Escrow:
                 raise
         if agenda.dirty or (agenda.fast and agenda.cursor is not None):
             return 0.0
-        return min((timers[0][0] - self._store.hybrid.now_us()) / 1e6 if timers else math.inf, WITHDRAW_AFTER / 2)
+        return min((timers[0][0] - self._store.core.hybrid.now_us()) / 1e6 if timers else math.inf, WITHDRAW_AFTER / 2)
 
     def _cluster(self) -> Cluster:
-        records, engine = self._store.members(), self._local.engine
+        records, engine = self._store.identity.members(), self._local.engine
         members = frozenset(name for name, record in records.items() if record.state == MEMBER) | {self._store.node}
         peers = {} if engine is None else dict(engine.core.peers)
         return Cluster(members, members & {name for name, peer in peers.items() if peer.link is not None})
@@ -242,7 +242,7 @@ class Escrow:
     def _inherit(self, txn: Txn, place: Place) -> None:
         """Take over the rights of non-members, for a store that was renamed or restored as a new cluster."""
         accounts = Accounts.of(txn, place)
-        for name in (accounts.rights | accounts.reserved).keys() - self._store.members().keys() - {txn.node}:
+        for name in (accounts.rights | accounts.reserved).keys() - self._store.identity.members().keys() - {txn.node}:
             bounded.reclaim(txn, place, values.encode(name))
 
     # -- joining and leaving
@@ -271,7 +271,7 @@ class Escrow:
                 if not self._is_in_rescue(name, prefix):
                     change(txn, place_of(prefix))
 
-        for bucket in list(self._store.named.values()):
+        for bucket in list(self._store.core.named.values()):
             counters = _counters(bucket, b"") if self.needed(bucket) else iter(())
             while found := list(islice(counters, PER_TRANSACTION)):
                 self._local.change(bucket.name, partial(run, bucket.name, found))

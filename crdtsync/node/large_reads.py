@@ -87,14 +87,14 @@ def set_size(local: Local, name: str, prefix: bytes) -> int | None:
                     bucket.cache.keep_size(prefix, size)
             if size.start is None:
                 return size.live
-        local.store.let_others_in()
+        local.store.core.let_others_in()
 
 
 def _read_in_slices(local: Local, name: str, prefix: bytes, complete: bool) -> list[Row] | None:
     store, reading = local.store, ChunkedRead(name, prefix, complete)
     try:
         with store.lock:
-            store.on_change.append(reading.note)
+            store.core.on_change.append(reading.note)
         while True:
             with store.lock:
                 bucket = _unexpired(local, name, prefix)
@@ -102,20 +102,20 @@ def _read_in_slices(local: Local, name: str, prefix: bytes, complete: bool) -> l
                     return None
                 if reading.step(bucket):
                     break
-            store.let_others_in()
+            store.core.let_others_in()
     finally:
         with store.lock:
-            if reading.note in store.on_change:
-                store.on_change.remove(reading.note)
+            if reading.note in store.core.on_change:
+                store.core.on_change.remove(reading.note)
     return reading.rows()
 
 
 def _unexpired(local: Local, name: str, prefix: bytes) -> Bucket | None:
     """Return the bucket, or None if it is missing or a deadline in the key has passed. Raises Closed, Forked."""
     local.check()
-    bucket = local.store.bucket(name)
+    bucket = local.store.buckets.get(name)
     if bucket is not None and bucket.expiring and (scopes := bucket.expiring.get(name_of(prefix).decode())):
-        now = local.store.hybrid.now_us()
+        now = local.store.core.hybrid.now_us()
         if bucket.deadlines.earliest() <= now and any(deadline.at <= now for deadline in scopes.values()):
             return None
     return bucket

@@ -63,7 +63,7 @@ class Local:
 
     def on_write(self, written: Callable[[], None]) -> None:
         """Call `written` after every write."""
-        self.written = self.store.writer.told = written
+        self.written = self.store.core.writer.told = written
 
     def refused(self, error: CrdtsyncError) -> CrdtsyncError:
         """Count and log an error, only once, and return it for the caller to raise."""
@@ -85,8 +85,8 @@ class Local:
         """
         if self.refusal is not None:
             self.check()
-        rows = self.store.bucket(bucket)
-        if rows is not None and rows.expiring and rows.deadlines.earliest() <= (now := self.store.hybrid.now_us()):
+        rows = self.store.buckets.get(bucket)
+        if rows is not None and rows.expiring and rows.deadlines.earliest() <= (now := self.store.core.hybrid.now_us()):
             return cast("Rows", Unexpired(rows, now))
         return rows
 
@@ -97,7 +97,7 @@ class Local:
         errors; OperationRunner counts those of operations.
         """
         self.check_writable()
-        result = self.store.transact(bucket, run, wait)
+        result = self.store.writes.transact(bucket, run, wait)
         if self.written is not None:
             self.written()
         return result
@@ -164,7 +164,7 @@ class Local:
 
     def _once(self, bucket: str, request: Request, run: Callable[[StoreTxn], Answer], wait: bool) -> Answer:
         self.check_writable()
-        answer = self.store.transact_once(bucket, request, run, wait)
+        answer = self.store.idempotency.transact_once(bucket, request, run, wait)
         if self.written is not None and not answer.repeated:
             self.written()
         return answer
@@ -176,7 +176,7 @@ class Local:
         """
         if answer is None or not answer.seq:
             return self.sessions.token([bucket])
-        return self.sessions.token_of({bucket: {self.store.actors.ids[answer.actor]: answer.seq}})
+        return self.sessions.token_of({bucket: {self.store.core.actors.ids[answer.actor]: answer.seq}})
 
     def wait_durable(self) -> None:
         """Wait until everything written so far is on disk."""

@@ -65,8 +65,8 @@ class Maintenance:
         """Start observing system rows, and start the thread if there is work already."""
         with self._store.lock:
             self._alarm.start.append(self._thread)
-            self._store.on_system = self._note
-            needed = [job.needed(bucket) for job in self._jobs for bucket in self._store.numbered.values()]
+            self._store.buckets.on_system = self._note
+            needed = [job.needed(bucket) for job in self._jobs for bucket in self._store.core.numbered.values()]
             if any(needed):
                 self._alarm.ring()
 
@@ -94,7 +94,7 @@ class Maintenance:
         engine, wait = self._local.engine, ROUND_MAX
         if engine is None or engine.core.state != MEMBER or self._local.write_refusal is not None:
             return wait
-        for bucket in list(self._store.named.values()):
+        for bucket in list(self._store.core.named.values()):
             try:
                 if bucket.state == LIVE:
                     wait = min(wait, job.run(bucket))

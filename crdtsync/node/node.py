@@ -96,7 +96,7 @@ class Node(Objects, BulkCalls):
         try:
             on_open(self)
             self.rescue.settle()
-            if config.listen and not self._store.cluster():
+            if config.listen and not self._store.identity.cluster():
                 self.local.escrow.before_joining()
             self._connect(transport)
             self._maintenance.start()
@@ -147,7 +147,7 @@ class Node(Objects, BulkCalls):
     def buckets(self) -> list[str]:
         """Return the sorted names of the buckets that have been written to."""
         self.local.check()
-        return sorted(self._store.buckets())
+        return sorted(self._store.buckets.names())
 
     @property
     def _bulk(self) -> Bucket:
@@ -198,7 +198,7 @@ class Node(Objects, BulkCalls):
     def digest(self) -> str:
         """Return a hash of all buckets as 32 hex digits, equal on equal replicas. It is incremental, and so cheap."""
         self.local.check()
-        return f"{self._store.digest():032x}"
+        return f"{self._store.buckets.digest():032x}"
 
     def sync(self) -> None:
         """Wait until everything written so far is on disk. Raises JournalFailed."""
@@ -302,7 +302,7 @@ class Node(Objects, BulkCalls):
         self.local.check()
         return {
             name: {"state": record.state, "epoch": record.epoch, "address": record.address}
-            for name, record in sorted(self._store.members().items())
+            for name, record in sorted(self._store.identity.members().items())
         }
 
     def leave(self, timeout: float | None = None) -> None:

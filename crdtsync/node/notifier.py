@@ -82,7 +82,7 @@ class Hub:
         elif not wanted and self._notify in on_change:
             on_change.remove(self._notify)
         if self._subscribers and not self._listeners:
-            self._store.writer.interest = self._filter
+            self._store.core.writer.interest = self._filter
 
     def _notify(self, bucket: str, changed: list[bytes], local: bool) -> None:
         for listener in tuple(self._listeners):  # copies, because a finalizer may end a watcher meanwhile

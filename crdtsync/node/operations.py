@@ -74,7 +74,7 @@ class OperationRunner:
 
     def expiring(self) -> Collection[str]:
         """Return the keys that have a deadline."""
-        rows = self._store.named.get(self.name)
+        rows = self._store.core.named.get(self.name)
         return () if rows is None else rows.expiring
 
     def check_state(self) -> None:

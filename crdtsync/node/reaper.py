@@ -46,10 +46,10 @@ class Reaper:
         if not bucket.expiring:
             return math.inf
         deadlines, me = bucket.deadlines, self._store.node
-        grace = GRACE_US if len(self._store.members()) > 1 else 0
+        grace = GRACE_US if len(self._store.identity.members()) > 1 else 0
         for _ in range(TRANSACTIONS_MAX):
             with self._store.lock:
-                now = self._store.hybrid.now_us()
+                now = self._store.core.hybrid.now_us()
                 left = min(deadlines.earliest_untaken(), deadlines.earliest() + grace) - now
                 if left > 0:
                     return left / 1e6
@@ -60,7 +60,7 @@ class Reaper:
                 self._remove(bucket.name, own, final=False)
             if overdue:
                 self._remove(bucket.name, overdue, final=True)
-            self._store.let_others_in()
+            self._store.core.let_others_in()
         return 0.0
 
     def _remove(self, name: str, scopes: list[bytes], final: bool) -> None:

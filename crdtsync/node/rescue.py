@@ -84,17 +84,17 @@ class Rescue:
     def _shrink(self, name: str, content: Content, left: list[PackedRows]) -> None:
         """Shrink a file to the unmarked chunks among `left`, or remove it if there are none."""
         with self._store.lock:
-            bucket = self._store.bucket(content.bucket)
+            bucket = self._store.buckets.get(content.bucket)
             left = [part for part in left if bucket is None or bucket.get(_mark(name, part).prefix) is None]
         if not left:
-            self._store.disk.remove(name)
+            self._store.core.disk.remove(name)
         elif len(left) < len(content.parts):
-            self._store.disk.write(name, encode_rescue(content.bucket, content.node, content.covered, left))
+            self._store.core.disk.write(name, encode_rescue(content.bucket, content.node, content.covered, left))
 
     def names(self) -> list[str]:
         """Return the names of the rescue files, oldest first."""
         self._local.check()
-        return sorted(name for name in self._store.disk.list() if name.startswith(FILE) and "." not in name)
+        return sorted(name for name in self._store.core.disk.list() if name.startswith(FILE) and "." not in name)
 
     def show(self) -> list[dict[str, Any]]:
         """Return the contents of each file: [{name, bucket, node, rows, objects: [{key, path, type, value}]}]."""
@@ -145,7 +145,7 @@ class Rescue:
         with self._replay_lock:
             if name not in self.names():
                 raise self._unknown(name)
-            self._store.disk.remove(name)
+            self._store.core.disk.remove(name)
 
     def _unknown(self, name: str) -> CrdtsyncError:
         hint = "rescue.show() and `crdtsync rescue show` list them."
@@ -155,7 +155,7 @@ class Rescue:
         if name not in self.names():
             raise self._unknown(name)
         try:
-            return decode_rescue(self._store.disk.read(name))
+            return decode_rescue(self._store.core.disk.read(name))
         except CrdtsyncError as error:
             raise self._local.refused(error) from None
 
@@ -171,14 +171,14 @@ class Rescue:
         """Validate a chunk and return its rows with local actor indexes."""
         staged = check_part(part, self._local.config)
         with self._store.lock:
-            self._store.add_actors(self._store.actors.unknown(part.actors))
-            return staged.local(self._store.actors.index)
+            self._store.core.add_actors(self._store.core.actors.unknown(part.actors))
+            return staged.local(self._store.core.actors.index)
 
     def _replay_part(self, name: str, content: Content, part: PackedRows, done: dict[str, int]) -> None:
         rows = self._checked(part)
         mark = _mark(name, part)
-        covered = self._store.actors.inward(content.covered)
-        ids = self._store.actors.ids
+        covered = self._store.core.actors.inward(content.covered)
+        ids = self._store.core.actors.ids
         life = stamp_of_ms(int(self._mark_life * 1000))
         applied = 0
 
@@ -201,14 +201,14 @@ class Rescue:
         done["skipped"] += len(rows) - applied
 
     def _take_new_actor(self) -> None:
-        if not self._store.cluster():
+        if not self._store.identity.cluster():
             raise self._local.refused(
                 MembershipMisuse(
                     "A node that belongs to no cluster cannot write rescued values beside its own.",
                     hint="Replay the file where it was written, or let this node join a cluster first.",
                 )
             )
-        self._store.new_actor()
+        self._store.identity.new_actor()
 
 
 class ActorHasValue(Exception):

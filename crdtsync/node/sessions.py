@@ -37,12 +37,12 @@ class Sessions:
         """Return the token of the given buckets, or of all."""
         self._local.check()
         with self._store.lock:
-            return self.token_of(self.clocks(self._store.buckets() if buckets is None else buckets))
+            return self.token_of(self.clocks(self._store.buckets.names() if buckets is None else buckets))
 
     def token_of(self, clocks: Clocks) -> str:
         """Encode version vectors as a token."""
         published = {name: self._published(clock) for name, clock in clocks.items()}
-        return make_token(self._store.cluster() or self._store.node, published)
+        return make_token(self._store.identity.cluster() or self._store.node, published)
 
     def feed_token(self, clocks: Clocks) -> str:
         """Return the token of a position in the change feed.
@@ -50,9 +50,9 @@ class Sessions:
         Peers never learn of deletions that were garbage-collected before this store had any peer. A position that still
         lacks such a deletion keeps this node's name as its origin, so that peers reject it.
         """
-        store, private = self._store, self._store.actors.ids[0]
+        store, private = self._store, self._store.core.actors.ids[0]
         published = {name: self._published(clock) for name, clock in clocks.items()}
-        if any(clock.get(private, 0) < store.deletions.private(name) for name, clock in published.items()):
+        if any(clock.get(private, 0) < store.core.deletions.private(name) for name, clock in published.items()):
             return make_token(store.node, published)
         return self.token_of(published)
 
@@ -76,7 +76,7 @@ class Sessions:
     def missing(self, wanted: Clocks) -> Clocks:
         """Return the entries of these version vectors that this replica has not reached."""
         with self._store.lock:  # the private actor may get its id at any moment
-            lacks = {name: missing(self._store.clock(name), self._published(c)) for name, c in wanted.items()}
+            lacks = {name: missing(self._store.buckets.clock(name), self._published(c)) for name, c in wanted.items()}
         return {name: clock for name, clock in lacks.items() if clock}
 
     def wait_for(self, token: str, timeout: float | None) -> None:
@@ -89,7 +89,9 @@ class Sessions:
     def held(self, wanted: Clocks) -> bool:
         """Return whether this replica has reached all of these version vectors."""
         with self._store.lock:
-            return all(covers(self._store.clock(name), self._published(clock)) for name, clock in wanted.items())
+            return all(
+                covers(self._store.buckets.clock(name), self._published(clock)) for name, clock in wanted.items()
+            )
 
     def raise_if_lost(self, wanted: Clocks) -> None:
         """Raise TokenLost if the missing events can never arrive, or Closed if the node is closed."""
@@ -102,7 +104,9 @@ class Sessions:
         """Return a counted WaitTimeout that says how many events are missing."""
         lacks = self.missing(wanted)
         events = sum(
-            seq - self._store.clock(name).get(actor, 0) for name, clock in lacks.items() for actor, seq in clock.items()
+            seq - self._store.buckets.clock(name).get(actor, 0)
+            for name, clock in lacks.items()
+            for actor, seq in clock.items()
         )
         return self._local.refused(
             WaitTimeout(
@@ -120,7 +124,7 @@ class Waiter:
         self._changed = threading.Condition(local.store.lock)
 
     def wait(self, wanted: Clocks, timeout: float | None) -> None:
-        self._local.store.check_apart()
+        self._local.store.core.check_not_reentrant()
         deadline = None if timeout is None else time.monotonic() + timeout
         self._hub.listen(self._note)
         try:

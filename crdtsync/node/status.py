@@ -31,7 +31,7 @@ def status(resources: Resources, local: Local, hub: Hub, network: Network, timeo
     counters |= network.tls.counters if network.tls is not None else Counter()
     return {
         "node": store.node,
-        "cluster": f"{store.cluster():016x}" if store.cluster() else None,
+        "cluster": f"{store.identity.cluster():016x}" if store.identity.cluster() else None,
         "state": network.state,
         "address": network.address,
         "path": resources.path,
@@ -95,13 +95,13 @@ def _text(payload: bytes | None) -> str | None:
 def _bucket(resources: Resources, name: str) -> dict[str, Any]:
     store = resources.store
     with store.lock:
-        clock, synced, floor = store.clock(name), store.synced_clock(name), store.floor(name)
+        clock, synced, floor = store.buckets.clock(name), store.buckets.synced_clock(name), store.buckets.floor(name)
         return {
             "events": sum(clock.values()),
             "unsynced_events": sum(clock.values()) - sum(synced.values()),
             "actors": len(clock),
             "actors_left": max(store.config.actors_max - len(clock), 0),
             "floor_events": sum(floor.values()),
-            "damaged_rows": len(store.damaged(name)),
-            **store.counted(name),
+            "damaged_rows": len(store.buckets.damaged(name)),
+            **store.buckets.row_counts(name),
         }

@@ -89,7 +89,7 @@ class Watcher:
             self._hub.subscribe(self._prefix, self._note)
 
     def _buckets(self) -> list[str]:
-        return self._store.buckets() if self.bucket is None else [self.bucket]
+        return self._store.buckets.names() if self.bucket is None else [self.bucket]
 
     def _note(self, bucket: str, changed: list[bytes], local: bool) -> None:
         if (self.bucket is not None and bucket != self.bucket) or self._rescan or self._behind or not changed:
@@ -102,7 +102,7 @@ class Watcher:
             image = rows.peek(changed[at])
             origin = Origin(-1, now, False) if image is None else origin_of(image, known, now)
             if local and not origin.exact:
-                origin = Origin(store.writer.own, now, False)
+                origin = Origin(store.core.writer.own, now, False)
             pending[bucket, head] = head, changed[at], origin
             if len(pending) > self._pending_max:
                 self._rescan, self._behind = bool(self._backlog), not self._backlog
@@ -175,7 +175,7 @@ class Watcher:
         SignalMisuse, RowDamaged, and TokenTooOld if the backlog falls out of the retention period.
         """
         self._check()
-        self._store.check_apart()
+        self._store.core.check_not_reentrant()
         if (self._closed or self._behind or not self._current) and not self._await_page(timeout):
             return None
         try:
@@ -212,7 +212,7 @@ class Watcher:
                     self._next_page()
                 if self._current:
                     return True
-            self._store.let_others_in()
+            self._store.core.let_others_in()
 
     def _check(self) -> None:
         """Raise Forked in a forked child, where no thread would wake the watcher or release the lock."""

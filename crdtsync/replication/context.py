@@ -80,10 +80,10 @@ class Context:
 
     # -- members and peers
     def me(self) -> MemberRecord | None:
-        return self.store.members().get(self.store.node)
+        return self.store.identity.members().get(self.store.node)
 
     def record(self, node: str) -> MemberRecord | None:
-        return self.store.members().get(node)
+        return self.store.identity.members().get(node)
 
     def is_member(self, node: str) -> bool:
         record = self.record(node)
@@ -167,7 +167,7 @@ class Context:
 
     def clock_advanced(self, bucket: str) -> None:
         """Count the durable vectors that were waiting for the local version vector to advance."""
-        clock = self.store.clock(bucket)
+        clock = self.store.buckets.clock(bucket)
         for author in self.peers.values():
             if bucket in author.uncounted and covers(clock, author.synced.get(bucket, {})):
                 self.count_synced(author, bucket)

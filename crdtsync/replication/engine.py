@@ -103,7 +103,7 @@ class Engine:
         if core.settings.new_cluster and store.cluster():
             self._found_new_cluster()
         mine = core.me()
-        if store.cluster() == 0:
+        if store.identity.cluster() == 0:
             if core.settings.join:
                 self.entry.begin(states.JOINING, "the directory belongs to no cluster yet")
         elif mine is None or mine.state in (JOINING, LEFT):
@@ -121,13 +121,13 @@ class Engine:
         """
         core, store = self.core, self.core.store
         mine = core.me() or MemberRecord(node=store.node, epoch=1, state=JOINING)
-        others = [record for record in store.members().values() if record.node != store.node]
+        others = [record for record in store.identity.members().values() if record.node != store.node]
         if mine.state != MEMBER:
-            store.publish(core.rng.getrandbits(64) | 1)
+            store.identity.publish(core.rng.getrandbits(64) | 1)
             mine = msgspec.structs.replace(
-                mine, epoch=mine.epoch + 1, state=MEMBER, start=store.start, features=store.features
+                mine, epoch=mine.epoch + 1, state=MEMBER, start=store.identity.start, features=store.identity.features
             )
-            store.put_members([mine, *(msgspec.structs.replace(record, state=EVICTED) for record in others)])
+            store.identity.put_members([mine, *(msgspec.structs.replace(record, state=EVICTED) for record in others)])
             core.persist()
         elif members := ", ".join(sorted(record.node for record in others if record.state == MEMBER)):
             raise MembershipMisuse(
@@ -164,7 +164,7 @@ class Engine:
     def local(self, now: float, buckets: Iterable[str] = ()) -> None:
         """Schedule a push after a local write to `buckets`. If none are given, any bucket may have changed."""
         self.core.now = max(self.core.now, now)
-        self.gossip.local(tuple(buckets) or self.core.store.buckets())
+        self.gossip.local(tuple(buckets) or self.core.store.buckets.names())
 
     def next_wakeup(self) -> float | None:
         """Return the time by which `tick` must be called next."""
@@ -276,7 +276,9 @@ class Engine:
         """Return whether some linked member is known to have all local events, or no member is linked."""
         store, partners = self.core.store, self.core.partners()
         return not partners or any(
-            all(not missing(peer.clock.get(bucket, {}), store.clock(bucket)) for bucket in store.buckets())
+            all(
+                not missing(peer.clock.get(bucket, {}), store.buckets.clock(bucket)) for bucket in store.buckets.names()
+            )
             for peer in partners
         )
 

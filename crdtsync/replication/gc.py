@@ -34,7 +34,7 @@ class GarbageCollector:
         self._sample_lag()
         if core.state != states.MEMBER:
             return
-        for bucket in core.store.buckets():
+        for bucket in core.store.buckets.names():
             if core.replica.serves(bucket):
                 self._collect(bucket)
 
@@ -47,7 +47,7 @@ class GarbageCollector:
     def _note_blockers(self, bucket: str) -> None:
         """Record which members have not yet reported everything that is durable here, and since when."""
         core = self.core
-        synced, announced = core.store.synced_clock(bucket), core.replica.announced.get(bucket, {})
+        synced, announced = core.store.buckets.synced_clock(bucket), core.replica.announced.get(bucket, {})
         others = [name for name in core.replica.roster().counted if name != core.store.node]
         late = {(bucket, name): core.now for name in others if not covers(announced.get(name, {}), synced)}
         self.since = late | {key: at for key, at in self.since.items() if key[0] != bucket or key in late}
@@ -55,7 +55,7 @@ class GarbageCollector:
     def _sample_lag(self) -> None:
         """Sample the local version vectors and update the lag of every peer and bucket."""
         core, frontiers = self.core, self.core.replica.frontiers
-        self.lags.take(core.now, {bucket: core.store.clock(bucket) for bucket in core.store.buckets()})
+        self.lags.take(core.now, {bucket: core.store.buckets.clock(bucket) for bucket in core.store.buckets.names()})
         followed: set[Key] = {("peer", node) for node in core.peers} | {("frontier", name) for name in frontiers}
         self.lags.keep(followed)
         for peer in core.peers.values():

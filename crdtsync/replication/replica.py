@@ -175,7 +175,7 @@ class Replica:
         part_bytes = self.settings.cluster.part_bytes_max if push else self.settings.part_bytes
         if not self.serves(bucket):
             return None
-        answer = self.store.answer(bucket, their_clock, part_bytes, cap)
+        answer = self.store.deltas.read(bucket, their_clock, part_bytes, cap)
         if answer is None or (push and len(answer.parts) > 1):
             return None
         return self.outgoing(bucket, their_clock, transfer, push, answer)
@@ -184,7 +184,7 @@ class Replica:
         """Read what `open_transfer` reads, in time slices so that pushes are not delayed. Exhaust or close it."""
         if not self.serves(bucket):
             return None
-        return (yield from self.store.answering(bucket, their_clock, self.settings.part_bytes, bytes_max))
+        return (yield from self.store.deltas.read_sliced(bucket, their_clock, self.settings.part_bytes, bytes_max))
 
     def outgoing(self, bucket: str, their_clock: Clock, transfer: int, push: bool, answer: Answer) -> OutgoingDelta:
         """Wrap a delta that was read for `their_clock` as an outgoing transfer."""
@@ -204,7 +204,7 @@ class Replica:
     ) -> OutgoingSnapshot | None:
         """Open a snapshot from `after`. Return None if the bucket is corrupt or `scan_clock` is not durable."""
         with self.store.lock:
-            synced = self.store.synced_clock(bucket)
+            synced = self.store.buckets.synced_clock(bucket)
             if not self.serves(bucket) or (scan_clock is not None and not covers(synced, scan_clock)):
                 return None
             start = synced if scan_clock is None else scan_clock
@@ -215,16 +215,16 @@ class Replica:
         """Open a catch-up round for a staged snapshot. Return None if this replica does not cover `scan_clock`."""
         if not self.serves(bucket) or not scan_clock or not covers(self.store.clock(bucket), scan_clock):
             return None
-        clock, parts = self.store.changes(bucket, scan_clock, self.settings.part_bytes)
+        clock, parts = self.store.deltas.stream(bucket, scan_clock, self.settings.part_bytes)
         first = self._part(bucket, transfer, False, scan_clock, clock, scan=True, scan_clock=clock)
         return CatchUpRound(self.store, first, parts, self.settings)
 
     def _part(self, bucket: str, transfer: int, push: bool, base: Clock, reaches: Clock, **fields: Any) -> Part:
         """Return chunk 0, without rows, of a transfer from `base` to `reaches`. It names the writers of new actors."""
         store = self.store
-        writers = {actor: node for actor in reaches.keys() - base.keys() if (node := store.node_of(actor))}
+        writers = {actor: node for actor in reaches.keys() - base.keys() if (node := store.identity.node_of(actor))}
         return Part(
-            transfer=transfer, bucket=bucket, push=push, node=store.node, start=store.start, number=0,
+            transfer=transfer, bucket=bucket, push=push, node=store.node, start=store.identity.start, number=0,
             base=base, rows=NO_ROWS, last=False, writers=writers, **fields,
         )  # fmt: skip
 
@@ -261,7 +261,7 @@ class Replica:
         if part.number == 0:
             staged.base = part.base
             if part.writers:
-                self.store.name_actors(part.writers)
+                self.store.identity.name_actors(part.writers)
 
     def _stage(self, part: Part, staged: Incoming) -> None:
         self._begin(part, staged)
@@ -295,7 +295,7 @@ class Replica:
         """Apply a completely staged delta and return the verdict. `part` is its last chunk."""
         with self.store.lock:
             verdict = self.judge(part, staged) if self.takes(part.bucket) else DAMAGED
-            at_once = staged.scan_clock is None and not self.store.given_up(part.bucket)
+            at_once = staged.scan_clock is None and not self.store.resync.is_pending(part.bucket)
             if verdict != APPLIED or at_once:
                 return verdict if verdict != APPLIED else self._install(part, staged)
         # Installing a snapshot is slow, so the lock is released. Local writes only advance the version vector, which
@@ -336,9 +336,9 @@ class Replica:
                 # RULE: a peer's vector counts only while it is covered here, and the new local vector may be lower
                 self.announced.pop(bucket, None)
             elif staged.scan_clock is None:
-                self.last_applied = store.apply(bucket, staged.rows, *claim)
+                self.last_applied = store.applier.apply(bucket, staged.rows, *claim)
             else:
-                self.last_applied = store.finish_scan(bucket, staged.rows, *claim)
+                self.last_applied = store.installer.finish(bucket, staged.rows, *claim)
         except BadTransfer:
             if staged.scan_clock is None:
                 raise
@@ -358,7 +358,7 @@ class Replica:
             verdict = self.judge(part, staged)
             if verdict != APPLIED:
                 return verdict
-            self.store.repair(part.bucket, keys, rows)
+            self.store.repair.apply(part.bucket, keys, rows)
             return self._install(part, staged)
 
     def receive_scan(self, part: Part, staged: Incoming) -> str:
@@ -380,9 +380,9 @@ class Replica:
         rows = self._reassemble(part, staged)
         if not is_fragment(part.rows):
             checked = self._checked(part.bucket, rows) if rows.count else None
-            self.store.stage_scan(part.bucket, t0, checked, resume)
+            self.store.staging.add(part.bucket, t0, checked, resume)
             if since and part.last:
-                self.store.advance_scan(part.bucket, part.scan_clock)
+                self.store.staging.advance(part.bucket, part.scan_clock)
             staged.scan_clock = part.scan_clock
         return STAGED
 
@@ -395,7 +395,7 @@ class Replica:
         """
         records = tuple(members)
         self.merge_members(records)
-        if self._from_evicted(node, records) or not covers(self.store.clock(bucket), synced):
+        if self._from_evicted(node, records) or not covers(self.store.buckets.clock(bucket), synced):
             return False
         clocks = self.announced.setdefault(bucket, {})
         clocks[node] = merged(clocks.get(node, {}), synced)
@@ -418,7 +418,7 @@ class Replica:
             if record.node in mine and mine[record.node].epoch < record.epoch:
                 self.forget(record.node, record.epoch)
         if news:
-            self.store.put_members(news)
+            self.store.identity.put_members(news)
         return news
 
     def forget(self, node: str, epoch: int = 0) -> None:
@@ -432,14 +432,14 @@ class Replica:
         """Return the stable version vector: what every member and joiner is known to have on disk."""
         store, announced = self.store, self.announced.get(bucket, {})
         names = {*self.roster().counted, store.node}
-        synced = store.synced_clock(bucket)
+        synced = store.buckets.synced_clock(bucket)
         return stable([synced if name == store.node else announced.get(name, {}) for name in names], synced)
 
     def collect(self, bucket: str, now_stamp: int) -> Collected:
         """Collect causally stable tombstones. A deleted register also waits until `now_stamp` passes its stamp."""
         with self.store.lock:
             frontier = self.frontiers[bucket] = self.stable(bucket)
-            return self.store.collect(bucket, frontier, now_stamp)
+            return self.store.gc.collect(bucket, frontier, now_stamp)
 
 
 def split_rows(rows: PackedRows, count: int) -> tuple[PackedRows, PackedRows]:

@@ -20,7 +20,7 @@ def snapshot(
 ) -> dict[str, Any]:
     """Return the current state of members, peers, transfers, garbage collection and corrupt rows."""
     store = core.store
-    lacking = missing_features(store.members().values(), store.features, store.node)
+    lacking = missing_features(store.identity.members().values(), store.identity.features, store.node)
     return {
         "node": store.node, "state": core.state, "cluster": store.cluster(), "start": store.start,
         "address": core.address, "sponsor": bootstrap.sponsor, "buckets_to_take": sorted(bootstrap.pending),
@@ -47,7 +47,7 @@ def snapshot(
                 for served in transfers.served.values()
             ],
         },
-        "damaged": {bucket: len(rows) for bucket in store.buckets() if (rows := store.damaged(bucket))},
+        "damaged": {bucket: len(rows) for bucket in store.buckets.names() if (rows := store.buckets.damaged(bucket))},
         "lateness": core.lateness.worst,
         "counters": dict(sorted(core.counters.items())),
     }  # fmt: skip
@@ -55,10 +55,10 @@ def snapshot(
 
 def _peer(core: Context, peer: Peer) -> dict[str, Any]:
     store, settings = core.store, core.settings
-    buckets = sorted({*store.buckets(), *peer.clock})
+    buckets = sorted({*store.buckets.names(), *peer.clock})
     lag = {bucket: events(missing(peer.clock.get(bucket, {}), c), peer.clock.get(bucket, {})) for bucket in buckets
-           if (c := store.clock(bucket))}  # fmt: skip
-    behind = {bucket: events(missing(store.clock(bucket), c), store.clock(bucket)) for bucket in buckets
+           if (c := store.buckets.clock(bucket))}  # fmt: skip
+    behind = {bucket: events(missing(store.buckets.clock(bucket), c), store.buckets.clock(bucket)) for bucket in buckets
               if (c := peer.clock.get(bucket, {}))}  # fmt: skip
     linked = peer.link is not None
     phi = core.phi(peer) if linked else None

@@ -1,4 +1,8 @@
-"""What the engine asks of a store: a Protocol of its own, met by storage.Store under Node and under the simulator."""
+"""The engine's view of a store, as one small Protocol for each role. `storage.Store` implements it.
+
+Version vectors are {actor id: seq}. Every method is atomic unless it says otherwise. The storage classes document the
+errors.
+"""
 
 from __future__ import annotations
 
@@ -6,121 +10,152 @@ from collections.abc import Collection, Generator, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, Protocol
 
+from crdtsync.clocks.vector import Clock
 from crdtsync.membership.records import MemberRecord, Members
-from crdtsync.replication.messages import Clock
 from crdtsync.rows.packed import Answer as Answer
 from crdtsync.rows.packed import Applied as Applied
 from crdtsync.rows.packed import Collected as Collected
 from crdtsync.rows.packed import PackedRows
 
 
-class ReplicaStore(Protocol):
-    """State of one replica.  Every method is atomic; clocks are {actor id: seq}.  Errors: see each method.
+class Identity(Protocol):
+    """Cluster, incarnation, actors and members. Changes are logged; `ReplicaStore.flush` makes them durable."""
 
-    A store belongs to a cluster from `publish` on; before, its events belong to a private actor without an id.
-    """
-
-    node: str  # node name
-    start: int  # incarnation of this start
-    instance: int  # random 64-bit number of this start
-    features: tuple[str, ...]  # what it can read, sorted; see datatypes/features.py
+    instance: int  # a random 64-bit number for this incarnation
+    features: tuple[str, ...]  # what this node can read, sorted; see datatypes/features.py
 
     @property
-    def lock(self) -> AbstractContextManager[Any]: ...  # re-entrant; holding it makes several calls one state
-
-    # -- identity and membership (all journaled; `flush` makes them durable)
-    def cluster(self) -> int: ...  # 0: never published
+    def start(self) -> int: ...  # the incarnation number
+    def raise_start(self, start: int) -> None: ...  # make it greater than `start`: an old copy of the store came back
+    def cluster(self) -> int: ...  # 0 until `publish`
     def publish(self, cluster: int) -> None:
-        """Give the private actor its id and the store its cluster.
+        """Set the cluster, and give an id to the private actor, under which the store has written until now."""
 
-        A floor that only private events reached is forgotten: nobody else has ever seen them, so nobody is below it.
-        """
-
-    def raise_start(self, start: int) -> None: ...  # this start counts as later than `start` (an old copy came back)
-    def actor(self) -> int: ...  # id that this start writes under; 0: nothing written since the start
-    def node_of(self, actor_id: int) -> str | None: ...  # the node that wrote under an actor; None: not known
+    def actor(self) -> int: ...  # the id that this incarnation writes under; 0 before its first write
+    def new_actor(self) -> None: ...  # retire that actor
+    def node_of(self, actor_id: int) -> str | None: ...  # the node that wrote under an actor; None if unknown
     def name_actors(self, names: Mapping[int, str]) -> None: ...  # record such names; known ones do not change
     def members(self) -> Members: ...
     def put_members(self, records: Iterable[MemberRecord]) -> bool: ...  # join by version; True if anything changed
-    def flush(self) -> None: ...  # everything so far is durable when it returns
 
-    # -- reading
-    def buckets(self) -> list[str]: ...
-    def clock(self, bucket: str) -> Clock: ...  # {} for a bucket that does not exist
-    def synced_clock(self, bucket: str) -> Clock: ...
-    def floor(self, bucket: str) -> Clock: ...
-    def stamp_floor(self, bucket: str) -> int: ...
-    def damaged(self, bucket: str) -> Sequence[bytes]: ...  # row keys set aside; no claims while any
-    def is_empty(self) -> bool: ...  # no event and no row in any bucket
 
-    def answer(self, bucket: str, clock: Clock, part_bytes: int, bytes_max: int) -> Answer | None:
-        """Rows with a maximal event beyond `clock`, packed, and the claim of the same state.
+class Buckets(Protocol):
+    """The version vectors of the buckets; {} for a bucket that does not exist."""
 
-        None when they pass `bytes_max` in all.
-        """
+    def names(self) -> list[str]: ...
+    def clock(self, bucket: str) -> Clock: ...
+    def synced_clock(self, bucket: str) -> Clock: ...  # the durable events
+    def floor(self, bucket: str) -> Clock: ...  # the GC horizon
+    def stamp_floor(self, bucket: str) -> int: ...  # the greatest timestamp of a collected register
+    def damaged(self, bucket: str) -> Sequence[bytes]: ...  # keys of quarantined rows; nothing is served while any
 
-    def answering(
+
+class DeltaSource(Protocol):
+    """Reads for peers."""
+
+    def read(self, bucket: str, clock: Clock, part_bytes: int, bytes_max: int) -> Answer | None:
+        """Return the delta against `clock` with the version vectors of the same state; None beyond `bytes_max`."""
+
+    def read_sliced(
         self, bucket: str, clock: Clock, part_bytes: int, bytes_max: int
     ) -> Generator[None, None, Answer | None]:
-        """As `answer`, in turns of a few ms: of the state of the first one.  To be finished or closed."""
+        """Like `read`, yielding every few milliseconds. Exhaust or close the generator."""
+
+    def stream(self, bucket: str, clock: Clock, part_bytes: int) -> tuple[Clock, Generator[PackedRows, None, None]]:
+        """Return a durable state's version vector and, lazily, its delta. Exhaust or close the generator."""
 
     def scan(self, bucket: str, after: bytes, part_bytes: int) -> tuple[PackedRows, bytes]:
-        """Rows of durable state in key order from after the object prefix `after`, and where to go on (b"": the end).
+        """Return the snapshot chunk after the key `after`, and where any replica can resume (b"" at the end)."""
 
-        A part ends between two objects' rows, never between cells of one counter, so that any replica can go on.
-        """
 
-    def changes(self, bucket: str, clock: Clock, part_bytes: int) -> tuple[Clock, Generator[PackedRows, None, None]]:
-        """A durable state's clock, and its rows with a maximal event beyond `clock`, read as the parts are asked for.
+class DeltaSink(Protocol):
+    """Applies deltas."""
 
-        To be finished or closed.
-        """
-
-    # -- taking a transfer in
-    def has_room(self) -> bool: ...  # whether more may be taken in before the next checkpoint
-
-    def stage(self, bucket: str, rows: PackedRows) -> Any:
-        """Decode and check a part.  Raises BadTransfer; changes nothing.  The result goes into `apply`."""
+    def has_room(self) -> bool: ...  # whether more may be applied before the next checkpoint
+    def decode(self, bucket: str, rows: PackedRows) -> Any:
+        """Decode and validate a chunk, for the `staged` argument of other methods. Raises BadTransfer."""
 
     def apply(self, bucket: str, staged: Sequence[Any], target: Clock, floor: Clock, stamp_floor: int) -> Applied:
-        """Join rows and claim together, for readers and for the journal.  `target` and `floor` are joined in.
+        """Join the rows, the sender's version vector `target` and its GC horizon `floor`. Raises BadTransfer."""
 
-        Raises BadTransfer when a row has an event beyond `target`, or an event of our own actor that we never wrote.
-        """
 
-    # -- long transfers: staged on disk; then rows and claim are shown at once, while local writes go on
-    def staging(self, bucket: str) -> tuple[Clock, bytes] | None: ...  # (T0, resume point) of a staged scan, if any
-    def staged_buckets(self) -> list[str]: ...  # names of those that have one, whether they hold anything yet or not
-    def stage_scan(self, bucket: str, scan_clock: Clock, staged: Any, resume: bytes) -> None: ...
-    def advance_scan(self, bucket: str, scan_clock: Clock) -> None:
-        """What has changed between the staged scan's T0 and `scan_clock` is staged, too: that is its T0 now."""
+class SnapshotStaging(Protocol):
+    """Keeps the chunks of incoming snapshots on disk, invisible to readers."""
 
-    def drop_scan(self, bucket: str) -> None: ...
-    def finish_scan(self, bucket: str, staged: Sequence[Any], target: Clock, floor: Clock, stamp_floor: int) -> Applied:
-        """Apply what was staged on disk, then `staged`, with the claim.  Not one step: others may write, not apply.
+    def names(self) -> list[str]: ...  # the buckets with a staged snapshot
+    def progress(self, bucket: str) -> tuple[Clock, bytes] | None: ...  # its version vector and resume point
+    def add(self, bucket: str, scan_clock: Clock, staged: Any, resume: bytes) -> None: ...
+    def advance(self, bucket: str, scan_clock: Clock) -> None: ...  # the changes up to `scan_clock` are staged too
+    def drop(self, bucket: str) -> None: ...
 
-        Raises BadTransfer, before anything is applied, when a staged row has an event beyond `target`.
-        """
 
-    # -- deleting for good, repair, starting over
-    def collect(self, bucket: str, stable: Clock, now_stamp: int) -> Collected: ...
-    def damaged_keys(self, bucket: str) -> PackedRows: ...
-    def damaged_clock(self, bucket: str) -> Clock: ...  # events under which the log lists the rows set aside
-    def rows_at(self, bucket: str, keys: PackedRows, bytes_max: int) -> PackedRows | None:
-        """For answering a RepairRequest; None when the rows pass `bytes_max` in all."""
+class SnapshotInstaller(Protocol):
+    """Makes a staged snapshot and its final delta visible. Local writes may run meanwhile; deltas may not."""
 
-    def repair(self, bucket: str, keys: PackedRows, rows: PackedRows) -> int: ...  # rows mended
-    def give_up(self, bucket: str) -> None: ...  # a member's state will take its place; until then it is read as it is
-    def given_up(self, bucket: str) -> bool: ...
+    def finish(self, bucket: str, staged: Sequence[Any], target: Clock, floor: Clock, stamp_floor: int) -> Applied:
+        """Join them into the bucket. Raises BadTransfer, with nothing applied, for a row beyond `target`."""
+
     def replace(
         self, bucket: str, staged: Sequence[Any], target: Clock, floor: Clock, stamp_floor: int, covered: Clock
     ) -> Applied:
-        """Put a member's state in the place of a bucket given up; rows not covered by `covered` -> rescue file."""
+        """Replace the bucket with them. Local rows that `covered` does not cover go to a rescue file."""
 
-    def new_actor(self) -> None: ...  # never write again under this start's actor
+
+class Resync(Protocol):
+    """Marks buckets for a full resync. They stay readable until `SnapshotInstaller.replace`."""
+
+    def begin(self, bucket: str) -> None: ...
+    def is_pending(self, bucket: str) -> bool: ...
+
+
+class Rebase(Protocol):
+    """Prepares a store that wrote alone for its first cluster."""
+
     def restamp(self, bucket: str, actors: Collection[int], stamp_floor: int) -> int:
-        """Write again every live register whose winner is of one of `actors` and stamped at or below `stamp_floor`.
+        """Rewrite the live registers that `actors` wrote at or below `stamp_floor`. Return how many."""
 
-        For a store that wrote alone and then joined: such a register could lie below a deletion that one member has
-        collected and another has not, visible here and deleted there for ever.  Gives how many were written.
-        """
+
+class Collector(Protocol):
+    """Garbage-collects tombstones."""
+
+    def collect(self, bucket: str, stable: Clock, now_stamp: int) -> Collected: ...
+
+
+class RowRepair(Protocol):
+    """Replaces quarantined rows with a peer's."""
+
+    def damaged_keys(self, bucket: str) -> PackedRows: ...
+    def damaged_clock(self, bucket: str) -> Clock: ...  # the events that a peer needs to repair them
+    def rows_at(self, bucket: str, keys: PackedRows, bytes_max: int) -> PackedRows | None: ...  # None beyond the limit
+    def apply(self, bucket: str, keys: PackedRows, rows: PackedRows) -> int: ...  # returns the rows repaired
+
+
+class ReplicaStore(Protocol):
+    """A store with all its roles."""
+
+    node: str  # the node's name
+
+    @property
+    def lock(self) -> AbstractContextManager[Any]: ...  # re-entrant; calls made while holding it see one state
+    def flush(self) -> None: ...  # make everything so far durable
+
+    @property
+    def identity(self) -> Identity: ...
+    @property
+    def buckets(self) -> Buckets: ...
+    @property
+    def deltas(self) -> DeltaSource: ...
+    @property
+    def applier(self) -> DeltaSink: ...
+    @property
+    def staging(self) -> SnapshotStaging: ...
+    @property
+    def installer(self) -> SnapshotInstaller: ...
+    @property
+    def resync(self) -> Resync: ...
+    @property
+    def rebase(self) -> Rebase: ...
+    @property
+    def gc(self) -> Collector: ...
+    @property
+    def repair(self) -> RowRepair: ...

@@ -66,7 +66,7 @@ class Data:
         node, cluster = self._node, self._node.config.cluster
         return pb.DescribeResponse(
             node=node.name,
-            cluster=node.local.store.cluster(),
+            cluster=node.local.store.identity.cluster(),
             version=VERSION,
             state=node.state,
             depth_max=cluster.depth_max,
@@ -75,8 +75,8 @@ class Data:
             batch_bytes_max=cluster.batch_bytes_max,
             message_bytes_max=self._config.message_bytes_max,
             buckets=node.buckets(),
-            instance=node.local.store.instance,
-            store=node.local.store.store_id,
+            instance=node.local.store.identity.instance,
+            store=node.local.store.core.store_id,
         ).SerializeToString()
 
     # -- writing
@@ -161,7 +161,7 @@ class Data:
             names = sorted(set(wanted)) or sorted(store.buckets())
             response = pb.PositionResponse(token=self._node.sessions.token(names), digest=_digest(store.digest()))
             for name in names:
-                bucket, clock = self._node.bucket(name), store.clock(name)
+                bucket, clock = self._node.bucket(name), store.buckets.clock(name)
                 response.buckets.add(
                     bucket=name, digest=_digest(int(bucket.digest(), 16)), actors=clock.keys(), seqs=clock.values()
                 )

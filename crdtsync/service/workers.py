@@ -72,7 +72,7 @@ class Workers:
         store = self._store
         if store.lock.acquire(blocking=False):
             try:
-                if store.dirty < store.config.dirty_bytes_max:
+                if store.core.dirty < store.config.dirty_bytes_max:
                     return call(*arguments)
             finally:
                 store.lock.release()

@@ -62,7 +62,7 @@ class Background:
         """Stop both threads, waiting for work in progress to finish. Idempotent."""
         for worker in (self._flusher, self._checkpointer):
             worker.stopping.set()
-        self.store.appended.set()
+        self.store.wal.appended.set()
         for worker in (self._flusher, self._checkpointer):
             if worker.thread.is_alive():
                 worker.thread.join()
@@ -70,25 +70,25 @@ class Background:
     def _flush(self) -> None:
         """Run one group commit: immediately after an idle period, else after batching writes for `flush_interval`."""
         store, config = self.store, self.store.config
-        store.appended.wait()
+        store.wal.appended.wait()
         while not self._flusher.stopping.is_set():
             left = self._flushed + config.flush_interval - time.monotonic()
-            if left <= 0 or store.unflushed_bytes() >= config.flush_bytes:
+            if left <= 0 or store.wal.unsynced_bytes() >= config.flush_bytes:
                 break
             self._flusher.stopping.wait(left / 2 if left > 0.001 else left)
-        store.appended.clear()
+        store.wal.appended.clear()
         try:
             if config.durability != "os":
                 store.flush()
-            store.prepare()
+            store.wal.prepare()
         except JournalFailed:
-            if not store.journal_failure():  # everything is synced; only the next segment could not be created
+            if not store.wal.failure():  # everything is synced; only the next segment could not be created
                 raise
             self._flusher.stopping.wait()  # the WAL accepts no writes until the store is reopened
         except CrdtsyncError:  # no space for the next segment, or the store is closed; everything is synced
             raise
         except Exception:
-            store.appended.set()  # retry the sync in the next round even if nothing else is written
+            store.wal.appended.set()  # retry the sync in the next round even if nothing else is written
             raise
         self._flushed = time.monotonic()
 
@@ -101,7 +101,7 @@ class Background:
         if now - self._maintained >= MAINTAIN:
             self._maintained = now
             store.maintain()
-        if now - self._checkpointed >= config.checkpoint_interval or store.dirty >= config.checkpoint_bytes:
+        if now - self._checkpointed >= config.checkpoint_interval or store.core.dirty >= config.checkpoint_bytes:
             self._checkpointed = now
             if not store.checkpoint():
-                store.slim()
+                store.trim_memory()

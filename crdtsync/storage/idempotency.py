@@ -1,4 +1,4 @@
-"""Writes that come with a request id: made once, and told the same answer however often they come."""
+"""Idempotent writes: a write with a request id is applied once, and every retry gets the first result."""
 
 from __future__ import annotations
 
@@ -7,76 +7,84 @@ from typing import Any
 
 from crdtsync.errors import BatchMisuse
 from crdtsync.rows import values
+from crdtsync.storage.catalog import Catalog
 from crdtsync.storage.core import Core
 from crdtsync.storage.idempotency_table import Answer, Request
+from crdtsync.storage.identity import Identity
 from crdtsync.storage.txn import Txn
 from crdtsync.storage.wal import record_types
 from crdtsync.storage.wal.record_types import payload
+from crdtsync.storage.writes import LocalWrites
 
 
-class Answering(Core):
-    """The part of a store that knows what it has answered."""
+class IdempotentWrites:
+    """Runs transactions that carry a request id. `Core.requests` holds the ids and their results."""
 
-    def transact_once(
-        self, name: str, request: Request, ops: Callable[[Txn], object], wait: bool = True
-    ) -> Answer:
-        """As `transact`, unless the bucket has answered this request: then nothing runs, and its answer is given.
+    def __init__(self, core: Core, catalog: Catalog, identity: Identity, writes: LocalWrites) -> None:
+        self._core, self._catalog, self._identity, self._writes = core, catalog, identity, writes
 
-        The id goes into the journal record of the write, so a crash keeps both or neither; one that changes nothing
-        gets a record of its own.  An exception leaves no id.  Raises BatchMisuse for an id that came with other
+    def transact_once(self, name: str, request: Request, ops: Callable[[Txn], object], wait: bool = True) -> Answer:
+        """Like `LocalWrites.transact`, but return the stored result if the bucket has already seen this request.
+
+        The id is part of the write's WAL record, so a crash keeps both or neither. A write that changes nothing gets a
+        record for the id alone, and one that raises stores no id. Raises BatchMisuse if the id was used for different
         operations, and what `transact` raises.
         """
-        self.check_usable()
+        core = self._core
+        core.wal.check_usable()
         if wait:
-            self.check_apart()
-        with self.lock:
-            answer = self._known(name, request)
-            if answer is None and self.dirty >= self.crowded:
-                self._slow_down()
-                answer = self._known(name, request)  # waiting lets go of the lock
+            core.check_not_reentrant()
+        with core.lock:
+            answer = self._stored(name, request)
+            if answer is None and core.writer.dirty >= core.throttle_bytes:
+                self._writes.throttle()
+                answer = self._stored(name, request)  # throttling releases the lock
             if answer is None:
-                answer = self._answer(name, request, ops)
-            record = self.last_record
-        if wait and self.config.durability == "each":
-            self.wait_durable(record)
+                answer = self._run(name, request, ops)
+            record = core.wal.last_record
+        if wait and core.config.durability == "each":
+            core.wal.wait_durable(record)
         return answer
 
-    def _known(self, name: str, request: Request) -> Answer | None:
-        """The answer that the request has had, if any."""
-        entry = self.requests.find(name, request.id, self.now_ms())
+    def _stored(self, name: str, request: Request) -> Answer | None:
+        core = self._core
+        entry = core.requests.find(name, request.id, core.now_ms())
         if entry is None:
             return None
         if entry.digest != request.digest:
-            with self.counting():
+            with core.errors:
                 raise BatchMisuse(
-                    f"Request {request.id!r} of bucket {name!r} comes again with other operations.",
-                    hint="A retry repeats the same operations in the same order; something new gets an id of its own.",
+                    f"Request id {request.id!r} of bucket {name!r} was already used for other operations.",
+                    hint="A retry must repeat the same operations in the same order. Give a new write a new id.",
                 )
-        self.counters["requests_repeated"] += 1
+        core.counters["requests_repeated"] += 1
         return Answer(entry.actor, entry.seq, True, values.load(entry.result) if entry.result else None)
 
-    def _answer(self, name: str, request: Request, ops: Callable[[Txn], object]) -> Answer:
-        bucket = self.named.get(name)
-        fresh = bucket is None
+    def _run(self, name: str, request: Request, ops: Callable[[Txn], object]) -> Answer:
+        core = self._core
+        bucket = core.named.get(name)
+        new_bucket = bucket is None
         if bucket is None:
-            with self.counting():
-                bucket = self.new_bucket(name)
-        txn = Txn(bucket, self._writer(), self.hybrid, self.node)
+            with core.errors:
+                bucket = self._catalog.new(name)
+        txn = Txn(bucket, self._identity.next_writer(), core.hybrid, core.node)
         ops(txn)
         txn.check()
         result = b"" if txn.result is None else values.encode(txn.result)
-        noted = self.requests.note(request, name, self.now_ms(), result)
+        entry = core.requests.note(request, name, core.now_ms(), result)
         if txn.keys:
             if txn.first == 1:
-                self.check_actors(bucket)
-            self._commit(bucket, txn, fresh, noted)
+                self._writes.check_actors(bucket)
+            self._writes.commit(bucket, txn, new_bucket, entry)
         else:
-            self._note_unchanged(noted)
+            self._log_id_only(entry)
         return Answer.of(txn)
 
-    def _note_unchanged(self, noted: list[Any]) -> None:
-        def take_in() -> None:
-            self.dirty += self.requests.add(noted, 0, 0)
+    def _log_id_only(self, entry: list[Any]) -> None:
+        core = self._core
 
-        with self.counting():
-            self.record(payload(record_types.ANSWER, noted, 0, 0, 0, []), take_in)
+        def apply() -> None:
+            core.dirty += core.requests.add(entry, 0, 0)
+
+        with core.errors:
+            core.wal.record(payload(record_types.ANSWER, entry, 0, 0, 0, []), apply)

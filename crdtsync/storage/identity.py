@@ -1,4 +1,4 @@
-"""Who the replica is: its cluster, the actor of this start, its start number, and the members it knows."""
+"""The replica's identity: its cluster, incarnation and actor, and the members that it knows."""
 
 from __future__ import annotations
 
@@ -8,133 +8,176 @@ from crdtsync.datatypes.features import SUPPORTED, Gaps
 from crdtsync.errors import MembershipMisuse
 from crdtsync.membership.records import MemberRecord, Members, join_members, missing_features
 from crdtsync.storage.actors import PRIVATE
+from crdtsync.storage.core import Core
 from crdtsync.storage.features import MemberFeatures
 from crdtsync.storage.feed.writers import Writers
-from crdtsync.storage.recovery import Recovery
 from crdtsync.storage.wal import record_types
 from crdtsync.storage.wal.record_types import payload
 
-NAMED_CLOCKS = 4  # the actors of this many full clocks can have a node name
+NAMED_CLOCKS = 4  # node names are kept for the actors of this many version vectors of maximum size
 
 
-class Membership(Recovery):
-    """The part of a store that knows who it is."""
+class Identity:
+    """Construct this after recovery: it loads the side files, which complete the member records."""
 
     features = SUPPORTED  # what this node advertises
-    gaps: Gaps | None = None  # what other members and joiners lack of them; None: nothing
-    writers: Writers
-    _member_features: MemberFeatures
 
-    def read_side_files(self) -> None:
-        """Load what is kept beside the journal; after recovery."""
-        self.writers = Writers(self.disk, self.counters, NAMED_CLOCKS * self.config.actors_per_part_max)
-        self._member_features = MemberFeatures(self.disk, self.counters, self.node)
-        members = self._member_features.restore(self.member_records)
+    def __init__(self, core: Core) -> None:
+        self._core = core
+        self.instance = core.instance
+        self.writers = Writers(core.disk, core.counters, NAMED_CLOCKS * core.config.actors_per_part_max)
+        self.gaps: Gaps | None = None  # the features that other members or joiners lack; None if there are none
+        self._member_features = MemberFeatures(core.disk, core.counters, core.node)
+        members = self._member_features.restore(core.member_records)
         self._set_members(members, self._gaps_of(members))
 
     def save_side_files(self) -> None:
-        """Write what a full disk has kept from being written."""
+        """Write the side files, in case a full disk prevented that earlier."""
         self.writers.save()
-        self._member_features.save(self.member_records)
+        self._member_features.save(self._core.member_records)
+
+    # -- cluster and incarnation
 
     def cluster(self) -> int:
-        """Id of the cluster; 0: never published."""
-        return self.cluster_id
+        """Return the cluster's id, or 0 if the store has never been published."""
+        return self._core.cluster_id
 
     def publish(self, cluster: int) -> None:
-        """Belong to a cluster from now on, durably: from here on peers may see what is written.
+        """Durably join the store to a cluster. From now on peers may see its writes.
 
-        Raises MembershipMisuse for a store of another cluster, unless `new_cluster` is set.
+        Raises MembershipMisuse if it belongs to another cluster and `new_cluster` is not set.
         """
-        self.check_usable()
-        with self.lock, self.counting():
-            if cluster == self.cluster_id:
+        core = self._core
+        core.wal.check_usable()
+        with core.lock, core.errors:
+            if cluster == core.cluster_id:
                 return
-            found = self.cluster_id != 0
-            if found and not self.config.new_cluster:
+            refounded = core.cluster_id != 0
+            if refounded and not core.config.new_cluster:
                 raise MembershipMisuse(
                     "The store belongs to another cluster.", hint="Set new_cluster to found a new one."
                 )
-            private, wrote = self.actors.ids[PRIVATE], any(PRIVATE in b.clock for b in self.numbered.values())
+            private, wrote = core.actors.ids[PRIVATE], any(PRIVATE in b.clock for b in core.numbered.values())
             while not private and wrote:
-                candidate = self.random.getrandbits(64)
-                private = 0 if candidate in self.actors.index else candidate
+                candidate = core.random.getrandbits(64)
+                private = 0 if candidate in core.actors.index else candidate
 
-            def take_in() -> None:
-                self.set_published(cluster, private, found)
-                self._own = None  # what is written from now on belongs to this start alone
+            def apply() -> None:
+                apply_publish(core, cluster, private, refounded)
+                core.own_actor = None  # later writes get an actor of this incarnation alone
 
-            self.record(payload(record_types.PUBLISH, cluster, private, found), take_in)
-        self.flush()
+            core.wal.record(payload(record_types.PUBLISH, cluster, private, refounded), apply)
+        core.wal.flush()
+
+    @property
+    def start(self) -> int:
+        """The incarnation number, which grows with every open."""
+        return self._core.start
 
     def raise_start(self, start: int) -> None:
-        """This start counts as later than `start`, durably: an old copy of the directory came back."""
-        self.check_usable()
-        with self.lock, self.counting():
+        """Durably raise the incarnation number above `start`. Needed when an old copy of the directory is opened."""
+        core = self._core
+        core.wal.check_usable()
+        with core.lock, core.errors:
 
-            def take_in() -> None:
-                self.start, self._meta_dirty = start + 1, True
+            def apply() -> None:
+                core.start, core.meta_dirty = start + 1, True
 
-            if start >= self.start:
-                self.record(payload(record_types.START, start + 1), take_in)
-        self.flush()
+            if start >= core.start:
+                core.wal.record(payload(record_types.START, start + 1), apply)
+        core.wal.flush()
+
+    # -- actors
 
     def actor(self) -> int:
-        """Id that this start writes under; 0: nothing written since the start, or not published."""
-        own = self._own  # read once: a rescue replay changes it in a thread of its own
-        return 0 if own is None else self.actors.ids[own]
+        """Return the actor id of this incarnation, or 0 if it has not written or the store is not published."""
+        own = self._core.own_actor  # read once: a rescue replay changes it from another thread
+        return 0 if own is None else self._core.actors.ids[own]
 
     def new_actor(self) -> None:
-        """Never write again under this start's actor."""
-        with self.lock:
-            self._own = None
+        """Retire this incarnation's actor. The next write gets a new one."""
+        with self._core.lock:
+            self._core.own_actor = None
 
-    def _settle_writer(self, index: int) -> None:
-        super()._settle_writer(index)
-        if index != PRIVATE:  # before the first write: after a crash nobody else could name this actor
-            self.writers.add({self.actors.ids[index]: self.node})
+    def next_writer(self) -> int:
+        """Return the actor index for the next write: the private actor until the store is published."""
+        core = self._core
+        own = core.writer.own
+        if own >= 0:
+            return own
+        # RULE: an actor never outlives its incarnation, so no dot is ever used twice
+        return len(core.actors.ids) if core.cluster_id else PRIVATE
+
+    def claim_writer(self, index: int) -> None:
+        """Make `index` this incarnation's actor, giving it an id if it is new. Call before its first write."""
+        core = self._core
+        if index == len(core.actors.ids):
+            actor = 0
+            while actor in core.actors.index:
+                actor = core.random.getrandbits(64)
+            core.add_actors([actor])
+        core.own_actor = index
+        if index != PRIVATE:  # now, because after a crash no other node could name this actor
+            self.writers.add({core.actors.ids[index]: core.node})
 
     def node_of(self, actor_id: int) -> str | None:
-        """Name of the node that wrote under an actor id, or None if that is not known here.  Takes no lock.
+        """Return the name of the node that wrote under an actor id, or None if it is unknown. Takes no lock.
 
-        Names arrive before the rows of their actor.  They are missing for rows from a backup, and can be missing or
+        Names arrive before the rows of their actor. They are missing for rows from a backup, and can be missing or
         late for rows that a version without features wrote or relayed.
         """
-        if actor_id in (0, self.actors.ids[PRIVATE]):
-            return self.node
+        if actor_id in (0, self._core.actors.ids[PRIVATE]):
+            return self._core.node
         return self.writers.names.get(actor_id)
 
     def name_actors(self, names: Mapping[int, str]) -> None:
         """Record which nodes wrote under these actor ids."""
         self.writers.add(names)
 
+    # -- members
+
     def members(self) -> Members:
-        """Member records by node name; not to be changed: news makes another list."""
-        return self.member_records
+        """Return the member records by node name. Do not modify the result; an update replaces it."""
+        return self._core.member_records
 
     def put_members(self, records: Iterable[MemberRecord]) -> bool:
-        """Join records by version; True if anything changed.  Raises DiskFull, JournalFailed."""
-        self.check_usable()
+        """Join member records by version, and return whether anything changed. Raises DiskFull, JournalFailed."""
+        core = self._core
+        core.wal.check_usable()
         records = tuple(records)
-        # Before the journal, or a crash would leave records without features; and outside the lock, as it syncs.
-        self._member_features.save(join_members(self.member_records, records))
-        with self.lock, self.counting():
-            joined = join_members(self.member_records, records)
+        # Before the WAL record, or a crash would leave members without features. Outside the lock, because it syncs.
+        self._member_features.save(join_members(core.member_records, records))
+        with core.lock, core.errors:
+            joined = join_members(core.member_records, records)
             gaps = self._gaps_of(joined)
-            news = [record for name, record in joined.items() if self.member_records.get(name) != record]
+            changed = [record for name, record in joined.items() if core.member_records.get(name) != record]
 
-            def take_in() -> None:
+            def apply() -> None:
                 self._set_members(joined, gaps)
-                self._meta_dirty = True
+                core.meta_dirty = True
 
-            if news:
-                self.record(payload(record_types.MEMBERS, record_types.members_flat(news)), take_in)
-            return bool(news)
+            if changed:
+                core.wal.record(payload(record_types.MEMBERS, record_types.members_flat(changed)), apply)
+            return bool(changed)
 
     def _gaps_of(self, members: Members) -> Gaps | None:
-        missing = missing_features(members.values(), self.features, self.node)
+        missing = missing_features(members.values(), self.features, self._core.node)
         return Gaps(missing) if missing else None
 
     def _set_members(self, members: Members, gaps: Gaps | None) -> None:
-        self.member_records, self.gaps = members, gaps
-        self.writer.guard = None if gaps is None else gaps.guard
+        self._core.member_records, self.gaps = members, gaps
+        self._core.writer.guard = None if gaps is None else gaps.guard
+
+
+def apply_publish(core: Core, cluster: int, private: int, refounded: bool) -> None:
+    """Apply a PUBLISH record in memory. `private` is the private actor's new id; `refounded` forgets all members."""
+    core.cluster_id = cluster
+    if refounded:
+        core.member_records = {}
+    if private:
+        core.actors.publish(private)
+        for bucket in core.numbered.values():
+            core.deletions.note_private(bucket.name, bucket.floor.get(PRIVATE, 0))
+            bucket.floor.pop(PRIVATE, None)  # no other replica saw these events, so none can be behind them
+            bucket.meta_dirty = True
+    core.meta_dirty = True

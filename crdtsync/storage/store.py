@@ -1,41 +1,83 @@
-"""The store of one replica: opened from a directory or in memory, and the parts put together."""
+"""The store of one replica: opening it, assembling its parts, and closing it."""
 
 from __future__ import annotations
 
 import os
 import pathlib
-import random as chance
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Mapping
+from random import SystemRandom
+from typing import Any, TypeVar
 
 from crdtsync.config import Config
-from crdtsync.errors import ConfigError, CrdtsyncError
+from crdtsync.errors import ConfigError
 from crdtsync.kernels import wall_ms
-from crdtsync.storage.backup.merge import Merging
-from crdtsync.storage.backup.restore import Loading
-from crdtsync.storage.backup.snapshot import Cutting
-from crdtsync.storage.core import Random, log
+from crdtsync.storage.backup.merge import BackupMerger
+from crdtsync.storage.backup.restore import BackupLoader
+from crdtsync.storage.backup.snapshot import BackupSource
+from crdtsync.storage.catalog import Catalog
+from crdtsync.storage.checkpointer import Checkpointer
+from crdtsync.storage.core import Core, Random
 from crdtsync.storage.directory import Directory
-from crdtsync.storage.gc import Collecting
-from crdtsync.storage.idempotency import Answering
+from crdtsync.storage.error_counter import log
+from crdtsync.storage.gc import GarbageCollector
+from crdtsync.storage.idempotency import IdempotentWrites
+from crdtsync.storage.identity import Identity
 from crdtsync.storage.integrity import clean_shutdown
+from crdtsync.storage.integrity.repair import RowRepair
 from crdtsync.storage.integrity.salvage import salvage
-from crdtsync.storage.sync.lww_rebase import Restamping
-from crdtsync.storage.sync.resync import Replacing
+from crdtsync.storage.recovery import Recovery
+from crdtsync.storage.sync.delta_apply import DeltaApplier
+from crdtsync.storage.sync.delta_reader import DeltaReader
+from crdtsync.storage.sync.lww_rebase import LwwRebase
+from crdtsync.storage.sync.packing import Packer
+from crdtsync.storage.sync.resync import Resync
+from crdtsync.storage.sync.snapshot_install import SnapshotInstaller
+from crdtsync.storage.sync.snapshot_staging import SnapshotStaging
 from crdtsync.storage.table.kv import MemoryMap, OrderedMap
 from crdtsync.storage.table.lmdb_kv import LmdbMap
-from crdtsync.storage.util.forks import Forks
+from crdtsync.storage.txn import Txn
+from crdtsync.storage.util.malloc import give_back
 from crdtsync.storage.wal.disk import Disk, MemoryDisk
 from crdtsync.storage.wal.journal import Journal, remove_empty
 from crdtsync.storage.wal.mmap_disk import open_disk
+from crdtsync.storage.wal.replay import Ending
+from crdtsync.storage.writes import LocalWrites
 
 Path = str | os.PathLike[str]
+T = TypeVar("T")
 
 
-class Store(Replacing, Collecting, Loading, Merging, Restamping, Cutting, Answering):
-    """State of one replica.  Any thread may call; meets replication.ports.ReplicaStore."""
+class Store:
+    """The data of one replica. Thread-safe. Implements `replication.store_protocol.ReplicaStore`."""
 
-    _directory: Directory | None = None
+    def __init__(self, core: Core, directory: Directory | None) -> None:
+        """Recover the state, build the parts, and make the new incarnation durable. Use `open` instead."""
+        self.core, self._directory = core, directory
+        self.config, self.lock, self.counters, self.wal = core.config, core.lock, core.counters, core.wal
+        self.buckets = catalog = Catalog(core)
+        recovery = Recovery(core, catalog)
+        ending = recovery.run()
+        self.node = core.node = _node_name(core)
+
+        self.identity = identity = Identity(core)
+        self.checkpointer = checkpointer = Checkpointer(core, recovery.saved_actors, recovery.old_requests)
+        self.writes = writes = LocalWrites(core, catalog, identity, checkpointer)
+        self.idempotency = IdempotentWrites(core, catalog, identity, writes)
+        self.gc = GarbageCollector(core)
+
+        self.packer = packer = Packer(core.actors, core.config)
+        self.deltas = DeltaReader(core, packer)
+        self.applier = applier = DeltaApplier(core, catalog, identity)
+        self.staging = staging = SnapshotStaging(core, catalog, identity, applier, checkpointer)
+        self.resync = Resync(core, staging, packer)
+        self.installer = SnapshotInstaller(core, catalog, applier, checkpointer, staging, self.resync)
+        self.rebase = LwwRebase(core, writes)
+        self.repair = RowRepair(core, applier, packer)
+
+        self.backups = BackupSource(core, checkpointer)
+        self.loader = BackupLoader(core, catalog, applier, checkpointer)
+        self.merger = BackupMerger(core, catalog, identity, applier)
+        self._begin_incarnation(ending, recovery.position.segment)
 
     @classmethod
     def open(
@@ -48,190 +90,197 @@ class Store(Replacing, Collecting, Loading, Merging, Restamping, Cutting, Answer
         random: Random | None = None,
         now_ms: Callable[[], int] | None = None,
     ) -> Store:
-        """Open or create the store in a directory; None for memory, or for the seams given.
+        """Open or create the store in a directory, or in memory if `path` is None.
 
+        The keyword arguments replace the disk, the row table, randomness and time, for tests and the simulator.
         Raises StoreInUse, ForeignDirectory, UnsupportedFormat, StoreDamaged, DiskFull, ConfigError.
         """
         directory = Directory(path) if path is not None else None
         table: OrderedMap | None = None
-        found: dict[str, int] = {}  # counters of what opening the table brought to light
+        counters: Mapping[str, int] = {}
         try:
             if directory is not None:
                 disk = disk or open_disk(directory.journal, config.journal_mapped, each=config.durability == "each")
-                table = maps() if maps else _open_table(directory.table, config, found)
+                table, counters = (maps(), {}) if maps else _open_table(directory.table, config)
             else:
                 disk, table = disk or MemoryDisk(), maps() if maps else MemoryMap()
-            store = cls(config, disk, table, random or chance.SystemRandom(), now_ms or wall_ms)
-            store._directory = directory
-            store.counters.update(found)
-            store._begin()
+            core = Core(config, disk, table, random or SystemRandom(), now_ms or wall_ms)
+            core.counters.update(counters)
+            return cls(core, directory)
         except BaseException:
             if table is not None:
                 table.close()
             if directory is not None:
                 directory.close()
             raise
-        return store
 
-    def _begin(self) -> None:
-        """Recover, then make a new start durable before anything is written under it."""
-        ending = self.recover()
-        self._take_name()
-        self.read_side_files()
-        self.start = max(self.start + 1, self.now_ms())
-        remove_empty(self.disk, self._position.segment)
+    def _begin_incarnation(self, ending: Ending, first_segment: int) -> None:
+        """Open the WAL and checkpoint the new incarnation number, before anything is written under it."""
+        core = self.core
+        core.start = max(core.start + 1, core.now_ms())
+        remove_empty(core.disk, first_segment)
         at = ending.position
         number = max(ending.last_segment, at.segment) + 1
-        size = self.config.segment_bytes
-        synced = min(ending.synced, at.record - 1)  # what was replayed may lie in the page cache alone
-        self._journal = Journal(self.disk, self.store_id, size, number, at.record, at.seed, synced, self.appended)
-        self.writer.tail = self._journal.tail
+        size = core.config.segment_bytes
+        synced = min(ending.synced, at.record - 1)  # replayed records may be in the page cache only
+        self.wal.open(Journal(core.disk, core.store_id, size, number, at.record, at.seed, synced, core.appended))
         try:
-            if self.counters["tables_verified"]:
-                self._verify_rows()
-            for bucket in self.numbered.values():
+            if core.counters["tables_verified"]:
+                self.repair.verify_rows()
+            for bucket in core.numbered.values():
                 bucket.load_deadlines()
-            self._meta_dirty = True
+            core.meta_dirty = True
             self.checkpoint()
-            self.finish_interrupted()
+            self.installer.finish_interrupted()
         except BaseException:
-            self._journal.close()
-            self.renew_reader()
+            self.wal.abandon()
+            core.renew_reader()
             raise
-        text = "%s: store open, start %d, %d journal records replayed"
-        log.info(text, self.node, self.start, ending.records, extra={"node": self.node})
+        text = "%s: store opened, incarnation %d, %d WAL records replayed"
+        log.info(text, core.node, core.start, ending.records, extra={"node": core.node})
 
-    def _verify_rows(self) -> None:
-        """Set aside every row that fails its checksum: one with a damaged key would else be read as absent."""
-        for bucket in self.named.values():
-            for _ in bucket.all_rows(skip_damaged=True):
-                pass
+    def transact(self, bucket: str, ops: Callable[[Txn], T], wait: bool = True) -> T:
+        """Run `ops` on a bucket atomically; see `LocalWrites.transact`."""
+        return self.writes.transact(bucket, ops, wait)
 
-    def _take_name(self) -> None:
-        """The node's name: the one of the first open, for ever once a peer has heard it."""
-        wanted = self.config.name
-        if self.node and wanted and wanted != self.node and self.cluster():
-            raise ConfigError(
-                f"name is {wanted!r}, but the directory belongs to node {self.node!r}.",
-                hint="Leave name out, use the certificate of that node, or start the new node from an empty directory.",
-            )
-        self.node = wanted or self.node or f"node-{self.random.getrandbits(32):08x}"
+    def flush(self) -> None:
+        """Make all writes so far durable. Raises JournalFailed, Closed, Forked."""
+        self.wal.flush()
+
+    def checkpoint(self) -> bool:
+        """Bring the row table up to date; see `Checkpointer.checkpoint`."""
+        return self.checkpointer.checkpoint()
+
+    def maintain(self) -> None:
+        """Release stale table readers and expired request ids. Call about once a minute."""
+        core = self.core
+        self.wal.check_usable()
+        with core.lock:
+            core.renew_reader()
+            core.requests.trim(core.now_ms())
+            core.table.maintain()
+        self.trim_memory()
+        core.readers.expire_backups()
+
+    def trim_memory(self) -> None:
+        """Return the memory that large checkpoints left behind to the system. Raises Closed, Forked, StoreDamaged."""
+        core = self.core
+        self.wal.check_usable()
+        with core.lock, core.errors:
+            if not core.table.swollen():
+                return
+            core.renew_reader()
+            core.table.slim()
+        give_back()
 
     def close(self) -> None:
-        """Bring the table up to date and let go of everything.  A second call does nothing.
-
-        When the table cannot be written the journal still holds everything that it lacks.
-        """
-        with self.lock:
-            if self._journal is None or self._generation != Forks.generation:
+        """Checkpoint and release everything. If the checkpoint fails, the WAL keeps the data. Idempotent."""
+        core = self.core
+        with core.lock:
+            if not self.wal.is_open:
                 return
         clean = True
         try:
-            self.save_side_files()
+            self.identity.save_side_files()
             self.checkpoint()
-        except Exception as error:  # also a lack of memory: whoever closes the store wants the directory back
+        except Exception as error:  # even out of memory: the caller needs the directory unlocked
             clean = False
             log.error("%s: closing without a last checkpoint: %s", self.node, error)
-        with self.lock:
-            while self._syncing or self._checkpointing:
-                self.changed.wait()
-            journal, self._journal = self._journal, None
-            if journal is not None:
-                # Others may have written since the checkpoint.
-                done = (clean and journal.synced >= journal.last) or self._last_sync(journal)
-                self._kept = journal.last if done else journal.synced
-                journal.close()
-            self._let_go(clean)
-            self.changed.notify_all()
-
-    def _last_sync(self, journal: Journal) -> bool:
-        try:
-            journal.cut().sync()
-            return True
-        except (OSError, CrdtsyncError) as error:
-            log.error("%s: closing with a journal that is not known to be on the disk: %s", self.node, error)
-            return False
+        with core.lock:
+            while core.writer.syncing or self.checkpointer.running:
+                core.changed.wait()
+            self.wal.close(clean, self.node)
+            self._release(clean)
+            core.changed.notify_all()
 
     def abandon(self) -> None:
-        """Let go of everything without writing: what `kill -9` would leave.  For tests of recovery."""
-        with self.lock:
-            journal, self._journal = self._journal, None
-            if journal is not None:
-                journal.close()
-                self._let_go(clean=False)
+        """Release everything without writing, which leaves what `kill -9` would. For tests of recovery."""
+        with self.core.lock:
+            if self.wal.is_open:
+                self.wal.abandon()
+                self._release(clean=False)
 
-    def _let_go(self, clean: bool) -> None:
-        self.renew_reader()
-        self._gone = True
-        self.close_cuts()
-        self.table.close()
+    def replace_lock(self, lock: Any) -> None:
+        """Install another lock in a forked child, where a thread of the parent may have held the old one."""
+        self.lock = self.core.lock = self.wal.lock = lock
+
+    def _release(self, clean: bool) -> None:
+        core = self.core
+        core.renew_reader()
+        core.table_closed = True
+        core.readers.close_backups()
+        core.table.close()
         if self._directory is not None:
-            if clean and isinstance(self.table, LmdbMap):
+            if clean and isinstance(core.table, LmdbMap):
                 clean_shutdown.note_closed(self._directory.table)
             self._directory.close()
 
-    # -- for people
-
-    def counted(self, bucket: str) -> dict[str, int]:
-        """Rows of a bucket in the row table, and how many of them are dead."""
-        with self.lock:
-            held = self.named.get(bucket)
-            return {"rows": 0 if held is None else held.rows, "dead_rows": 0 if held is None else held.dead}
-
     def stats(self) -> dict[str, Any]:
-        """Figures for `status()`: bytes, rows, records, times.  Raises Closed."""
+        """Return the storage figures of `status()`. Raises Closed."""
+        core, wal, checkpointer = self.core, self.wal, self.checkpointer
         try:
-            free = self.disk.free()
-        except OSError:  # the directory is gone, or its file system
+            free = core.disk.free()
+        except OSError:  # the directory or its file system is gone
             free = 0
-        with self.lock:
-            self.check_usable()
-            buckets = list(self.named.values())
+        with core.lock:
+            wal.check_usable()
+            buckets = list(core.named.values())
             return {
-                "node": self.node,
-                "start": self.start,
+                "node": core.node,
+                "start": core.start,
                 "buckets": len(buckets),
-                "actors": len(self.actors.ids),
+                "actors": len(core.actors.ids),
                 "rows": sum(bucket.rows for bucket in buckets),
                 "dead_rows": sum(bucket.dead for bucket in buckets),
                 "dirty_rows": sum(len(bucket.active.rows) for bucket in buckets),
-                "dirty_bytes": self.dirty,
+                "dirty_bytes": core.dirty,
                 "cache_bytes": sum(bucket.cache.size for bucket in buckets),
                 "damaged_rows": sum(len(bucket.damaged) for bucket in buckets),
-                "table_bytes": self.table.used(),
-                "last_record": self.last_record,
-                "synced_record": self.synced_record,
-                "unsynced_bytes": self.journal.unsynced_bytes(),
-                "checkpoints": self.counters["checkpoints"],
-                "checkpoint_seconds": self.checkpoint_times.last,
-                "checkpoint_times": self.checkpoint_times.shown(),
-                "checkpoint_error": "" if self.checkpoint_error is None else self.checkpoint_error.message,
-                "sync_times": self.sync_times.shown(),
-                "journal_segments": self.journal.segments(),
-                "journal_bytes": self.journal.segments() * self.config.segment_bytes,
-                "journal_written": self.journal.written(),
-                "journal_error": self.journal_failure(),
+                "table_bytes": core.table.used(),
+                "last_record": wal.last_record,
+                "synced_record": wal.synced_record,
+                "unsynced_bytes": wal.unsynced_bytes(),
+                "checkpoints": core.counters["checkpoints"],
+                "checkpoint_seconds": checkpointer.times.last,
+                "checkpoint_times": checkpointer.times.shown(),
+                "checkpoint_error": "" if checkpointer.error is None else checkpointer.error.message,
+                "sync_times": wal.sync_times.shown(),
+                "journal_segments": wal.journal.segments(),
+                "journal_bytes": wal.journal.segments() * core.config.segment_bytes,
+                "journal_written": wal.journal.written(),
+                "journal_error": wal.failure(),
                 "disk_free_bytes": free,
-                "conflicts": self.counters["conflicts"],
-                "requests": len(self.requests),
-                "request_bytes": self.requests.bytes,
-                "request_age": self.requests.age(self.now_ms()),
+                "conflicts": core.counters["conflicts"],
+                "requests": len(core.requests),
+                "request_bytes": core.requests.bytes,
+                "request_age": core.requests.age(core.now_ms()),
             }
 
 
-def _open_table(path: pathlib.Path, config: Config, found: dict[str, int]) -> LmdbMap:
-    """The table in a directory, verified as far as `verify_on_open` says; a damaged one is salvaged if it may be.
+def _node_name(core: Core) -> str:
+    """Return the configured, stored or a random name. It cannot change once the store belongs to a cluster."""
+    wanted = core.config.name
+    if core.node and wanted and wanted != core.node and core.cluster_id:
+        raise ConfigError(
+            f"name is {wanted!r}, but the directory belongs to node {core.node!r}.",
+            hint="Leave name out, use the certificate of that node, or start the new node from an empty directory.",
+        )
+    return wanted or core.node or f"node-{core.random.getrandbits(32):08x}"
 
-    Raises StoreDamaged, DiskFull.
+
+def _open_table(path: pathlib.Path, config: Config) -> tuple[LmdbMap, dict[str, int]]:
+    """Open the row table, verified as `verify_on_open` says and salvaged if `accept_damage` allows.
+
+    Also return the counters that this produced. Raises StoreDamaged, DiskFull.
     """
     verified, problem = clean_shutdown.find_problem(path, config.verify_on_open)
     if problem and not config.accept_damage:
         raise clean_shutdown.refuse(path, problem)
+    counters: dict[str, int] = {}
     if problem:
-        log.error("%s is damaged: %s.", path, problem)
-        done = salvage(path)
-        found |= {"tables_salvaged": 1, "rows_forgotten": done.forgotten}
-    found["tables_verified"] = int(verified)
+        log.error("%s is corrupt: %s.", path, problem)
+        counters = {"tables_salvaged": 1, "rows_forgotten": salvage(path).forgotten}
+    counters["tables_verified"] = int(verified)
     table = LmdbMap(path, config.map_bytes)
     clean_shutdown.note_open(path, verified)
-    return table
+    return table, counters

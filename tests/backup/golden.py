@@ -22,8 +22,8 @@ def described(node: Node) -> dict[str, Any]:
     buckets = {
         name: {
             "clock": sorted(node.bucket(name).clock().items()),
-            "floor": sorted(node._store.floor(name).items()),
-            "stamp_floor": node._store.stamp_floor(name),
+            "floor": sorted(node._store.buckets.floor(name).items()),
+            "stamp_floor": node._store.buckets.stamp_floor(name),
         }
         for name in node.buckets()
     }

@@ -113,8 +113,8 @@ def test_a_node_that_is_getting_in_is_not_backed_up(tmp_path: Path, state: str, 
     with listening(tmp_path / "a") as a, listening(tmp_path / "c", a) as c:
         fill(a)
         agree(a, c)
-        mine = c._store.members()[c.name]
-        c._store.put_members([MemberRecord(c.name, mine.epoch + 1, state, mine.address, mine.start)])
+        mine = c._store.identity.members()[c.name]
+        c._store.identity.put_members([MemberRecord(c.name, mine.epoch + 1, state, mine.address, mine.start)])
         with pytest.raises(error):
             c.backup(tmp_path / "b")
     assert not (tmp_path / "b").exists()
@@ -157,5 +157,5 @@ def two_restores(tmp_path: Path, seed: int) -> None:
             assert one.gcounter("hits").value == 3 + added
             assert not dead & two.orset("tags").value
             assert {f"new-{turn}" for turn in range(20)} <= one.orset("tags").value
-            actors = [node._store.actor() for node in nodes if node._store.actor()]
+            actors = [node._store.identity.actor() for node in nodes if node._store.identity.actor()]
             assert len(set(actors)) == len(actors)

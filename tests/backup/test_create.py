@@ -15,7 +15,7 @@ from crdtsync.backup import read_summary, restore, verify
 from crdtsync.backup.reader import Backup
 from crdtsync.backup.writer import Stream
 from crdtsync.errors import BackupExpired, Closed, FileThere, Forked, RowDamaged, WaitTimeout
-from crdtsync.storage.backup.snapshot import Cut
+from crdtsync.storage.backup.snapshot import BackupSnapshot
 from crdtsync.storage.bucket import HIDDEN
 from crdtsync.storage.wal import record_types
 from tests.backup.helpers import contents, fill, opened
@@ -171,7 +171,7 @@ def test_a_backup_that_breaks_off_leaves_nothing(tmp_path: Path) -> None:
         with pytest.raises(KeyboardInterrupt):
             node.backup(tmp_path / "b", progress=interrupt)
         assert list(tmp_path.iterdir()) == []
-        assert node._store.cuts[0].closed
+        assert node._store.core.readers.backups[0].closed
         assert node.backup(tmp_path / "b").rows > 0
 
 
@@ -182,7 +182,7 @@ def test_a_node_that_is_closed_while_a_backup_begins_says_so(
     node = opened(tmp_path / "a")
     fill(node)
     node.backup(tmp_path / "b1")
-    owner = node._store if place == "checkpoint" else Cut
+    owner = node._store.checkpointer if place == "checkpoint" else BackupSnapshot
     plain = getattr(owner, place)
 
     def closing(*this: Any) -> Any:
@@ -279,13 +279,13 @@ def test_a_long_transfer_in_slices_is_waited_for(tmp_path: Path) -> None:
         fill(node)
         store = node._store
         with store.lock:
-            hidden = store.add_bucket(store.new_bucket("default", HIDDEN))
+            hidden = store.buckets.add(store.buckets.new("default", HIDDEN))
             state = {"t0": [], "resume": b"", "direct": False, "finish": [[], [], 0]}
-            store.journal.append(record_types.payload(record_types.STAGED, hidden.number, state, []))
+            store.wal.journal.append(record_types.payload(record_types.STAGED, hidden.number, state, []))
             hidden.staged, hidden.meta_dirty = state, True
         with pytest.raises(WaitTimeout):
             node.backup(tmp_path / "b")
-        store.drop_scan("default")
+        store.staging.drop("default")
         node.backup(tmp_path / "b")
 
 
@@ -294,9 +294,9 @@ def test_a_damaged_row_is_not_left_out(tmp_path: Path) -> None:
         fill(node)
         store = node._store
         store.checkpoint()
-        bucket = store.bucket("default")
+        bucket = store.buckets.get("default")
         assert bucket is not None
-        database = store.table.database("rows")  # type: ignore[attr-defined]
+        database = store.core.table.database("rows")  # type: ignore[attr-defined]
         key = next(key for key in database if b"price" in key)
         database[key] = database[key][:-1] + bytes((database[key][-1] ^ 1,))
         with pytest.raises(RowDamaged):

@@ -142,7 +142,7 @@ def test_rows_that_have_not_changed_are_not_held_in_memory(tmp_path: Path, monke
     config = msgspec.structs.replace(chain.last.config, checkpoint_bytes=400_000, cache_bytes_max=0)
     with at_most(2_000_000):
         store = restorer.open_loaded(chain, tmp_path / "r", config, None)
-    assert sum(bucket.count() for bucket in store.named.values()) == 250
+    assert sum(bucket.count() for bucket in store.core.named.values()) == 250
     store.close()
 
 

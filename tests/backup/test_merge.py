@@ -117,7 +117,7 @@ def test_a_register_below_the_stamp_floor_is_written_again(tmp_path: Path) -> No
     with listening(tmp_path / "copy") as node, listening(tmp_path / "d", node) as other:
         node.lwwregister("later").set(1)
         node.lwwregister("later").clear()
-        until(lambda: clean(node)() and clean(other)() and node._store.stamp_floor("default") > 0, SECONDS)
+        until(lambda: clean(node)() and clean(other)() and node._store.buckets.stamp_floor("default") > 0, SECONDS)
         done = node.restore(tmp_path / "b")
         assert done.rewritten == 1
         agree(node, other)

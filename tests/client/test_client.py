@@ -138,6 +138,7 @@ def test_waiting_has_an_end(served: Served) -> None:
 
 def test_many_threads_share_a_client(served: Served) -> None:
     with crdtsync.connect(served.address) as client, futures.ThreadPoolExecutor(8) as pool:
+
         def work(number: int) -> None:
             client.gcounter("c").increment()
             with client.batch():

@@ -34,7 +34,7 @@ def test_readers_go_on_at_another_member_after_a_collected_deletion(stack: ExitS
     assert [change.key for change in consumer.next(0) or ()] == names[:4]
     a.server.stop()
     a.node.delete(names[0])
-    until(lambda: b.node.local.store.floor("default"), "the deletion is collected")
+    until(lambda: b.node.local.store.buckets.floor("default"), "the deletion is collected")
     assert keys_of(consumer) == [*names[4:], names[0]]
     consumer.commit()
     assert (client.name, consumer.lag()) == ("b", 0)

@@ -57,7 +57,7 @@ def test_a_decrement_is_on_disk_when_it_returns(open_data, place):
     store = place.nodes[0].local.store
     stock.increment(2)
     stock.decrement()
-    assert store.synced_record == store.last_record
+    assert store.wal.synced_record == store.wal.last_record
 
 
 def test_a_reservation_is_committed_or_released_once(stock):

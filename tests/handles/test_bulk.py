@@ -427,5 +427,5 @@ def test_equal_to_the_same_writes_one_by_one(writes: list[Any]) -> None:
 
 
 def rows_of(node: Node) -> list[tuple[bytes, bytes]]:
-    bucket = node._store.bucket("default")
+    bucket = node._store.buckets.get("default")
     return [] if bucket is None else list(bucket.all_rows())

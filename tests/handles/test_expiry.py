@@ -56,7 +56,7 @@ def test_watchers_see_a_delete_and_the_rows_are_freed(node, backing):
         while not (change := changes.next(30)).deleted:
             assert change.key == "session"
     assert change.key == "session"
-    rows = backing.local.store.bucket("default")
+    rows = backing.local.store.buckets.get("default")
     until(lambda: not list(rows.all_rows()), 30)
     assert not rows.expiring
 

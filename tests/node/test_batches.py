@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from crdtsync.storage.store import Store
+from crdtsync.storage.wal.log import WriteAheadLog
 
 
 def test_async_batches_wait_for_the_disk(open_node: Any) -> None:
@@ -39,13 +39,13 @@ def test_sync_batches_are_durable_when_they_return(open_node: Any) -> None:
 def test_async_batches_hold_no_loop_up(open_node: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     """With durability "each", too, another thread waits for the disk."""
     node = open_node(durability="each")
-    waited, wait_durable = [], Store.wait_durable
+    waited, wait_durable = [], WriteAheadLog.wait_durable
 
-    def wait(store: Store, record: int) -> None:
+    def wait(wal: WriteAheadLog, record: int) -> None:
         waited.append(threading.get_ident())
-        wait_durable(store, record)
+        wait_durable(wal, record)
 
-    monkeypatch.setattr(Store, "wait_durable", wait)
+    monkeypatch.setattr(WriteAheadLog, "wait_durable", wait)
 
     async def main() -> None:
         async with node.aio.batch(request_id="once") as batch:

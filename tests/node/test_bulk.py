@@ -77,7 +77,7 @@ def test_rows_are_found_wherever_they_are(open_node: Callable[..., Node], monkey
         write(-2, start)
         check()
     node._store.checkpoint()
-    rows = node._store.bucket("default")
+    rows = node._store.buckets.get("default")
     assert rows is not None
     rows.cache.clear()
     check()

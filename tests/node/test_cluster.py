@@ -260,7 +260,7 @@ def test_deleted_rows_are_collected(cluster: Any) -> None:
     nodes[2].lwwregister("r").clear()
     converge(nodes)
     for node in nodes:
-        until(lambda node=node: node.local.store.bucket("default").scan(b"") == [], "dead rows are left")
+        until(lambda node=node: node.local.store.buckets.get("default").scan(b"") == [], "dead rows are left")
     token = nodes[0].token()
     nodes[0].flag("f").enable()
     converge(nodes)
@@ -277,8 +277,8 @@ def test_a_token_outlives_garbage_collection_on_members_that_saw_the_deletion(cl
     a.orset("s").add(1)
     token = a.token()
     a.orset("s").clear()
-    until(lambda: b.local.store.floor("default"), "nothing was collected")
-    until(lambda: a.local.store.floor("default"), "nothing was collected")
+    until(lambda: b.local.store.buckets.floor("default"), "nothing was collected")
+    until(lambda: a.local.store.buckets.floor("default"), "nothing was collected")
     for node in (a, b):
         with node.watch(after=token) as changes:
             change = changes.next(0)
@@ -562,14 +562,14 @@ def test_what_was_lost_unseen_is_told(cluster: Any, open_node: Any) -> None:
     b.pncounter("c").increment()
     converge([a, b])
     token = b.token()
-    clocks = read_token(token, (a.local.store.cluster(),))
-    actor = b.local.store.actor()
+    clocks = read_token(token, (a.local.store.identity.cluster(),))
+    actor = b.local.store.identity.actor()
     b.close()
     b = open_node("b", listen="127.0.0.1:0", join=[a.address], heartbeat_interval=0.1)
     b.pncounter("c").increment()
     lost = {"default": clocks["default"] | {actor: clocks["default"][actor] + 5}}
     with pytest.raises(TokenLost):
-        a.wait_for(make_token(a.local.store.cluster(), lost), timeout=DEADLINE)
+        a.wait_for(make_token(a.local.store.identity.cluster(), lost), timeout=DEADLINE)
 
 
 def test_waiting_for_a_peer_that_is_away(cluster: Any) -> None:
@@ -578,7 +578,7 @@ def test_waiting_for_a_peer_that_is_away(cluster: Any) -> None:
     b.close()
     from crdtsync.clocks.tokens import make_token
 
-    token = make_token(a.local.store.cluster(), {"default": {12345: 1}})
+    token = make_token(a.local.store.identity.cluster(), {"default": {12345: 1}})
     with pytest.raises(WaitTimeout):
         a.wait_for(token, timeout=0.6)
 

@@ -24,7 +24,7 @@ from tests.node.test_watching import drain
 
 def collect(node: Node) -> None:
     store = node.local.store
-    store.collect("default", store.clock("default"), 1 << 63)
+    store.gc.collect("default", store.buckets.clock("default"), 1 << 63)
 
 
 def fill(node: Node, count: int, prefix: str = "k") -> list[str]:
@@ -51,7 +51,7 @@ def test_a_token_survives_collection_and_a_restart(open_node: Any, tmp_path: Pat
     node.delete("user:1")
     node.delete("other")
     collect(node)
-    assert node.local.store.named["default"].count() == 0
+    assert node.local.store.core.named["default"].count() == 0
     if not crash:
         node.close()
     shutil.copytree(tmp_path / "a", tmp_path / "copy")
@@ -170,7 +170,7 @@ def test_a_consumer_moves_to_another_member_with_its_cursor(open_node: Any) -> N
     consumer.commit()
     a.delete(names[0])
     b.pncounter("k-new").increment()
-    until(lambda: b.local.store.floor("default"), "nothing was collected")
+    until(lambda: b.local.store.buckets.floor("default"), "nothing was collected")
     batch = b.consumer("c", "k").next(0)
     assert not batch.snapshot
     assert {(change.key, change.deleted, change.node) for change in batch} == {

@@ -61,7 +61,7 @@ def test_deadlines_survive_a_restart_a_backup_and_a_join(tmp_path):
             assert list(node.keys()) == ["kept"]
             with crdtsync.open(None, listen="127.0.0.1:0", join=node.address) as joiner:
                 assert list(joiner.keys()) == ["kept"] and joiner.ttl("kept") > 900
-            until(lambda: len(node.local.store.bucket("default").deadlines) == 1, 30)
+            until(lambda: len(node.local.store.buckets.get("default").deadlines) == 1, 30)
 
 
 def test_reading_a_ledger_does_not_scan_its_movements(crdtsync_node, monkeypatch):
@@ -96,9 +96,9 @@ def test_a_summary_always_equals_its_rows(crdtsync_cluster):
         else:
             cluster.wait_converged()
         with node.local.store.lock:
-            rows, prefix = node.local.store.bucket("default"), stock._place.prefix
+            rows, prefix = node.local.store.buckets.get("default"), stock._place.prefix
             assert stock.value == ledger.value(list(rows_below(rows, prefix)) if rows else [], len(prefix))
-    assert cluster[0].local.store.bucket("default").summaries.by_name
+    assert cluster[0].local.store.buckets.get("default").summaries.by_name
 
 
 def test_a_later_value_does_not_inherit_a_concurrent_deadline(crdtsync_cluster):
@@ -111,7 +111,7 @@ def test_a_later_value_does_not_inherit_a_concurrent_deadline(crdtsync_cluster):
     cluster.heal()
     cluster.wait_converged()
     assert (a.get("k"), a.ttl("k")) == ("permanent", None)
-    until(lambda: not b.local.store.bucket("default").expiring, 30)
+    until(lambda: not b.local.store.buckets.get("default").expiring, 30)
     assert b.get("k") == "permanent"
 
 
@@ -129,7 +129,7 @@ def test_a_write_that_arrives_just_after_the_removal_expires_too(crdtsync_cluste
     cluster.wait_converged()
     assert "hits" not in a and "hits" not in b
     monkeypatch.undo()
-    until(lambda: not any(list(node.local.store.bucket("default").all_rows()) for node in cluster), 30)
+    until(lambda: not any(list(node.local.store.buckets.get("default").all_rows()) for node in cluster), 30)
 
 
 def test_a_rescued_deadline_does_not_expire_what_the_cluster_wrote(crdtsync_cluster):

@@ -125,15 +125,18 @@ def test_the_rights_of_an_evicted_node_are_reclaimed_on_request(crdtsync_cluster
 def test_a_deleted_counter_leaves_nothing_behind(crdtsync_cluster):
     cluster, _ = stocked(crdtsync_cluster, 2, 10)
     cluster[0].delete("stock")
-    rows = [node.local.store.bucket("default") for node in cluster]
+    rows = [node.local.store.buckets.get("default") for node in cluster]
     until(lambda: not any(list(bucket.all_rows()) for bucket in rows), 30)
 
 
 def test_a_transfer_is_on_disk_before_anybody_sees_it(crdtsync_cluster):
     a, _ = crdtsync_cluster(2)
     store, order = a.local.store, []
-    sync = store._sync_beside
-    store._sync_beside = lambda: (sync(), order.append((store.lock._is_owned(), a.boundedcounter("stock").rights)))
+    sync = store.wal.sync_under_lock
+    store.wal.sync_under_lock = lambda: (
+        sync(),
+        order.append((store.lock._is_owned(), a.boundedcounter("stock").rights)),
+    )
     a.boundedcounter("stock").increment(10)
     until(lambda: order, 30)
     assert order == [(True, {"node0": 5, "node1": 5})]

@@ -34,6 +34,7 @@ from crdtsync.storage.store import Store
 from crdtsync.storage.table.encoding import ROWS, physical
 from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.wal.disk import MemoryDisk
+from crdtsync.storage.writes import LocalWrites
 from tests.lengths import cases
 from tests.storage.helpers import NOW, check_inner, on_seams, open_store, publish, pull, rows_of
 
@@ -101,7 +102,7 @@ class Replica:
         self.store, self.fast, self.bucket = store, fast, bucket_on(store)
         self.told: list[list[bytes]] = []
         self.kept: dict[tuple[tuple[str, ...], str], Any] = {}
-        store.on_change.append(lambda name, keys, local: self.told.append(keys))
+        store.core.on_change.append(lambda name, keys, local: self.told.append(keys))
         if not fast:
             self.bucket.writer = mock.Mock(**{"write.return_value": 0, "write_all.return_value": 0})
 
@@ -134,15 +135,15 @@ class Replica:
 
     def freeze(self, nothing: None) -> None:
         """A checkpoint that fails leaves its memtable frozen."""
-        with mock.patch.object(self.store.table, "commit", side_effect=OSError("refused by the test")):
+        with mock.patch.object(self.store.core.table, "commit", side_effect=OSError("refused by the test")):
             self.store.checkpoint()
 
     def collect(self, nothing: None) -> None:
-        self.store.collect("default", self.store.clock("default"), 2**63)
+        self.store.gc.collect("default", self.store.buckets.clock("default"), 2**63)
 
     def read(self, key: str) -> None:
         """Every way to read the key gives what a scan of the bucket means."""
-        rows = self.store.bucket("default")
+        rows = self.store.buckets.get("default")
         if not self.fast or rows is None:
             return
         for path in (path for path in PATHS if path[0] == key):
@@ -212,7 +213,7 @@ def test_common_calls_need_no_scan_and_no_transaction(open_node: Callable[..., c
     node.map("old").update({"name": "Ada", "tags": ["x"], "address": {"city": "London"}})
     node.map("old").pncounter("visits").increment()
     node._store.checkpoint()
-    with mock.patch.object(Rows, "stretch") as scan, mock.patch.object(Store, "transact") as transact:
+    with mock.patch.object(Rows, "stretch") as scan, mock.patch.object(LocalWrites, "transact") as transact:
         node.map("new").update({"name": "Alan", "born": datetime.date(1912, 6, 23), "address": {"city": "Wilmslow"}})
         node.map("old")["name"] = "Lovelace"
         node.map("old").pncounter("visits").increment()
@@ -244,7 +245,7 @@ def test_a_kept_handle_follows_steps_without_the_lock_and_deadlines(node: crdtsy
         assert reader.value == reader.value == 5 * round
     node.expire("c", 100)
     assert reader.value == node.get("c") == 15
-    with mock.patch.object(node._store.hybrid, "_now_ms", lambda: 2**42):
+    with mock.patch.object(node._store.core.hybrid, "_now_ms", lambda: 2**42):
         assert (reader.value, node.get("c")) == (0, None)
 
 
@@ -276,7 +277,7 @@ def test_a_damaged_row_is_reported_instead_of_left_out() -> None:
     bucket = bucket_on(store)
     bucket.map("m").update({"a": 1, "b": 2})
     store.checkpoint()
-    rows = store.named["default"]
+    rows = store.core.named["default"]
     key = physical(rows.number, b"m\0mb\0l")
     table.database(ROWS)[key] = table.database(ROWS)[key][:-1] + b"\x03"
     rows.cache.clear()
@@ -292,7 +293,7 @@ def test_long_row_keys_and_large_maps_take_the_slow_path(open_node: Callable[...
     for _ in range(2):
         assert {key: node.get(key) for key in expected} == expected
         node._store.checkpoint()
-        node._store.named["default"].cache.clear()
+        node._store.core.named["default"].cache.clear()
     node.map("large").gcounter("counter").increment()
     with pytest.raises(FieldTypeError):
         node.map("large")["counter"] = 5

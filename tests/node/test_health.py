@@ -25,7 +25,7 @@ def test_a_node_that_is_closing_or_cannot_write_is_not_ready(node: Node) -> None
     node._store.journal.failed = "the test says so"
     assert node.health() == (True, False, ("The write-ahead log cannot be written.",))
     assert node.status()["storage"]["journal_error"] == "the test says so"
-    node._store.journal.failed = ""
+    node._store.wal.journal.failed = ""
     node.local.write_refusal = lambda: crdtsync.errors.Closed("closing")
     assert node.health() == (True, False, ("The node is being closed.",))
     node.local.write_refusal = None
@@ -102,7 +102,7 @@ def test_a_disk_that_is_gone_has_no_room(node: Node, monkeypatch: pytest.MonkeyP
     def gone() -> int:
         raise FileNotFoundError(2, "No such file or directory")
 
-    monkeypatch.setattr(node._store.disk, "free", gone)
+    monkeypatch.setattr(node._store.core.disk, "free", gone)
     assert node.status()["storage"]["disk_free_bytes"] == 0
 
 

@@ -197,7 +197,8 @@ def test_a_finalizer_may_close_the_node_on_a_thread_of_the_node(
     if thread == "engine":
         node._network._loop.call(lambda now, wall: node.close())
     else:
-        monkeypatch.setattr(node._store, "prepare" if thread == "flusher" else "checkpoint", node.close)
+        owner, method = (node._store.wal, "prepare") if thread == "flusher" else (node._store, "checkpoint")
+        monkeypatch.setattr(owner, method, node.close)
         node.pncounter("c").increment()
     until(lambda: node.closed, "closed")
     until(lambda: not any(thread.name == "crdtsync-close" for thread in threading.enumerate()), "the end of that")

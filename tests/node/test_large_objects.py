@@ -34,7 +34,7 @@ def rows_scanned() -> Iterator[list[Any]]:
 def between_slices(node: crdtsync.Node, write: Callable[[], None]) -> Iterator[None]:
     """Write once, at the first pause of a long read.  A write fails there if the reader still holds the lock."""
     pending = [write]
-    with mock.patch.object(node._store, "let_others_in", lambda: pending and pending.pop()()):
+    with mock.patch.object(node._store.core, "let_others_in", lambda: pending and pending.pop()()):
         yield
     assert not pending
 
@@ -91,7 +91,7 @@ def test_a_large_value_is_one_state_although_others_write(node: crdtsync.Node, k
 
     with between_slices(node, write):
         assert sorted(node.get("large") if kind == "key" else handle.value) == names[1:-1]
-    assert not node._store.on_change
+    assert not node._store.core.on_change
 
 
 def test_truth_is_found_behind_many_tombstones(open_node: Callable[..., crdtsync.Node]) -> None:

@@ -40,7 +40,8 @@ class Holds:
 
 def watch(node: Node, monkeypatch: pytest.MonkeyPatch) -> Holds:
     holds, stretch = Holds(node._store.lock), Bucket.stretch
-    monkeypatch.setattr(node._store, "lock", holds)
+    for owner in (node._store, node._store.core, node._store.wal):
+        monkeypatch.setattr(owner, "lock", holds)
     monkeypatch.setattr(Bucket, "stretch", lambda *args: holds.read(*stretch(*args)))
     return holds
 

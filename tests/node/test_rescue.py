@@ -24,8 +24,8 @@ def put_rescue(node: Node, *elements: str) -> None:
     publish(other)
     for element in elements:
         other.transact("default", lambda txn, element=element: add(txn, "s", element))
-    parts = [other.packed([row]) for row in bucket_of(other).all_rows()]
-    node._store.disk.write(NAME, encode_rescue("default", "other", {}, parts))
+    parts = [other.packer.pack([row]) for row in bucket_of(other).all_rows()]
+    node._store.core.disk.write(NAME, encode_rescue("default", "other", {}, parts))
 
 
 @pytest.mark.parametrize("state", [states.STARTING_OVER, states.JOINING, states.LEAVING, states.LEFT])
@@ -94,8 +94,8 @@ def put_counters(node: Node, *names: str) -> None:
     publish(other)
     for name in names:
         other.transact("default", lambda txn, name=name: increment(txn, name))
-    parts = [other.packed([row]) for row in bucket_of(other).all_rows()]
-    node._store.disk.write(NAME, encode_rescue("default", "other", {}, parts))
+    parts = [other.packer.pack([row]) for row in bucket_of(other).all_rows()]
+    node._store.core.disk.write(NAME, encode_rescue("default", "other", {}, parts))
 
 
 def collected(node: Node, rows: int) -> bool:
@@ -160,7 +160,7 @@ def test_an_interrupted_replay_goes_on_with_the_rest(
     with monkeypatch.context() as patched, pytest.raises(type(error)):
         patched.setattr(node.rescue, "_replay_part", then_end)
         if isinstance(error, DiskFull):
-            patched.setattr(node._store.disk, "write", full)
+            patched.setattr(node._store.core.disk, "write", full)
         node.rescue.replay(NAME)
     collect_all(node)
     assert node.rescue.replay(NAME)["applied"] == 1
@@ -171,7 +171,7 @@ def write_unseen(node: Node, register: str, *values: str) -> None:
     """Values of an mvregister, each by a member of its own that only this node has met."""
     for seed, value in enumerate(values, 20):
         other = open_store(seed=seed, name=value)
-        publish(other, cluster=node._store.cluster())
+        publish(other, cluster=node._store.identity.cluster())
         other.transact("default", lambda txn, value=value: set_values(txn, register, value))
         pull(node._store, other)
 
@@ -253,8 +253,8 @@ def test_a_private_store_cannot_write_beside_its_own_value_and_says_so(node: Nod
     other = open_store(seed=7, name="other")
     publish(other)
     other.transact("default", lambda txn: set_values(txn, "r", "rescued"))
-    parts = [other.packed(list(bucket_of(other).all_rows()))]
-    node._store.disk.write(NAME, encode_rescue("default", "other", {}, parts))
+    parts = [other.packer.pack(list(bucket_of(other).all_rows()))]
+    node._store.core.disk.write(NAME, encode_rescue("default", "other", {}, parts))
     node.mvregister("r").set("own")
     with pytest.raises(MembershipMisuse, match="no cluster"):
         node.rescue.replay(NAME)

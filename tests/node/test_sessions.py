@@ -140,7 +140,7 @@ def test_a_cancellation_that_comes_with_a_change_counts() -> None:
 def test_a_token_from_before_the_first_cluster_is_held_while_that_is_founded(node: Node) -> None:
     node.pncounter("a").increment()
     wanted = node.sessions.read(node.token())
-    node._store.publish(8)  # the actor of all before gets its id
+    node._store.identity.publish(8)  # the actor of all before gets its id
     assert node.sessions.held(wanted) and not node.sessions.missing(wanted)
 
 

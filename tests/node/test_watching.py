@@ -96,18 +96,18 @@ def test_the_token_does_not_run_ahead_of_a_long_transfer_that_is_being_told(open
     publish(server)
     server.transact("default", lambda txn: [add(txn, f"k{number}", 1) for number in range(7)])
     store, told, tokens = node._store, list[str](), list[tuple[int, str]]()
-    store.publish(server.cluster())
-    clock = server.clock("default")
-    part, after = server.scan("default", b"", PART)
-    store.stage_scan("default", clock, store.stage("default", part), after)
+    store.identity.publish(server.identity.cluster())
+    clock = server.buckets.clock("default")
+    part, after = server.deltas.scan("default", b"", PART)
+    store.staging.add("default", clock, store.applier.decode("default", part), after)
     with node.watch() as changes:
 
         def look() -> None:
             told.extend(change.key for change in drain(changes))
             tokens.append((len(told), changes.token))
 
-        store.let_others_in = look
-        store.finish_scan("default", [], clock, {}, 0)
+        store.core.let_others_in = look
+        store.installer.finish("default", [], clock, {}, 0)
         look()
     assert told == [f"k{number}" for number in range(7)]
     assert any(0 < count < 7 for count, _ in tokens), "it was told in several slices"
@@ -157,9 +157,9 @@ def test_writers_get_in_while_a_large_set_is_read_and_one_state_of_it_is_told(
 
     with node.watch(values=values) as changes:
         large.add(last)
-        node._store.let_others_in = let_in
+        node._store.core.let_others_in = let_in
         change = changes.next(0)
-        node._store.let_others_in = lambda: None
+        node._store.core.let_others_in = lambda: None
         assert change is not None and len(moved) >= 3
         assert not change.deleted
         assert not values or (len(change.value) == 3 * SLICE + 1 and moved[-1] in change.value)
@@ -282,7 +282,7 @@ def test_no_watcher_no_listener(node: Node) -> None:
     with node.watch():
         assert listener_count(node) == 1
     assert listener_count(node) == 0
-    assert node.local.store.on_change == []
+    assert node.local.store.core.on_change == []
 
 
 def test_nobody_begins_to_watch_as_the_node_ends(node: Node) -> None:
@@ -330,6 +330,6 @@ def test_a_watcher_that_the_collector_ends_while_a_change_is_told_keeps_it_from_
     stays.close()
     ends()
     heard: list[bytes] = []
-    node.local.store.on_change.append(lambda _, changed, __: heard.extend(changed))
+    node.local.store.core.on_change.append(lambda _, changed, __: heard.extend(changed))
     node.pncounter("c").increment()
     assert len(heard) == 1

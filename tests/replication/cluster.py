@@ -70,7 +70,7 @@ class Node:
         )
         self.engine = Engine(self.store, config, rng, self.cluster.now, self.cluster.wall_ms(), self.address)
         self.driver = Driver(self, self.store.flush, lambda event, details: self.events.append((event, details)))
-        self.store.on_change.append(lambda bucket, keys, local: self._written(bucket) if local else None)
+        self.store.core.on_change.append(lambda bucket, keys, local: self._written(bucket) if local else None)
         self.links: dict[int, int] = {}  # link -> its other end
         self.up = True
         self.cluster.listening[self.address] = self
@@ -124,7 +124,7 @@ class Node:
         rows = self.table.database("rows")
         key = next(key for key in rows if key.endswith(wanted))
         rows[key] = rows[key][:-1] + bytes([rows[key][-1] ^ 1])
-        bucket = self.store.bucket(BUCKET)
+        bucket = self.store.buckets.get(BUCKET)
         assert bucket is not None
         bucket.cache.clear()
         try:
@@ -134,7 +134,7 @@ class Node:
         raise AssertionError("the damage was not noticed")
 
     def rows(self) -> list[tuple[bytes, bytes]]:
-        bucket = self.store.bucket(BUCKET)
+        bucket = self.store.buckets.get(BUCKET)
         return [] if bucket is None else bucket.scan(b"", b"", 10**6)
 
     def live(self) -> list[str]:
@@ -311,7 +311,10 @@ class Cluster:
     def equal(self, *names: str) -> bool:
         """Whether all of them hold the same, in meaning and in clocks."""
         nodes = [self.nodes[name] for name in names] or self.up()
-        states = [({b: node.store.clock(b) for b in node.store.buckets()}, node.store.digest()) for node in nodes]
+        states = [
+            ({b: node.store.buckets.clock(b) for b in node.store.buckets.names()}, node.store.buckets.digest())
+            for node in nodes
+        ]
         return all(state == states[0] for state in states)
 
 
@@ -321,7 +324,8 @@ def linked(one: Node, two: Node) -> bool:
 
 def no_room(monkeypatch: pytest.MonkeyPatch, node: Node, verb: str, told: Callable[..., bool], seconds: float) -> None:
     """A full disk: a verb of the store is refused for some seconds from its first use on, where `told` says so."""
-    call, since = getattr(node.store, verb), list[float]()
+    part = node.store.installer if verb == "replace" else node.store.identity
+    call, since = getattr(part, verb), list[float]()
 
     def refused(*args: object) -> object:
         if not told(*args):
@@ -332,4 +336,4 @@ def no_room(monkeypatch: pytest.MonkeyPatch, node: Node, verb: str, told: Callab
             raise DiskFull("no room")
         return call(*args)
 
-    monkeypatch.setattr(node.store, verb, refused)
+    monkeypatch.setattr(part, verb, refused)

@@ -169,7 +169,7 @@ class Story:
         return [f"{name} {node.engine.state if node.up else 'down'}" for name, node in self.cluster.nodes.items()]
 
     def do_members(self, name: str) -> list[str]:
-        members = self._node(name).store.members()
+        members = self._node(name).store.identity.members()
         return [", ".join(f"{n} {members[n].state} {members[n].epoch}" for n in sorted(members))]
 
     def do_show(self, *names: str) -> list[str]:

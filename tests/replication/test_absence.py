@@ -20,7 +20,7 @@ MARGIN = 3.0  # s: looks, suspicion of a link and votes
 
 
 def state(node: Node, name: str) -> str:
-    return node.store.members()[name].state
+    return node.store.identity.members()[name].state
 
 
 def counts(node: Node, what: str) -> int:
@@ -48,7 +48,7 @@ def test_one_that_nobody_hears_is_evicted_by_the_votes_of_all() -> None:
     nodes[2].start(join=(nodes[0].address,))
     cluster.until(lambda: nodes[2].engine.state == "member" and state(nodes[0], "n2") == MEMBER, 30.0)
     cluster.run(2.0 * AFTER)
-    assert [node.store.members()["n2"].epoch for node in nodes] == [2, 2, 2]
+    assert [node.store.identity.members()["n2"].epoch for node in nodes] == [2, 2, 2]
 
 
 def test_without_the_policy_nobody_is_evicted_for_being_away() -> None:
@@ -74,12 +74,12 @@ def test_all_but_one_away_and_halves_evict_nobody() -> None:
         for other in ("n2", "n3"):
             cluster.cut(name, other)
     cluster.run(4.0 * AFTER)
-    assert all(record.state == MEMBER for node in nodes for record in node.store.members().values())
+    assert all(record.state == MEMBER for node in nodes for record in node.store.identity.members().values())
     assert nodes[0].engine.status()["members"]["n2"]["evicted_in"] is None
     for node in nodes[1:]:
         node.kill()
     cluster.run(4.0 * AFTER)
-    assert all(record.state == MEMBER for record in nodes[0].store.members().values())
+    assert all(record.state == MEMBER for record in nodes[0].store.identity.members().values())
     assert counts(nodes[0], "absences_proposed") == 0
 
 
@@ -143,14 +143,14 @@ def test_one_that_is_back_before_the_votes_are_counted_stays() -> None:
     nodes[2].kill()
     cluster.lose = lambda sender, receiver, message: sender == "n1" and nodes[0].engine.eviction.busy()
     cluster.until(lambda: nodes[0].engine.eviction.busy(), AFTER + MARGIN)
-    cluster.until(lambda: bool(absences(nodes[1].store.members(), "n1")), 1.0)
+    cluster.until(lambda: bool(absences(nodes[1].store.identity.members(), "n1")), 1.0)
     nodes[2].start(join=(nodes[0].address,))
     cluster.until(lambda: not nodes[0].engine.eviction.busy(), VOTES_TIMEOUT)
     assert counts(nodes[0], "absences_withdrawn") == 1
     cluster.lose = lambda sender, receiver, message: False
     cluster.run(AFTER)
     assert [state(node, "n2") for node in nodes] == [MEMBER] * 3
-    assert [node.store.members()["n2"].epoch for node in nodes] == [1] * 3
+    assert [node.store.identity.members()["n2"].epoch for node in nodes] == [1] * 3
 
 
 def test_wall_clocks_that_jump_change_nothing() -> None:

@@ -31,7 +31,7 @@ def test_no_more_is_told_to_be_on_disk_than_in_all(read: str, monkeypatch: pytes
     """Writers and the flusher do not wait while an announcement is made."""
     _cluster, nodes = mesh(2)
     node = nodes[0]
-    original: Callable[[str], Clock] = getattr(node.store, read)
+    original: Callable[[str], Clock] = getattr(node.store.buckets, read)
 
     def written_meanwhile(bucket: str) -> Clock:
         clock = original(bucket)
@@ -40,7 +40,7 @@ def test_no_more_is_told_to_be_on_disk_than_in_all(read: str, monkeypatch: pytes
         node.store.flush()
         return clock
 
-    monkeypatch.setattr(node.store, read, written_meanwhile)
+    monkeypatch.setattr(node.store.buckets, read, written_meanwhile)
     announcements = told_anew(node)
     assert [clocks.whole for clocks in announcements[0].buckets] == [True]
     check(announcements[0], node.config)
@@ -65,8 +65,10 @@ def test_clocks_that_outgrow_a_frame_go_in_several() -> None:
     for node in nodes:
         others = [peer.node for peer in node.engine.core.ready_peers()]
         assert len(others) == 2
-        for bucket in node.store.buckets():
-            assert node.engine.core.replica.stable(bucket) == node.store.clock(bucket), "nothing would be collected"
+        for bucket in node.store.buckets.names():
+            assert node.engine.core.replica.stable(bucket) == node.store.buckets.clock(bucket), (
+                "nothing would be collected"
+            )
 
 
 def test_only_the_last_message_of_an_announcement_answers() -> None:
@@ -78,4 +80,4 @@ def test_only_the_last_message_of_an_announcement_answers() -> None:
     announcements = told_anew(nodes[0])
     assert len(announcements) > 1
     assert [message.answers > 0 for message in announcements] == [False] * (len(announcements) - 1) + [True]
-    assert [clocks.bucket for message in announcements for clocks in message.buckets] == nodes[0].store.buckets()
+    assert [clocks.bucket for message in announcements for clocks in message.buckets] == nodes[0].store.buckets.names()

@@ -37,7 +37,7 @@ class Machine:
         self.disk, self.copy = SimDisk(random.Random(rng.getrandbits(50))), SimDisk(rng)
         self.through: Machine | None = None  # whose state it takes before all others' when it starts over
         self.open()
-        self.store.publish(7)
+        self.store.identity.publish(7)
 
     def open(self) -> None:
         """Start on what the disk holds."""
@@ -64,11 +64,11 @@ class Machine:
 
     def is_out(self) -> bool:
         """Whether it is starting over."""
-        return self.store.given_up(BUCKET)
+        return self.store.resync.is_pending(BUCKET)
 
     def is_damaged(self) -> bool:
         """Whether a row is set aside."""
-        return bool(self.store.damaged(BUCKET))
+        return bool(self.store.buckets.damaged(BUCKET))
 
     def serves(self) -> bool:
         """Whether it may send anything."""
@@ -80,7 +80,7 @@ class Machine:
         return all(decode_row(key, value) is not None for key, value in rows.items())
 
     def clock(self) -> Clock:
-        return self.store.clock(BUCKET)
+        return self.store.buckets.clock(BUCKET)
 
     def flip(self) -> None:
         """Turn a bit of a row in the table, and read all rows."""
@@ -90,13 +90,13 @@ class Machine:
             value = bytearray(rows[key])
             value[self.rng.randrange(len(value))] ^= 1 << self.rng.randrange(8)
             rows[key] = bytes(value)
-            for bucket in self.store.numbered.values():
+            for bucket in self.store.core.numbered.values():
                 bucket.cache.clear()
             self.read_all()
 
     def read_all(self) -> None:
         """Damage is set aside when it is read.  What a long transfer has staged is read once that is in place."""
-        for bucket in [bucket for bucket in self.store.numbered.values() if bucket.state != HIDDEN]:
+        for bucket in [bucket for bucket in self.store.core.numbered.values() if bucket.state != HIDDEN]:
             list(bucket.all_rows(skip_damaged=True))
 
 
@@ -109,7 +109,9 @@ class World:
         self.met: Counter[str] = Counter()
         self.calm = False  # no more faults
         for machine in self.machines:
-            machine.store.put_members([MemberRecord(node=m.name, epoch=1, state=MEMBER) for m in self.machines])
+            machine.store.identity.put_members(
+                [MemberRecord(node=m.name, epoch=1, state=MEMBER) for m in self.machines]
+            )
             machine.store.checkpoint()
             machine.copy.copy_from(machine.disk)
 
@@ -128,13 +130,13 @@ class World:
             return
         if reader.is_out():
             server.store.flush()  # what its rescue is measured against
-        if long or reader.store.staging(BUCKET) is not None:
+        if long or reader.store.staging.progress(BUCKET) is not None:
             verdict = self._by_scan(reader, server, parts)
         else:
             verdict = self._whole(server, reader, Incoming(reader.is_out()), reader.replica.clock(BUCKET))
         self.met[verdict] += 1
         if verdict in OVER:
-            reader.store.drop_scan(BUCKET)
+            reader.store.staging.drop(BUCKET)
         if verdict == verdicts.BELOW_FLOOR and not reader.is_out() and self.others_serve(reader):
             self.start_over(reader, through=server)
 
@@ -147,10 +149,10 @@ class World:
 
     def _by_scan(self, reader: Machine, server: Machine, parts: int) -> str:
         store, rng = reader.store, self.rng
-        t0, resume = store.staging(BUCKET) or (None, b"")
+        t0, resume = store.staging.progress(BUCKET) or (None, b"")
         if t0 is None or resume:
             if t0 is not None and not covers(server.clock(), t0):
-                store.drop_scan(BUCKET)
+                store.staging.drop(BUCKET)
                 return "afresh"
             scan = server.replica.open_scan(BUCKET, resume, t0)
             verdict = verdicts.STALE_BASE if scan is None else self._stage(scan, reader, server, parts)
@@ -162,7 +164,7 @@ class World:
                 return verdict
         if rng.random() < 0.2:
             return "broken off"
-        staging, staged = store.staging(BUCKET), Incoming(reader.is_out())
+        staging, staged = store.staging.progress(BUCKET), Incoming(reader.is_out())
         assert staging is not None
         staged.scan_clock = staging[0]
         return self._whole(server, reader, staged, staging[0])
@@ -174,7 +176,7 @@ class World:
         if self.rng.random() < 0.2:
             server.store.flush()
             server.replica.collect(BUCKET, NEVER)
-        staging = reader.store.staging(BUCKET)
+        staging = reader.store.staging.progress(BUCKET)
         assert staging is not None
         changes = server.replica.open_changes(BUCKET, staging[0])
         if changes is None:
@@ -211,16 +213,16 @@ class World:
 
     def _mends(self, machine: Machine, other: Machine) -> bool:
         store = machine.store
-        keys = store.damaged_keys(BUCKET)
-        if not keys.count or not covers(other.clock(), store.damaged_clock(BUCKET)):
+        keys = store.repair.damaged_keys(BUCKET)
+        if not keys.count or not covers(other.clock(), store.repair.damaged_clock(BUCKET)):
             return False
         try:
-            rows = other.store.rows_at(BUCKET, keys)
+            rows = other.store.repair.rows_at(BUCKET, keys)
         except RowDamaged:
             return False
         assert rows is not None
         if rows.count == keys.count:
-            store.repair(BUCKET, keys, rows)
+            store.repair.apply(BUCKET, keys, rows)
         if not machine.is_damaged():
             return True
         outgoing = other.replica.open_transfer(BUCKET, machine.clock()) if other.serves() else None
@@ -240,9 +242,9 @@ class World:
             if other is not machine:
                 other.replica.forget(machine.name)
                 other.store.flush()
-        machine.store.drop_scan(BUCKET)
-        machine.store.give_up(BUCKET)
-        machine.store.new_actor()
+        machine.store.staging.drop(BUCKET)
+        machine.store.resync.begin(BUCKET)
+        machine.store.identity.new_actor()
         machine.store.flush()
         machine.replica.announced.clear()
 
@@ -263,7 +265,7 @@ class World:
     def hear(self, one: Machine, other: Machine) -> None:
         if not one.is_out() and other.serves():
             other.store.flush()
-            one.replica.hear(BUCKET, other.name, other.store.synced_clock(BUCKET))
+            one.replica.hear(BUCKET, other.name, other.store.buckets.synced_clock(BUCKET))
 
     def collect(self, one: Machine, other: Machine) -> None:
         if one.serves():
@@ -283,7 +285,7 @@ class World:
             for machine in self.machines:
                 machine.replica.forget(one.name)
             one.dies(power=False)
-            one.store.raise_start(max(machine.replica.heard.get(one.name, 0) for machine in self.machines))
+            one.store.identity.raise_start(max(machine.replica.heard.get(one.name, 0) for machine in self.machines))
             self.met["put back"] += 1
 
     def go_out(self, one: Machine, other: Machine) -> None:
@@ -351,7 +353,7 @@ def live_through(seed: int) -> Counter[str]:
     for _ in range(world.rng.choice([20, 60, 120])):
         world.step()
     world.agree()
-    held = [one for one in world.machines if one.store.bucket(BUCKET) is not None]
+    held = [one for one in world.machines if one.store.buckets.get(BUCKET) is not None]
     assert len({bucket_of(one.store).digest() for one in held}) <= 1, "Replicas differ."
     for one in held:
         check_inner(one.store)

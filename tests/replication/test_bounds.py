@@ -42,8 +42,8 @@ def test_pushes_are_refused_while_a_checkpoint_has_to_make_room() -> None:
         writer.store.checkpoint()  # this one keeps up; the other does not
         cluster.run(0.01)
     cluster.run(2.0)
-    assert not reader.store.has_room()
-    assert reader.store.dirty < 20_000 + 2_000, "no more than the bound and one push"
+    assert not reader.store.applier.has_room()
+    assert reader.store.core.dirty < 20_000 + 2_000, "no more than the bound and one push"
     assert reader.engine.core.counters["overloaded"] > 0 and aborts(cluster, "busy") > 0
     while not cluster.equal():
         reader.store.checkpoint()
@@ -58,7 +58,7 @@ def test_nothing_is_pulled_while_a_checkpoint_has_to_make_room() -> None:
         fill(server, 30)
         server.store.checkpoint()
     number = 0
-    while reader.store.has_room():
+    while reader.store.applier.has_room():
         fill(reader, 1, f"mine{number}")
         number += 1
     cluster.sent.clear()
@@ -77,17 +77,17 @@ def test_long_transfers_go_on_where_room_ran_out() -> None:
         fill(server, 40, f"k{number}")
         server.store.checkpoint()
     cluster.heal()
-    cluster.until(lambda: not reader.store.has_room(), 20.0)
+    cluster.until(lambda: not reader.store.applier.has_room(), 20.0)
     cluster.run(3.0)
-    assert reader.store.dirty < 30_000 + 10_000, "no more than the bound and one part"
+    assert reader.store.core.dirty < 30_000 + 10_000, "no more than the bound and one part"
     assert not cluster.equal()
-    staging = reader.store.staging(BUCKET)
+    staging = reader.store.staging.progress(BUCKET)
     assert staging is not None
     begun = staging[0]
     for _ in range(50):
         reader.store.checkpoint()
         cluster.run(0.5)
-        staging = reader.store.staging(BUCKET)
+        staging = reader.store.staging.progress(BUCKET)
         assert staging is None or staging[0] == begun, "it is not begun anew"
         if cluster.equal():
             break
@@ -108,7 +108,9 @@ def test_transfers_under_way_are_bounded_together_and_one_always_goes_on() -> No
 
     cluster.lose = look
     cluster.heal()
-    cluster.until(lambda: all(reader.store.clock(name) == server.store.clock(name) for name in names), 60.0)
+    cluster.until(
+        lambda: all(reader.store.buckets.clock(name) == server.store.buckets.clock(name) for name in names), 60.0
+    )
     counters = reader.engine.core.counters
     assert counters["transfers_held_back"] + counters["pulls_held_back"] > 0
     assert 0 < most[0] <= 6_000
@@ -302,7 +304,9 @@ def test_those_who_have_nothing_stop_waiting_when_there_is_no_room(monkeypatch: 
         cluster.cuts.discard(frozenset((server.name, other.name)))
         cluster.dial(other, server.address)
     cluster.until(lambda: sum(one.waits for one in under_way.values()) == len(others), 1.0)
-    cluster.until(lambda: all(other.store.clock("b") == server.store.clock("b") for other in others), 4.0)
+    cluster.until(
+        lambda: all(other.store.buckets.clock("b") == server.store.buckets.clock("b") for other in others), 4.0
+    )
 
 
 def test_who_is_slow_leaves_room_for_others() -> None:
@@ -321,7 +325,9 @@ def test_who_is_slow_leaves_room_for_others() -> None:
     assert 0 < unsent(server) < 20_000
     cluster.cuts.discard(frozenset((server.name, fast.name)))
     cluster.until(lambda: linked(server, fast))
-    cluster.until(lambda: all(covers(fast.store.clock(name), server.store.clock(name)) for name in buckets), 2.0)
+    cluster.until(
+        lambda: all(covers(fast.store.buckets.clock(name), server.store.buckets.clock(name)) for name in buckets), 2.0
+    )
     assert unsent(server) > 0, "the other one is still served"
 
 
@@ -335,10 +341,10 @@ def test_nothing_is_shared_that_was_read_before_rows_were_collected() -> None:
     reading = DeltaRead(server.engine.core.replica, BUCKET, clock, 1 << 20)
     while not reading.done:
         reading.turn()
-    before = server.store.clock(BUCKET)
+    before = server.store.buckets.clock(BUCKET)
     assert reading.serves(BUCKET, clock, 1 << 20)
     cluster.until(lambda: len(server.rows()) < rows)
-    assert server.store.clock(BUCKET) == before
+    assert server.store.buckets.clock(BUCKET) == before
     assert not reading.serves(BUCKET, clock, 1 << 20)
 
 
@@ -358,8 +364,8 @@ def test_nothing_is_shared_that_was_read_before_a_register_was_collected() -> No
     reading = DeltaRead(server.engine.core.replica, BUCKET, {}, 1 << 20)
     while not reading.done:
         reading.turn()
-    floor = server.store.floor(BUCKET)
+    floor = server.store.buckets.floor(BUCKET)
     assert reading.serves(BUCKET, {}, 1 << 20)
     cluster.until(lambda: ahead not in dict(server.rows()))
-    assert server.store.floor(BUCKET) == floor
+    assert server.store.buckets.floor(BUCKET) == floor
     assert not reading.serves(BUCKET, {}, 1 << 20)

@@ -48,7 +48,7 @@ def test_a_difference_over_many_buckets_goes_at_the_speed_of_the_link(size: int,
     """Whatever of it is small enough to be pushed, and whatever has to be asked for."""
     total = 2 * QUEUE
     cluster, writer, reader = apart(total // size, size, rate)
-    cluster.until(lambda: reader.store.buckets() == writer.store.buckets(), 5.0 + 1.5 * total / rate)
+    cluster.until(lambda: reader.store.buckets.names() == writer.store.buckets.names(), 5.0 + 1.5 * total / rate)
     cluster.until(cluster.equal, 2.0)
     assert cluster.most_queued < QUEUE / 2
     parts = [part for _, _, part in sent(cluster, m.Part) if isinstance(part, m.Part)]
@@ -69,7 +69,7 @@ def test_small_news_does_not_wait_until_all_of_it_has_arrived() -> None:
     cluster, writer, reader = apart(80, 100 * KIB, 400 * KIB)
     cluster.run(5.0)
     fill(writer, "urgent", 100)
-    cluster.until(lambda: "urgent" in reader.store.buckets(), 3.0)
+    cluster.until(lambda: "urgent" in reader.store.buckets.names(), 3.0)
     assert not cluster.equal()
 
 
@@ -122,7 +122,7 @@ def test_who_is_served_no_longer_hears_of_it() -> None:
     fill(writer, "big", 900 * KIB)
     cluster.until(lambda: cluster.equal("n0", "n2"), 10.0)
     cluster.run(2.0)
-    answering = writer.store.answering
+    answering = writer.store.deltas.read_sliced
     failed: list[str] = []
 
     def once(bucket: str, clock: dict[int, int], *more: int) -> Generator[None, None, Answer | None]:
@@ -131,7 +131,7 @@ def test_who_is_served_no_longer_hears_of_it() -> None:
         failed.append(bucket)
         raise Overloaded("The disk says no, once.")
 
-    writer.store.answering = once  # type: ignore[method-assign]
+    writer.store.deltas.read_sliced = once  # type: ignore[method-assign]
     cluster.cuts.remove(frozenset(("n0", "n1")))
     cluster.until(lambda: bool(failed), 10.0)
     cluster.heal()

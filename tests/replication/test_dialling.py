@@ -50,9 +50,9 @@ def test_who_has_left_is_dialled_seldom(evicted: bool) -> None:
     cluster.until(lambda: nodes[0].engine.state == "member")
     assert nodes[2].address in nodes[0].engine.dialer.hints  # its sponsor has told it whom to try
     leave(cluster, nodes[2])
-    cluster.until(lambda: nodes[0].store.members()["n2"].state == LEFT)
+    cluster.until(lambda: nodes[0].store.identity.members()["n2"].state == LEFT)
     if evicted:
-        record = nodes[0].store.members()["n2"]
+        record = nodes[0].store.identity.members()["n2"]
         nodes[0].engine.membership.merge((msgspec.structs.replace(record, epoch=record.epoch + 1, state=EVICTED),))
         cluster.settle(nodes[0])
     cluster.heal()
@@ -121,7 +121,7 @@ def test_a_hinted_member_that_the_sponsor_does_not_know_is_found() -> None:
     cluster.run(1.0)
     cluster.lose = lambda one, two, message: False
     cluster.until(lambda: j.engine.state == "member")
-    assert "x" not in j.store.members()
+    assert "x" not in j.store.identity.members()
     cluster.heal()
     cluster.until(lambda: linked(j, x), PATIENCE)
 
@@ -157,7 +157,7 @@ def test_who_is_back_is_dialled_soon_again() -> None:
     cluster.cut("n0", "n2")
     n2.engine.join([n1.address], cluster.now)
     cluster.settle(n2)
-    cluster.until(lambda: n2.engine.state == "member" and n0.store.members()["n2"].state == "member")
+    cluster.until(lambda: n2.engine.state == "member" and n0.store.identity.members()["n2"].state == "member")
     cluster.run(0.1)
     assert n0.engine.dialer.targets[n2.address].next_at - cluster.now <= n0.config.reconnect_max
 

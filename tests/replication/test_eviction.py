@@ -33,12 +33,12 @@ def states(nodes: list[Node]) -> list[str]:
 def test_members_vote_durably_before_they_tell_and_the_proposer_counts() -> None:
     cluster, nodes = mesh(3)
     evict(nodes[0], nodes[2])
-    assert nodes[0].store.members()["n2"].state == MEMBER
+    assert nodes[0].store.identity.members()["n2"].state == MEMBER
     cluster.until(lambda: ends(nodes[0]) == [("n2", True)], 1.0)
     assert nodes[1].engine.core.counters["ballots_cast"] == 1
     assert nodes[2].engine.core.counters["ballots_cast"] == 0
-    cluster.until(lambda: states(nodes) == ["member"] * 3 and nodes[0].store.members()["n2"].epoch == 2)
-    assert proposal(nodes[0].store.members(), "n0") is None
+    cluster.until(lambda: states(nodes) == ["member"] * 3 and nodes[0].store.identity.members()["n2"].epoch == 2)
+    assert proposal(nodes[0].store.identity.members(), "n0") is None
     cluster.until(cluster.equal)
 
 
@@ -49,7 +49,7 @@ def test_operators_who_evict_in_a_circle_get_one_of_them() -> None:
     cluster.until(lambda: all(len(ends(node)) == 1 for node in nodes), VOTES_TIMEOUT + 1.0)
     assert [ends(node)[0] for node in nodes] == [("n1", True), ("n2", False), ("n0", False)]
     cluster.until(lambda: states(nodes) == ["member"] * 3, 20.0)
-    assert [nodes[0].store.members()[node.name].epoch for node in nodes] == [1, 2, 1]
+    assert [nodes[0].store.identity.members()[node.name].epoch for node in nodes] == [1, 2, 1]
     cluster.until(cluster.equal)
 
 
@@ -63,14 +63,14 @@ def test_a_proposal_without_votes_is_taken_back_and_binds_nobody_any_more() -> N
     cluster.lose = deaf("n0")
     evict(nodes[0], nodes[3])
     cluster.run(0.1)
-    bound = binding(nodes[1].store.members(), "n1")
-    assert bound == proposal(nodes[0].store.members(), "n0")
+    bound = binding(nodes[1].store.identity.members(), "n1")
+    assert bound == proposal(nodes[0].store.identity.members(), "n0")
     assert bound is not None
     with pytest.raises(QuorumMissing, match="n1 has voted to evict n3, as n0 proposed"):
         evict(nodes[1], nodes[2])
     cluster.until(lambda: ends(nodes[0]) == [("n3", False)], VOTES_TIMEOUT + 1.0)
     cluster.lose = lambda one, two, message: False
-    cluster.until(lambda: all(binding(node.store.members(), node.name) is None for node in nodes), 10.0)
+    cluster.until(lambda: all(binding(node.store.identity.members(), node.name) is None for node in nodes), 10.0)
     assert nodes[0].engine.core.counters["evictions_refused"] == 1
     evict(nodes[1], nodes[2])
     cluster.until(lambda: ends(nodes[1]) == [("n2", True)], 5.0)
@@ -86,12 +86,12 @@ def test_a_vote_outlives_a_kill_and_ends_with_the_proposers_next_start() -> None
     cluster.lose = lambda one, two, message: False
     nodes[2].start(join=(nodes[1].address,))
     cluster.until(lambda: nodes[2].engine.reachable() == ["n1"])
-    bound = binding(nodes[2].store.members(), "n2")
+    bound = binding(nodes[2].store.identity.members(), "n2")
     assert bound is not None and (bound.proposer, bound.victim) == ("n0", "n1")
     evict(nodes[1], nodes[0])  # for all n2 knows, n1 has been evicted: it does not vote for that
     cluster.until(lambda: ends(nodes[1]) == [("n0", False)], VOTES_TIMEOUT + 1.0)
     nodes[0].start(join=(nodes[1].address,))
-    cluster.until(lambda: all(binding(node.store.members(), node.name) is None for node in nodes), 10.0)
+    cluster.until(lambda: all(binding(node.store.identity.members(), node.name) is None for node in nodes), 10.0)
     assert states(nodes) == ["member"] * 3
 
 
@@ -103,11 +103,11 @@ def test_who_is_bound_leaves_once_it_knows_how_that_ended() -> None:
     nodes[1].engine.leave(cluster.now)
     cluster.settle(nodes[1])
     cluster.run(2.0)
-    assert binding(nodes[1].store.members(), "n1") is not None
+    assert binding(nodes[1].store.identity.members(), "n1") is not None
     assert nodes[1].engine.state == "leaving"
     cluster.lose = lambda one, two, message: False
     cluster.until(lambda: nodes[1].engine.state == "left", 20.0)
-    assert binding(nodes[1].store.members(), "n1") is None
+    assert binding(nodes[1].store.identity.members(), "n1") is None
 
 
 def test_a_replica_with_damage_does_not_vote() -> None:
@@ -138,7 +138,7 @@ def test_force_against_another_leaves_the_proposal_under_way() -> None:
     evict(nodes[0], nodes[3])
     evict(nodes[0], nodes[4], force=True)
     assert ends(nodes[0]) == [("n4", True)]
-    ballot = proposal(nodes[0].store.members(), "n0")
+    ballot = proposal(nodes[0].store.identity.members(), "n0")
     assert ballot is not None
     assert ballot.victim == "n3"
     cluster.lose = lambda one, two, message: False
@@ -150,16 +150,16 @@ def test_who_has_come_back_since_is_not_who_was_to_be_evicted() -> None:
     cluster.lose = deaf("n0")
     evict(nodes[0], nodes[2])
     evict(nodes[1], nodes[2], force=True)
-    cluster.until(lambda: nodes[1].store.members()["n2"].epoch == 2, VOTES_TIMEOUT - 1.0)
+    cluster.until(lambda: nodes[1].store.identity.members()["n2"].epoch == 2, VOTES_TIMEOUT - 1.0)
     cluster.until(lambda: nodes[2].engine.state == "member", VOTES_TIMEOUT - 1.0)
     nodes[2].add("k", "written since")
     assert ends(nodes[0]) == []
     cluster.lose = lambda one, two, message: False
     cluster.until(lambda: ends(nodes[0]) == [("n2", False)], VOTES_TIMEOUT + 1.0)
     cluster.run(3.0)
-    assert nodes[2].store.members()["n2"].epoch == 2
+    assert nodes[2].store.identity.members()["n2"].epoch == 2
     assert states(nodes) == ["member"] * 3
-    assert proposal(nodes[0].store.members(), "n0") is None
+    assert proposal(nodes[0].store.identity.members(), "n0") is None
 
 
 def test_two_that_put_out_each_other_by_force_are_one_cluster_again() -> None:
@@ -171,7 +171,7 @@ def test_two_that_put_out_each_other_by_force_are_one_cluster_again() -> None:
     cluster.run(3.0)
     cluster.heal()
     cluster.until(lambda: states(nodes) == ["member"] * 2 and cluster.equal(), 30.0)
-    assert {name: r.epoch for name, r in nodes[0].store.members().items()} == {"n0": 2, "n1": 2}
+    assert {name: r.epoch for name, r in nodes[0].store.identity.members().items()} == {"n0": 2, "n1": 2}
     assert nodes[0].engine.core.counters["evictions_withstood"] == 1
     assert "k/written at n0, alone" in nodes[1].live()
     assert nodes[1].engine.core.counters["rows_rescued"] == 1
@@ -184,7 +184,7 @@ def test_one_stays_where_force_has_put_out_all() -> None:
     cluster.until(lambda: states(nodes) == ["starting_over"] * 3, 5.0)
     cluster.until(lambda: states(nodes) == ["member"] * 3, 60.0)
     assert sum(node.engine.core.counters["evictions_withstood"] for node in nodes) == 1
-    assert {node.store.members()["n0"].state for node in nodes} == {MEMBER}
+    assert {node.store.identity.members()["n0"].state for node in nodes} == {MEMBER}
     nodes[2].add("k", "afterwards")
     cluster.until(cluster.equal)
 
@@ -196,8 +196,8 @@ def test_of_two_below_each_others_floor_the_greater_name_starts_over() -> None:
     for node in nodes:
         node.add("k", f"gone at {node.name}")
         node.remove("k", f"gone at {node.name}")
-        node.engine.core.replica.stable = node.store.synced_clock  # type: ignore[method-assign]
-    cluster.until(lambda: all(node.store.floor("default") for node in nodes), 10.0)
+        node.engine.core.replica.stable = node.store.buckets.synced_clock  # type: ignore[method-assign]
+    cluster.until(lambda: all(node.store.buckets.floor("default") for node in nodes), 10.0)
     cluster.heal()
     cluster.until(lambda: nodes[1].engine.core.counters["started_over"] == 1, 30.0)
     cluster.until(lambda: states(nodes) == ["member"] * 2 and cluster.equal())
@@ -209,7 +209,7 @@ def test_misuse_of_evict() -> None:
     evict(nodes[0], nodes[2])
     with pytest.raises(QuorumMissing, match="n0 has voted to evict n2, as n0 proposed"):
         evict(nodes[0], nodes[1])
-    cluster.until(lambda: nodes[0].store.members()["n2"].state == EVICTED, 1.0)
+    cluster.until(lambda: nodes[0].store.identity.members()["n2"].state == EVICTED, 1.0)
     with pytest.raises(MembershipMisuse):
         evict(nodes[0], nodes[0])
 
@@ -229,7 +229,7 @@ def test_a_joiner_that_is_evicted_hears_of_it_in_the_end(lost: type[m.Message] |
     end = cluster.now + 2.0
     cluster.lose = lambda one, two, message: two == "j" and isinstance(message, lost) and cluster.now < end
     cluster.until(lambda: joiner.engine.state == "member", 30.0)
-    assert nodes[1].store.members()["j"].epoch == 2
+    assert nodes[1].store.identity.members()["j"].epoch == 2
 
 
 def late_request(cluster: Cluster, sponsor: Node, joiner: Node) -> None:
@@ -243,7 +243,7 @@ def late_request(cluster: Cluster, sponsor: Node, joiner: Node) -> None:
 def test_a_late_request_to_join_throws_no_member_out() -> None:
     cluster, (first, joiner) = mesh(2)
     late_request(cluster, first, joiner)
-    assert first.store.members()["n1"].state == MEMBER
+    assert first.store.identity.members()["n1"].state == MEMBER
     assert first.engine.core.counters["joins_outdated"] == 1
 
 
@@ -258,7 +258,7 @@ def test_who_is_told_out_at_the_epoch_of_a_late_request_gets_in_again() -> None:
     cluster.lose = lambda one, two, message: False
     assert first.engine.core.peers["n1"].state == "joining"
     late_request(cluster, first, joiner)
-    assert first.store.members()["n1"].epoch == 2
+    assert first.store.identity.members()["n1"].epoch == 2
     cluster.until(lambda: joiner.engine.state == "starting_over")
     cluster.until(lambda: joiner.engine.state == "member", 20.0)
     cluster.until(cluster.equal)
@@ -271,7 +271,7 @@ def test_a_late_announcement_of_a_member_keeps_nobody_from_getting_in_again() ->
     cluster.until(lambda: nodes[0].engine.core.peers["n1"].state == "starting_over", 5.0)
     peer = nodes[0].engine.core.peers["n1"]
     assert peer.link is not None
-    record = nodes[0].store.members()["n1"]
+    record = nodes[0].store.identity.members()["n1"]
     late = m.Announce(
         node="n1", start=peer.start, actor=0, wall_ms=cluster.wall_ms(), seq=peer.announce_seq + 1,
         members=(MemberRecord("n1", record.epoch, MEMBER),), buckets=(),
@@ -302,7 +302,7 @@ def test_a_proposal_ends_when_its_start_has_been_overtaken() -> None:
     cluster, nodes = mesh(4)
     cluster.lose = deaf("n0")
     evict(nodes[0], nodes[3])
-    mine = nodes[0].store.members()["n0"]
+    mine = nodes[0].store.identity.members()["n0"]
     nodes[0].engine.membership.put(msgspec.structs.replace(mine, start=mine.start + 1, ballot=None))
     cluster.settle(nodes[0])
     assert ends(nodes[0]) == [("n3", False)]
@@ -323,7 +323,7 @@ def test_a_proposal_is_taken_back_once_there_is_room(monkeypatch: pytest.MonkeyP
     cluster.run(10.0)
     cluster.lose = lambda one, two, message: False
     cluster.run(10.0)
-    assert binding(nodes[0].store.members(), "n0") is None
+    assert binding(nodes[0].store.identity.members(), "n0") is None
 
 
 def test_an_eviction_that_was_carried_takes_effect_once_there_is_room(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -331,7 +331,7 @@ def test_an_eviction_that_was_carried_takes_effect_once_there_is_room(monkeypatc
     evict(nodes[0], nodes[2])
     no_room(monkeypatch, nodes[0], "put_members", telling(EVICTED), 1.0)
     cluster.until(lambda: len(ends(nodes[0])) == 1, 20.0)
-    assert binding(nodes[0].store.members(), "n0") is None
+    assert binding(nodes[0].store.identity.members(), "n0") is None
 
 
 def test_who_is_left_alone_stays_once_there_is_room(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -343,7 +343,7 @@ def test_who_is_left_alone_stays_once_there_is_room(monkeypatch: pytest.MonkeyPa
     cluster.settle(a)
     cluster.until(lambda: a.engine.state == "member", 60.0)
     cluster.run(20.0)
-    assert a.store.members()["n0"].state == MEMBER
+    assert a.store.identity.members()["n0"].state == MEMBER
 
 
 def test_who_is_out_is_not_dialled_any_more(monkeypatch: pytest.MonkeyPatch) -> None:

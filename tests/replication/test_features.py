@@ -19,7 +19,7 @@ from crdtsync.membership.records import EXPIRED, MEMBER, MemberRecord, Roster, j
 from crdtsync.replication import messages as m
 from crdtsync.replication.cluster import compatibility
 from crdtsync.rows.values import encode
-from crdtsync.storage.store import Store
+from crdtsync.storage.identity import Identity
 from tests.replication.cluster import BUCKET, SPARSE, Cluster, Node, linked
 from tests.replication.test_gossip import mesh, sent
 
@@ -37,9 +37,9 @@ def as_released(message: m.Message) -> m.Message:
 def start_old(node: Node, **settings: object) -> Node:
     node.send = lambda link, message: node.cluster.send(node, link, as_released(message))
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Store, "features", ())
+        patch.setattr(Identity, "features", ())
         node.start(**settings)
-    node.store.features = ()
+    node.store.identity.features = ()
     return node
 
 
@@ -68,7 +68,7 @@ def put(node: Node, key: str, value: object, bucket: str = BUCKET) -> None:
 
 
 def unguarded(*nodes: Node) -> bool:
-    return all(node.store.writer.guard is None for node in nodes)
+    return all(node.store.core.writer.guard is None for node in nodes)
 
 
 def refusals(node: Node) -> list[str]:
@@ -111,7 +111,7 @@ def test_joins_and_restarts_of_new_nodes_never_refuse_a_write(
         node.kill()
         node.start(join=(nodes[-1].address,))
     cluster.run(3.0)
-    assert all(record.features == SUPPORTED for node in nodes for record in node.store.members().values())
+    assert all(record.features == SUPPORTED for node in nodes for record in node.store.identity.members().values())
     assert not any(node.engine.compatibility.steps for node in nodes)
 
 
@@ -132,10 +132,10 @@ def test_a_write_is_refused_while_a_member_is_old_also_after_a_restart() -> None
     old.kill()
     node.kill()
     node.start()
-    before = node.store.clock(BUCKET)
+    before = node.store.buckets.clock(BUCKET)
     with pytest.raises(UnsupportedByMember, match=r"member 'old' cannot read a date value in key 'day'.*Upgrade"):
         put(node, "day", [DATE])
-    assert node.store.clock(BUCKET) == before
+    assert node.store.buckets.clock(BUCKET) == before
     members = node.engine.status()["members"]
     assert {name: shown["missing_features"] for name, shown in members.items()} == {
         "n0": [], "n1": [], "old": list(SUPPORTED),
@@ -171,10 +171,10 @@ def test_writes_are_accepted_once_the_old_node_is_out(way: str) -> None:
 
 def test_features_that_an_old_relay_dropped_arrive_although_the_lists_have_one_digest() -> None:
     cluster, (node, other) = mesh(2)
-    members = node.store.members()
-    node.store.member_records = members | {"n1": msgspec.structs.replace(members["n1"], features=())}
+    members = node.store.identity.members()
+    node.store.core.member_records = members | {"n1": msgspec.structs.replace(members["n1"], features=())}
     assert node.engine.core.replica.roster().digest == other.engine.core.replica.roster().digest
-    cluster.until(lambda: node.store.members()["n1"].features == SUPPORTED, 5.0)
+    cluster.until(lambda: node.store.identity.members()["n1"].features == SUPPORTED, 5.0)
     cluster.run(3.0)
     cluster.sent.clear()
     cluster.run(3.0)
@@ -227,8 +227,8 @@ def test_an_old_node_is_refused_without_being_counted_until_the_rows_are_gone() 
     old = start_old(cluster.node("old"), join=(nodes[0].address,))
     cluster.run(10.0)
     assert "holds a date value in key 'last', which 'old' cannot read: upgrade" in refusals(old)[0]
-    assert not sent(cluster, m.Part) and old.store.cluster() == 0
-    assert unguarded(*nodes) and all("old" not in node.store.members() for node in nodes)
+    assert not sent(cluster, m.Part) and old.store.identity.cluster() == 0
+    assert unguarded(*nodes) and all("old" not in node.store.identity.members() for node in nodes)
     put(nodes[0], "last", "2024-02-29")
     cluster.until(lambda: old.engine.state == "member")
 
@@ -260,7 +260,7 @@ def test_a_private_store_with_new_rows_joins_only_after_the_upgrade(sponsor: str
     cluster.settle(private)
     cluster.run(5.0)
     assert "'old'" in refusals(private)[0] and "cannot read a date value in key 'last'" in refusals(private)[0]
-    assert private.store.cluster() == 0 and "private" not in node.store.members()
+    assert private.store.identity.cluster() == 0 and "private" not in node.store.identity.members()
     old.stays = True
     upgrade(old)
     cluster.until(lambda: private.engine.state == "member" and cluster.equal())
@@ -282,7 +282,7 @@ def test_a_joiner_that_was_admitted_before_the_rows_arrived_is_refused_and_expir
     cluster.lose = lambda sender, receiver, message: False
     cluster.until(lambda: unguarded(sponsor, writer))
     cluster.run(20.0)
-    assert sponsor.store.members()["old"].state == EXPIRED and unguarded(sponsor, writer)
+    assert sponsor.store.identity.members()["old"].state == EXPIRED and unguarded(sponsor, writer)
     assert "cannot read" in refusals(old)[0] and not old.rows()
 
 
@@ -298,7 +298,7 @@ def test_a_downgraded_member_is_sent_only_the_buckets_that_it_can_read(transfer_
     put(node, "plain", 2, "other")
     cluster.run(compatibility.WITHHOLD / 2)
     assert len(member.rows()) == 2 and b"own\0l" in dict(node.rows())
-    assert member.store.clock("other") == node.store.clock("other")
+    assert member.store.buckets.clock("other") == node.store.buckets.clock("other")
     assert node.engine.core.counters["unsupported_by_member"] == 1
     upgrade(member)
     cluster.until(cluster.equal)

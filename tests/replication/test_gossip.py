@@ -182,7 +182,7 @@ def test_a_member_list_is_left_out_to_who_holds_the_same() -> None:
     cluster.until(lambda: late.engine.state == "member")
     cluster.run(3.0)
     assert any(announce.members for announce in announced(cluster))
-    assert {len(node.store.members()) for node in nodes} == {4}
+    assert {len(node.store.identity.members()) for node in nodes} == {4}
     cluster.sent.clear()
     cluster.run(2.0)
     assert announced(cluster) and not any(announce.members for announce in announced(cluster))
@@ -210,7 +210,7 @@ def test_a_clock_whose_list_is_another_counts_only_with_that_list() -> None:
     assert counted == {} and engine.core.counters["announcements_unlisted"] == 1
     engine.core.clock_advanced(BUCKET)
     assert counted == {}  # nor when the clock moves
-    members = tuple(nodes[1].store.members().values())
+    members = tuple(nodes[1].store.identity.members().values())
     listed = msgspec.structs.replace(announce, seq=announce.seq + 1, members=members, buckets=())
     engine.receive(peer.link.number, listed, cluster.now, cluster.wall_ms())
     assert counted == {"n1": peer.synced[BUCKET]}
@@ -238,7 +238,7 @@ def test_a_bucket_beyond_the_bound_is_not_made() -> None:
     nodes[0].engine.local(cluster.now, ["more"])
     cluster.wake(nodes[0])
     cluster.run(3.0)
-    assert nodes[1].store.buckets() == [BUCKET]
+    assert nodes[1].store.buckets.names() == [BUCKET]
     assert engine.core.counters["too_many_buckets"] > 0
 
 

@@ -37,8 +37,8 @@ def effects_of(node: Node) -> list[Effect]:
 def state_of(node: Node) -> object:
     store = node.store
     return (
-        store.digest(), {b: (store.clock(b), store.floor(b), store.stamp_floor(b)) for b in store.buckets()},
-        store.members(), store.cluster(), store.start, node.engine.state, node.rows(), store.last_record,
+        store.buckets.digest(), {b: (store.buckets.clock(b), store.buckets.floor(b), store.buckets.stamp_floor(b)) for b in store.buckets.names()},
+        store.identity.members(), store.identity.cluster(), store.identity.start, node.engine.state, node.rows(), store.wal.last_record,
     )  # fmt: skip
 
 
@@ -229,10 +229,10 @@ def test_a_greeting_that_does_not_fit_is_refused_by_name(code: str) -> None:
 def test_who_is_out_is_refused(state: str, code: str) -> None:
     cluster, a, _ = pair()
     record = MemberRecord(node="c", epoch=3, state=state)
-    a.store.put_members([record])
+    a.store.identity.put_members([record])
     a.engine.link_up(999, "127.0.0.1:1", False, cluster.now)
     old = msgspec.structs.replace(record, state=MEMBER)
     hello = hello_like(a, node="c", instance=7, start=1, members=(old,))
     a.engine.receive(999, hello, cluster.now, cluster.wall_ms())
     assert a.engine.core.counters["refused_" + code] == 1
-    assert a.store.members()["c"] == record
+    assert a.store.identity.members()["c"] == record

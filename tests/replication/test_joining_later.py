@@ -52,7 +52,7 @@ def test_a_node_that_has_left_comes_back_under_a_new_actor() -> None:
     leaver = nodes[2]
     leaver.add("before")
     cluster.until(cluster.equal)
-    before = set(leaver.store.clock("default"))
+    before = set(leaver.store.buckets.clock("default"))
     leaver.engine.leave(cluster.now)
     cluster.settle(leaver)
     cluster.until(lambda: leaver.engine.state == "left")
@@ -63,7 +63,7 @@ def test_a_node_that_has_left_comes_back_under_a_new_actor() -> None:
     leaver.add("after")
     cluster.until(cluster.equal)
     assert {"after/x", "before/x", "meanwhile/x"} <= set(leaver.live())
-    assert set(leaver.store.clock("default")) > before
+    assert set(leaver.store.buckets.clock("default")) > before
     assert nodes[1].engine.status()["members"]["n2"]["state"] == "member"
 
 
@@ -75,7 +75,7 @@ def test_nobody_answers_and_everything_is_as_before() -> None:
     assert node.engine.state == "joining"
     assert node.engine.give_up_joining(fresh, cluster.now)
     cluster.settle(node)
-    assert (node.engine.state, node.store.cluster()) == ("member", 0)
+    assert (node.engine.state, node.store.identity.cluster()) == ("member", 0)
     node.add("more")
     joiner = cluster.node("k")
     joiner.start(join=(node.address,))

@@ -60,7 +60,7 @@ def test_late_word_of_leaving_throws_no_member_out() -> None:
     nodes[0].engine.receive(link.number, bye, cluster.now, cluster.wall_ms())
     cluster.settle(nodes[0])
     cluster.run(1.0)
-    assert nodes[0].store.members()["n1"].epoch == 1
+    assert nodes[0].store.identity.members()["n1"].epoch == 1
     assert nodes[1].engine.core.counters["told_out"] == 0
 
 
@@ -77,7 +77,7 @@ def test_an_answer_to_an_earlier_start_is_none() -> None:
     assert late.answers >= 5
     cluster.lose = lambda one, two, message: one == "n1" and not isinstance(message, m.Hello)
     nodes[1].add("k", "news")
-    token = dict(nodes[1].store.clock(BUCKET))
+    token = dict(nodes[1].store.buckets.clock(BUCKET))
     nodes[0].kill()
     nodes[0].start()
     cluster.until(lambda: "n1" in nodes[0].engine.core.peers and nodes[0].engine.core.peers["n1"].link is not None)
@@ -102,7 +102,7 @@ def test_late_join_done() -> None:
     cluster.run(1.0)
     joiner.kill()
     cluster.run(100.0)
-    assert nodes[0].store.members()["j"].state == EXPIRED
+    assert nodes[0].store.identity.members()["j"].state == EXPIRED
 
 
 def test_sponsor_that_has_not_heard_of_the_last_attempt() -> None:
@@ -138,6 +138,6 @@ def test_sponsor_that_has_not_heard_of_the_last_attempt() -> None:
         joiner.engine.handshake.drop(link, "link lost")
         cluster.settle(joiner)
         cluster.until(lambda: joiner.engine.entry.sponsor == "n1")
-        assert joiner.store.members()["j"].epoch == attempt
+        assert joiner.store.identity.members()["j"].epoch == attempt
     nodes[1].kill()
     cluster.until(lambda: joiner.engine.state == "member", 120.0)

@@ -70,7 +70,7 @@ def test_a_join_survives_the_loss_of_any_of_its_messages(kind: type[m.Message]) 
     cluster.until(lambda: joiner.engine.state == "member", 60.0)
     cluster.until(cluster.equal)
     cluster.run(3.0)
-    assert {node.store.members()["j"].state for node in nodes} == {MEMBER}
+    assert {node.store.identity.members()["j"].state for node in nodes} == {MEMBER}
 
 
 def test_two_joiners_at_once() -> None:
@@ -98,7 +98,7 @@ def test_two_that_take_the_last_place_at_once_are_both_in() -> None:
     late.start(join=(nodes[0].address,))
     cluster.run(3.0)
     assert late.engine.state == "joining", "there was no place left"
-    assert len(nodes[0].store.members()) == 4
+    assert len(nodes[0].store.identity.members()) == 4
 
 
 def test_a_joiner_takes_all_buckets() -> None:
@@ -108,7 +108,7 @@ def test_a_joiner_takes_all_buckets() -> None:
     joiner = cluster.node("j")
     joiner.start(join=(nodes[0].address,))
     cluster.until(lambda: joiner.engine.state == "member")
-    assert joiner.store.buckets() == nodes[0].store.buckets()
+    assert joiner.store.buckets.names() == nodes[0].store.buckets.names()
     assert cluster.equal()
 
 
@@ -171,17 +171,17 @@ def test_who_has_left_tells_those_who_have_forgotten_it() -> None:
     old = cluster.copy("n0", "old copy")
     nodes[2].engine.leave(cluster.now)
     cluster.settle(nodes[2])
-    cluster.until(lambda: nodes[2].engine.state == LEFT and nodes[1].store.members()["n2"].state == LEFT)
+    cluster.until(lambda: nodes[2].engine.state == LEFT and nodes[1].store.identity.members()["n2"].state == LEFT)
     nodes[0].kill()
     nodes[1].kill()
     old.start()
-    assert old.store.members()["n2"].state == MEMBER
-    cluster.until(lambda: old.store.members()["n2"].state == LEFT, 30.0)
+    assert old.store.identity.members()["n2"].state == MEMBER
+    cluster.until(lambda: old.store.identity.members()["n2"].state == LEFT, 30.0)
     assert nodes[2].engine.state == LEFT
     fresh = cluster.node("n1")
     fresh.start(join=(old.address,))
     cluster.until(lambda: fresh.engine.state == "member")
-    assert fresh.store.members()["n2"].state == LEFT
+    assert fresh.store.identity.members()["n2"].state == LEFT
     old.add("k", "gone")
     old.remove("k", "gone")
     cluster.until(lambda: not any(kernels.row_dead(image) for node in (old, fresh) for _, image in node.rows()), 30.0)
@@ -201,35 +201,35 @@ def test_late_word_of_having_left_puts_nobody_out_who_is_in_again(epoch: int) ->
     nodes[2].engine.leave(cluster.now)
     cluster.settle(nodes[2])
     cluster.until(lambda: nodes[2].engine.state == LEFT)
-    said = [record for record in nodes[2].store.members().values() if record.node == "n2"]
+    said = [record for record in nodes[2].store.identity.members().values() if record.node == "n2"]
     greeting = next(message for one, _, message in hellos(cluster, nodes[0], nodes[2]) if one == "n2")
     assert list(greeting.members) == said
     nodes[2].kill()
     nodes[2].start(join=(nodes[0].address,))
     cluster.until(lambda: nodes[2].engine.state == "member")
     cluster.run(1.0)
-    before = nodes[0].store.members()["n2"]
+    before = nodes[0].store.identity.members()["n2"]
     assert (before.epoch, before.state) == (2, MEMBER)
     late = msgspec.structs.replace(greeting, members=tuple(msgspec.structs.replace(r, epoch=epoch) for r in said))
     nodes[0].engine.link_up(999, "", False, cluster.now)
     nodes[0].engine.receive(999, late, cluster.now, cluster.wall_ms())
     cluster.settle(nodes[0])
     assert 999 not in nodes[0].engine.core.links
-    assert nodes[0].store.members()["n2"] == before
+    assert nodes[0].store.identity.members()["n2"] == before
 
 
 def test_word_of_having_left_makes_nobody_known_and_is_for_its_own_cluster() -> None:
     cluster, nodes = mesh(2)
-    before = dict(nodes[0].store.members())
+    before = dict(nodes[0].store.identity.members())
     stranger = MemberRecord(node="x", epoch=7, state=LEFT)
     known = msgspec.structs.replace(before["n1"], state=LEFT)
     said = next(message for one, _, message in hellos(cluster, *nodes) if one == "n1")
-    for cluster_id, record in ((nodes[0].store.cluster(), stranger), (1, known)):
+    for cluster_id, record in ((nodes[0].store.identity.cluster(), stranger), (1, known)):
         greeting = msgspec.structs.replace(said, node=record.node, cluster=cluster_id, members=(record,))
         nodes[0].engine.link_up(999, "", False, cluster.now)
         nodes[0].engine.receive(999, greeting, cluster.now, cluster.wall_ms())
         assert 999 not in nodes[0].engine.core.links
-        assert nodes[0].store.members() == before
+        assert nodes[0].store.identity.members() == before
 
 
 def test_a_leaver_lets_others_in_where_nobody_else_can() -> None:
@@ -247,8 +247,8 @@ def test_a_leaver_lets_others_in_where_nobody_else_can() -> None:
     assert [node.engine.state for node in (*nodes, joiner)] == ["starting_over", "leaving", "joining"]
     cluster.heal()
     cluster.until(lambda: [n.engine.state for n in (*nodes, joiner)] == ["member", "left", "member"], 60.0)
-    assert {node.store.members()["n1"].state for node in (nodes[0], joiner)} == {LEFT}
-    cluster.until(lambda: nodes[0].store.clock(BUCKET) == joiner.store.clock(BUCKET))
+    assert {node.store.identity.members()["n1"].state for node in (nodes[0], joiner)} == {LEFT}
+    cluster.until(lambda: nodes[0].store.buckets.clock(BUCKET) == joiner.store.buckets.clock(BUCKET))
 
 
 def test_one_stays_where_the_only_other_member_has_lost_its_disk() -> None:
@@ -274,7 +274,7 @@ def test_an_eviction_needs_more_than_half_of_the_members() -> None:
     nodes[0].engine.evict("n3", True, cluster.now)
     cluster.settle(nodes[0])
     cluster.run(0.1)
-    assert nodes[1].store.members()["n3"].state == EVICTED
+    assert nodes[1].store.identity.members()["n3"].state == EVICTED
     with pytest.raises(MembershipMisuse):
         nodes[0].engine.evict("n3", True, cluster.now)
     nodes[0].engine.evict("n2", False, cluster.now)  # two of three now
@@ -289,7 +289,7 @@ def test_a_living_member_that_is_evicted_starts_over_at_once() -> None:
     cluster.until(lambda: nodes[2].engine.state == "member")
     nodes[2].add("k", "again")
     cluster.until(cluster.equal)
-    assert nodes[0].store.members()["n2"].epoch == 2
+    assert nodes[0].store.identity.members()["n2"].epoch == 2
 
 
 def test_a_crash_while_starting_over_goes_on_with_it() -> None:
@@ -327,7 +327,7 @@ def test_what_a_node_held_can_be_read_until_the_sponsors_state_is_whole(crash: b
     for _ in range(2 if crash else 1):
         assert lone.engine.state in ("starting_over", "joining") and not lone.engine.writable
         assert lone.live() == held, "the bucket is given up, and still there"
-        assert lone.store.given_up(BUCKET)
+        assert lone.store.resync.is_pending(BUCKET)
         if crash:
             lone.kill()
             lone.start()
@@ -336,23 +336,23 @@ def test_what_a_node_held_can_be_read_until_the_sponsors_state_is_whole(crash: b
     cluster.until(lambda: lone.engine.state == "member", 60.0)
     cluster.until(cluster.equal)
     assert lone.live() == nodes[0].live() != held
-    assert not lone.store.given_up(BUCKET)
-    assert [name for name in lone.store.disk.list() if name.startswith("rescue-")]
+    assert not lone.store.resync.is_pending(BUCKET)
+    assert [name for name in lone.store.core.disk.list() if name.startswith("rescue-")]
 
 
 def test_news_of_an_uninformed_node_brings_nobody_back() -> None:
     cluster, nodes = mesh(3)
-    record = nodes[0].store.members()["n2"]
+    record = nodes[0].store.identity.members()["n2"]
     nodes[2].kill()
     cluster.run(1.0)
     nodes[0].engine.evict("n2", False, cluster.now)
     cluster.settle(nodes[0])
-    cluster.until(lambda: nodes[0].store.members()["n2"].state == EVICTED)
+    cluster.until(lambda: nodes[0].store.identity.members()["n2"].state == EVICTED)
     link = nodes[0].engine.core.peers["n1"].link
     assert link is not None
     late = msgspec.structs.replace(record, start=record.start + 5)
     nodes[0].engine.receive(link.number, m.MembersUpdate(members=(late,)), cluster.now, cluster.wall_ms())
-    assert nodes[0].store.members()["n2"].state == EVICTED
+    assert nodes[0].store.identity.members()["n2"].state == EVICTED
 
 
 def test_a_node_that_has_left_founds_a_cluster_once() -> None:
@@ -362,9 +362,9 @@ def test_a_node_that_has_left_founds_a_cluster_once() -> None:
     nodes[0].kill()
     nodes[0].start(new_cluster=True)
     cluster.run(5.0)
-    founded = nodes[0].store.cluster()
-    assert nodes[0].engine.state == "member" and founded != nodes[1].store.cluster()
-    assert {n: r.state for n, r in nodes[0].store.members().items()} == {"n0": MEMBER, "n1": EVICTED}
+    founded = nodes[0].store.identity.cluster()
+    assert nodes[0].engine.state == "member" and founded != nodes[1].store.identity.cluster()
+    assert {n: r.state for n, r in nodes[0].store.identity.members().items()} == {"n0": MEMBER, "n1": EVICTED}
     joiner = cluster.node("j")
     joiner.start(join=(nodes[0].address,))
     cluster.until(lambda: joiner.engine.state == "member")
@@ -375,7 +375,7 @@ def test_a_node_that_has_left_founds_a_cluster_once() -> None:
     nodes[0].kill()
     nodes[0].start(new_cluster=False)
     cluster.until(lambda: nodes[0].engine.state == "member" and cluster.equal("j", "n0"))
-    assert nodes[0].store.cluster() == founded
+    assert nodes[0].store.identity.cluster() == founded
 
 
 def test_status_says_who_everybody_is() -> None:
@@ -416,11 +416,11 @@ def test_a_joiner_that_expired_is_not_counted() -> None:
     cluster.run(3.0)
     joiner.kill()
     cluster.lose = lambda one, two, message: False
-    cluster.until(lambda: nodes[0].store.members()["j"].state == EXPIRED)
+    cluster.until(lambda: nodes[0].store.identity.members()["j"].state == EXPIRED)
     assert nodes[0].engine.core.counters["joiners_expired"] == 1
     joiner.start()
     cluster.until(lambda: joiner.engine.state == "member")
-    assert {node.store.members()["j"].epoch for node in (nodes[0], joiner)} == {2}
+    assert {node.store.identity.members()["j"].epoch for node in (nodes[0], joiner)} == {2}
 
 
 def test_the_answer_to_an_earlier_start_lets_no_later_one_in() -> None:
@@ -450,12 +450,12 @@ def test_a_sponsor_that_hears_of_a_later_attempt_lets_its_joiner_in_anew() -> No
     joiner = cluster.node("j")
     joiner.start(join=(nodes[0].address,))
     cluster.until(lambda: joiner.engine.entry.sponsor == "n0")
-    later = msgspec.structs.replace(nodes[0].store.members()["j"], epoch=2, state=EXPIRED)
+    later = msgspec.structs.replace(nodes[0].store.identity.members()["j"], epoch=2, state=EXPIRED)
     nodes[0].engine.membership.merge((later,))
     cluster.settle(nodes[0])
     cluster.lose = lambda one, two, message: False
     cluster.until(lambda: joiner.engine.state == "member")
-    assert joiner.store.members()["j"].epoch == 3
+    assert joiner.store.identity.members()["j"].epoch == 3
 
 
 def test_an_expiry_at_a_restored_sponsor_throws_no_member_out() -> None:
@@ -464,7 +464,7 @@ def test_an_expiry_at_a_restored_sponsor_throws_no_member_out() -> None:
     joiner = cluster.node("j")
     joiner.start(join=(nodes[0].address,))
     cluster.run(3.0)
-    assert nodes[0].store.members()["j"].state == JOINING
+    assert nodes[0].store.identity.members()["j"].state == JOINING
     copy = cluster.copy("n0", "copy")
     cluster.lose = lambda one, two, message: False
     cluster.until(lambda: joiner.engine.state == "member")
@@ -473,11 +473,11 @@ def test_an_expiry_at_a_restored_sponsor_throws_no_member_out() -> None:
     nodes[0].kill()
     cluster.cut("copy", "j")
     copy.start()
-    cluster.until(lambda: copy.store.members()["j"].state == EXPIRED)
+    cluster.until(lambda: copy.store.identity.members()["j"].state == EXPIRED)
     cluster.heal()
     cluster.dial(joiner, copy.address)
     cluster.until(lambda: cluster.equal("copy", "j"))
-    assert {node.store.members()["j"].state for node in (copy, joiner)} == {MEMBER}
+    assert {node.store.identity.members()["j"].state for node in (copy, joiner)} == {MEMBER}
     assert not joiner.engine.core.counters["told_out"]
     assert "k/written as a member" in copy.live()
 
@@ -488,7 +488,7 @@ def test_private_stores_found_a_cluster_only_when_somebody_joins() -> None:
     node.start()
     node.add("k", "1")
     cluster.run(5.0)
-    assert node.store.cluster() == 0
+    assert node.store.identity.cluster() == 0
     assert node.engine.writable
 
 
@@ -522,7 +522,7 @@ def test_joiner_whose_sponsor_is_gone_expires(how: str) -> None:
     nodes[0].add("k", "gone")
     nodes[0].remove("k", "gone")
     cluster.run(100.0)
-    assert nodes[0].store.members()["j"].state == EXPIRED
+    assert nodes[0].store.identity.members()["j"].state == EXPIRED
     assert not any(kernels.row_dead(image) for node in nodes[:2] for _, image in node.rows())
 
 
@@ -538,7 +538,7 @@ def test_joiner_that_died_expires_where_its_sponsor_is_linked_to_a_few() -> None
     cluster.run(1.0)
     joiner.kill()
     assert 2 * (len(sponsor.engine.reachable()) + 1) < len(nodes)
-    cluster.until(lambda: all(node.store.members()["j"].state == EXPIRED for node in nodes))
+    cluster.until(lambda: all(node.store.identity.members()["j"].state == EXPIRED for node in nodes))
 
 
 @pytest.mark.parametrize("count", [3, 13])
@@ -573,8 +573,8 @@ def test_who_gives_up_joining_is_not_counted_for_ever() -> None:
     cluster.settle(node)
     cluster.lose = lambda one, two, message: False
     cluster.run(100.0)
-    assert node.engine.state == "member" and node.store.cluster() == 0
-    assert nodes[0].store.members()["j"].state == EXPIRED
+    assert node.engine.state == "member" and node.store.identity.cluster() == 0
+    assert nodes[0].store.identity.members()["j"].state == EXPIRED
 
 
 def test_where_all_leave_all_but_one_do() -> None:
@@ -623,7 +623,7 @@ def test_who_left_once_and_is_back_does_not_count_as_leaving() -> None:
         or ((one, two) == ("n0", "n2") and isinstance(message, m.Bye))
     )
     leave(cluster, nodes[0])
-    cluster.until(lambda: nodes[1].store.members()["n0"].state == "left")
+    cluster.until(lambda: nodes[1].store.identity.members()["n0"].state == "left")
     nodes[2].add("k", "last words")
     leave(cluster, nodes[2])
     cluster.run(1.5)

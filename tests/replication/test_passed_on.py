@@ -26,7 +26,7 @@ def test_what_is_passed_on_of_a_new_member_counts_once_there_is_room_for_its_rec
     joiner.start(join=(nodes[1].address,))
     cluster.until(lambda: joiner.engine.state == "member")
     cluster.run(20.0)
-    assert "n2" in nodes[0].store.members()
+    assert "n2" in nodes[0].store.identity.members()
     nodes[1].remove("k", "first")
     cluster.run(120.0)
     assert nodes[0].rows() == []
@@ -89,7 +89,7 @@ def test_clocks_from_before_starting_over_do_not_count_without_a_list(digest: in
 
     cluster.lose = lose
     nodes[0].remove("k", "first")
-    removed = nodes[0].store.clock(BUCKET)
+    removed = nodes[0].store.buckets.clock(BUCKET)
     cluster.until(lambda: nodes[0].engine.core.peers["n2"].synced[BUCKET] == removed)
     nodes[2].engine.entry.begin_resync("as after damage that nobody can mend")
     cluster.settle(nodes[2])
@@ -168,7 +168,7 @@ def test_what_a_member_had_announced_before_its_directory_went_back_is_waited_fo
     cluster.nodes["n2"], copy.machine = nodes[2], "n2"
     cluster.lose = lambda one, two, message: isinstance(message, m.Part)
     nodes[2].add("k", "lost")
-    told = nodes[2].store.clock(BUCKET)
+    told = nodes[2].store.buckets.clock(BUCKET)
     cluster.until(lambda: nodes[0].engine.core.peers["n2"].synced[BUCKET] == told)
     cluster.cut("n0", "n2")
     nodes[2].kill()

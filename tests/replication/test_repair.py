@@ -51,7 +51,7 @@ def test_a_node_starts_over_when_its_damage_is_too_large_to_be_repaired(
     node = damaged(cluster, nodes, write(nodes[0]))
     cluster.until(lambda: node.engine.state == "starting_over", 30.0)
     cluster.until(lambda: node.engine.state == "member" and cluster.equal(), 30.0)
-    assert not node.store.damaged("default")
+    assert not node.store.buckets.damaged("default")
     assert sum(one.engine.core.counters["repairs_too_large"] for one in nodes) >= 2, "each of the others was asked"
 
 
@@ -61,13 +61,13 @@ def test_a_node_starts_over_when_nobody_that_it_is_linked_to_can_repair_it() -> 
     node = damaged(cluster, nodes, long_keys(nodes[0]))
     cluster.until(lambda: node.engine.state == "starting_over", 30.0)
     cluster.until(lambda: node.engine.state == "member" and cluster.equal(), 30.0)
-    assert not node.store.damaged("default")
+    assert not node.store.buckets.damaged("default")
 
 
 def test_damage_that_fits_into_a_message_is_repaired() -> None:
     cluster, nodes = mesh(3, cluster=LARGE)
     node = damaged(cluster, nodes, large_values(nodes[0])[:2])
-    cluster.until(lambda: not node.store.damaged("default") and cluster.equal(), 10.0)
+    cluster.until(lambda: not node.store.buckets.damaged("default") and cluster.equal(), 10.0)
     assert (node.engine.state, node.engine.core.counters["rows_repaired"]) == ("member", 2)
 
 
@@ -82,7 +82,7 @@ def test_a_repair_whose_transfer_takes_long_comes_to_an_end() -> None:
     heal(cluster)
     cluster.run(120.0)
     counters = reader.engine.core.counters
-    assert not reader.store.damaged("default"), (reader.engine.state, counters["repairs_asked"])
+    assert not reader.store.buckets.damaged("default"), (reader.engine.state, counters["repairs_asked"])
     assert cluster.equal()
 
 
@@ -95,7 +95,7 @@ def test_members_with_damage_in_different_rows_mend_each_other(count: int) -> No
     cluster.run(3.0)
     for number, node in enumerate(nodes):
         node.damage("k", str(number))
-    cluster.until(lambda: not any(node.store.damaged("default") for node in nodes), 60.0)
+    cluster.until(lambda: not any(node.store.buckets.damaged("default") for node in nodes), 60.0)
     assert cluster.equal()
     assert [node.engine.state for node in nodes] == ["member"] * count
 
@@ -129,7 +129,7 @@ def test_who_starts_over_can_mend_its_only_sponsor() -> None:
     rows = a.table.database("rows")
     key = next(key for key in rows if b"first" in key)
     rows[key] = rows[key][:-1] + bytes([rows[key][-1] ^ 1])
-    bucket = a.store.bucket("default")
+    bucket = a.store.buckets.get("default")
     assert bucket is not None
     bucket.cache.clear()
     a.engine.evict("n1", True, cluster.now)
@@ -152,11 +152,11 @@ def test_a_row_whose_key_is_damaged_is_mended_by_starting_over(spoilt: bytes) ->
     wanted, rows = row_key("k", "element"), node.table.database("rows")
     key = next(key for key in rows if key.endswith(wanted))
     rows[key[: -len(wanted)] + b"k" + spoilt] = rows.pop(key)
-    bucket = node.store.bucket("default")
+    bucket = node.store.buckets.get("default")
     assert bucket is not None
     bucket.cache.clear()
     bucket.scan(b"", b"", 10, skip_damaged=True)
-    assert node.store.damaged("default")
+    assert node.store.buckets.damaged("default")
     cluster.until(lambda: node.engine.state == "starting_over", 60.0)
     cluster.until(lambda: node.engine.state == "member" and cluster.equal(), 60.0)
     assert node.live() == nodes[0].live() != []

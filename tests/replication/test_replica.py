@@ -25,7 +25,7 @@ class Machine:
     def __init__(self, name: str, seed: int, **settings: object) -> None:
         config = Config(name=name, **settings)
         self.store = Store.open(None, config, random=random.Random(seed), now_ms=lambda: 1_700_000_000_000 + seed)
-        self.store.publish(7)
+        self.store.identity.publish(7)
         self.replica = Replica(self.store, config)
 
     def add(self, *elements: str) -> None:
@@ -42,11 +42,11 @@ class Machine:
         return sorted(shown(key).removeprefix("k/") for key, image in rows if not kernels.row_dead(image))
 
     def rows(self) -> list[tuple[bytes, bytes]]:
-        bucket = self.store.bucket(BUCKET)
+        bucket = self.store.buckets.get(BUCKET)
         return [] if bucket is None else bucket.scan(b"", b"", 10_000)
 
     def clock(self) -> dict[int, int]:
-        return self.store.clock(BUCKET)
+        return self.store.buckets.clock(BUCKET)
 
 
 def _add(txn, key):  # type: ignore[no-untyped-def]
@@ -76,13 +76,13 @@ def pull(reader: Machine, server: Machine, rows_max: int = 0) -> str:
 def introduce(*machines: Machine) -> None:
     records = [MemberRecord(node=one.store.node, epoch=1, state=MEMBER) for one in machines]
     for one in machines:
-        one.store.put_members(records)
+        one.store.identity.put_members(records)
 
 
 def announce(author: Machine, hearer: Machine) -> bool:
     author.store.flush()
-    members = author.store.members().values()
-    return hearer.replica.hear(BUCKET, author.store.node, author.store.synced_clock(BUCKET), members)
+    members = author.store.identity.members().values()
+    return hearer.replica.hear(BUCKET, author.store.node, author.store.buckets.synced_clock(BUCKET), members)
 
 
 def test_a_pull_brings_rows_and_claim(two: tuple[Machine, Machine]) -> None:
@@ -177,9 +177,9 @@ def test_an_announcement_counts_once_everything_in_it_is_here(two: tuple[Machine
 def test_an_announcement_brings_its_authors_member_list(two: tuple[Machine, Machine]) -> None:
     a, b = two
     introduce(a, b)
-    a.store.put_members([MemberRecord(node="c", epoch=1, state=JOINING)])
+    a.store.identity.put_members([MemberRecord(node="c", epoch=1, state=JOINING)])
     assert announce(a, b)
-    assert b.store.members()["c"].state == JOINING
+    assert b.store.identity.members()["c"].state == JOINING
 
 
 def test_what_was_announced_in_an_earlier_epoch_counts_no_more(two: tuple[Machine, Machine]) -> None:
@@ -194,7 +194,7 @@ def test_what_was_announced_in_an_earlier_epoch_counts_no_more(two: tuple[Machin
 def test_nothing_is_taken_from_the_evicted(two: tuple[Machine, Machine]) -> None:
     a, b = two
     introduce(a, b)
-    b.store.put_members([MemberRecord(node="a", epoch=1, state=EVICTED)])
+    b.store.identity.put_members([MemberRecord(node="a", epoch=1, state=EVICTED)])
     a.add("1")
     assert pull(b, a) == verdicts.EVICTED_SENDER
     assert b.live() == []
@@ -212,13 +212,13 @@ def test_dead_rows_go_when_every_member_has_seen_them(two: tuple[Machine, Machin
     assert announce(b, a)
     assert a.replica.collect(BUCKET, NEVER).rows == 1
     assert len(a.rows()) == 1
-    assert a.store.floor(BUCKET)
+    assert a.store.buckets.floor(BUCKET)
 
 
 def test_a_joiner_holds_collection_back(two: tuple[Machine, Machine]) -> None:
     a, b = two
     introduce(a, b)
-    a.store.put_members([MemberRecord(node="c", epoch=1, state=JOINING)])
+    a.store.identity.put_members([MemberRecord(node="c", epoch=1, state=JOINING)])
     a.add("1")
     a.remove("1")
     pull(b, a)
@@ -265,7 +265,7 @@ def test_an_empty_replica_inherits_the_floor() -> None:
     a, _, _ = collected()
     d = Machine("d", 4)
     assert pull(d, a) == verdicts.APPLIED
-    assert d.store.floor(BUCKET) == a.store.floor(BUCKET)
+    assert d.store.buckets.floor(BUCKET) == a.store.buckets.floor(BUCKET)
 
 
 def test_a_store_from_before_any_peer_may_join_below_a_floor() -> None:
@@ -279,7 +279,7 @@ def test_a_store_from_before_any_peer_may_join_below_a_floor() -> None:
 
 
 def scan_into(reader: Machine, server: Machine, stop_after: int = 0) -> Incoming:
-    staging = reader.store.staging(BUCKET)
+    staging = reader.store.staging.progress(BUCKET)
     resume = (staging[1], staging[0]) if staging is not None else (b"", None)
     scan, staged = server.replica.open_scan(BUCKET, *resume), Incoming()
     assert scan is not None
@@ -344,7 +344,7 @@ def test_a_reset_that_was_collected_during_a_long_transfer_stays(two: tuple[Mach
     pull(c, b)
     assert announce(c, b)
     pull(c, a)
-    b.store.put_members([MemberRecord(node="a", epoch=1, state=LEFT)])
+    b.store.identity.put_members([MemberRecord(node="a", epoch=1, state=LEFT)])
     b.store.flush()
     assert b.replica.collect(BUCKET, 0).rows == 1
 

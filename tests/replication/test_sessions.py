@@ -132,15 +132,15 @@ def test_an_old_copy_counts_on_from_the_start_that_was_heard() -> None:
     cluster.now += 100.0
     nodes[1].start()
     cluster.until(lambda: nodes[0].engine.reachable() == ["n1"], 10.0)
-    later = nodes[1].store.start
+    later = nodes[1].store.identity.start
     nodes[1].kill()
     cluster.run(1.0)
     cluster.now -= 90.0  # its clock was set back: the copy begins at an earlier start than was heard
     old = cluster.nodes["old"]
     old.start()
-    assert old.store.start < later
+    assert old.store.identity.start < later
     cluster.until(lambda: old.engine.reachable() == ["n0"], 20.0)
-    assert old.store.start > later
+    assert old.store.identity.start > later
     old.add("k", "from the copy")
     cluster.until(lambda: cluster.equal("n0", "old"), 10.0)
 
@@ -165,7 +165,7 @@ def a_clone_under_a_later_start() -> tuple[Cluster, list[Node], Node]:
         cluster.cut(*pair)
     cluster.until(lambda: nodes[2].engine.reachable() == ["n0"], 10.0)
     clone.start()
-    clone.store.raise_start(nodes[1].store.start + 1_000)
+    clone.store.identity.raise_start(nodes[1].store.identity.start + 1_000)
     cluster.until(lambda: nodes[2].engine.reachable() == ["n0", "n1"], 10.0)
     return cluster, nodes, clone
 
@@ -176,9 +176,9 @@ def test_a_node_outlives_a_clone_of_a_later_start_that_some_have_met() -> None:
     cluster.run(5.0)
     cluster.heal()
     cluster.until(lambda: nodes[2].engine.core.counters["refused_old_start"] > 0, 10.0)
-    assert nodes[1].store.start < clone.store.start
+    assert nodes[1].store.identity.start < clone.store.identity.start
     cluster.until(lambda: nodes[2].engine.reachable() == ["n0", "n1"], 60.0)
-    assert nodes[1].store.start == clone.store.start + 1
+    assert nodes[1].store.identity.start == clone.store.identity.start + 1
     assert nodes[1].engine.core.counters["start_raised"] == 1
     nodes[1].remove("k", "first")
     cluster.until(lambda: all(not node.rows() for node in nodes), 30.0)
@@ -245,7 +245,7 @@ def test_a_late_refusal_meant_for_an_earlier_life_is_not_ours() -> None:
     cluster, nodes = mesh(2)
     link = nodes[0].engine.core.peers["n1"].link
     assert link is not None
-    refusal = m.Refuse(code="superseded", text="a later start has come", hint=f"{nodes[0].store.start - 1}:1")
+    refusal = m.Refuse(code="superseded", text="a later start has come", hint=f"{nodes[0].store.identity.start - 1}:1")
     nodes[0].engine.receive(link.number, refusal, cluster.now, cluster.wall_ms())
     cluster.settle(nodes[0])
     assert nodes[0].engine.state == "member"
@@ -314,10 +314,10 @@ def test_a_node_alone_cannot_leave_or_evict() -> None:
 
 def test_a_members_address_with_a_later_start_wins() -> None:
     cluster, nodes = mesh(3)
-    record = nodes[0].store.members()["n1"]
+    record = nodes[0].store.identity.members()["n1"]
     moved = msgspec.structs.replace(record, address="127.0.0.1:9", start=record.start + 1)
     link = nodes[0].engine.core.peers["n2"].link
     assert link is not None
     nodes[0].engine.receive(link.number, m.MembersUpdate(members=(moved,)), cluster.now, cluster.wall_ms())
     nodes[0].engine.receive(link.number, m.MembersUpdate(members=(record,)), cluster.now, cluster.wall_ms())
-    assert nodes[0].store.members()["n1"] == moved
+    assert nodes[0].store.identity.members()["n1"] == moved

@@ -36,7 +36,7 @@ def remove(node: Node, element: str) -> None:
 
 
 def live(node: Node) -> int:
-    bucket = node.store.bucket(NEW)
+    bucket = node.store.buckets.get(NEW)
     return 0 if bucket is None else sum(not kernels.row_dead(image) for _, image in bucket.all_rows())
 
 
@@ -67,11 +67,11 @@ def test_clocks_from_before_starting_over_do_not_count() -> None:
     cluster.settle(nodes[2])
     cluster.until(lambda: nodes[2].engine.entry.sponsor == "n1")
     cluster.heal()
-    cluster.until(lambda: nodes[0].store.members()["n2"].epoch == 2)
+    cluster.until(lambda: nodes[0].store.identity.members()["n2"].epoch == 2)
     cluster.run(1.0)
     assert counts(nodes[0], "n2") == {}
     cluster.lose = lambda one, two, message: two == "n2" and isinstance(message, m.Part)
-    cluster.until(lambda: nodes[0].store.clock(BUCKET) == z)
+    cluster.until(lambda: nodes[0].store.buckets.clock(BUCKET) == z)
     cluster.run(1.0)
     assert nodes[2].engine.state == "starting_over"
     assert counts(nodes[0], "n2") == {}
@@ -86,7 +86,7 @@ def test_a_joiner_is_below_no_floor() -> None:
     cluster.run(1.0)
     cluster.lose = lambda one, two, message: one == "n2" and isinstance(message, m.Part)
     three.remove("k", "first")  # n2 has it and says so; n0 and n1 do not get it yet
-    cluster.until(lambda: nodes[2].store.clock(BUCKET) == three.store.clock(BUCKET))
+    cluster.until(lambda: nodes[2].store.buckets.clock(BUCKET) == three.store.buckets.clock(BUCKET))
     cluster.run(3.0)
     cluster.cut("n2", "n3")
     held: list[m.Message] = []
@@ -216,11 +216,14 @@ def test_starting_over_by_a_long_transfer_brings_nothing_back() -> None:
     evict_who_knows_more(cluster, a, c)
     cluster.cuts = {frozenset(("n1", "n2"))}
     cluster.lose = lambda one, two, message: isinstance(message, m.Part) and (two == "n0" or not message.scan)
-    cluster.until(lambda: (b.store.staging("default") or ({}, b"x"))[1] == b"", 60.0)
+    cluster.until(lambda: (b.store.staging.progress("default") or ({}, b"x"))[1] == b"", 60.0)
     cluster.lose = lambda one, two, message: isinstance(message, m.Part) and two == "n1"
     cluster.run(4.0)
     cluster.lose = lambda one, two, message: False
-    cluster.until(lambda: b.engine.state == "member" and b.store.clock("default") == a.store.clock("default"), 60.0)
+    cluster.until(
+        lambda: b.engine.state == "member" and b.store.buckets.clock("default") == a.store.buckets.clock("default"),
+        60.0,
+    )
     cluster.run(20.0)
     assert b.live() == a.live() == c.live()
     assert cluster.equal()
@@ -235,16 +238,16 @@ def test_a_staged_scan_in_an_older_copy_brings_nothing_back() -> None:
     cluster.run(1.0)
     cluster.lose = lambda one, two, message: isinstance(message, m.Part) and not message.scan
     heal(cluster)
-    cluster.until(lambda: (reader.store.staging(NEW) or ({}, b"x"))[1] == b"", 30.0)
+    cluster.until(lambda: (reader.store.staging.progress(NEW) or ({}, b"x"))[1] == b"", 30.0)
     reader.store.checkpoint()
     old = cluster.copy("n1", "old")
     cluster.lose = lambda one, two, message: False
     cluster.until(cluster.equal, 60.0)
     remove(server, "7".ljust(100))
-    cluster.until(lambda: bool(server.store.floor(NEW)) and bool(reader.store.floor(NEW)), 60.0)
+    cluster.until(lambda: bool(server.store.buckets.floor(NEW)) and bool(reader.store.buckets.floor(NEW)), 60.0)
     reader.kill()
     old.start()
-    cluster.until(lambda: old.store.clock(NEW) == server.store.clock(NEW), 60.0)
+    cluster.until(lambda: old.store.buckets.clock(NEW) == server.store.buckets.clock(NEW), 60.0)
     cluster.run(30.0)
     assert (live(old), live(server)) == (199, 199)
     assert cluster.equal("n0", "n1" if old.name == "n0" else "old")
@@ -259,17 +262,17 @@ def test_a_full_disk_leaves_no_bucket_given_up_behind(others: bool, monkeypatch:
     a.engine.evict("n1", True, cluster.now)
     cluster.settle(a)
     cluster.run(3.0)
-    replace = b.store.replace
+    replace = b.store.installer.replace
 
     def full(*args: object) -> object:
-        monkeypatch.setattr(b.store, "replace", replace)
+        monkeypatch.setattr(b.store.installer, "replace", replace)
         raise DiskFull("no room")
 
-    monkeypatch.setattr(b.store, "replace", full)
+    monkeypatch.setattr(b.store.installer, "replace", full)
     cluster.heal()
     cluster.until(lambda: b.engine.state == "starting_over", 60.0)
     cluster.until(lambda: b.engine.state == "member", 60.0)
-    assert not b.store.given_up(NEW)
+    assert not b.store.resync.is_pending(NEW)
     put(b, "later")
     cluster.run(3.0)
     assert live(b) == live(a) == 1
@@ -283,14 +286,14 @@ def test_a_node_that_meets_a_full_disk_as_it_starts_over_gets_in_all_the_same(mo
     cluster.run(1.0)
     cluster.lose = lambda one, two, message: isinstance(message, m.Part) and not message.scan
     heal(cluster)
-    cluster.until(lambda: (b.store.staging(NEW) or ({}, b"x"))[1] == b"", 30.0)
-    drop = b.store.drop_scan
+    cluster.until(lambda: (b.store.staging.progress(NEW) or ({}, b"x"))[1] == b"", 30.0)
+    drop = b.store.staging.drop
 
     def full(bucket: str) -> None:
-        monkeypatch.setattr(b.store, "drop_scan", drop)
+        monkeypatch.setattr(b.store.staging, "drop", drop)
         raise DiskFull("no room")
 
-    monkeypatch.setattr(b.store, "drop_scan", full)
+    monkeypatch.setattr(b.store.staging, "drop", full)
     with pytest.raises(DiskFull):  # which the engine catches and counts, whatever has led here
         b.engine.entry.begin_resync("it is below a floor", through="n0")
     cluster.settle(b)
@@ -308,9 +311,9 @@ def test_damage_in_what_was_staged_does_not_keep_a_node_out() -> None:
     cluster.lose = lambda one, two, message: isinstance(message, m.Part) and not message.scan
     a.engine.evict("n1", True, cluster.now)
     cluster.settle(a)
-    cluster.until(lambda: (b.store.staging("default") or ({}, b"x"))[1] == b"", 60.0)
+    cluster.until(lambda: (b.store.staging.progress("default") or ({}, b"x"))[1] == b"", 60.0)
     b.store.checkpoint()
-    hidden = b.store._hidden("default")
+    hidden = b.store.staging.hidden("default")
     assert hidden is not None
     rows = b.table.database("rows")
     key = next(key for key in rows if key.startswith(hidden.number.to_bytes(4, "big")) and b"first" in key)
@@ -341,7 +344,7 @@ def test_a_full_disk_as_somebody_gets_in_anew_does_not_hold_collection_up(
     if not linked:
         cluster.cut("n0", "n2")
     cluster.run(3.0)
-    put_members = nodes[0].store.put_members
+    put_members = nodes[0].store.identity.put_members
 
     def full(records: object) -> bool:
         raise DiskFull("no room")
@@ -372,8 +375,8 @@ def test_what_was_told_while_getting_in_is_remembered() -> None:
         (one == "n2" and isinstance(message, m.JoinRequest)) or (one == "n0" and isinstance(message, m.Part))
     )
     nodes[0].add("k", "by an actor that is no more")
-    event = dict(nodes[0].store.clock(BUCKET))
-    nodes[0].store.new_actor()
+    event = dict(nodes[0].store.buckets.clock(BUCKET))
+    nodes[0].store.identity.new_actor()
     cluster.run(3.0)
     cluster.lose = lambda one, two, message: (
         (two == "n0" and isinstance(message, m.JoinRequest)) or (one == "n0" and isinstance(message, m.Part))

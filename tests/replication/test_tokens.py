@@ -13,7 +13,7 @@ def test_an_event_of_a_living_actor_is_not_lost() -> None:
     cluster, nodes = mesh(3)
     nodes[1].add("k", "now")
     cluster.run(2.0)
-    actor = nodes[1].store.actor()
+    actor = nodes[1].store.identity.actor()
     for _ in range(5):
         assert not nodes[0].engine.token_lost(BUCKET, {actor: 100})
         cluster.run(1.5)
@@ -40,13 +40,13 @@ def test_while_a_member_is_away_nothing_is_known_to_be_lost() -> None:
 def test_what_is_here_is_not_lost() -> None:
     cluster, nodes = mesh(2)
     cluster.run(3.0)
-    assert not nodes[0].engine.token_lost(BUCKET, nodes[0].store.clock(BUCKET))
+    assert not nodes[0].engine.token_lost(BUCKET, nodes[0].store.buckets.clock(BUCKET))
 
 
 def test_an_own_event_that_was_never_written_is_lost() -> None:
     _cluster, nodes = mesh(2)
     nodes[0].add("k", "one")
-    assert nodes[0].engine.token_lost(BUCKET, {nodes[0].store.actor(): 10**6})
+    assert nodes[0].engine.token_lost(BUCKET, {nodes[0].store.identity.actor(): 10**6})
 
 
 def test_what_was_announced_before_the_question_is_no_answer() -> None:
@@ -81,7 +81,7 @@ def test_everybody_is_asked_anew_once_a_member_has_begun_another_life() -> None:
     nodes[2].start()
     silenced = True
     peer = nodes[0].engine.core.peers["n2"]
-    cluster.until(lambda: peer.link is not None and peer.start == nodes[2].store.start, 20.0)
+    cluster.until(lambda: peer.link is not None and peer.start == nodes[2].store.identity.start, 20.0)
     for _ in range(20):
         assert not nodes[0].engine.token_lost(BUCKET, {UNKNOWN: 1})
         cluster.run(0.1)

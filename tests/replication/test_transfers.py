@@ -231,7 +231,7 @@ def test_damage_in_what_was_given_up_does_not_begin_a_long_transfer_anew() -> No
     cluster.heal()
     cluster.until(lambda: reader.engine.core.counters["transfer_timeouts"] > 0, 60.0)
     cluster.run(3.0)
-    staged = reader.store.staging(BUCKET)
+    staged = reader.store.staging.progress(BUCKET)
     assert staged is not None, "it goes on where it was"
     resumed = [pull for _, _, pull in sent(cluster, m.Pull) if isinstance(pull, m.Pull) and pull.scan_from]
     assert [pull.scan_from for pull in resumed] == [staged[1]]
@@ -253,7 +253,7 @@ def test_ids_grow_from_start_to_start() -> None:
 def test_word_of_one_transfer_does_not_end_another() -> None:
     """Two that were started in the same millisecond and pull from each other count their transfers alike."""
     cluster, (a, b) = mesh(2, part_bytes=1024)
-    assert a.store.start == b.store.start
+    assert a.store.identity.start == b.store.identity.start
     cluster.cut("n0", "n1")
     for number in range(100):
         for node in (a, b):
@@ -293,7 +293,7 @@ def follow_up(cluster: Cluster, server: Node, reader: Node, count: int) -> None:
     """Let a long transfer begin, and write so much meanwhile that it is followed up."""
     cluster.rate = 100_000.0
     cluster.heal()
-    cluster.until(lambda: reader.store.staging(BUCKET) is not None, 20.0)
+    cluster.until(lambda: reader.store.staging.progress(BUCKET) is not None, 20.0)
     for number in range(count):
         server.add("w", f"{number}".ljust(100))
 
@@ -324,8 +324,8 @@ def test_what_is_staged_outlives_a_refusal() -> None:
     write()
     follow_up(cluster, server, joiner, 0)
     for _ in range(4):
-        t0, _ = joiner.store.staging(BUCKET) or ({}, b"")
-        cluster.until(lambda t0=t0: (joiner.store.staging(BUCKET) or ({}, b""))[0] != t0, 60.0)  # type: ignore[misc]
+        t0, _ = joiner.store.staging.progress(BUCKET) or ({}, b"")
+        cluster.until(lambda t0=t0: (joiner.store.staging.progress(BUCKET) or ({}, b""))[0] != t0, 60.0)  # type: ignore[misc]
         if BUCKET in joiner.engine.transfers.asked:
             joiner.engine.transfers.abort_pull(joiner.engine.transfers.asked[BUCKET], "busy")  # as behind a checkpoint
             cluster.settle(joiner)
@@ -341,8 +341,8 @@ def test_what_a_sender_has_told_during_its_transfer_is_remembered() -> None:
     cluster.heal()
     cluster.until(lambda: bool(reader.engine.transfers.asked), 20.0)
     server.add("k", "by an actor that is no more")
-    event = dict(server.store.clock(BUCKET))
-    server.store.new_actor()
+    event = dict(server.store.buckets.clock(BUCKET))
+    server.store.identity.new_actor()
     cluster.run(1.5)
     assert BUCKET in reader.engine.transfers.asked
     for _ in range(500):

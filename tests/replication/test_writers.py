@@ -1,4 +1,4 @@
-"""`store.node_of`: every member can name the node behind an actor by the time it applies that actor's rows."""
+"""`store.identity.node_of`: every member can name the node behind an actor by the time it applies that actor's rows."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from tests.replication.test_gossip import mesh, sent
 
 def names(node: Node) -> list[str | None]:
     """The node behind each actor of the bucket."""
-    return sorted((node.store.node_of(actor) for actor in node.store.clock(BUCKET)), key=str)
+    return sorted((node.store.identity.node_of(actor) for actor in node.store.buckets.clock(BUCKET)), key=str)
 
 
 def record_names(node: Node, seen: list[str | None]) -> None:
     """Note the names at every moment in which rows are applied."""
-    node.store.on_change.append(lambda bucket, keys, local: seen.extend(names(node)))
+    node.store.core.on_change.append(lambda bucket, keys, local: seen.extend(names(node)))
 
 
 def test_the_private_actor_is_the_node_before_and_after_publication() -> None:
@@ -26,12 +26,12 @@ def test_the_private_actor_is_the_node_before_and_after_publication() -> None:
     first, second = cluster.node("a"), cluster.node("b")
     first.start()
     first.add("k")
-    assert list(first.store.clock(BUCKET)) == [0] and names(first) == ["a"]
+    assert list(first.store.buckets.clock(BUCKET)) == [0] and names(first) == ["a"]
     second.start(join=(first.address,))
     cluster.until(lambda: second.engine.state == "member")
-    assert 0 not in first.store.clock(BUCKET)
+    assert 0 not in first.store.buckets.clock(BUCKET)
     assert names(first) == names(second) == ["a"]
-    assert first.store.node_of(12345) is None
+    assert first.store.identity.node_of(12345) is None
 
 
 @pytest.mark.parametrize("settings", [{}, SPARSE], ids=["pushed", "relayed"])
@@ -51,7 +51,7 @@ def test_a_name_is_sent_with_the_first_push_only() -> None:
     for element in "xy":
         writer.add("k", element)
         cluster.until(cluster.equal)
-    assert [part.writers for _, _, part in sent(cluster, m.Part)] == [{writer.store.actor(): "n1"}, {}]
+    assert [part.writers for _, _, part in sent(cluster, m.Part)] == [{writer.store.identity.actor(): "n1"}, {}]
 
 
 @pytest.mark.parametrize("transfer_bytes_max", [4096, 2**20], ids=["snapshot", "delta"])
@@ -127,5 +127,5 @@ def test_a_full_disk_does_not_refuse_the_write_and_the_name_is_saved_at_close() 
 
 def test_the_number_of_names_is_bounded() -> None:
     _, (node,) = mesh(1, actors_per_part_max=64)
-    node.store.name_actors(dict.fromkeys(range(1, 301), "x"))
-    assert len(node.store.writers.names) == 256 and node.store.counters["writer_names_dropped"] == 44
+    node.store.identity.name_actors(dict.fromkeys(range(1, 301), "x"))
+    assert len(node.store.identity.writers.names) == 256 and node.store.counters["writer_names_dropped"] == 44

@@ -164,8 +164,8 @@ def test_a_backup_that_nobody_waits_for_any_more_holds_no_snapshot(
         call.cancel()
         until(lambda: a.status()["service"][0]["running"] == 0, 20)
         go_on.set()
-        assert made.wait(20) and a.local.store.cuts
-        until(lambda: all(cut.closed for cut in a.local.store.cuts), 20)
+        assert made.wait(20) and a.local.store.core.readers.backups
+        until(lambda: all(cut.closed for cut in a.local.store.core.readers.backups), 20)
 
 
 @pytest.mark.parametrize(

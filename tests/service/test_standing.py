@@ -234,5 +234,5 @@ def test_with_durability_each_an_answer_comes_from_the_disk(tmp_path: Path) -> N
             for each in waiting:
                 each.result()
             store = node.local.store
-            assert store.synced_record == store.last_record
+            assert store.wal.synced_record == store.wal.last_record
             assert node.pncounter("x").value == 50

@@ -49,22 +49,24 @@ def history(store: Store, other: Store) -> None:
     )
     store.transact("default", lambda txn: [add(txn, "s", item) for item in (1, "é", b"\0", None, True, "x" * 600)])
     publish(store, other)
-    position = cursor.Cursor("s", make_token(store.cluster(), {"default": store.clock("default")}), None)
+    position = cursor.Cursor(
+        "s", make_token(store.identity.cluster(), {"default": store.buckets.clock("default")}), None
+    )
     store.transact("default", lambda txn: cursor.commit(txn, cursor.place_of("reader"), position.encode()))
-    store.put_members([MemberRecord("n1", 1, MEMBER, "127.0.0.1:7400", 5), MemberRecord("n2", 3, MEMBER)])
+    store.identity.put_members([MemberRecord("n1", 1, MEMBER, "127.0.0.1:7400", 5), MemberRecord("n2", 3, MEMBER)])
     store.transact("default", lambda txn: [set_register(txn, "r", {"a": [1, 2.5]}), set_values(txn, "v", 2)])
     store.transact("second", lambda txn: increment(txn, "only", -3))
     pull(store, other)
     store.transact("default", lambda txn: [remove(txn, "s", 1), set_register(txn, "gone", 1)])
     store.transact("default", lambda txn: [set_register(txn, "gone", None, delete=True), reset(txn, "c")])
-    store.collect("default", store.clock("default"), 1 << 63)
+    store.gc.collect("default", store.buckets.clock("default"), 1 << 63)
     store.transact("default", lambda txn: [remove(txn, "s", None), increment(txn, "c", 7)])
-    part, after = other.scan("default", b"", 1)
-    store.stage_scan("third", other.clock("default"), store.stage("third", part), after or b"x")
+    part, after = other.deltas.scan("default", b"", 1)
+    store.staging.add("third", other.buckets.clock("default"), store.applier.decode("third", part), after or b"x")
     ask(store, "default", "in-the-table", lambda txn: add(txn, "s", "asked"))
     ask(store, "default", "with-a-result", lambda txn: setattr(txn, "result", 42))
     store.checkpoint()
-    store.collect("default", store.clock("default"), 1 << 63)
+    store.gc.collect("default", store.buckets.clock("default"), 1 << 63)
     ask(store, "second", "in-the-journal", lambda txn: increment(txn, "only", 2))
     ask(store, "second", "changes-nothing", lambda txn: None)
     store.transact("default", lambda txn: [add(txn, "s", "after the checkpoint"), set_values(txn, "v", 3)])
@@ -75,19 +77,19 @@ def history(store: Store, other: Store) -> None:
 
 def ask(store: Store, bucket: str, request: str, ops: Callable[[Txn], object]) -> None:
     """A write with a request id."""
-    store.transact_once(bucket, Request(request, request[:DIGEST_BYTES].encode()), ops)
+    store.idempotency.transact_once(bucket, Request(request, request[:DIGEST_BYTES].encode()), ops)
 
 
 def journal_run(store: Store) -> None:
     """Steps of one cell, as the compiled write path journals them; here step by step, on any kernels."""
-    bucket, actor = store.named["second"], store.actors.index[store.actor()]
+    bucket, actor = store.core.named["second"], store.core.actors.index[store.identity.actor()]
     key, first = b"only\0p" + actor.to_bytes(4, "big"), bucket.clock[actor] + 1
     before = bucket.get(key)
     image = cell_add(before, actor, first, 1, 0)
     _, _, _, ups, downs, *_ = row_cell(image)
-    store.journal.tail.append_run(payload(record_types.RUN, bucket.number, actor, key, image), first, ups, downs)
-    store.journal.tail.step(first + 1, ups + 10, downs)
-    store.journal.tail.step(first + 5, ups + 10, downs + 4)
+    store.wal.journal.tail.append_run(payload(record_types.RUN, bucket.number, actor, key, image), first, ups, downs)
+    store.wal.journal.tail.step(first + 1, ups + 10, downs)
+    store.wal.journal.tail.step(first + 5, ups + 10, downs + 4)
     after = cell_at(image, actor, first + 5, ups + 10, downs + 4)
     bucket.install_events(actor, first + 5, [key], [key], [after], [before])
 
@@ -103,20 +105,20 @@ def described(store: Store) -> dict[str, Any]:
     return {
         **({"requests": requests} if requests else {}),  # format 1.0 had none
         "node": store.node,
-        "cluster": store.cluster(),
-        "start": store.start,
-        "actors": store.actors.ids,
-        "members": sorted([r.node, r.epoch, r.state, r.address, r.start] for r in store.members().values()),
-        "staging": [sorted(store.staging("third")[0].items()), store.staging("third")[1].hex()],  # type: ignore[index]
+        "cluster": store.identity.cluster(),
+        "start": store.identity.start,
+        "actors": store.core.actors.ids,
+        "members": sorted([r.node, r.epoch, r.state, r.address, r.start] for r in store.identity.members().values()),
+        "staging": [sorted(store.staging.progress("third")[0].items()), store.staging.progress("third")[1].hex()],  # type: ignore[index]
         "buckets": {
             name: {
-                "clock": sorted(store.clock(name).items()),
-                "floor": sorted(store.floor(name).items()),
-                "stamp_floor": store.stamp_floor(name),
-                "digest": f"{store.bucket(name).digest():032x}",  # type: ignore[union-attr]
+                "clock": sorted(store.buckets.clock(name).items()),
+                "floor": sorted(store.buckets.floor(name).items()),
+                "stamp_floor": store.buckets.stamp_floor(name),
+                "digest": f"{store.buckets.get(name).digest():032x}",  # type: ignore[union-attr]
                 "rows": {key.hex(): image.hex() for key, image in rows_of(store, name).items()},
             }
-            for name in store.buckets()
+            for name in store.buckets.names()
         },
     }
 
@@ -128,7 +130,7 @@ def make(target: Path) -> None:
         store, other = open_store(path, seed=1, **SETTINGS), open_store(seed=2, name="n2")
         history(store, other)
         expected = described(store)
-        at = store.journal.position()
+        at = store.wal.journal.position()
         store.abandon()
         segment = path / "journal" / f"segment-{at.segment:016x}"
         data = bytearray(segment.read_bytes())

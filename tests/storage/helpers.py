@@ -146,28 +146,34 @@ def batch(store: Store, rng: random.Random, size: int = 3, bucket: str = "defaul
 
 
 def bucket_of(store: Store, name: str = "default") -> Bucket:
-    bucket = store.bucket(name)
+    bucket = store.buckets.get(name)
     assert bucket is not None
     return bucket
 
 
 def rows_of(store: Store, name: str = "default") -> dict[bytes, bytes]:
     """Every row, by a scan over all layers."""
-    bucket = store.bucket(name)
+    bucket = store.buckets.get(name)
     return {} if bucket is None else dict(bucket.all_rows())
 
 
 def state_of(store: Store, name: str = "default") -> tuple[Any, ...]:
     """Everything that a bucket holds, in a form that can be compared."""
-    bucket = store.bucket(name)
+    bucket = store.buckets.get(name)
     digest = 0 if bucket is None else bucket.digest()
-    return rows_of(store, name), store.clock(name), store.floor(name), store.stamp_floor(name), digest
+    return (
+        rows_of(store, name),
+        store.buckets.clock(name),
+        store.buckets.floor(name),
+        store.buckets.stamp_floor(name),
+        digest,
+    )
 
 
 def requests_of(store: Store) -> dict[str, Entry]:
     """The requests that a store knows, by bucket and id, in their order."""
-    held = store.requests._held
-    return {key.decode().replace("\0", "/"): Entry.unpack(held[key]) for key in store.requests._order}
+    held = store.core.requests._held
+    return {key.decode().replace("\0", "/"): Entry.unpack(held[key]) for key in store.core.requests._order}
 
 
 def live_meaning(store: Store, name: str = "default") -> int:
@@ -195,30 +201,34 @@ def beyond(image: bytes, clock: dict[int, int]) -> bool:
 
 def begin_segment(store: Store) -> None:
     """Write until the journal goes on in another segment, of which nothing has been synced."""
-    begun, number = store.journal.segments(), 0
-    while store.journal.segments() == begun:
+    begun, number = store.wal.journal.segments(), 0
+    while store.wal.journal.segments() == begun:
         number += 1
         store.transact("default", lambda txn, number=number: add(txn, "s", number))
 
 
 def publish(*stores: Store, cluster: int = 7) -> None:
     for store in stores:
-        store.publish(cluster)
+        store.identity.publish(cluster)
 
 
 def lacking(store: Store, bucket: str, clock: dict[int, int], part_bytes: int, bytes_max: int) -> Any:
     """The parts of an answer; None for one that is too large."""
-    answer = store.answer(bucket, clock, part_bytes, bytes_max)
+    answer = store.deltas.read(bucket, clock, part_bytes, bytes_max)
     return None if answer is None else answer.parts
 
 
 def pull(reader: Store, server: Store, bucket: str = "default") -> Any:
     """A whole transfer from one store to another."""
     with server.lock:
-        parts = lacking(server, bucket, reader.clock(bucket), PART, NO_BOUND)
-        target, floor, stamp = server.clock(bucket), server.floor(bucket), server.stamp_floor(bucket)
+        parts = lacking(server, bucket, reader.buckets.clock(bucket), PART, NO_BOUND)
+        target, floor, stamp = (
+            server.buckets.clock(bucket),
+            server.buckets.floor(bucket),
+            server.buckets.stamp_floor(bucket),
+        )
     assert parts is not None
-    return reader.apply(bucket, [reader.stage(bucket, part) for part in parts], target, floor, stamp)
+    return reader.applier.apply(bucket, [reader.applier.decode(bucket, part) for part in parts], target, floor, stamp)
 
 
 def met_in(world: Callable[[int], Counter[str]], seeds: range) -> Counter[str]:

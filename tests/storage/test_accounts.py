@@ -51,26 +51,26 @@ def staged_reader(**settings: Any) -> tuple[Store, Store]:
         server.transact("default", lambda txn, n=n: add(txn, "s", n))  # type: ignore[misc]
     reader.transact("default", lambda txn: add(txn, "s", "mine"))
     reader.checkpoint()
-    part, after = server.scan("default", b"", PART)
-    reader.stage_scan("default", server.clock("default"), reader.stage("default", part), after)
+    part, after = server.deltas.scan("default", b"", PART)
+    reader.staging.add("default", server.buckets.clock("default"), reader.applier.decode("default", part), after)
     return server, reader
 
 
 def test_rows_of_a_dropped_scan_are_not_dirty_any_more() -> None:
     _, reader = staged_reader()
-    assert reader.dirty > 300 * 300
-    reader.drop_scan("default")
-    assert reader.dirty == 0
+    assert reader.core.dirty > 300 * 300
+    reader.staging.drop("default")
+    assert reader.core.dirty == 0
     reader.checkpoint()
-    assert reader.dirty == 0
+    assert reader.core.dirty == 0
 
 
 def test_rows_of_a_finished_scan_are_counted_once() -> None:
     server, reader = staged_reader()
-    reader.finish_scan("default", [], server.clock("default"), {}, 0)
+    reader.installer.finish("default", [], server.buckets.clock("default"), {}, 0)
     assert len(rows_of(reader)) == 301
     reader.checkpoint()
-    assert reader.dirty == 0
+    assert reader.core.dirty == 0
 
 
 def test_rows_of_a_bucket_that_starts_over_are_not_dirty_any_more() -> None:
@@ -78,27 +78,27 @@ def test_rows_of_a_bucket_that_starts_over_are_not_dirty_any_more() -> None:
     store = on_seams(disk, table)
     publish(store)
     store.transact("default", lambda txn: add(txn, "s", 1))
-    store.give_up("default")
-    store.replace("default", [], {}, {}, 0, {})
-    assert store.dirty == 0
+    store.resync.begin("default")
+    store.installer.replace("default", [], {}, {}, 0, {})
+    assert store.core.dirty == 0
     store.abandon()
     store = on_seams(disk, table)
-    assert store.dirty == 0
+    assert store.core.dirty == 0
     assert rows_of(store) == {}
 
 
 def test_a_scan_with_a_damaged_row_is_dropped() -> None:
     server, reader = staged_reader()
     reader.checkpoint()
-    reader.renew_reader()
-    hidden = next(bucket for bucket in reader.numbered.values() if bucket.staged is not None)
+    reader.core.renew_reader()
+    hidden = next(bucket for bucket in reader.core.numbered.values() if bucket.staged is not None)
     hidden.cache.clear()
     rows = reader.table.database(ROWS)  # type: ignore[attr-defined]
     key = physical(hidden.number, next(iter(rows_of(server))))
     rows[key] = rows[key][:-1] + bytes((rows[key][-1] ^ 1,))
     with pytest.raises(RowDamaged):
-        reader.finish_scan("default", [], server.clock("default"), {}, 0)
-    assert reader.staging("default") is None  # or every pull from now on would come to the same end
+        reader.installer.finish("default", [], server.buckets.clock("default"), {}, 0)
+    assert reader.staging.progress("default") is None  # or every pull from now on would come to the same end
     assert len(rows_of(reader)) == 1
 
 
@@ -123,13 +123,13 @@ def test_a_checkpoint_within_a_sync_does_not_take_back_what_is_synced() -> None:
 
     def meanwhile() -> None:
         store.transact("default", lambda txn: increment(txn, "c"))
-        store._syncing = False  # a checkpoint waits for the sync at its very end; it would go on after it
+        store.core.writer.syncing = False  # a checkpoint waits for the sync at its very end; it would go on after it
         store.checkpoint()
 
     disk.meanwhile = meanwhile
     store.flush()
     store.flush()
-    assert store.synced_clock("default") == store.clock("default") == {0: 2}
+    assert store.buckets.synced_clock("default") == store.buckets.clock("default") == {0: 2}
 
 
 def test_a_failed_checkpoint_of_members_alone_is_tried_again() -> None:
@@ -140,10 +140,10 @@ def test_a_failed_checkpoint_of_members_alone_is_tried_again() -> None:
         raise DiskFull("no room")
 
     table.before = full
-    store.put_members([MemberRecord("n2", 1, MEMBER)])
+    store.identity.put_members([MemberRecord("n2", 1, MEMBER)])
     with pytest.raises(DiskFull):
         store.checkpoint()
-    assert store.is_dirty()
+    assert store.checkpointer.is_dirty()
     table.before = None
     assert store.checkpoint()
     assert not store.checkpoint()
@@ -153,7 +153,7 @@ def test_a_checkpoint_lets_go_of_what_it_has_written() -> None:
     store = open_store()
     store.transact("default", lambda txn: add(txn, "s", 1))
     store.checkpoint()
-    assert store._cut == []
+    assert store.checkpointer._frozen == []
 
 
 def test_a_new_start_does_not_claim_that_what_it_has_read_is_synced() -> None:
@@ -162,7 +162,7 @@ def test_a_new_start_does_not_claim_that_what_it_has_read_is_synced() -> None:
     store = on_seams(disk, table)
     store.transact("default", lambda txn: increment(txn, "c"))
     store.flush()
-    known = store.synced_record
+    known = store.wal.synced_record
     store.transact("default", lambda txn: increment(txn, "c"))
     store.abandon()
     headers = []
@@ -176,7 +176,7 @@ def test_a_new_start_does_not_claim_that_what_it_has_read_is_synced() -> None:
     table.before = look
     store = on_seams(disk, table)
     assert headers[0] == known
-    assert store.synced_record == store.last_record
+    assert store.wal.synced_record == store.wal.last_record
 
 
 def test_repairing_one_row_leaves_the_damaged_log_entry_of_another() -> None:
@@ -188,7 +188,7 @@ def test_repairing_one_row_leaves_the_damaged_log_entry_of_another() -> None:
     store.checkpoint()
     bucket = bucket_of(store)
     bucket.cache.clear()
-    store.renew_reader()
+    store.core.renew_reader()
     log, rows = table.database(LOG), table.database(ROWS)
     at = next(at for at, value in log.items() if value[4:] == b"b\0l")
     log[at] = bytes((log[at][0] ^ 1,)) + log[at][1:]
@@ -197,12 +197,12 @@ def test_repairing_one_row_leaves_the_damaged_log_entry_of_another() -> None:
     rows[key] = rows[key][:-1] + bytes((rows[key][-1] ^ 1,))
     with pytest.raises(RowDamaged):
         bucket.get(b"a\0l")
-    store._mend(bucket, {b"a\0l": image})
+    store.repair._replace(bucket, {b"a\0l": image})
     store.checkpoint()
     parts = lacking(store, "default", {}, PART, NO_BOUND)
     assert parts is not None
     assert sum(part.count for part in parts) == 2
-    assert covers(store.clock("default"), store.synced_clock("default"))
+    assert covers(store.buckets.clock("default"), store.buckets.synced_clock("default"))
 
 
 def test_a_reader_that_comes_too_late_is_told_that_the_store_is_closed(tmp_path: Path) -> None:
@@ -233,7 +233,7 @@ def test_a_repair_that_the_table_cannot_be_read_for_changes_nothing() -> None:
     rows[key] = rows[key][:-1] + bytes((rows[key][-1] ^ 1,))
     with pytest.raises(RowDamaged):
         bucket.get(b"a\0l")
-    snapshot = store.reader()
+    snapshot = store.core.reader()
 
     def unreadable(database: str, key: bytes) -> None:
         raise StoreDamaged("no such page")
@@ -242,7 +242,7 @@ def test_a_repair_that_the_table_cannot_be_read_for_changes_nothing() -> None:
     with pytest.raises(StoreDamaged):
         bucket.clear_damaged(key)
     del snapshot.get  # type: ignore[method-assign]
-    store._mend(bucket, {b"a\0l": image})
+    store.repair._replace(bucket, {b"a\0l": image})
     store.checkpoint()
     check_inner(store)
-    assert store.counted("default") == {"rows": 2, "dead_rows": 0}
+    assert store.buckets.row_counts("default") == {"rows": 2, "dead_rows": 0}

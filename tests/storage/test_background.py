@@ -28,7 +28,7 @@ def test_writes_become_durable_and_reach_the_table(tmp_path: Path) -> None:
     background = Background(store)
     background.start()
     store.transact("default", lambda txn: add(txn, "s", 1))
-    wait_for(lambda: store.synced_clock("default") == {0: 1})
+    wait_for(lambda: store.buckets.synced_clock("default") == {0: 1})
     wait_for(lambda: bucket_of(store).rows == 1)
     background.stop()
     background.stop()
@@ -41,10 +41,10 @@ def test_a_pause_of_writing_gives_memory_back(tmp_path: Path, monkeypatch: pytes
     store.transact("default", lambda txn: [add(txn, "s", number) for number in range(101)])
     rows = rows_of(store)
     store.checkpoint()
-    assert store.table.swollen() and rows_of(store) == rows  # which leaves a snapshot open
+    assert store.core.table.swollen() and rows_of(store) == rows  # which leaves a snapshot open
     background = Background(store)
     background.start()
-    wait_for(lambda: not store.table.swollen())
+    wait_for(lambda: not store.core.table.swollen())
     assert rows_of(store) == rows
     background.stop()
     store.close()
@@ -65,10 +65,10 @@ def test_many_threads_write_read_and_digest_while_checkpoints_run(
                 store.transact("default", lambda txn, turn=turn: [add(txn, f"s{number}", turn), increment(txn, "c")])
                 bucket_of(store).scan(b"s%d\0" % number)
                 if turn % 10 == 0:
-                    store.digest()
-                    store.wait_durable(store.last_record)
-                    store.slim()
-                    assert store.table.used() > 0
+                    store.buckets.digest()
+                    store.wal.wait_durable(store.wal.last_record)
+                    store.trim_memory()
+                    assert store.core.table.used() > 0
         except BaseException as error:
             errors.append(error)
 
@@ -80,21 +80,21 @@ def test_many_threads_write_read_and_digest_while_checkpoints_run(
     background.stop()
     assert not errors
     assert len(rows_of(store)) == 601
-    assert store.clock("default") == {0: 1200}
+    assert store.buckets.clock("default") == {0: 1200}
     check_inner(store)
     store.close()
 
 
 def test_a_failed_checkpoint_is_tried_again(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s", checkpoint_interval=0.01)
-    commit, failures = store.table.commit, []
+    commit, failures = store.core.table.commit, []
 
     def refuse(changes: object) -> None:
         failures.append(1)
-        store.table.commit = commit  # type: ignore[method-assign]
+        store.core.table.commit = commit  # type: ignore[method-assign]
         raise TableFailed("no")
 
-    store.table.commit = refuse  # type: ignore[method-assign]
+    store.core.table.commit = refuse  # type: ignore[method-assign]
     background = Background(store)
     background.start()
     store.transact("default", lambda txn: add(txn, "s", 1))
@@ -108,19 +108,19 @@ def test_a_backup_ends_in_time_while_checkpoints_fail(tmp_path: Path, monkeypatc
     """The pages that it holds may be what they lack."""
     monkeypatch.setattr("crdtsync.storage.background.MAINTAIN", 0.0)
     store = open_store(tmp_path / "s", checkpoint_interval=0.01, backup_time_max=0.1)
-    cut, commit = store.cut(), store.table.commit
+    cut, commit = store.backups.snapshot(), store.core.table.commit
 
     def refuse(changes: object) -> None:
         raise TableFailed("no")
 
-    store.table.commit = refuse  # type: ignore[method-assign]
+    store.core.table.commit = refuse  # type: ignore[method-assign]
     store.transact("default", lambda txn: add(txn, "s", 1))
     background = Background(store)
     background.start()
     wait_for(lambda: cut.closed)
     assert store.counters["table_failed"] > 0
     background.stop()
-    store.table.commit = commit  # type: ignore[method-assign]
+    store.core.table.commit = commit  # type: ignore[method-assign]
     store.close()
 
 
@@ -147,8 +147,8 @@ def test_a_failed_journal_ends_syncing_and_stop_still_works(tmp_path: Path) -> N
     background = Background(store)
     background.start()
     with store.lock:
-        store.journal.fail(OSError(5, "Input/output error"))
-    store.appended.set()
+        store.wal.journal.fail(OSError(5, "Input/output error"))
+    store.wal.appended.set()
     wait_for(lambda: store.counters["journal_failed"] > 0)
     try:
         store.transact("default", lambda txn: add(txn, "s", 1))
@@ -162,11 +162,11 @@ def test_a_failed_journal_ends_syncing_and_stop_still_works(tmp_path: Path) -> N
 def test_durability_os_syncs_with_checkpoints_only(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s", durability="os", checkpoint_interval=0.05)
     cuts = []
-    store.journal.cut, cut = lambda: cuts.append(1) or cut(), store.journal.cut  # type: ignore[method-assign,func-returns-value]
+    store.wal.journal.cut, cut = lambda: cuts.append(1) or cut(), store.wal.journal.cut  # type: ignore[method-assign,func-returns-value]
     background = Background(store)
     background.start()
     store.transact("default", lambda txn: add(txn, "s", 1))
-    wait_for(lambda: store.synced_clock("default") == {0: 1})
+    wait_for(lambda: store.buckets.synced_clock("default") == {0: 1})
     background.stop()
     assert not cuts
     store.close()
@@ -178,7 +178,7 @@ def test_the_next_segment_is_made_while_writers_go_on(tmp_path: Path) -> None:
     background.start()
     for number in range(300):
         store.transact("default", lambda txn, number=number: add(txn, "s", "x" * 300 + str(number)))
-    wait_for(lambda: store.synced_record == store.last_record and not store.journal.wants_spare())
+    wait_for(lambda: store.wal.synced_record == store.wal.last_record and not store.wal.journal.wants_spare())
     background.stop()
     store.abandon()
     assert (tmp_path / "s" / "journal" / "spare").exists() is False
@@ -189,15 +189,15 @@ def test_the_next_segment_is_made_while_writers_go_on(tmp_path: Path) -> None:
 
 def test_a_spare_that_comes_too_late_is_let_go() -> None:
     store = open_store()
-    spare = store.journal.make_spare()
-    store.journal.prepare()
-    store.journal.adopt(spare)
-    assert "spare" not in store.disk.list()
+    spare = store.wal.journal.make_spare()
+    store.wal.journal.prepare()
+    store.wal.journal.adopt(spare)
+    assert "spare" not in store.core.disk.list()
     store.transact("default", lambda txn: add(txn, "s", 1))
     store.close()
     early = open_store()
-    early.journal.adopt(early.journal.make_spare())
-    assert not early.journal.wants_spare() and "spare" not in early.disk.list()
+    early.wal.journal.adopt(early.journal.make_spare())
+    assert not early.wal.journal.wants_spare() and "spare" not in early.core.disk.list()
     early.close()
 
 
@@ -205,27 +205,27 @@ def test_who_waits_for_a_record_goes_on_when_it_is_durable_whatever_sync_runs_th
     """Under load another sync is always under way: whoever waited for a moment without one would starve."""
     store = open_store(tmp_path)
     store.transact("default", lambda txn: increment(txn, "c"))
-    record, waiting = store.last_record, threading.Event()
-    wait = store.changed.wait
+    record, waiting = store.wal.last_record, threading.Event()
+    wait = store.core.changed.wait
 
     def noted(timeout: float | None = None) -> bool:
         waiting.set()
         return wait(timeout)
 
-    store.changed.wait = noted  # type: ignore[method-assign]
+    store.core.changed.wait = noted  # type: ignore[method-assign]
     with store.lock:
-        store._syncing = True  # a sync that goes on for as long as we like
-    waiter = threading.Thread(target=store.wait_durable, args=(record,))
+        store.core.writer.syncing = True  # a sync that goes on for as long as we like
+    waiter = threading.Thread(target=store.wal.wait_durable, args=(record,))
     waiter.start()
     assert waiting.wait(20)
     with store.lock:
-        store.journal.settle(store.journal.cut())
-        store.changed.notify_all()
+        store.wal.journal.settle(store.wal.journal.cut())
+        store.core.changed.notify_all()
     waiter.join(20)
     assert not waiter.is_alive()
     with store.lock:
-        store._syncing = False
-        store.changed.notify_all()
+        store.core.writer.syncing = False
+        store.core.changed.notify_all()
     store.close()
 
 
@@ -234,17 +234,17 @@ def test_a_checkpoint_waits_for_the_sync_under_way_and_for_no_later_one(
 ) -> None:
     """That one may be at the segments that go.  Among many who sync, a moment without any did not come for long."""
     store = open_store(tmp_path)
-    (first,) = store.journal.cut().segments
-    while store.journal.cut().segments == [first]:
-        store.transact("default", lambda txn: add(txn, "s", f"{store.last_record:0400}"))
+    (first,) = store.wal.journal.cut().segments
+    while store.wal.journal.cut().segments == [first]:
+        store.transact("default", lambda txn: add(txn, "s", f"{store.wal.last_record:0400}"))
     store.flush()
-    steps, wait = queue.SimpleQueue[str](), store.changed.wait
-    monkeypatch.setattr(store.changed, "wait", lambda: (steps.put("waits"), wait()))
+    steps, wait = queue.SimpleQueue[str](), store.core.changed.wait
+    monkeypatch.setattr(store.core.changed, "wait", lambda: (steps.put("waits"), wait()))
 
     def syncs(thread: int) -> None:
         with store.lock:
-            store._syncing, store._syncer = bool(thread), thread
-            store.changed.notify_all()
+            store.core.writer.syncing, store.wal.syncer = bool(thread), thread
+            store.core.changed.notify_all()
 
     syncs(1)
     threading.Thread(target=lambda: (store.checkpoint(), steps.put("done")), daemon=True).start()
@@ -252,10 +252,10 @@ def test_a_checkpoint_waits_for_the_sync_under_way_and_for_no_later_one(
     syncs(1)  # woken for something else
     assert steps.get(timeout=60) == "waits"
     first.sync()  # it is still open
-    assert first in store.journal._full  # and is closed with the journal, should ^C end the wait
+    assert first in store.wal.journal._full  # and is closed with the journal, should ^C end the wait
     syncs(2)
     assert steps.get(timeout=60) == "done"
-    assert first.name not in store.disk.list()
+    assert first.name not in store.core.disk.list()
     syncs(0)
     store.close()
 
@@ -276,6 +276,6 @@ def test_a_sync_that_an_unexpected_error_has_ended_is_tried_again(
     background = Background(store)
     background.start()
     store.transact("default", lambda txn: add(txn, "s", 1))
-    wait_for(lambda: store.synced_record == store.last_record, 30.0)
+    wait_for(lambda: store.wal.synced_record == store.wal.last_record, 30.0)
     background.stop()
     store.close()

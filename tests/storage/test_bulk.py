@@ -64,7 +64,7 @@ def test_a_sum_is_judged_with_all_its_cells() -> None:
 
 def test_damaged_rows_are_refused() -> None:
     a, _, _ = damaged_pair([b"r\0l"])
-    bucket = a.bucket("default")
+    bucket = a.buckets.get("default")
     assert bucket is not None
     for _ in range(2):
         with pytest.raises(RowDamaged), a.lock:

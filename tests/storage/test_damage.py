@@ -55,10 +55,10 @@ def damaged_pair(keys: list[bytes], seed: int = 1) -> tuple[Store, Store, tuple[
 
 
 def repair(a: Store, b: Store) -> int:
-    keys = a.damaged_keys("default")
-    rows = b.rows_at("default", keys)
+    keys = a.repair.damaged_keys("default")
+    rows = b.repair.rows_at("default", keys)
     with a.lock:
-        mended = a.repair("default", keys, rows)
+        mended = a.repair.apply("default", keys, rows)
         pull(a, b)
     return mended
 
@@ -72,18 +72,18 @@ def test_a_damaged_row_is_set_aside_and_the_bucket_serves_nothing() -> None:
         lambda: bucket.scan(b"s\0"),
         lambda: a.transact("default", lambda txn: add(txn, "s", 3)),
         lambda: lacking(a, "default", {}, PART, NO_BOUND),
-        lambda: a.scan("default", b"", PART),
+        lambda: a.deltas.scan("default", b"", PART),
         lambda: b"" if pull(b, a) else None,
     ):
         with pytest.raises(RowDamaged):
             call()
-    assert a.damaged("default") == [key]
+    assert a.buckets.damaged("default") == [key]
     assert a.counters["rows_damaged"] == 1
     assert bucket.get(element("s", 4)) is not None
     assert bucket.scan(b"r\0")
     a.transact("default", lambda txn: add(txn, "s", 4))
     assert len(bucket.scan(b"s\0", skip_damaged=True)) == 9
-    assert a.collect("default", a.clock("default"), 0).rows == 0
+    assert a.gc.collect("default", a.buckets.clock("default"), 0).rows == 0
 
 
 def test_damage_is_remembered_over_a_start() -> None:
@@ -92,7 +92,7 @@ def test_damage_is_remembered_over_a_start() -> None:
     with pytest.raises(RowDamaged):
         bucket_of(a).get(key)
     a.close()
-    assert on_seams(*seam, seed=9, name="a").damaged("default") == [key]
+    assert on_seams(*seam, seed=9, name="a").buckets.damaged("default") == [key]
 
 
 @pytest.mark.parametrize("checkpoint", [True, False])
@@ -102,16 +102,16 @@ def test_repair_brings_the_row_of_a_member(change: str, checkpoint: bool) -> Non
     a, b, seam = damaged_pair([key])
     with pytest.raises(RowDamaged):
         bucket_of(a).get(key)
-    dots = a.damaged_clock("default")
-    assert dots and all(b.clock("default").get(actor, 0) >= seq for actor, seq in dots.items())
+    dots = a.repair.damaged_clock("default")
+    assert dots and all(b.buckets.clock("default").get(actor, 0) >= seq for actor, seq in dots.items())
     if change == "write":
         b.transact("default", lambda txn: add(txn, "s", 3))
     elif change != "nothing":
         b.transact("default", lambda txn: remove(txn, "s", 3))
         if change == "collect":
-            assert b.collect("default", b.clock("default"), 0).rows == 1
+            assert b.gc.collect("default", b.buckets.clock("default"), 0).rows == 1
     assert repair(a, b) == 1
-    assert a.damaged("default") == []
+    assert a.buckets.damaged("default") == []
     if checkpoint:
         a.checkpoint()
     assert (bucket_of(a).get(key) is None) == (change == "collect")
@@ -120,7 +120,7 @@ def test_repair_brings_the_row_of_a_member(change: str, checkpoint: bool) -> Non
     a.abandon()
     again = on_seams(*seam, seed=9, name="a")
     assert bucket_of(again).digest() == bucket_of(b).digest()
-    assert again.damaged("default") == []
+    assert again.buckets.damaged("default") == []
     check_inner(again)
     again.checkpoint()
     assert bucket_of(again).rows == len(rows_of(again))
@@ -135,9 +135,9 @@ def test_a_transfer_from_who_has_all_mends_what_it_brings() -> None:
     a.transact("default", lambda txn: add(txn, "other", 1))
     with pytest.raises(RowDamaged):
         pull(a, b)
-    assert a.damaged("default") == [key]
+    assert a.buckets.damaged("default") == [key]
     repair(a, b)
-    assert a.damaged("default") == []
+    assert a.buckets.damaged("default") == []
     check_inner(a)
 
 
@@ -163,8 +163,8 @@ def test_a_row_whose_key_is_damaged_does_not_read_as_if_it_were_not_there() -> N
             call()
     assert bucket.get(there) and bucket.get(new) is None
     assert bucket.scan(b"c\0") and bucket.scan(b"r\0")
-    assert a.damaged_keys("default").count == 0  # it cannot be asked for
-    assert a.damaged("default") == [b"", b""]  # where it stands, and where it belongs
+    assert a.repair.damaged_keys("default").count == 0  # it cannot be asked for
+    assert a.buckets.damaged("default") == [b"", b""]  # where it stands, and where it belongs
 
 
 @pytest.mark.parametrize("item", [3, "x" * 600], ids=["plain", "long"])
@@ -188,7 +188,7 @@ def test_a_row_whose_key_has_become_that_of_another_is_missed(other: str, item: 
     assert bucket_of(again).get(element("s", taken))
     with pytest.raises(RowDamaged):
         bucket_of(again).get(element("s", item))
-    assert again.damaged("default") == [b""]  # mended by starting over
+    assert again.buckets.damaged("default") == [b""]  # mended by starting over
 
 
 def test_a_damaged_value_sets_no_other_row_aside() -> None:
@@ -245,28 +245,28 @@ def test_a_row_whose_key_is_damaged_can_be_read_again_once_the_journal_has_broug
     spoil_key(table, element("s", 3))
     again = on_seams(disk, table, seed=2)
     bucket_of(again).scan(b"", skip_damaged=True)
-    assert again.damaged("default")
+    assert again.buckets.damaged("default")
     assert len(bucket_of(again).scan(b"s\0")) == 1
 
 
-@pytest.mark.parametrize("few", [delta_reader.FEW, 0])
+@pytest.mark.parametrize("few", [delta_reader.LOCKED_SLICES, 0])
 @pytest.mark.parametrize("item", [3, "x" * 600])
 def test_a_row_whose_key_is_damaged_is_missed_by_who_serves_it(
     item: Any, few: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Nobody had looked, and the others took the claim without the row: it was gone for good."""
-    monkeypatch.setattr(delta_reader, "FEW", few)
+    monkeypatch.setattr(delta_reader, "LOCKED_SLICES", few)
     a, b, (_, table) = damaged_pair([])
     a.transact("default", lambda txn: [add(txn, "t", item), add(txn, "t", 4)])
     a.checkpoint()
     bucket_of(a).cache.clear()
     spoil_key(table, element("t", item))
-    before = b.clock("default")
-    with closing(a.cut()) as cut, pytest.raises(StoreDamaged, match="leads to no row"):
+    before = b.buckets.clock("default")
+    with closing(a.backups.snapshot()) as cut, pytest.raises(StoreDamaged, match="leads to no row"):
         list(cut.rows_beyond(cut.buckets[0], before))  # an incremental backup
     with pytest.raises(RowDamaged):
         pull(b, a)
-    assert a.damaged("default") and b.clock("default") == before
+    assert a.buckets.damaged("default") and b.buckets.clock("default") == before
 
 
 def test_a_row_set_aside_is_not_written_to_by_what_was_remembered_of_it() -> None:
@@ -292,11 +292,11 @@ def test_a_row_damaged_behind_the_cache_is_set_aside_by_whoever_serves_it() -> N
     rows, at = table.database(ROWS), physical(1, key)
     rows[at] = rows[at][:-1] + bytes((rows[at][-1] ^ 1,))
     assert bucket_of(a).get(key) == whole
-    with closing(View(bucket_of(a), a.table.snapshot())) as view, pytest.raises(RowDamaged):
+    with closing(View(bucket_of(a), a.core.table.snapshot())) as view, pytest.raises(RowDamaged):
         list(view.rows_beyond({}))
-    assert a.damaged("default") == [key]
+    assert a.buckets.damaged("default") == [key]
     assert repair(a, b) == 1
-    with closing(View(bucket_of(a), a.table.snapshot())) as view:
+    with closing(View(bucket_of(a), a.core.table.snapshot())) as view:
         assert whole in [image for rows in view.rows_beyond({}) for _, image in rows]
 
 
@@ -351,15 +351,15 @@ def test_restamp_lifts_registers_over_the_floor() -> None:
     store = open_store(actors_per_part_max=1)  # a joiner writes them all the same
     store.transact("default", lambda txn: [set_register(txn, "r", 1), set_register(txn, "gone", 1)])
     store.transact("default", lambda txn: set_register(txn, "gone", None, delete=True))
-    store.publish(7)
-    (private,) = store.clock("default")
+    store.identity.publish(7)
+    (private,) = store.buckets.clock("default")
     from crdtsync.kernels import row_latest
 
     low = row_latest(rows_of(store)[b"r\0l"])[0]
     floor = low + 50
     bucket_of(store).raise_floor({}, floor)
-    assert store.restamp("default", [private], low - 1) == 0
-    assert store.restamp("default", [private], floor) == 1
+    assert store.rebase.restamp("default", [private], low - 1) == 0
+    assert store.rebase.restamp("default", [private], floor) == 1
     stamp, _, _, payload, _ = row_latest(rows_of(store)[b"r\0l"])
     assert stamp > floor and payload == b"\x01"
-    assert store.restamp("default", [private], floor) == 0
+    assert store.rebase.restamp("default", [private], floor) == 0

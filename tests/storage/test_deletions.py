@@ -30,18 +30,18 @@ def changed_heads(store: Store, after: dict[int, int]) -> set[bytes]:
             if scan.found:
                 heads.update(head for head, _, _ in scan.found)
                 scan.advance(len(scan.found))
-        assert scan.position() == store.clock(BUCKET)
+        assert scan.position() == store.buckets.clock(BUCKET)
     return heads
 
 
 def collect(store: Store) -> None:
-    store.collect(BUCKET, store.clock(BUCKET), 1 << 63)
+    store.gc.collect(BUCKET, store.buckets.clock(BUCKET), 1 << 63)
 
 
 def come_and_go(store: Store, *names: str) -> dict[int, int]:
     """Write, delete and collect registers.  Returns the clock from before the deletion."""
     store.transact(BUCKET, lambda txn: [set_register(txn, name, 1) for name in names])
-    before = store.clock(BUCKET)
+    before = store.buckets.clock(BUCKET)
     store.transact(BUCKET, lambda txn: [set_register(txn, name, None, delete=True) for name in names])
     collect(store)
     return before
@@ -90,30 +90,30 @@ def test_a_mirror_that_follows_the_scans_ends_up_equal(seed: int, monkeypatch: p
             exchange()
             position = follow(stores[at], rng.randrange(8))
     exchange()
-    assert follow(stores[0], 2000) == stores[0].clock(BUCKET)
+    assert follow(stores[0], 2000) == stores[0].buckets.clock(BUCKET)
     expected: dict[bytes, int] = {}
     for key, image in rows_of(stores[0]).items():
         if not row_dead(image):
             expected[object_prefix(key)] = expected.get(object_prefix(key), 0) + 1
     assert {head: count for head, count in mirror.items() if count} == expected
-    assert stores[0].floor(BUCKET)
+    assert stores[0].buckets.floor(BUCKET)
 
 
 def test_entries_expire_with_time_and_leave_the_table() -> None:
     table = MemoryMap()
     store = on_seams(MemoryDisk(), table, feed_retention=100.0)
     first = come_and_go(store, "a")
-    store.now_ms = lambda: NOW + 60_000
+    store.core.now_ms = lambda: NOW + 60_000
     second = come_and_go(store, "b")
     store.checkpoint()
     assert changed_heads(store, first) == {b"a\0l", b"b\0l"} and rows_of(store) == {}
-    store.now_ms = lambda: NOW + 101_000
+    store.core.now_ms = lambda: NOW + 101_000
     collect(store)
     with pytest.raises(TokenTooOld):
         changed_heads(store, first)
     assert changed_heads(store, second) == {b"b\0l"}
     store.checkpoint()
-    assert len(table.database(DELETIONS)) == 1 and not store.is_dirty()
+    assert len(table.database(DELETIONS)) == 1 and not store.checkpointer.is_dirty()
 
 
 def test_the_bound_in_bytes_drops_the_oldest_also_after_a_restart() -> None:
@@ -122,7 +122,7 @@ def test_the_bound_in_bytes_drops_the_oldest_also_after_a_restart() -> None:
     clocks = [come_and_go(store, f"key{number}") for number in range(100)]
     store.close()
     store = on_seams(disk, table, feed_bytes_max=1000)
-    assert 900 < store.deletions.bytes <= 1000 and len(table.database(DELETIONS)) < 20
+    assert 900 < store.core.deletions.bytes <= 1000 and len(table.database(DELETIONS)) < 20
     assert len(changed_heads(store, clocks[-10])) == 10
     with pytest.raises(TokenTooOld):
         changed_heads(store, clocks[-30])
@@ -134,7 +134,7 @@ def test_retention_that_overtakes_a_scan_ends_it(monkeypatch: pytest.MonkeyPatch
     scan = LogScan(store, BUCKET, b"", False, come_and_go(store, "a", "b"), 10)
     scan.fill()
     scan.advance(1)
-    store.now_ms = lambda: NOW + 2000
+    store.core.now_ms = lambda: NOW + 2000
     collect(store)
     with pytest.raises(TokenTooOld):
         scan.fill()
@@ -149,17 +149,17 @@ def test_a_member_that_never_held_the_tombstone_refuses(way: str, crash: bool) -
     member.transact(BUCKET, lambda txn: add(txn, "s", 1))
     if way == "resync":
         pull(late, member)
-        late.give_up(BUCKET)
+        late.resync.begin(BUCKET)
     before = come_and_go(member, "gone")
-    claim: Any = (member.clock(BUCKET), member.floor(BUCKET), member.stamp_floor(BUCKET))
-    staged = late.stage(BUCKET, member.scan(BUCKET, b"", PART)[0])
+    claim: Any = (member.buckets.clock(BUCKET), member.buckets.floor(BUCKET), member.buckets.stamp_floor(BUCKET))
+    staged = late.applier.decode(BUCKET, member.deltas.scan(BUCKET, b"", PART)[0])
     if way == "delta":
         pull(late, member)
     elif way == "snapshot":
-        late.stage_scan(BUCKET, claim[0], staged, b"")
-        late.finish_scan(BUCKET, [], *claim)
+        late.staging.add(BUCKET, claim[0], staged, b"")
+        late.installer.finish(BUCKET, [], *claim)
     else:
-        late.replace(BUCKET, [staged], *claim, claim[0])
+        late.installer.replace(BUCKET, [staged], *claim, claim[0])
     if crash:
         late.abandon()
         late = on_seams(disk, table, seed=5, name="late")
@@ -174,8 +174,15 @@ def test_a_snapshot_transfer_keeps_the_log() -> None:
     before = come_and_go(store, "gone")
     pull(member, store)
     member.transact(BUCKET, lambda txn: add(txn, "s", 1))
-    store.stage_scan(BUCKET, member.clock(BUCKET), store.stage(BUCKET, member.scan(BUCKET, b"", PART)[0]), b"")
-    store.finish_scan(BUCKET, [], member.clock(BUCKET), member.floor(BUCKET), member.stamp_floor(BUCKET))
+    store.staging.add(
+        BUCKET,
+        member.buckets.clock(BUCKET),
+        store.applier.decode(BUCKET, member.deltas.scan(BUCKET, b"", PART)[0]),
+        b"",
+    )
+    store.installer.finish(
+        BUCKET, [], member.buckets.clock(BUCKET), member.buckets.floor(BUCKET), member.buckets.stamp_floor(BUCKET)
+    )
     assert changed_heads(store, before) == {b"gone\0l", b"s\0o"}
 
 
@@ -185,9 +192,11 @@ def test_a_resync_that_discards_writes_refuses_who_has_seen_them() -> None:
     member.transact(BUCKET, lambda txn: add(txn, "s", 1))
     pull(store, member)
     store.transact(BUCKET, lambda txn: add(txn, "unsent", 1))
-    seen, clock = store.clock(BUCKET), member.clock(BUCKET)
-    store.give_up(BUCKET)
-    store.replace(BUCKET, [store.stage(BUCKET, member.scan(BUCKET, b"", PART)[0])], clock, {}, 0, clock)
+    seen, clock = store.buckets.clock(BUCKET), member.buckets.clock(BUCKET)
+    store.resync.begin(BUCKET)
+    store.installer.replace(
+        BUCKET, [store.applier.decode(BUCKET, member.deltas.scan(BUCKET, b"", PART)[0])], clock, {}, 0, clock
+    )
     with pytest.raises(TokenTooOld):
         changed_heads(store, seen)
     assert changed_heads(store, clock) == set()
@@ -217,5 +226,5 @@ def test_long_keys_and_a_corrupt_event_log_hide_nothing() -> None:
     store.checkpoint()
     assert changed_heads(store, {}) == {b"a\0o", b"long\0o", b"c\0o"}
     table.database(LOG)[next(iter(table.database(LOG)))] += b"x"
-    store.renew_reader()
+    store.core.renew_reader()
     assert changed_heads(store, {}) == {b"a\0o", b"long\0o", b"c\0o"}

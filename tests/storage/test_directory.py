@@ -170,7 +170,7 @@ def test_what_root_makes_belongs_to_whom_the_directory_does(tmp_path: Path) -> N
     os.chown(home, NOBODY, NOBODY)
     store = open_store(home)
     store.transact("default", lambda txn: add(txn, "s", 1))
-    store.disk.write("rescue-1-1", b"")
+    store.core.disk.write("rescue-1-1", b"")
     store.close()
     (home / "table.mdb-lock").unlink()
     assert check(home).figures
@@ -188,7 +188,7 @@ def test_pages_that_make_no_sense_are_damage(tmp_path: Path, monkeypatch: pytest
 
     store = open_store(tmp_path / "s")
     store.close()
-    snapshot = LmdbSnapshot(cast("Any", store.table), cast("Any", Broken()), {"rows": 1})
+    snapshot = LmdbSnapshot(cast("Any", store.core.table), cast("Any", Broken()), {"rows": 1})
     for read in (lambda: snapshot.get("rows", b"k"), lambda: list(snapshot.range("rows", b""))):
         with pytest.raises(StoreDamaged, match="cannot read"):
             read()
@@ -238,7 +238,7 @@ def test_a_garbled_marker_is_damage(tmp_path: Path) -> None:
 def test_another_name_is_refused_once_published(tmp_path: Path) -> None:
     open_store(tmp_path / "s", name="before").close()
     store = open_store(tmp_path / "s", name="a")
-    store.publish(7)
+    store.identity.publish(7)
     store.close()
     with pytest.raises(ConfigError, match="'a'"):
         open_store(tmp_path / "s", name="b")

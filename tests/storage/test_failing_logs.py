@@ -51,7 +51,7 @@ def test_a_refused_sync_ends_though_the_log_refuses_as_well(full_log: FullLog) -
     with pytest.raises(BaseException):  # noqa: B017  # the log's or the journal's
         store.flush()
     assert full_log.refused < 5
-    assert not store.writer.syncing and store.journal_failure()
+    assert not store.core.writer.syncing and store.wal.failure()
     store.abandon()
 
 
@@ -62,11 +62,11 @@ def test_so_does_one_that_goes_the_short_way(full_log: FullLog, tmp_path: Path) 
         store.transact("default", lambda txn, number=number: add(txn, "s", number))
     store.transact("default", lambda txn: add(txn, "s", "last"), wait=False)
     reading, writing = os.pipe()
-    os.dup2(reading, store.journal._segment.file)  # type: ignore[attr-defined]  # which nothing can sync
+    os.dup2(reading, store.wal.journal._segment.file)  # type: ignore[attr-defined]  # which nothing can sync
     os.close(reading)
     os.close(writing)
     with pytest.raises(BaseException):  # noqa: B017
-        store.writer.sync()
+        store.core.writer.sync()
     assert full_log.refused < 5
-    assert not store.writer.syncing and store.journal_failure()
+    assert not store.core.writer.syncing and store.wal.failure()
     store.abandon()

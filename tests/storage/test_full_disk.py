@@ -102,7 +102,7 @@ def test_starts_that_fail_leave_no_more_than_one_segment() -> None:
     disk, table = MemoryDisk(), Refusing()
     store = on_seams(disk, table, segment_bytes=SEGMENT)
     begin_segment(store)
-    store.journal.prepare()
+    store.wal.journal.prepare()
     before, held = state_of(store), len(disk.list())
     store.abandon()
     table.refuse = True

@@ -44,8 +44,8 @@ def test_golden_stores_open(source: Path, tmp_path: Path) -> None:
     assert report.figures["journal_records"] > 0 and "torn" in " ".join(report.notes)
     store = open_store(path, seed=3, **SETTINGS)
     assert plain(described(store)) == plain(expected)
-    assert store.start > expected["start"]
-    for name in store.buckets():
+    assert store.identity.start > expected["start"]
+    for name in store.buckets.names():
         check_inner(store, name)
     store.transact("default", lambda txn: add(txn, "s", "written by a later version"))
     store.close()
@@ -76,7 +76,7 @@ def test_only_stores_with_a_deletion_log_report_collected_deletions(source: Path
     else:
         with pytest.raises(TokenTooOld):
             changed_heads(store, {})
-        assert b"s\0o" in changed_heads(store, store.floor("default"))
+        assert b"s\0o" in changed_heads(store, store.buckets.floor("default"))
     store.close()
 
 

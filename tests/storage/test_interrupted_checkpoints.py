@@ -44,23 +44,27 @@ def write(store: Store, turn: int) -> None:
 
     for name in NAMES:
         store.transact(name, ops)
-    store.transact_once("a", Request(f"id{turn}", b"12345678"), lambda txn: increment(txn, "c"))
-    store.stage_scan("a", {}, None, b"x")
-    store.drop_scan("a")
+    store.idempotency.transact_once("a", Request(f"id{turn}", b"12345678"), lambda txn: increment(txn, "c"))
+    store.staging.add("a", {}, None, b"x")
+    store.staging.drop("a")
 
 
 def check(store: Store) -> None:
     """After a checkpoint: what the store keeps count of, and what another one finds in its table."""
-    assert store.dirty == 0 and not store.is_dirty()
-    table, states = store.table, {name: state_of(store, name) for name in NAMES}
-    again = on_seams(store.disk, table)  # type: ignore[arg-type]
+    assert store.core.dirty == 0 and not store.checkpointer.is_dirty()
+    table, states = store.core.table, {name: state_of(store, name) for name in NAMES}
+    again = on_seams(store.core.disk, table)  # type: ignore[arg-type]
     for name in NAMES:
         check_inner(store, name)
         dead = sum(map(row_dead, rows_of(store, name).values()))
-        assert store.counted(name) == again.counted(name) == {"rows": len(rows_of(store, name)), "dead_rows": dead}
+        assert (
+            store.buckets.row_counts(name)
+            == again.buckets.row_counts(name)
+            == {"rows": len(rows_of(store, name)), "dead_rows": dead}
+        )
         assert state_of(again, name) == states[name]
     assert requests_of(again) == requests_of(store)
-    assert again.numbered.keys() == store.numbered.keys()
+    assert again.core.numbered.keys() == store.core.numbered.keys()
 
 
 @pytest.mark.parametrize("again", [False, pytest.param(True, marks=pytest.mark.long)])
@@ -78,7 +82,7 @@ def test_an_interrupt_at_any_point_of_a_checkpoint_does_no_harm(again: bool) -> 
             table.refuse = False
             write(store, 3)
         done = not interrupted(point, store.checkpoint)
-        assert not store._checkpointing, point
+        assert not store.checkpointer.running, point
         write(store, 4)
         store.checkpoint()
         check(store)
@@ -103,7 +107,7 @@ def test_an_interrupt_while_a_checkpoint_waits_for_the_lock_at_its_end_wakes_the
     def meanwhile() -> list[str]:
         del disk.list  # type: ignore[method-assign]
         waiting.start()
-        wait_for(lambda: bool(store.changed._waiters))  # type: ignore[attr-defined]
+        wait_for(lambda: bool(store.core.changed._waiters))  # type: ignore[attr-defined]
         holder.start()
         taken.wait()
         return disk.list()
@@ -122,7 +126,7 @@ def test_an_interrupt_of_a_digest_leaves_it_right(monkeypatch: pytest.MonkeyPatc
     for point in count(1):
         store = on_seams(MemoryDisk(), MemoryMap())
         write(store, 1)
-        done = not interrupted(point, store.digest)
+        done = not interrupted(point, store.buckets.digest)
         check_inner(store, "a")
         if done:
             return

@@ -84,10 +84,10 @@ def test_an_interrupt_while_a_sync_waits_for_the_lock_ends_the_sync() -> None:
     with a_signal_that_raises() as interrupt, pytest.raises(Interrupted):
         store.flush()
     holder.join()
-    bucket = store.bucket("default")
-    assert not store.writer.syncing and bucket.unsynced == bucket.clock != bucket.synced
+    bucket = store.buckets.get("default")
+    assert not store.core.writer.syncing and bucket.unsynced == bucket.clock != bucket.synced
     store.flush()
-    assert bucket.synced == bucket.clock and store.synced_record == store.last_record
+    assert bucket.synced == bucket.clock and store.wal.synced_record == store.wal.last_record
     store.close()
 
 
@@ -98,8 +98,8 @@ def write_until_interrupted(store: Store, beside: Callable[[Callable[[], None]],
         thread.start()
         with pytest.raises(Interrupted):
             while True:
-                store.transact("default", lambda txn: add(txn, "s", store.last_record), wait=False)
-                assert store.writer.sync()
+                store.transact("default", lambda txn: add(txn, "s", store.wal.last_record), wait=False)
+                assert store.core.writer.sync()
     thread.join()
 
 
@@ -111,16 +111,16 @@ def test_an_interrupt_on_the_short_way_comes_after_the_sync(tmp_path: Path) -> N
 
     def hold(interrupt: Callable[[], None]) -> None:
         while not sent.is_set():
-            if store.writer.syncing:
+            if store.core.writer.syncing:
                 with store.lock:
-                    if store.writer.syncing:
+                    if store.core.writer.syncing:
                         time.sleep(0.05)  # whoever syncs is done with the disk, and waits for this thread
                         interrupt()
                         time.sleep(0.05)
                         sent.set()
 
     write_until_interrupted(store, hold)
-    assert not store.writer.syncing and store.synced_record == store.last_record
+    assert not store.core.writer.syncing and store.wal.synced_record == store.wal.last_record
     write_and_wait(store, 1)
     store.close()
 
@@ -131,7 +131,7 @@ def test_who_waits_for_a_sync_that_is_interrupted_hears_of_its_end(tmp_path: Pat
     write_and_wait(store, 2)
 
     def wait(interrupt: Callable[[], None]) -> None:
-        while not store.writer.syncing:
+        while not store.core.writer.syncing:
             pass
         interrupt()
         store.flush()
@@ -154,7 +154,7 @@ def write_in_several_segments(store: Store) -> object:
 
 
 def answered_write(store: Store) -> object:
-    return store.transact_once("default", Request("mine", b"same ops"), lambda txn: increment(txn, "asked"))
+    return store.idempotency.transact_once("default", Request("mine", b"same ops"), lambda txn: increment(txn, "asked"))
 
 
 @pytest.mark.parametrize("handler", [strike, print_in_vain, stop])
@@ -175,13 +175,13 @@ def test_an_interrupt_at_any_moment_leaves_memory_as_the_journal_is(
         answered_write(store)
         write_in_the_next_segment(store)
         store.flush()
-        assert store.synced_record == store.last_record
-        buckets = store.buckets()
+        assert store.wal.synced_record == store.wal.last_record
+        buckets = store.buckets.names()
         states = [state_of(store, name) for name in buckets]
         assert sum(map(len, [state[1] for state in states])) == len(buckets)  # one actor a bucket
         store.abandon()
         again = on_seams(disk, table, segment_bytes=SMALL)
-        assert (again.buckets(), [state_of(again, name) for name in again.buckets()]) == (buckets, states), point
+        assert (again.buckets.names(), [state_of(again, name) for name in again.buckets()]) == (buckets, states), point
         assert answered_write(again).repeated  # type: ignore[attr-defined]
         if not met:
             assert point > 10
@@ -211,24 +211,24 @@ def take_all(store: Store, server: Store) -> object:
 
 def take_all_at_length(store: Store, server: Store) -> object:
     for part in lacking(server, "default", {}, 1 << 20, 1 << 20):
-        store.stage_scan("default", server.clock("default"), store.stage("default", part), b"")
-    return store.finish_scan("default", [], server.clock("default"), {}, 0)
+        store.staging.add("default", server.buckets.clock("default"), store.applier.decode("default", part), b"")
+    return store.installer.finish("default", [], server.buckets.clock("default"), {}, 0)
 
 
 def take_in_its_place(store: Store, server: Store) -> object:
-    store.give_up("default")
-    staged = [store.stage("default", part) for part in lacking(server, "default", {}, 1 << 20, 1 << 20)]
-    return store.replace("default", staged, server.clock("default"), {}, 0, server.clock("default"))
+    store.resync.begin("default")
+    staged = [store.applier.decode("default", part) for part in lacking(server, "default", {}, 1 << 20, 1 << 20)]
+    return store.installer.replace("default", staged, server.buckets.clock("default"), {}, 0, server.clock("default"))
 
 
 def merge_a_backup(store: Store, server: Store) -> object:
     """Its register is from before one that was collected here, so it is written again, with an event of our own."""
-    staged = [store.stage("default", part) for part in lacking(server, "default", {}, 1 << 20, 1 << 20)]
-    return store.merge("default", staged, server.clock("default"), {}, 0)
+    staged = [store.applier.decode("default", part) for part in lacking(server, "default", {}, 1 << 20, 1 << 20)]
+    return store.merger.merge("default", staged, server.buckets.clock("default"), {}, 0)
 
 
 def found(store: Store, server: Store) -> object:
-    return store.publish(8)
+    return store.identity.publish(8)
 
 
 def with_much() -> Store:
@@ -245,7 +245,7 @@ def with_a_floor(disk: MemoryDisk, table: MemoryMap) -> Store:
     publish(store)
     store.transact("default", lambda txn: [set_register(txn, f"mine-{each}", 1) for each in range(3)])
     store.transact("default", lambda txn: [add(txn, "s", 1), set_register(txn, "mine-2", None, delete=True)])
-    store.collect("default", store.clock("default"), 1 << 62)
+    store.gc.collect("default", store.buckets.clock("default"), 1 << 62)
     return store
 
 
@@ -257,18 +257,20 @@ def test_an_interrupt_leaves_what_comes_from_elsewhere_as_the_journal_is(take: C
         disk, table = MemoryDisk(), MemoryMap()
         store = with_a_floor(disk, table)
         met = interrupted(point, lambda store=store: take(store, server))
-        later = range(0 if store.given_up("default") else 2)  # nobody writes to what will be replaced
+        later = range(0 if store.resync.is_pending("default") else 2)  # nobody writes to what will be replaced
         for number in later:
             store.transact("default", lambda txn, number=number: add(txn, "s", number))
-        store.raise_start(store.start)  # in the place of a record that was written, and cut off before it counted
-        store.finish_interrupted()  # as the next start does
+        store.identity.raise_start(
+            store.identity.start
+        )  # in the place of a record that was written, and cut off before it counted
+        store.installer.finish_interrupted()  # as the next start does
         store.flush()
         check_inner(store)
-        cluster, state = store.cluster(), state_of(store)
+        cluster, state = store.identity.cluster(), state_of(store)
         assert {element("s", number) for number in later} <= state[0].keys()
         store.abandon()
         again = on_seams(disk, table, new_cluster=True)
-        assert (again.cluster(), state_of(again)) == (cluster, state), point
+        assert (again.identity.cluster(), state_of(again)) == (cluster, state), point
         if not met:
             assert point > 10
             return
@@ -285,12 +287,12 @@ def test_the_handler_of_a_signal_may_write_and_wait_for_the_disk(tmp_path: Path,
     def handle(number: int, frame: FrameType | None) -> None:
         store.transact("default", lambda txn: add(txn, "h", len(handled)))
         store.flush()
-        assert store.synced_record == store.last_record
+        assert store.wal.synced_record == store.wal.last_record
         handled.append(number)
 
     def disturb() -> None:
         for number in range(1, 31):
-            while not store.writer.syncing:
+            while not store.core.writer.syncing:
                 pass
             signal.pthread_kill(here, signal.SIGUSR1)
             while len(handled) < number:
@@ -301,11 +303,11 @@ def test_the_handler_of_a_signal_may_write_and_wait_for_the_disk(tmp_path: Path,
     try:
         thread.start()
         while thread.is_alive():
-            store.transact("default", lambda txn: add(txn, "s", store.last_record))
+            store.transact("default", lambda txn: add(txn, "s", store.wal.last_record))
             store.flush()
     finally:
         signal.signal(signal.SIGUSR1, before)
-    assert not store.writer.syncing
+    assert not store.core.writer.syncing
     store.close()
 
 
@@ -325,15 +327,17 @@ def steps(store: Store) -> object:
 
 
 def look(store: Store) -> object:
-    return [(state_of(store, name), bucket_of(store, name).changed_since({})) for name in store.buckets()]
+    return [(state_of(store, name), bucket_of(store, name).changed_since({})) for name in store.buckets.names()]
 
 
 def sync(store: Store) -> None:
-    store.wait_durable(store.last_record)
+    store.wal.wait_durable(store.wal.last_record)
 
 
 def request(store: Store) -> object:
-    return store.transact_once("default", Request("of the handler", b"same ops"), lambda txn: add(txn, "h", "asked"))
+    return store.idempotency.transact_once(
+        "default", Request("of the handler", b"same ops"), lambda txn: add(txn, "h", "asked")
+    )
 
 
 HANDLED: list[Callable[[Store], object]] = [
@@ -386,7 +390,7 @@ def test_what_the_handler_of_a_signal_writes_is_whole_or_refused(call: Callable[
         assert value(store, "h") == made[1] + made[2], point
         assert sum(key.startswith(b"h\0o") for key in rows_of(store)) == 3 * made[0] + made[3]
         store.flush()
-        for name in store.buckets():
+        for name in store.buckets.names():
             check_inner(store, name)
             assert bucket_of(store, name).synced == bucket_of(store, name).clock
         states = look(store)
@@ -419,7 +423,7 @@ def test_listeners_hear_of_an_interrupted_write_which_ends(
 
         met = interrupted(point, run, within=str(Path(crdtsync.__file__).parent), handler=handler)
         assert met != bool(ended), point
-        there = {(name, key) for name in store.buckets() for key in rows_of(store, name)}
+        there = {(name, key) for name in store.buckets.names() for key in rows_of(store, name)}
         assert told == there - {("default", element("s", 0))}, point
         if not met:
             assert point > 10 and not store.counters["listener_failed"]
@@ -431,13 +435,13 @@ def test_a_signal_as_a_wait_ends_leaves_the_lock_with_who_waited(monkeypatch: py
     """Whoever takes the lock tells of the steps that were made without it."""
     store = on_seams(MemoryDisk(), MemoryMap())
     publish(store)
-    store.on_change.append(lambda bucket, keys, local: None)
+    store.core.on_change.append(lambda bucket, keys, local: None)
     handle, _ = counter(store)
     with store.lock:
         holds = store.lock._release_save()
         for _ in range(6):
             handle.increment()
-        monkeypatch.setattr(store, "tell", lambda *change: run_out_of_time())
+        monkeypatch.setattr(store.core, "notify", lambda *change: run_out_of_time())
         with pytest.raises(TimeIsUp):
             store.lock._acquire_restore(holds)
         monkeypatch.undo()
@@ -476,7 +480,7 @@ def test_a_time_limit_that_runs_out_as_the_header_is_written_ends_the_call(monke
         patched.setattr(journal, "encode_synced", lambda synced: run_out_of_time())
         store.flush()
     store.flush()
-    assert not store.journal_failure()
+    assert not store.wal.failure()
 
 
 def test_what_a_handler_cannot_write_is_no_error_of_the_disk() -> None:
@@ -492,7 +496,7 @@ def test_what_a_handler_cannot_write_is_no_error_of_the_disk() -> None:
         store.flush()
     disk.meanwhile = lambda: None
     store.flush()
-    assert not store.journal_failure()
+    assert not store.wal.failure()
     with a_signal_that_raises(log_in_vain) as interrupt, pytest.raises(OSError, match="space"), full_disk("segment"):
         interrupt()
 
@@ -524,7 +528,7 @@ def test_a_refusal_that_leaves_the_handler_of_a_signal_lets_a_large_write_end() 
         store = on_seams(MemoryDisk(), MemoryMap(), segment_bytes=SMALL)
         with pytest.raises(SignalMisuse):
             interrupted(point, lambda store=store: write_in_several_segments(store), handler=handle)
-        assert not store.journal_failure()
+        assert not store.wal.failure()
         store.close()
 
 
@@ -564,7 +568,7 @@ def test_a_sync_that_the_disk_refuses_is_never_forgotten_for_an_interrupt() -> N
             ended = not interrupted(point, store.flush, returns=False)
         except JournalFailed:
             ended = True
-        assert not store.writer.syncing and bool(store.journal_failure()) == refused
+        assert not store.core.writer.syncing and bool(store.wal.failure()) == refused
         store.abandon()
         if ended:
             break
@@ -577,14 +581,14 @@ def test_a_refused_sync_on_the_short_way_is_never_forgotten_for_an_interrupt(tmp
         write_and_wait(store, 2)
         store.transact("default", lambda txn: add(txn, "s", "last"), wait=False)
         reading, writing = os.pipe()
-        os.dup2(reading, store.journal._segment.file)  # type: ignore[attr-defined]  # which nothing can sync
+        os.dup2(reading, store.wal.journal._segment.file)  # type: ignore[attr-defined]  # which nothing can sync
         os.close(reading)
         os.close(writing)
         try:
-            ended = not interrupted(point, store.writer.sync, returns=False)
+            ended = not interrupted(point, store.core.writer.sync, returns=False)
         except JournalFailed:
             ended = True
-        assert not store.writer.syncing and store.journal_failure()
+        assert not store.core.writer.syncing and store.wal.failure()
         store.abandon()
         if ended:
             break
@@ -596,7 +600,7 @@ def test_no_sync_is_taken_for_that_of_a_thread_whose_own_was_interrupted() -> No
         store = on_seams(MemoryDisk(), MemoryMap())
         store.transact("default", lambda txn: add(txn, "s", 0))
         ended = not interrupted(point, store.flush)
-        assert not store._syncer
+        assert not store.wal.syncer
         store.abandon()
         if ended:
             break
@@ -624,7 +628,7 @@ def test_a_second_interrupt_does_not_end_the_sync_of_another_thread() -> None:
     disk = SlowDisk()
     store = on_seams(disk, MemoryMap())
     store.transact("default", lambda txn: add(txn, "s", 0))
-    lock = store.lock = InterruptedLock(store.lock)  # type: ignore[assignment]
+    store.replace_lock(lock := InterruptedLock(store.lock))
     begun, go_on = threading.Event(), threading.Event()
     other = threading.Thread(target=store.flush)
 
@@ -645,8 +649,8 @@ def test_a_second_interrupt_does_not_end_the_sync_of_another_thread() -> None:
     disk.meanwhile = interrupt
     with pytest.raises(Interrupted):
         store.flush()
-    syncing = store.writer.syncing
+    syncing = store.core.writer.syncing
     go_on.set()
     other.join()
-    assert syncing and not store.writer.syncing
+    assert syncing and not store.core.writer.syncing
     store.close()

@@ -137,7 +137,7 @@ def test_a_write_that_memory_took_in_by_half_does_not_come_to_the_table(way: str
         handle, _ = counter(store)
         long = partial(store.transact, "default", lambda txn: [add(txn, "s", item) for item in (8, 9)])
         without_memory(point, 20, handle.increment if way == "short" else long)
-        refused += bool(store.journal_failure())
+        refused += bool(store.wal.failure())
         if end == "close":
             store.close()
         else:
@@ -176,10 +176,10 @@ def test_a_lack_of_memory_at_the_end_of_a_sync_ends_it_all_the_same() -> None:
                 store.flush()
             finally:
                 testing.remove_mem_hooks()
-        assert not store.writer.syncing
+        assert not store.core.writer.syncing
         disk.meanwhile = lambda: None
         store.flush()
-        assert store.synced_record == store.last_record
+        assert store.wal.synced_record == store.wal.last_record
         store.close()
 
 
@@ -191,12 +191,12 @@ def test_no_row_is_collected_without_the_floor_for_want_of_memory() -> None:
         publish(store)
         store.transact("default", lambda txn: [add(txn, "s", item) for item in range(6)])
         store.transact("default", lambda txn: [remove(txn, "s", item) for item in range(4)])
-        without_memory(point, 1, partial(store.collect, "default", store.clock("default"), 1 << 62))
+        without_memory(point, 1, partial(store.gc.collect, "default", store.buckets.clock("default"), 1 << 62))
         with suppress(JournalFailed):
             store.checkpoint()
         store.abandon()
         store = on_seams(disk, table)
-        assert len(rows_of(store)) == 6 or store.floor("default")
+        assert len(rows_of(store)) == 6 or store.buckets.floor("default")
         store.abandon()
 
 
@@ -213,11 +213,11 @@ def test_what_memory_was_too_short_to_take_from_elsewhere_uses_no_dot_twice(take
         store = with_a_floor(disk, table)
         without_memory(point, 20, partial(take, store, server))
         with suppress(JournalFailed):
-            if not store.given_up("default"):
+            if not store.resync.is_pending("default"):
                 store.transact("default", lambda txn: add(txn, "s", 6))
-            store.finish_interrupted()
-            state = store.cluster(), state_of(store)
+            store.installer.finish_interrupted()
+            state = store.identity.cluster(), state_of(store)
             check_inner(store)
             store.abandon()
             again = on_seams(disk, table, new_cluster=True)
-            assert (again.cluster(), state_of(again)) == state, point
+            assert (again.identity.cluster(), state_of(again)) == state, point

@@ -135,7 +135,7 @@ class World:
                     None, settings, disk=disk, maps=lambda: disk.map, random=random.Random(rng.getrandbits(60)),
                     now_ms=lambda: NOW,
                 )  # fmt: skip
-                if not self.store.cluster():
+                if not self.store.identity.cluster():
                     publish(self.store)
                 break
             except Gone as gone:
@@ -153,7 +153,7 @@ class World:
         assert found in past.moments[past.known :], f"found {found} after {past.moments[past.known :]}"
         self.met["writes lost"] += found != past.moments[-1]
         for bucket in BUCKETS:
-            if self.store.bucket(bucket) is not None:
+            if self.store.buckets.get(bucket) is not None:
                 check_inner(self.store, bucket)
         self.past = Past(found)
 
@@ -177,7 +177,7 @@ class World:
 
     def act(self) -> None:
         (action,) = self.rng.choices(ACTIONS, WEIGHTS)
-        if self.store.journal_failure() and self.rng.random() < 0.6:
+        if self.store.wal.failure() and self.rng.random() < 0.6:
             action = self.rng.choice(LAST_ACTIONS)
         try:
             action(self)
@@ -190,7 +190,7 @@ class World:
         for _ in range(0 if waiting else self.rng.choice((0, 0, 1, 2))):
             self.met["meanwhile"] += 1
             self.act()
-        if self.rng.random() < (0.05 if self.store.writer.syncing else 0.3):  # a failed sync ends the journal
+        if self.rng.random() < (0.05 if self.store.core.writer.syncing else 0.3):  # a failed sync ends the journal
             raise OSError(errno.EIO, "simulated: the disk refuses")
 
     # -- what happens
@@ -219,7 +219,7 @@ class World:
             known = (bucket, id) in after
             after[bucket, id] = True
             request = Request(id, bytes(DIGEST_BYTES))
-            answer = self.store.transact_once(bucket, request, lambda txn: self.operate(txn, bucket, after))
+            answer = self.store.idempotency.transact_once(bucket, request, lambda txn: self.operate(txn, bucket, after))
             assert answer.repeated == known
 
     def operate(self, txn: Txn, bucket: str, after: Held) -> None:
@@ -252,13 +252,13 @@ class World:
         assert held_by(self.store) == self.past.moments[-1]
 
     def sync(self) -> None:
-        if not self.store.writer.syncing:  # else it would wait for the end of that one, which waits for this
+        if not self.store.core.writer.syncing:  # else it would wait for the end of that one, which waits for this
             with self.past.synced():
                 self.store.flush()
 
     def is_busy(self) -> bool:
         """Whether a checkpoint would wait for something that waits for this."""
-        return self.store.writer.syncing or self.store._checkpointing
+        return self.store.core.writer.syncing or self.store.checkpointer.running
 
     def checkpoint(self) -> None:
         if not self.is_busy():
@@ -267,19 +267,19 @@ class World:
 
     def collect(self) -> None:
         bucket = self.rng.choice(BUCKETS)
-        self.met["collected"] += self.store.collect(bucket, self.store.clock(bucket), NEVER).rows
+        self.met["collected"] += self.store.gc.collect(bucket, self.store.buckets.clock(bucket), NEVER).rows
 
     def stage(self) -> None:
         """A long transfer begins, or is given up: buckets that nobody sees come and go."""
         bucket = self.rng.choice(BUCKETS)
         if self.rng.random() < 0.5:
-            self.store.stage_scan(bucket, {}, None, b"x")
+            self.store.staging.add(bucket, {}, None, b"x")
         else:
-            self.store.drop_scan(bucket)
+            self.store.staging.drop(bucket)
 
     def tend(self) -> None:
         """What the background does now and then."""
-        self.store.prepare()
+        self.store.wal.prepare()
         self.store.maintain()
 
     def spoil(self) -> None:
@@ -292,7 +292,7 @@ class World:
         if not self.is_busy():
             self.disk.meanwhile = lambda: None
             self.disk.fail_next_write = False
-            if self.store.journal_failure():
+            if self.store.wal.failure():
                 self.disk.full = False
             with self.past.synced():
                 self.store.close()

@@ -73,9 +73,9 @@ def test_a_segment_that_cannot_be_made_for_now_stops_writes_only_until_it_can(
             fill(store)
         before = state_of(store)
         with pytest.raises(error):
-            store.prepare()
+            store.wal.prepare()
         store.flush()
-        assert state_of(store) == before and not store.journal_failure()
+        assert state_of(store) == before and not store.wal.failure()
     fill(store)
     after = state_of(store)
     store.abandon()
@@ -93,7 +93,7 @@ def test_the_flusher_goes_on_when_a_segment_could_not_be_made(tmp_path: Path, mo
         store.transact("default", lambda txn: set_register(txn, "r", "x" * (SEGMENT // 2)))
         wait_for(lambda: store.counters["journal_failed"] > 0)
     store.transact("default", lambda txn: add(txn, "s", 1))
-    wait_for(lambda: store.synced_record == store.last_record and not store.journal.wants_spare())
+    wait_for(lambda: store.wal.synced_record == store.wal.last_record and not store.wal.journal.wants_spare())
     background.stop()
     store.close()
 
@@ -147,7 +147,7 @@ def test_a_table_that_has_failed_is_opened_anew_though_somebody_reads_it(reader:
     for number in range(3000):
         store.transact("default", lambda txn, number=number: add(txn, "s", number))
     store.checkpoint()
-    held = store.cut() if reader == "backup" else store.changes("default", {}, 1000)
+    held = store.backups.snapshot() if reader == "backup" else store.deltas.stream("default", {}, 1000)
     store.transact("default", lambda txn: add(txn, "s", -1))
     fail_to_commit(store, tmp_path / "s" / "table.mdb")
     assert store.checkpoint()
@@ -174,7 +174,7 @@ def test_a_checkpoint_has_come_through_though_old_segments_cannot_be_deleted() -
     fill(store)
     old = disk.list()
     disk.keeping = True
-    assert store.checkpoint() and not store.is_dirty()
+    assert store.checkpoint() and not store.checkpointer.is_dirty()
     store.transact("default", lambda txn: add(txn, "s", 1))
     after = state_of(store)
     store.close()
@@ -218,10 +218,10 @@ def test_half_a_record_does_not_end_the_journal(error: BaseException) -> None:
     disk, table = ShortDisk(), MemoryMap()
     store = on_seams(disk, table, segment_bytes=SEGMENT)
     fill_to = SEGMENT - 5000
-    while store.journal.tail.offset < fill_to - 1100:
+    while store.wal.journal.tail.offset < fill_to - 1100:
         store.transact("default", lambda txn: set_register(txn, "r", "x" * 1000))
     disk.short = error
-    room = SEGMENT - store.journal.tail.offset
+    room = SEGMENT - store.wal.journal.tail.offset
     with pytest.raises(type(error)):
         store.transact("default", lambda txn: set_register(txn, "r", "x" * (room - 200)))
     disk.short = None
@@ -273,17 +273,17 @@ def test_rows_mended_while_a_checkpoint_is_written_are_counted_right_after_a_cra
     a, b, seam = damaged_pair([key])
     with pytest.raises(RowDamaged):
         bucket_of(a).get(key)
-    writing = a._write_buckets
+    writing = a.checkpointer._write_buckets
 
     def meanwhile(*args: Any) -> Any:
         assert repair(a, b) == 1
         return writing(*args)
 
-    monkeypatch.setattr(a, "_write_buckets", meanwhile)
+    monkeypatch.setattr(a.checkpointer, "_write_buckets", meanwhile)
     assert a.checkpoint()
     a.abandon()
     again = on_seams(*seam, seed=9, name="a")
-    assert again.counted("default") == {"rows": len(rows_of(again)), "dead_rows": 0}
+    assert again.buckets.row_counts("default") == {"rows": len(rows_of(again)), "dead_rows": 0}
     check_inner(again)
 
 
@@ -326,7 +326,7 @@ def test_a_store_lets_go_of_its_directory_whatever_goes_wrong_at_its_end(
         if where == "note":
             patch.setattr(clean_shutdown, "open", refuse, raising=False)
         else:
-            patch.setattr(store.table, "commit", refuse)
+            patch.setattr(store.core.table, "commit", refuse)
         store.close()
     again = open_store(tmp_path / "s")
     assert len(rows_of(again)) == 1

@@ -48,7 +48,7 @@ def written(synced: bool, count: int = 6) -> tuple[MemoryDisk, MemoryMap, list[o
             batch(store, rng)
         else:  # one of them changes nothing
             request = Request(f"request-{turn}", bytes(DIGEST_BYTES))
-            store.transact_once("default", request, lambda txn, turn=turn: turn and add(txn, "once", turn))
+            store.idempotency.transact_once("default", request, lambda txn, turn=turn: turn and add(txn, "once", turn))
         if synced:
             store.flush()
         states.append(whole_state_of(store))
@@ -154,7 +154,7 @@ def test_a_segment_without_its_first_sector_was_never_synced_or_is_damage() -> N
     store = on_seams(disk, table, segment_bytes=SMALL)
     begin_segment(store)
     store.transact("default", lambda txn: set_register(txn, "r", "x" * SECTOR))
-    store.journal.prepare()
+    store.wal.journal.prepare()
     unused, last = sorted(disk.files, reverse=True)[:2]
     store.abandon()
     for name in (last, unused):
@@ -172,7 +172,7 @@ def test_a_segment_that_journal_4_had_prepared_is_unused_though_nothing_else_is_
     disk, table = BadDisk(), MemoryMap()
     store = on_seams(disk, table, segment_bytes=SMALL)
     store.transact("default", lambda txn: add(txn, "s", 1))
-    store.journal.prepare()
+    store.wal.journal.prepare()
     with pytest.MonkeyPatch.context() as patched, pytest.raises(JournalFailed):
         patched.setattr(BadDisk, "broken", True)
         store.flush()
@@ -248,9 +248,9 @@ def test_a_payload_longer_than_a_record_can_be_is_a_group(monkeypatch: pytest.Mo
     disk, table = MemoryDisk(), MemoryMap()
     store = on_seams(disk, table)
     store.transact("default", lambda txn: add(txn, "s", 0))
-    before = store.last_record
+    before = store.wal.last_record
     store.transact("default", lambda txn: set_register(txn, "r", "x" * 250))
-    assert store.last_record == before + 3
+    assert store.wal.last_record == before + 3
     whole = state_of(store)
     store.abandon()
     assert state_of(on_seams(disk, table)) == whole
@@ -276,7 +276,7 @@ def test_a_failed_sync_stops_writes_until_reopened() -> None:
     disk, table = BadDisk(), MemoryMap()
     store = on_seams(disk, table)
     store.transact("default", lambda txn: add(txn, "s", 1))
-    record = store.last_record
+    record = store.wal.last_record
     BadDisk.broken = True
     try:
         with pytest.raises(JournalFailed):
@@ -285,13 +285,13 @@ def test_a_failed_sync_stops_writes_until_reopened() -> None:
         BadDisk.broken = False
     for call in (
         store.flush,
-        lambda: store.wait_durable(record),
+        lambda: store.wal.wait_durable(record),
         lambda: store.transact("default", lambda txn: add(txn, "s", 2)),
     ):
         with pytest.raises(JournalFailed):
             call()
-    assert store.synced_clock("default") == {}
-    assert store.synced_record < record
+    assert store.buckets.synced_clock("default") == {}
+    assert store.wal.synced_record < record
     assert len(rows_of(store)) == 1
     assert store.counters["journal_failed"] >= 3
     store.abandon()
@@ -341,4 +341,4 @@ def test_a_checkpoint_that_fails_is_tried_again_and_loses_nothing() -> None:
         assert state_of(on_seams(*crashed, segment_bytes=SMALL)) == state_of(store)
     check_inner(store)
     assert store.counters["table_failed"] == 4
-    assert not any(bucket.frozen for bucket in store.numbered.values())
+    assert not any(bucket.frozen for bucket in store.core.numbered.values())

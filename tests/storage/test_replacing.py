@@ -53,8 +53,8 @@ def again(disk: MemoryDisk, table: MemoryMap) -> Store:
 def take(old: Store, member: Store, scan_clock: dict[int, int] | None = None) -> Applied:
     """The member's state takes the bucket's place."""
     parts = lacking(member, "default", scan_clock or {}, 200, NO_BOUND)
-    staged = [old.stage("default", part) for part in parts]
-    return old.replace("default", staged, member.clock("default"), {}, 0, member.clock("default"))
+    staged = [old.applier.decode("default", part) for part in parts]
+    return old.installer.replace("default", staged, member.buckets.clock("default"), {}, 0, member.clock("default"))
 
 
 def rescued(disk: MemoryDisk) -> set[bytes]:
@@ -63,7 +63,7 @@ def rescued(disk: MemoryDisk) -> set[bytes]:
     for name in disk.list():
         if name.startswith("rescue-"):
             for part in decode_rescue(disk.read(name)).parts:
-                found |= {key for key, _ in open_store().stage("default", part).rows}
+                found |= {key for key, _ in open_store().applier.decode("default", part).rows}
     return found
 
 
@@ -76,29 +76,29 @@ def test_a_bucket_given_up_is_read_until_the_new_one_takes_its_place(
 ) -> None:
     disk, table = MemoryDisk(), MemoryMap()
     old, member = two(disk, table)
-    first, before, clock = old.actor(), rows_of(old), old.clock("default")
+    first, before, clock = old.identity.actor(), rows_of(old), old.buckets.clock("default")
     seen: list[Any] = []
-    monkeypatch.setattr(old, "let_others_in", lambda: seen.append((rows_of(old), old.clock("default"))))
-    old.give_up("default")
-    assert old.given_up("default") and (rows_of(old), old.clock("default")) == (before, clock)
+    monkeypatch.setattr(old, "let_others_in", lambda: seen.append((rows_of(old), old.buckets.clock("default"))))
+    old.resync.begin("default")
+    assert old.resync.is_pending("default") and (rows_of(old), old.buckets.clock("default")) == (before, clock)
     scan_clock = None
     if by_scan:
-        scan_clock = member.clock("default")
-        part, after = member.scan("default", b"", PART)
-        old.stage_scan("default", scan_clock, old.stage("default", part), after)
+        scan_clock = member.buckets.clock("default")
+        part, after = member.deltas.scan("default", b"", PART)
+        old.staging.add("default", scan_clock, old.applier.decode("default", part), after)
         member.transact("default", lambda txn: add(txn, "late", 1))
     told: set[bytes] = set()
-    old.on_change.append(lambda bucket, keys, local: told.update(keys))
+    old.core.on_change.append(lambda bucket, keys, local: told.update(keys))
     assert take(old, member, scan_clock).rescued == 7
     whole = [state for state in seen if state != (before, clock)]
     assert len(whole) < len(seen), "it was looked at before"
-    assert all(state == (rows_of(old), old.clock("default")) for state in whole)
-    assert old.clock("default") == member.clock("default") and not old.given_up("default")
+    assert all(state == (rows_of(old), old.buckets.clock("default")) for state in whole)
+    assert old.buckets.clock("default") == member.clock("default") and not old.resync.is_pending("default")
     assert bucket_of(old).digest() == bucket_of(member).digest()
     assert rescued(disk) == UNSENT and old.counters["rows_rescued"] == 7
     assert told >= UNSENT | set(rows_of(member)), "listeners hear of what is gone, too"
     old.transact("default", lambda txn: add(txn, "s", 9))
-    assert old.actor() not in (0, first)
+    assert old.identity.actor() not in (0, first)
     check_inner(old)
     while old.checkpoint():
         pass
@@ -121,7 +121,7 @@ def test_a_crash_leaves_the_old_state_or_the_new_one_with_its_rescue_file(
     for steps in range(40):
         disk, table = MemoryDisk(), MemoryMap()
         old, member = two(disk, table)
-        before, clock, left = rows_of(old), old.clock("default"), [steps]
+        before, clock, left = rows_of(old), old.buckets.clock("default"), [steps]
 
         def step(run: Any, left: list[int] = left) -> Any:
             def counted(*args: Any) -> Any:
@@ -132,14 +132,14 @@ def test_a_crash_leaves_the_old_state_or_the_new_one_with_its_rescue_file(
 
             return counted
 
-        monkeypatch.setattr(old.journal, "append", step(old.journal.append))
+        monkeypatch.setattr(old.wal.journal, "append", step(old.journal.append))
         monkeypatch.setattr(disk, "write", step(disk.write))
-        scan_clock = member.clock("default") if by_scan else None
+        scan_clock = member.buckets.clock("default") if by_scan else None
         try:
-            old.give_up("default")
+            old.resync.begin("default")
             if scan_clock:
-                part, after = member.scan("default", b"", PART)
-                old.stage_scan("default", scan_clock, old.stage("default", part), after)
+                part, after = member.deltas.scan("default", b"", PART)
+                old.staging.add("default", scan_clock, old.applier.decode("default", part), after)
             take(old, member, scan_clock)
             states.append("all of it")
         except Cut:
@@ -148,10 +148,10 @@ def test_a_crash_leaves_the_old_state_or_the_new_one_with_its_rescue_file(
             old = again(disk, table)
             states.append("new" if rows_of(old) != before else "old")
         if states[-1] == "old":
-            assert old.clock("default") == clock
-            if not old.given_up("default"):
-                old.give_up("default")
-            old.drop_scan("default")
+            assert old.buckets.clock("default") == clock
+            if not old.resync.is_pending("default"):
+                old.resync.begin("default")
+            old.staging.drop("default")
             assert take(old, member).rescued == 7
         assert bucket_of(old).digest() == bucket_of(member).digest()
         assert rescued(disk) == UNSENT and len([name for name in disk.list() if name.startswith("rescue")]) == 1
@@ -168,13 +168,13 @@ def test_a_damaged_bucket_is_replaced_without_the_rows_set_aside() -> None:
     bucket = bucket_of(old)
     at, rows = physical(bucket.number, element("unsent", 3)), table.database(ROWS)
     rows[at] = rows[at][:-1] + bytes((rows[at][-1] ^ 1,))
-    old.renew_reader()
+    old.core.renew_reader()
     bucket.cache.clear()
     with pytest.raises(RowDamaged):
         bucket.get(element("unsent", 3))
-    old.give_up("default")
+    old.resync.begin("default")
     assert take(old, member).rescued == 6
-    assert not old.damaged("default")
+    assert not old.buckets.damaged("default")
     assert rescued(disk) == UNSENT - {element("unsent", 3)}
     check_inner(old)
 
@@ -182,7 +182,7 @@ def test_a_damaged_bucket_is_replaced_without_the_rows_set_aside() -> None:
 def test_what_is_written_to_a_bucket_given_up_is_rescued(monkeypatch: pytest.MonkeyPatch) -> None:
     disk, table = MemoryDisk(), MemoryMap()
     old, member = two(disk, table)
-    old.give_up("default")
+    old.resync.begin("default")
     late: list[int] = []
 
     def write() -> None:
@@ -193,55 +193,55 @@ def test_what_is_written_to_a_bucket_given_up_is_rescued(monkeypatch: pytest.Mon
     monkeypatch.setattr(old, "let_others_in", write)
     assert take(old, member).rescued == 8
     assert rescued(disk) == UNSENT | {element("after", 1)}
-    assert old.actor() == 0
+    assert old.identity.actor() == 0
     assert bucket_of(old).digest() == bucket_of(member).digest()
 
 
 def test_a_bad_transfer_leaves_a_bucket_given_up_as_it_was() -> None:
     old, member = two(MemoryDisk(), MemoryMap())
     before = rows_of(old)
-    old.give_up("default")
+    old.resync.begin("default")
     (part,) = lacking(member, "default", {}, PART, NO_BOUND)
     with pytest.raises(BadTransfer):
-        old.replace("default", [old.stage("default", part)], {}, {}, 0, {})
-    assert old.given_up("default") and rows_of(old) == before
+        old.installer.replace("default", [old.applier.decode("default", part)], {}, {}, 0, {})
+    assert old.resync.is_pending("default") and rows_of(old) == before
     assert take(old, member).rescued == 7
 
 
 def test_a_bucket_given_up_stays_so_over_a_start_and_can_be_replaced_by_nothing() -> None:
     disk, table = MemoryDisk(), MemoryMap()
     old, _ = two(disk, table)
-    old.give_up("default")
-    old.give_up("default")
+    old.resync.begin("default")
+    old.resync.begin("default")
     for _ in range(2):
         old.abandon()
         old = again(disk, table)
-        assert old.given_up("default") and len(rows_of(old)) == 17
+        assert old.resync.is_pending("default") and len(rows_of(old)) == 17
         old.checkpoint()
-    assert old.replace("default", [], {}, {}, 0, {}).rescued == 17
-    assert old.buckets() == [] and old.is_empty() and len(rescued(disk)) == 17
+    assert old.installer.replace("default", [], {}, {}, 0, {}).rescued == 17
+    assert old.buckets.names() == [] and old.buckets.is_empty() and len(rescued(disk)) == 17
     while old.checkpoint():
         pass
-    assert all(bucket.state != DROPPED for bucket in old.numbered.values())
+    assert all(bucket.state != DROPPED for bucket in old.core.numbered.values())
 
 
 def test_a_replacement_that_failed_and_took_in_more_is_not_finished_by_what_it_noted_first() -> None:
     """A rescue file that finds no room ends the first attempt; a crash comes while a second scan is staged."""
     disk, table = MemoryDisk(), MemoryMap()
     old, member = two(disk, table)
-    old.give_up("default")
+    old.resync.begin("default")
     room, disk.capacity = disk.capacity, sum(map(len, disk.files.values())) + 10
     with pytest.raises(DiskFull):
         take(old, member)
     disk.capacity = room
     member.transact("default", lambda txn: [remove(txn, "theirs", n) for n in range(10)])
-    part, after = member.scan("default", b"", PART)
-    old.stage_scan("default", {}, old.stage("default", part), after or b"\xff")
+    part, after = member.deltas.scan("default", b"", PART)
+    old.staging.add("default", {}, old.applier.decode("default", part), after or b"\xff")
     old.abandon()
     back = again(disk, table)
     for image in rows_of(back).values():
         assert all(seq <= bucket_of(back).clock.get(actor, 0) for actor, seq in row_context(image))
     check_inner(back)
     take(back, member)
-    assert back.clock("default") == member.clock("default")
+    assert back.buckets.clock("default") == member.clock("default")
     check_inner(back)

@@ -39,12 +39,12 @@ Ops = Callable[[Txn], object]
 
 
 def ask(store: Store, id: str, ops: Ops | None = None, bucket: str = "default", digest: bytes = b"same ops") -> Answer:
-    return store.transact_once(bucket, Request(id, digest), ops or (lambda txn: increment(txn, "c")))
+    return store.idempotency.transact_once(bucket, Request(id, digest), ops or (lambda txn: increment(txn, "c")))
 
 
 def count(store: Store, bucket: str = "default") -> int:
     """Sum of the increments that the store holds."""
-    return sum(store.clock(bucket).values())
+    return sum(store.buckets.clock(bucket).values())
 
 
 def at(now: list[int], disk: MemoryDisk, table: MemoryMap, **settings: Any) -> Store:
@@ -58,12 +58,12 @@ def test_an_id_that_is_known_writes_nothing_and_gives_the_first_answer() -> None
     store = open_store()
     publish(store)
     first = ask(store, "a")
-    assert (first.repeated, first.seq, store.actors.ids[first.actor]) == (False, 1, store.actor())
+    assert (first.repeated, first.seq, store.core.actors.ids[first.actor]) == (False, 1, store.identity.actor())
     store.transact("default", lambda txn: increment(txn, "c"))
-    records = store.last_record
+    records = store.wal.last_record
     assert ask(store, "a") == first._replace(repeated=True)
     assert ask(store, "a", lambda txn: 1 / 0) == first._replace(repeated=True), "the operations are not even run"
-    assert (store.last_record, count(store), store.counters["requests_repeated"]) == (records, 2, 2)
+    assert (store.wal.last_record, count(store), store.counters["requests_repeated"]) == (records, 2, 2)
     assert not ask(store, "b").repeated and not ask(store, "a", bucket="other").repeated
     assert store.stats()["requests"] == 3
     assert store.stats()["request_bytes"] == 3 * (OVERHEAD + 36 + 2) + 2 * len("default") + len("other")
@@ -82,7 +82,7 @@ def test_a_write_that_changes_nothing_is_remembered_and_makes_no_bucket() -> Non
     disk, table = MemoryDisk(), MemoryMap()
     store = on_seams(disk, table)
     assert ask(store, "a", lambda txn: remove(txn, "s", 1)) == Answer(0, 0)
-    assert store.buckets() == []
+    assert store.buckets.names() == []
     store.transact("default", lambda txn: add(txn, "s", 1))
     for _ in range(2):
         assert ask(store, "a", lambda txn: remove(txn, "s", 1)) == Answer(0, 0, repeated=True)
@@ -97,13 +97,13 @@ def test_a_write_that_is_refused_leaves_no_id() -> None:
         ask(store, "a", lambda txn: [increment(txn, "c"), {}["absent"]])
     with pytest.raises(BatchTooLarge):
         ask(store, "a", lambda txn: [set_register(txn, f"r{n}", "x" * 1_000_000) for n in range(5)])
-    store.journal.failed = "the test says so"
+    store.wal.journal.failed = "the test says so"
     for _ in range(2):
         with pytest.raises(JournalFailed):
             ask(store, "a", lambda txn: None)
         with pytest.raises(JournalFailed):
             ask(store, "a")
-    store.journal.failed = ""
+    store.wal.journal.failed = ""
     assert requests_of(store) == {} and count(store) == 0
     assert not ask(store, "a").repeated
 
@@ -140,9 +140,9 @@ def test_the_oldest_ids_go_by_count_also_from_the_table() -> None:
             store = on_seams(disk, table, requests_kept=5)
         assert list(requests_of(store)) == [f"default/r{n}" for n in range(max(0, turn - 4), turn + 1)]
     store.checkpoint()
-    assert len(table.database(REQUESTS)) == len(store.requests) == 5
+    assert len(table.database(REQUESTS)) == len(store.core.requests) == 5
     assert not ask(store, "r14").repeated and ask(store, "r19").repeated
-    assert store.requests.bytes == sum(OVERHEAD + 36 + len(key) for key in requests_of(store))
+    assert store.core.requests.bytes == sum(OVERHEAD + 36 + len(key) for key in requests_of(store))
     store.close()
     store = on_seams(disk, table, requests_kept=2)
     assert list(requests_of(store)) == ["default/r19", "default/r14"]
@@ -169,9 +169,9 @@ def test_ids_go_by_age() -> None:
     assert not ask(store, "old").repeated
     now[0] += 20_000
     store.maintain()
-    assert len(store.requests) == 0 and store.is_dirty() and store.stats()["request_age"] is None
+    assert len(store.core.requests) == 0 and store.checkpointer.is_dirty() and store.stats()["request_age"] is None
     store.checkpoint()
-    assert len(table.database(REQUESTS)) == 0 and not store.is_dirty()
+    assert len(table.database(REQUESTS)) == 0 and not store.checkpointer.is_dirty()
 
 
 def test_an_id_that_was_forgotten_and_came_again_is_replayed_under_wider_bounds() -> None:
@@ -182,7 +182,7 @@ def test_an_id_that_was_forgotten_and_came_again_is_replayed_under_wider_bounds(
     store.abandon()
     store = on_seams(disk, table, requests_kept=100)
     assert list(requests_of(store)) == ["default/c", "default/a", "default/d", "default/b"]
-    assert requests_of(store)["default/a"].seq == 4 and store.requests.bytes == 4 * (OVERHEAD + 36 + 9)
+    assert requests_of(store)["default/a"].seq == 4 and store.core.requests.bytes == 4 * (OVERHEAD + 36 + 9)
     store.checkpoint()
     store.abandon()
     assert list(requests_of(on_seams(disk, table))) == ["default/c", "default/a", "default/d", "default/b"]
@@ -217,7 +217,7 @@ def test_a_checkpoint_that_fails_keeps_ids_right(when: str) -> None:
                 assert table.refuse
         table.refuse = ""
         if turn % 5 == 4:
-            known, dirty = requests_of(store), store.dirty
+            known, dirty = requests_of(store), store.core.dirty
             assert dirty >= 0
             store.abandon()
             store = on_seams(disk, table, requests_kept=4)
@@ -225,7 +225,7 @@ def test_a_checkpoint_that_fails_keeps_ids_right(when: str) -> None:
             assert count(store) == turn + 1
     store.checkpoint()
     assert len(table.database(REQUESTS)) == 4
-    assert store.dirty == 0
+    assert store.core.dirty == 0
 
 
 @pytest.mark.parametrize("seed", range(8))
@@ -260,7 +260,7 @@ def test_what_waits_for_a_checkpoint_is_counted() -> None:
     assert 10 < asked < 20
     assert ask(store, "r3").repeated, "a repeat needs no room"
     store.checkpoint()
-    assert store.dirty == 0
+    assert store.core.dirty == 0
     assert not ask(store, "one more").repeated
 
 
@@ -269,8 +269,8 @@ def test_a_bucket_that_starts_over_keeps_its_ids() -> None:
     store, other = on_seams(disk, table), open_store(seed=2, name="n2")
     publish(store, other)
     first = ask(store, "a")
-    store.give_up("default")
-    store.replace("default", [], {}, {}, 0, {})
+    store.resync.begin("default")
+    store.installer.replace("default", [], {}, {}, 0, {})
     assert ask(store, "a") == first._replace(repeated=True)
     other.transact("default", lambda txn: increment(txn, "c"))
     pull(store, other)

@@ -37,7 +37,7 @@ class Backend:
 
     def __init__(self, store: Store, name: str = "default") -> None:
         self.store, self.name = store, name
-        self.writer = store.writer
+        self.writer = store.core.writer
         self.writer.batches = CURRENT
         self.long = 0  # writes that did not take the short way
 
@@ -54,7 +54,7 @@ def counter(store: Store, name: str = "c") -> tuple[PNCounter, Backend]:
 
 def value(store: Store, name: str = "c") -> int:
     with store.lock:
-        bucket = store.bucket("default")
+        bucket = store.buckets.get("default")
         return 0 if bucket is None else pncounter.value(bucket.scan(f"{name}\0p".encode()), 0)
 
 
@@ -121,7 +121,7 @@ def stepped(disk: MemoryDisk, table: MemoryMap, steps: int) -> tuple[Store, int]
     handle, _ = counter(store)
     for _ in range(steps):
         handle.increment()
-    tail = store.journal.tail
+    tail = store.wal.journal.tail
     assert tail.open
     return store, tail.offset - SLOTS_SIZE
 
@@ -149,7 +149,7 @@ def test_a_step_that_is_torn_at_any_byte_leaves_the_one_before() -> None:
         store, slots = stepped(disk, table, steps)
         before = copied(disk)
         counter(store)[0].increment()  # another handle of the same counter goes through the lock, and goes on
-        assert store.journal.tail.open and store.journal.tail.offset - SLOTS_SIZE == slots
+        assert store.wal.journal.tail.open and store.wal.journal.tail.offset - SLOTS_SIZE == slots
         name = next(name for name, data in disk.files.items() if data != before.files[name])
         after, old = disk.files[name], before.files[name]
         changed = [at for at in range(len(old)) if old[at] != after[at]]
@@ -198,7 +198,7 @@ def test_what_follows_a_run_is_lost_with_its_last_step(steps: int) -> None:
     cut = copied(disk)
     cut.files[name][slots : slots + SLOTS_SIZE] = before.files[name][slots : slots + SLOTS_SIZE]
     again = on_seams(cut, same(table), seed=2)
-    assert value(again) == steps and sum(again.clock("default").values()) == steps
+    assert value(again) == steps and sum(again.buckets.clock("default").values()) == steps
     check_inner(again)
     again.abandon()
     store.flush()
@@ -264,7 +264,7 @@ def test_slots_and_segments_that_journal_4_left_empty_are_no_damage(monkeypatch:
         patch.setattr(framing, "MAJOR", 4)
         store, slots = stepped(disk, table, 3)
         store.flush()
-        store.journal.prepare()
+        store.wal.journal.prepare()
         store.abandon()
     last, unused = sorted(disk.files)[-2:]
     disk.files[last][slots + SLOT.size : slots + SLOTS_SIZE] = bytes(SLOT.size)
@@ -305,8 +305,8 @@ def test_what_a_sync_or_a_checkpoint_covers_is_not_written_over() -> None:
     for seal in (store.flush, store.checkpoint):
         seal()
         name = max(name for name in disk.files if name.startswith("segment-"))
-        frozen = bytes(disk.files[name][: store.journal.tail.offset])
-        assert not store.journal.tail.open
+        frozen = bytes(disk.files[name][: store.wal.journal.tail.offset])
+        assert not store.wal.journal.tail.open
         for _ in range(5):
             handle.increment()
         written = bytes(disk.files[name][: len(frozen)])
@@ -342,7 +342,7 @@ def test_the_short_way_does_what_the_long_one_does(seed: int, tmp_path: Path) ->
     long = open_store(None, **settings)
     told: list[bytes] = []
     if seed % 4 == 3:
-        short.on_change.append(lambda bucket, keys, local: told.extend(keys))
+        short.core.on_change.append(lambda bucket, keys, local: told.extend(keys))
     handles = {place.name: PNCounter(Backend(short), place) for _, place, _ in OPERATIONS[1:3]}  # type: ignore[arg-type]
     for _ in range(400):
         verb, place, argue = rng.choice(OPERATIONS)
@@ -353,7 +353,7 @@ def test_the_short_way_does_what_the_long_one_does(seed: int, tmp_path: Path) ->
                 try:
                     if store is short and place.name in handles and verb is pncounter.ADD:
                         handles[place.name].increment(argument)
-                    elif store is long or not short.writer.write("default", verb, place, argument):
+                    elif store is long or not short.core.writer.write("default", verb, place, argument):
                         store.transact("default", lambda txn: verb.run(txn, place, argument))  # noqa: B023
                     outcomes.append("")
                 except Exception as error:
@@ -364,16 +364,16 @@ def test_the_short_way_does_what_the_long_one_does(seed: int, tmp_path: Path) ->
             short.flush()
         elif what == 1:
             short.checkpoint()
-            for bucket in short.named.values():
+            for bucket in short.core.named.values():
                 bucket.cache.clear()  # the next writes find their rows in the table
-        elif what == 2 and short.named:
+        elif what == 2 and short.core.named:
             check_inner(short)
         elif what == 3:
             assert state_of(short) == state_of(long)
     assert state_of(short) == state_of(long)
     check_inner(short)
     if seed % 4 == 3:
-        assert set(told) == set(dict(short.named["default"].all_rows()))
+        assert set(told) == set(dict(short.core.named["default"].all_rows()))
     if seed % 3:
         short.abandon()  # as kill -9 leaves it
         again = open_store(tmp_path / "short", **settings)
@@ -387,12 +387,12 @@ def test_the_short_way_leaves_a_damaged_row_of_the_table_to_the_long_one() -> No
     a, _, _ = damaged_pair([key])
     place, three = top("s", orset.CODE), values.encode(3)
     a.transact("default", lambda txn: add(txn, "other", 1))  # the first write of a start goes the long way
-    assert a.writer.write("default", orset.ADD, place, values.encode(4))
+    assert a.core.writer.write("default", orset.ADD, place, values.encode(4))
     for _ in range(2):  # found to be damaged, known to be
-        assert not a.writer.write("default", orset.ADD, place, three)
+        assert not a.core.writer.write("default", orset.ADD, place, three)
     with pytest.raises(RowDamaged):
         a.transact("default", lambda txn: orset.ADD.run(txn, place, three))
-    assert a.damaged("default") == [key]
+    assert a.buckets.damaged("default") == [key]
 
 
 @COMPILED
@@ -404,8 +404,8 @@ def test_steps_take_the_short_way_and_whoever_looks_finds_them() -> None:
         handle.decrement()
     assert backend.long < 10
     assert value(store) == 1000
-    assert store.clock("default") == {0: 2000} or list(store.clock("default").values()) == [2000]
-    log = store.named["default"].active.log
+    assert store.buckets.clock("default") == {0: 2000} or list(store.buckets.clock("default").values()) == [2000]
+    log = store.core.named["default"].active.log
     assert sum(map(len, log.values())) == 1  # one row, one name
     handle.increment()
     assert backend.long < 12 and value(store) == 1001
@@ -446,7 +446,7 @@ def test_a_listener_that_writes_ends_the_run_it_was_told_of(tmp_path: Path) -> N
             for _ in range(2):
                 store.transact("default", lambda txn: increment(txn, "other"), wait=False)
 
-    store.on_change.append(listen)
+    store.core.on_change.append(listen)
     for _ in range(30):
         handle.increment()
     with store.lock:

@@ -29,7 +29,7 @@ def made(path: Path, published: bool = True) -> tuple[dict[bytes, bytes], dict[i
     store.transact("default", lambda txn: [add(txn, "long", "x" * 600 + str(n)) for n in range(5)])
     store.transact("second", lambda txn: add(txn, "s", 1))
     store.checkpoint()
-    rows, clock = rows_of(store), store.clock("default")
+    rows, clock = rows_of(store), store.buckets.clock("default")
     store.close()
     return rows, clock
 
@@ -52,7 +52,7 @@ def test_what_can_be_read_is_kept_whichever_page_is_lost(tmp_path: Path) -> None
             assert (path / "table.mdb").read_bytes() == damaged, "nothing is changed"
             continue
         bucket = bucket_of(store)
-        assert store.clock("default") == clock
+        assert store.buckets.clock("default") == clock
         named = set(bucket.damaged.values())
         if b"" in named or named:
             outcomes["in part"] += 1
@@ -99,13 +99,13 @@ def leaf_nodes(page: bytes) -> list[tuple[bytes, bytes]]:
 
 def mend(store: Store, peer: Store) -> None:
     """As the engine does it: what the peer has under the keys, then a transfer, at once."""
-    keys = store.damaged_keys("default")
+    keys = store.repair.damaged_keys("default")
     with store.lock:
-        store.repair("default", keys, peer.rows_at("default", keys))
-        answer = peer.answer("default", store.clock("default"), 1 << 20, 1 << 40)
+        store.repair.apply("default", keys, peer.repair.rows_at("default", keys))
+        answer = peer.deltas.read("default", store.buckets.clock("default"), 1 << 20, 1 << 40)
         assert answer is not None
-        staged = [store.stage("default", part) for part in answer.parts]
-        store.apply("default", staged, answer.target, answer.floor, answer.stamp_floor)
+        staged = [store.applier.decode("default", part) for part in answer.parts]
+        store.applier.apply("default", staged, answer.target, answer.floor, answer.stamp_floor)
 
 
 def test_rows_that_the_log_names_are_mended_by_a_peer(tmp_path: Path) -> None:
@@ -116,13 +116,13 @@ def test_rows_that_the_log_names_are_mended_by_a_peer(tmp_path: Path) -> None:
         open_store(tmp_path / "s")
     store = open_store(tmp_path / "s", seed=5, accept_damage=True)
     assert store.counters["tables_salvaged"] == 1
-    named = store.damaged("default")
+    named = store.buckets.damaged("default")
     assert named and b"" not in named and (tmp_path / "s" / "table.mdb.damaged").exists()
     with pytest.raises(RowDamaged):
         bucket_of(store).get(LOST)
     peer = open_store(tmp_path / "peer", seed=6)
     mend(store, peer)
-    assert not store.damaged("default")
+    assert not store.buckets.damaged("default")
     assert rows_of(store) == rows
     check_inner(store)
     store.checkpoint()
@@ -137,11 +137,11 @@ def test_rows_that_nothing_names_make_the_bucket_start_over(tmp_path: Path) -> N
     made(tmp_path / "s")
     lose_leaf(tmp_path / "s", keep_log=False)
     store = open_store(tmp_path / "s", seed=5, accept_damage=True)
-    assert b"" in store.damaged("default"), "no repair can mend it, so the engine gives the bucket up"
-    store.give_up("default")
+    assert b"" in store.buckets.damaged("default"), "no repair can mend it, so the engine gives the bucket up"
+    store.resync.begin("default")
     kept = len(bucket_of(store).scan(b"", b"", 10_000, skip_damaged=True))
-    assert store.replace("default", [], {}, {}, 0, {}).rescued == kept > 100
-    assert not store.damaged("default")
+    assert store.installer.replace("default", [], {}, {}, 0, {}).rescued == kept > 100
+    assert not store.buckets.damaged("default")
     store.close()
 
 
@@ -152,7 +152,7 @@ def test_a_store_that_was_never_published_goes_on_with_what_is_left(tmp_path: Pa
     left = rows_of(store)
     assert 100 < len(left) < len(rows) and left.items() < rows.items()
     assert store.counters["rows_forgotten"] == len(rows) - len(left)
-    assert not store.damaged("default")
+    assert not store.buckets.damaged("default")
     store.transact("default", lambda txn: add(txn, "s", "element 200"))
     check_inner(store)
     store.checkpoint()
@@ -169,6 +169,6 @@ def test_what_the_journal_holds_comes_on_top(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s", seed=5, accept_damage=True, verify_on_open="always")
     assert bucket_of(store).get(b"after\0o\x01") is not None
     assert bucket_of(store).get(LOST) is not None, "a record holds the whole row"
-    assert LOST not in store.damaged("default")
-    assert set(store.damaged("default")) < set(rows)
+    assert LOST not in store.buckets.damaged("default")
+    assert set(store.buckets.damaged("default")) < set(rows)
     store.close()

@@ -41,7 +41,7 @@ def server_with(rows: int, seed: int = 1) -> Store:
     publish(store)
     store.transact("default", lambda txn: [add(txn, "s", n) for n in range(rows)])
     for _ in range(5):
-        store.new_actor()
+        store.identity.new_actor()
         store.transact("default", lambda txn: increment(txn, "c"))
     return store
 
@@ -49,8 +49,8 @@ def server_with(rows: int, seed: int = 1) -> Store:
 def finish(reader: Store, server: Store, t0: dict[int, int]) -> None:
     with server.lock:
         parts = lacking(server, "default", t0, PART, NO_BOUND) or []
-        target, floor = server.clock("default"), server.floor("default")
-    reader.finish_scan("default", [reader.stage("default", p) for p in parts], target, floor, 0)
+        target, floor = server.buckets.clock("default"), server.buckets.floor("default")
+    reader.installer.finish("default", [reader.applier.decode("default", p) for p in parts], target, floor, 0)
 
 
 def test_a_scan_gives_every_row_once_and_never_cuts_a_counter() -> None:
@@ -58,8 +58,8 @@ def test_a_scan_gives_every_row_once_and_never_cuts_a_counter() -> None:
     for size in (1, 60, 500, PART):
         rows, after, cursors = [], b"", []
         while True:
-            part, after = server.scan("default", after, size)
-            got = server.stage("default", part).local(server.actors.index)
+            part, after = server.deltas.scan("default", after, size)
+            got = server.applier.decode("default", part).local(server.core.actors.index)
             rows += got
             cells = [key for key, _ in got if key.startswith(b"c\0p")]
             assert len(cells) in (0, 5)
@@ -68,7 +68,7 @@ def test_a_scan_gives_every_row_once_and_never_cuts_a_counter() -> None:
             cursors.append(after)
         assert dict(rows) == rows_of(server) and len(rows) == len(rows_of(server))
         assert cursors == sorted(set(cursors))
-    assert server.synced_record == server.last_record
+    assert server.wal.synced_record == server.wal.last_record
 
 
 @pytest.mark.parametrize("empty", [True, False])
@@ -83,17 +83,17 @@ def test_scans_survive_crashes_writes_and_another_sender(seed: int, empty: bool)
     publish(reader)
     if not empty:
         reader.transact("default", lambda txn: [add(txn, "mine", n) for n in range(5)])
-    t0, after = first.clock("default"), b""
+    t0, after = first.buckets.clock("default"), b""
     while True:
         server = rng.choice([first, second])
-        assert covers(server.clock("default"), t0)
-        part, after = server.scan("default", after, 300)
-        reader.stage_scan("default", t0, reader.stage("default", part), after)
-        assert reader.staging("default") == (t0, after)
+        assert covers(server.buckets.clock("default"), t0)
+        part, after = server.deltas.scan("default", after, 300)
+        reader.staging.add("default", t0, reader.applier.decode("default", part), after)
+        assert reader.staging.progress("default") == (t0, after)
         if rng.random() < 0.3:
             reader.abandon()
             reader = on_seams(*seam, seed=rng.randrange(10**6), name="r")
-            assert reader.staging("default") == (t0, after)
+            assert reader.staging.progress("default") == (t0, after)
         batch(first, rng)
         if not after:
             break
@@ -101,13 +101,13 @@ def test_scans_survive_crashes_writes_and_another_sender(seed: int, empty: bool)
             pull(second, first)
     assert len(rows_of(reader)) == (0 if empty else 5), "nothing of it is visible before its end"
     finish(reader, first, t0)
-    assert reader.staging("default") is None
+    assert reader.staging.progress("default") is None
     if not empty:
         pull(first, reader)
-    assert reader.clock("default") == first.clock("default")
+    assert reader.buckets.clock("default") == first.clock("default")
     assert bucket_of(reader).digest() == bucket_of(first).digest() == live_meaning(reader)
     check_inner(reader)
-    while any(bucket.state == 2 for bucket in reader.numbered.values()):
+    while any(bucket.state == 2 for bucket in reader.core.numbered.values()):
         reader.checkpoint()
     reader.abandon()
     reader = on_seams(*seam, seed=77, name="r")
@@ -122,13 +122,13 @@ def test_a_scan_that_was_complete_is_finished_by_the_next_start() -> None:
         publish(reader)
         if not empty:
             reader.transact("default", lambda txn: add(txn, "mine", 1))
-        part, after = server.scan("default", b"", PART)
-        reader.stage_scan("default", server.clock("default"), reader.stage("default", part), after)
-        reader._finish = lambda hidden, reader=reader: reader.abandon()  # type: ignore[assignment,method-assign]
-        finish(reader, server, server.clock("default"))
+        part, after = server.deltas.scan("default", b"", PART)
+        reader.staging.add("default", server.buckets.clock("default"), reader.applier.decode("default", part), after)
+        reader.installer._install = lambda hidden, reader=reader: reader.abandon()  # type: ignore[assignment,method-assign]
+        finish(reader, server, server.buckets.clock("default"))
         reader = on_seams(*seam, seed=5, name="r")
-        assert reader.staging("default") is None
-        assert covers(reader.clock("default"), server.clock("default"))
+        assert reader.staging.progress("default") is None
+        assert covers(reader.buckets.clock("default"), server.clock("default"))
         assert len(rows_of(reader)) == len(rows_of(server)) + (not empty)
         check_inner(reader)
 
@@ -141,17 +141,17 @@ def test_a_second_attempt_to_finish_takes_in_what_became_of_rows_that_only_the_b
 
     server, reader = server_with(10), open_store(seed=4, name="r")
     publish(reader)
-    part, after = server.scan("default", b"", PART)
-    t0 = server.clock("default")
-    reader.stage_scan("default", t0, reader.stage("default", part), after)
+    part, after = server.deltas.scan("default", b"", PART)
+    t0 = server.buckets.clock("default")
+    reader.staging.add("default", t0, reader.applier.decode("default", part), after)
     reader.transact("default", lambda txn: increment(txn, "mine"))
     pull(server, reader)
     with monkeypatch.context() as patch, pytest.raises(InterruptedError):
-        patch.setattr(reader, "_finish", cut_off)
-        finish(reader, server, join(t0, reader.clock("default")))
+        patch.setattr(reader.installer, "_install", cut_off)
+        finish(reader, server, join(t0, reader.buckets.clock("default")))
     server.transact("default", lambda txn: reset(txn, "mine"))
-    finish(reader, server, join(t0, reader.clock("default")))
-    assert covers(reader.clock("default"), server.clock("default"))
+    finish(reader, server, join(t0, reader.buckets.clock("default")))
+    assert covers(reader.buckets.clock("default"), server.clock("default"))
     assert bucket_of(reader).digest() == bucket_of(server).digest()
     check_inner(reader)
 
@@ -160,41 +160,41 @@ def test_a_scan_with_events_that_were_lost_is_dropped() -> None:
     server = server_with(10)
     reader = open_store(seed=4, name="r")
     publish(reader)
-    t0 = server.clock("default")
+    t0 = server.buckets.clock("default")
     server.transact("default", lambda txn: add(txn, "late", 1))
-    part, after = server.scan("default", b"", PART)
-    reader.stage_scan("default", t0, reader.stage("default", part), after)
+    part, after = server.deltas.scan("default", b"", PART)
+    reader.staging.add("default", t0, reader.applier.decode("default", part), after)
     with pytest.raises(BadTransfer, match="lost"):
-        reader.finish_scan("default", [], t0, {}, 0)
-    assert reader.staging("default") is None
-    assert reader.is_empty()
+        reader.installer.finish("default", [], t0, {}, 0)
+    assert reader.staging.progress("default") is None
+    assert reader.buckets.is_empty()
 
 
 def test_a_new_scan_replaces_an_old_one_and_drop_forgets() -> None:
     server, reader = server_with(10), open_store(seed=4, name="r")
     publish(reader)
-    part, _ = server.scan("default", b"", PART)
-    t0 = server.clock("default")
-    reader.stage_scan("default", t0, reader.stage("default", part), b"x")
+    part, _ = server.deltas.scan("default", b"", PART)
+    t0 = server.buckets.clock("default")
+    reader.staging.add("default", t0, reader.applier.decode("default", part), b"x")
     server.transact("default", lambda txn: add(txn, "late", 1))
-    later = server.clock("default")
-    reader.stage_scan("default", later, None, b"y")
-    assert reader.staging("default") == (later, b"y")
-    assert reader.staged_buckets() == ["default"] and reader.buckets() == []
-    reader.drop_scan("default")
-    assert reader.staging("default") is None and reader.staged_buckets() == []
-    reader.drop_scan("default")
+    later = server.buckets.clock("default")
+    reader.staging.add("default", later, None, b"y")
+    assert reader.staging.progress("default") == (later, b"y")
+    assert reader.staging.names() == ["default"] and reader.buckets.names() == []
+    reader.staging.drop("default")
+    assert reader.staging.progress("default") is None and reader.staging.names() == []
+    reader.staging.drop("default")
     while reader.checkpoint():
         pass
-    assert not [bucket for bucket in reader.numbered.values() if bucket.state]
-    assert reader.is_empty()
+    assert not [bucket for bucket in reader.core.numbered.values() if bucket.state]
+    assert reader.buckets.is_empty()
 
 
 class Guarded(dict[int, Any]):
     """The buckets of a store by number, which must not be looked through without its lock: writers add to them."""
 
     def __init__(self, store: Store) -> None:
-        super().__init__(store.numbered)
+        super().__init__(store.core.numbered)
         self.held = store.lock._is_owned  # type: ignore[attr-defined]
 
     def values(self) -> Any:
@@ -207,26 +207,26 @@ def test_the_hidden_bucket_is_looked_for_under_the_lock() -> None:
     server, reader = server_with(10), open_store(seed=4, name="r")
     publish(reader)
     reader.transact("default", lambda txn: add(txn, "mine", 1))
-    reader.numbered = Guarded(reader)
-    clock = server.clock("default")
-    for end in (reader.finish_scan, reader.replace):
-        part, after = server.scan("default", b"", PART)
-        reader.stage_scan("default", clock, reader.stage("default", part), after)
-        if end == reader.finish_scan:
-            reader.finish_scan("default", [], clock, {}, 0)
+    reader.core.numbered = Guarded(reader)
+    clock = server.buckets.clock("default")
+    for end in (reader.installer.finish, reader.installer.replace):
+        part, after = server.deltas.scan("default", b"", PART)
+        reader.staging.add("default", clock, reader.applier.decode("default", part), after)
+        if end == reader.installer.finish:
+            reader.installer.finish("default", [], clock, {}, 0)
         else:
-            reader.give_up("default")
-            reader.replace("default", [], clock, {}, 0, clock)
-        assert reader.clock("default").items() >= clock.items()
+            reader.resync.begin("default")
+            reader.installer.replace("default", [], clock, {}, 0, clock)
+        assert reader.buckets.clock("default").items() >= clock.items()
 
 
 def staged_but_for_its_end() -> tuple[Store, Store, dict[int, int]]:
     """A server, a reader that has staged a scan of it, and the clock of that; the server has written since."""
     server, reader = server_with(40), open_store(seed=2, name="r", slice_rows=10)
     publish(reader)
-    part, cursor = server.scan("default", b"", PART)
-    t0 = server.clock("default")
-    reader.stage_scan("default", t0, reader.stage("default", part), cursor)
+    part, cursor = server.deltas.scan("default", b"", PART)
+    t0 = server.buckets.clock("default")
+    reader.staging.add("default", t0, reader.applier.decode("default", part), cursor)
     server.transact("default", lambda txn: [add(txn, "t", n) for n in range(40)])
     return server, reader, t0
 
@@ -234,46 +234,46 @@ def staged_but_for_its_end() -> tuple[Store, Store, dict[int, int]]:
 def test_what_takes_a_place_is_not_told_as_synced_before_it_has_it_on_the_disk() -> None:
     """Parts of it may be synced earlier; a power cut would bring back what was there before."""
     server, reader, t0 = staged_but_for_its_end()
-    slices = reader._slices
+    slices = reader.staging._slices
 
     def synced_between(rows: list[tuple[bytes, bytes]]) -> Iterator[list[tuple[bytes, bytes]]]:
         for some in slices(rows):
             reader.flush()
             yield some
 
-    reader._slices = synced_between  # type: ignore[method-assign, assignment]
+    reader.staging._slices = synced_between  # type: ignore[method-assign, assignment]
     finish(reader, server, t0)
-    assert reader.clock("default") == server.clock("default")
-    assert not reader.synced_clock("default")
+    assert reader.buckets.clock("default") == server.clock("default")
+    assert not reader.buckets.synced_clock("default")
     reader.flush()
-    assert reader.synced_clock("default") == reader.clock("default")
+    assert reader.buckets.synced_clock("default") == reader.buckets.clock("default")
 
 
 def by_sync(reader: Store, wait: Callable[[], None], patch: pytest.MonkeyPatch) -> Callable[[], object]:
     """A sync that waits in its middle."""
-    cut = reader.journal.cut
+    cut = reader.wal.journal.cut
 
     def slow() -> object:
         found = cut()
         sync = found.sync
         patch.setattr(found, "sync", lambda: (wait(), sync()))
-        patch.setattr(reader.journal, "cut", cut)
+        patch.setattr(reader.wal.journal, "cut", cut)
         return found
 
-    patch.setattr(reader.journal, "cut", slow)
+    patch.setattr(reader.wal.journal, "cut", slow)
     return reader.flush
 
 
 def by_checkpoint(reader: Store, wait: Callable[[], None], patch: pytest.MonkeyPatch) -> Callable[[], object]:
     """A checkpoint that waits before it is written."""
-    commit = reader.table.commit
+    commit = reader.core.table.commit
 
     def slow(changes: Any) -> None:
-        patch.setattr(reader.table, "commit", commit)
+        patch.setattr(reader.core.table, "commit", commit)
         wait()
         commit(changes)
 
-    patch.setattr(reader.table, "commit", slow)
+    patch.setattr(reader.core.table, "commit", slow)
     return reader.checkpoint
 
 
@@ -285,7 +285,7 @@ def test_a_sync_that_began_before_a_change_of_places_does_not_make_it_durable(
     """What it has covered is a scan without its end: a power cut would leave the old bucket."""
     server, reader, t0 = staged_but_for_its_end()
     begun, go_on = threading.Event(), threading.Event()
-    slices = reader._slices
+    slices = reader.staging._slices
 
     def wait() -> None:
         begun.set()
@@ -299,13 +299,13 @@ def test_a_sync_that_began_before_a_change_of_places_does_not_make_it_durable(
         assert begun.wait(10.0)
         yield from slices(rows)
 
-    reader._slices = synced_meanwhile  # type: ignore[method-assign, assignment]
+    reader.staging._slices = synced_meanwhile  # type: ignore[method-assign, assignment]
     finish(reader, server, t0)
     go_on.set()
     thread.join()
-    told = reader.synced_clock("default")
+    told = reader.buckets.synced_clock("default")
     reader.flush()
-    assert (told, reader.synced_clock("default")) == ({}, server.clock("default"))
+    assert (told, reader.buckets.synced_clock("default")) == ({}, server.buckets.clock("default"))
 
 
 def test_damage_in_a_part_that_was_staged_in_part_begins_the_scan_anew() -> None:
@@ -313,15 +313,15 @@ def test_damage_in_a_part_that_was_staged_in_part_begins_the_scan_anew() -> None
     seam = MemoryDisk(), MemoryMap()
     server, reader = server_with(40), on_seams(*seam, seed=2, name="r", slice_rows=10)
     publish(reader)
-    part, cursor = server.scan("default", b"", PART)
-    t0 = server.clock("default")
+    part, cursor = server.deltas.scan("default", b"", PART)
+    t0 = server.buckets.clock("default")
 
     def cut() -> None:
         raise InterruptedError
 
-    reader.let_others_in = cut  # type: ignore[method-assign]
+    reader.core.let_others_in = cut  # type: ignore[method-assign]
     with pytest.raises(InterruptedError):
-        reader.stage_scan("default", t0, reader.stage("default", part), cursor)
+        reader.staging.add("default", t0, reader.applier.decode("default", part), cursor)
     reader.checkpoint()
     reader.abandon()
     rows = seam[1].database("rows")
@@ -329,11 +329,11 @@ def test_damage_in_a_part_that_was_staged_in_part_begins_the_scan_anew() -> None
     rows[key] = rows[key][:-1] + bytes([rows[key][-1] ^ 1])
     reader = on_seams(*seam, seed=3, name="r")
     with pytest.raises(RowDamaged):
-        reader.stage_scan("default", t0, reader.stage("default", part), cursor)
-    assert reader.staging("default") is None
-    reader.stage_scan("default", t0, reader.stage("default", part), cursor)
+        reader.staging.add("default", t0, reader.applier.decode("default", part), cursor)
+    assert reader.staging.progress("default") is None
+    reader.staging.add("default", t0, reader.applier.decode("default", part), cursor)
     finish(reader, server, t0)
-    assert reader.clock("default") == t0
+    assert reader.buckets.clock("default") == t0
 
 
 def test_a_table_grows_while_a_long_transfer_is_followed_up(tmp_path: Path) -> None:
@@ -342,7 +342,7 @@ def test_a_table_grows_while_a_long_transfer_is_followed_up(tmp_path: Path) -> N
     for number in range(3000):
         store.transact("default", lambda txn, number=number: set_register(txn, f"r{number}", "x" * 100))
     store.checkpoint()
-    _, parts = store.changes("default", {}, 1000)
+    _, parts = store.deltas.stream("default", {}, 1000)
     next(parts)
     for turn in range(30):
         store.transact("default", lambda txn, turn=turn: set_register(txn, f"s{turn}", "x" * 500_000))

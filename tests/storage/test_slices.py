@@ -62,8 +62,8 @@ def staged(*mine: int, seam: tuple[MemoryDisk, MemoryMap] | None = None) -> tupl
         server.transact("default", lambda txn, start=start: [add(txn, "s", start + n) for n in range(20)])  # type: ignore[misc]
     if mine:
         reader.transact("default", lambda txn: [add(txn, "s", n) for n in mine])
-    part, after = server.scan("default", b"", PART)
-    reader.stage_scan("default", server.clock("default"), reader.stage("default", part), after)
+    part, after = server.deltas.scan("default", b"", PART)
+    reader.staging.add("default", server.buckets.clock("default"), reader.applier.decode("default", part), after)
     return server, reader
 
 
@@ -74,7 +74,7 @@ def fill_half(store: Store, name: str) -> None:
 
 
 def finish(reader: Store, server: Store) -> None:
-    reader.finish_scan("default", [], server.clock("default"), server.floor("default"), 0)
+    reader.installer.finish("default", [], server.buckets.clock("default"), server.buckets.floor("default"), 0)
 
 
 @pytest.mark.parametrize("mine", [(), (1, 2, 1000)], ids=["empty", "not empty"])
@@ -82,7 +82,7 @@ def test_writers_get_in_between_the_slices_of_a_long_transfer(
     monkeypatch: pytest.MonkeyPatch, mine: tuple[int, ...]
 ) -> None:
     server, reader = staged(*mine)
-    before, expected, seen = reader.clock("default"), set(rows_of(reader)), []
+    before, expected, seen = reader.buckets.clock("default"), set(rows_of(reader)), []
 
     def write() -> None:
         number = 5 + 20 * len(seen)  # some of the server's elements, and some that nobody else has
@@ -91,9 +91,9 @@ def test_writers_get_in_between_the_slices_of_a_long_transfer(
         if len(seen) % 3 == 0:
             reader.transact("default", lambda txn: remove(txn, "s", number))
 
-    monkeypatch.setattr(reader, "let_others_in", lambda: beside(write))
+    monkeypatch.setattr(reader.core, "let_others_in", lambda: beside(write))
     told: set[bytes] = set()
-    reader.on_change.append(lambda bucket, keys, local: told.update(keys))
+    reader.core.on_change.append(lambda bucket, keys, local: told.update(keys))
     finish(reader, server)
     counted = 100 // SLICE  # slices of staged rows
     assert len(seen) >= counted, "the lock is let go of between slices"
@@ -102,7 +102,7 @@ def test_writers_get_in_between_the_slices_of_a_long_transfer(
     if mine:  # at least while what was here before is folded in, readers see nothing of the transfer
         assert all(rows <= expected | own | cell for rows in seen[:counted])
     assert set(rows_of(reader)) == expected | own | cell | set(rows_of(server))
-    assert covers(reader.clock("default"), join(before, server.clock("default")))
+    assert covers(reader.buckets.clock("default"), join(before, server.clock("default")))
     assert told >= set(rows_of(server)) - expected, "listeners hear of all that is new"
     assert bucket_of(reader).told is None
     check_inner(reader)
@@ -113,31 +113,31 @@ def test_writers_get_in_between_the_slices_of_a_long_transfer(
 def test_parts_of_a_scan_are_staged_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     server, reader = staged()
     turns = []
-    monkeypatch.setattr(reader, "let_others_in", lambda: turns.append(reader.staging("default")))
-    reader.drop_scan("default")
-    part, _ = server.scan("default", b"", PART)
-    t0 = server.clock("default")
-    reader.stage_scan("default", t0, reader.stage("default", part), b"on")
+    monkeypatch.setattr(reader.core, "let_others_in", lambda: turns.append(reader.staging.progress("default")))
+    reader.staging.drop("default")
+    part, _ = server.deltas.scan("default", b"", PART)
+    t0 = server.buckets.clock("default")
+    reader.staging.add("default", t0, reader.applier.decode("default", part), b"on")
     assert len(turns) == 100 // SLICE - 1
     # A crash there goes on from before the part: b"" would say that the scan is whole.
     assert all(turn == (t0, b"\0") for turn in turns)
-    assert server.scan("default", b"\0", PART)[0] == part
-    assert reader.staging("default") == (t0, b"on")
+    assert server.deltas.scan("default", b"\0", PART)[0] == part
+    assert reader.staging.progress("default") == (t0, b"on")
 
 
 def test_what_listeners_have_heard_lags_behind_while_they_are_told(monkeypatch: pytest.MonkeyPatch) -> None:
     server, reader = staged(1000)
-    before, lag = reader.clock("default"), []
+    before, lag = reader.buckets.clock("default"), []
 
     def look() -> None:
-        if reader.clock("default") != before:
-            lag.append(reader.told_clock("default"))
+        if reader.buckets.clock("default") != before:
+            lag.append(reader.buckets.notified_clock("default"))
 
-    monkeypatch.setattr(reader, "let_others_in", look)
-    reader.on_change.append(lambda bucket, keys, local: None)
+    monkeypatch.setattr(reader.core, "let_others_in", look)
+    reader.core.on_change.append(lambda bucket, keys, local: None)
     finish(reader, server)
     assert lag and all(clock == before for clock in lag)  # a watcher's token must not cover what it has not heard of
-    assert reader.told_clock("default") == reader.clock("default")
+    assert reader.buckets.notified_clock("default") == reader.buckets.clock("default")
 
 
 @pytest.mark.parametrize("checkpoints", [0, 1, 2])
@@ -148,7 +148,7 @@ def test_an_answer_is_of_one_state_while_writers_go_on(monkeypatch: pytest.Monke
         fill_half(server, f"s{turn}")
         if turn < checkpoints:
             server.checkpoint()
-    before, meant = server.clock("default"), live_meaning(server)
+    before, meant = server.buckets.clock("default"), live_meaning(server)
     read = View.rows_beyond
 
     def slow(self: View, clock: dict[int, int]) -> Iterator[list[Row]]:
@@ -159,13 +159,13 @@ def test_an_answer_is_of_one_state_while_writers_go_on(monkeypatch: pytest.Monke
 
     monkeypatch.setattr(view, "SLICE", 50)
     monkeypatch.setattr(View, "rows_beyond", slow)
-    answer = server.answer("default", {}, 500, NO_BOUND)
+    answer = server.deltas.read("default", {}, 500, NO_BOUND)
     assert answer is not None
-    assert answer.target == before != server.clock("default")
+    assert answer.target == before != server.buckets.clock("default")
     assert len(answer.parts) > 3
-    parts = [reader.stage("default", part) for part in answer.parts]
+    parts = [reader.applier.decode("default", part) for part in answer.parts]
     assert all(part.beyond(answer.target) < 0 for part in parts)
-    reader.apply("default", parts, answer.target, answer.floor, answer.stamp_floor)
+    reader.applier.apply("default", parts, answer.target, answer.floor, answer.stamp_floor)
     assert bucket_of(reader).digest() == meant
     check_inner(reader)
 
@@ -175,8 +175,8 @@ def test_an_answer_in_turns_is_of_the_state_of_the_first(monkeypatch: pytest.Mon
     publish(server, open_store(seed=2, name="r"))
     fill_half(server, "s")
     monkeypatch.setattr(view, "SLICE", 50)
-    before, whole = server.clock("default"), server.answer("default", {}, 500, NO_BOUND)
-    turns, count = server.answering("default", {}, 500, NO_BOUND), 0
+    before, whole = server.buckets.clock("default"), server.deltas.read("default", {}, 500, NO_BOUND)
+    turns, count = server.deltas.read_sliced("default", {}, 500, NO_BOUND), 0
     try:
         while True:
             next(turns)
@@ -185,7 +185,7 @@ def test_an_answer_in_turns_is_of_the_state_of_the_first(monkeypatch: pytest.Mon
             server.checkpoint()
     except StopIteration as end:
         answer = end.value
-    assert count > 3 and answer.target == before != server.clock("default")
+    assert count > 3 and answer.target == before != server.buckets.clock("default")
     assert whole is not None and answer.parts == whole.parts
 
 
@@ -194,9 +194,9 @@ def test_an_answer_that_is_not_wanted_any_more_lets_go_of_its_snapshot(tmp_path:
     for number in range(20):
         server.transact("default", lambda txn, number=number: add(txn, "set", number))  # type: ignore[misc]
     server.checkpoint()
-    server.answer("default", {}, PART, NO_BOUND)  # the store's own snapshot is open from here on
+    server.deltas.read("default", {}, PART, NO_BOUND)  # the store's own snapshot is open from here on
     held = server.table._open_snapshots  # type: ignore[attr-defined]
-    turns = server.answering("default", {}, PART, NO_BOUND)
+    turns = server.deltas.read_sliced("default", {}, PART, NO_BOUND)
     next(turns)
     assert server.table._open_snapshots == held + 1  # type: ignore[attr-defined]
     turns.close()
@@ -210,7 +210,7 @@ def test_what_is_beyond_a_clock_is_found_by_log_and_by_rows(tmp_path: Path, on_d
     publish(server, open_store(seed=2, name="r"))
     rng, clocks = random.Random(5), list[dict[int, int]]()
     for turn in range(4):
-        clocks.append(server.clock("default"))
+        clocks.append(server.buckets.clock("default"))
         for _ in range(30):
             item = rng.choice(("x", "x" * 480, "x" * 600)) + str(rng.randrange(9))  # some keys are too long for LMDB
             server.transact("default", lambda txn, item=item: [random_op(rng, txn), add(txn, "set", item)])  # type: ignore[misc]
@@ -218,19 +218,25 @@ def test_what_is_beyond_a_clock_is_found_by_log_and_by_rows(tmp_path: Path, on_d
             server.checkpoint()
     bucket = bucket_of(server)
     for clock in clocks:
-        inward = server.actors.inward(clock)
-        answer = server.answer("default", clock, PART, NO_BOUND)
+        inward = server.core.actors.inward(clock)
+        answer = server.deltas.read("default", clock, PART, NO_BOUND)
         assert answer is not None
-        found = [row for part in answer.parts for row in server.stage("default", part).local(server.actors.index)]
+        found = [
+            row
+            for part in answer.parts
+            for row in server.applier.decode("default", part).local(server.core.actors.index)
+        ]
         assert found == [row for row in rows_of(server).items() if is_beyond(row[1], inward)] and len(found) > 20
-    assert bucket.few_beyond(server.actors.inward(clocks[-1]), 8, NO_BOUND) is None  # or the view is not what was asked
+    assert (
+        bucket.few_beyond(server.core.actors.inward(clocks[-1]), 8, NO_BOUND) is None
+    )  # or the view is not what was asked
     server.close()
 
 
 def damage(store: Store, number: int, key: bytes) -> None:
     """Flip a bit of a row in the table."""
     store.checkpoint()
-    rows = store.table.database(ROWS)  # type: ignore[attr-defined]
+    rows = store.core.table.database(ROWS)  # type: ignore[attr-defined]
     at = physical(number, key)
     rows[at] = rows[at][:-1] + bytes((rows[at][-1] ^ 1,))
 
@@ -241,19 +247,19 @@ def test_a_store_opens_with_a_damaged_row_in_a_long_transfer_that_was_interrupte
     seam = MemoryDisk(), MemoryMap()
     server, reader = staged(1, 1000, seam=seam)
     before = rows_of(reader)
-    hidden = next(bucket for bucket in reader.numbered.values() if bucket.staged is not None)
+    hidden = next(bucket for bucket in reader.core.numbered.values() if bucket.staged is not None)
 
     def crash() -> None:
         damage(reader, hidden.number, element("s", 99))
         reader.abandon()
         raise KeyboardInterrupt  # the end of the process, in the middle of the slices
 
-    monkeypatch.setattr(reader, "let_others_in", crash)
+    monkeypatch.setattr(reader.core, "let_others_in", crash)
     with pytest.raises(KeyboardInterrupt):
         finish(reader, server)
     reader = on_seams(*seam, seed=3, name="r", slice_rows=SLICE)
     assert reader.counters["scans_dropped"] == 1 and "has to come again" in caplog.text
-    assert reader.staging("default") is None
+    assert reader.staging.progress("default") is None
     assert rows_of(reader) == before, "nothing of it is visible"
     check_inner(reader)
     pull(reader, server)
@@ -264,12 +270,12 @@ def test_a_store_opens_with_a_damaged_row_in_a_long_transfer_that_was_interrupte
 def test_a_hidden_bucket_whose_scan_was_never_journaled_is_dropped() -> None:
     seam = MemoryDisk(), MemoryMap()
     reader = on_seams(*seam, seed=2, name="r")
-    reader.add_bucket(reader.new_bucket("default", 1))
+    reader.buckets.add(reader.buckets.new("default", 1))
     reader.abandon()
     reader = on_seams(*seam, seed=3, name="r")
     while reader.checkpoint():
         pass
-    assert not reader.numbered
+    assert not reader.core.numbered
 
 
 LARGE = 200  # rows of 0.2 MB
@@ -288,16 +294,16 @@ def large(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureReque
 
 
 def read_parts(store: Store) -> int:
-    part, after = store.scan("default", b"", PART)
+    part, after = store.deltas.scan("default", b"", PART)
     count = part.count
     while after:
-        part, after = store.scan("default", after, PART)
+        part, after = store.deltas.scan("default", after, PART)
         count += part.count
     return count
 
 
 def read_cut(store: Store, known: dict[int, int]) -> int:
-    cut = store.cut()
+    cut = store.backups.snapshot()
     try:
         return sum(1 for _ in (cut.rows_beyond(cut.buckets[0], known) if known else cut.rows(cut.buckets[0])))
     finally:
@@ -305,7 +311,7 @@ def read_cut(store: Store, known: dict[int, int]) -> int:
 
 
 def read_too_much(store: Store, known: dict[int, int]) -> int:
-    return LARGE if store.answer("default", known, PART, PART) is None else 0
+    return LARGE if store.deltas.read("default", known, PART, PART) is None else 0
 
 
 @pytest.mark.parametrize(
@@ -315,15 +321,15 @@ def read_too_much(store: Store, known: dict[int, int]) -> int:
         lambda store, known: read_parts(store),
         lambda store, known: read_cut(store, {}),
         lambda store, known: read_cut(store, known),
-        lambda store, known: sum(part.count for part in store.changes("default", {}, PART)[1]),
-        lambda store, known: sum(part.count for part in store.changes("default", known, PART)[1]),
+        lambda store, known: sum(part.count for part in store.deltas.stream("default", {}, PART)[1]),
+        lambda store, known: sum(part.count for part in store.deltas.stream("default", known, PART)[1]),
         lambda store, known: read_too_much(store, {}),
         lambda store, known: read_too_much(store, known),
     ],
     ids=["all", "scan", "backup", "backup by log", "changes", "changes by log", "answer", "answer by log"],
 )
 def test_of_large_rows_few_are_read_at_once(large: Store, read: Callable[[Store, dict[int, int]], int]) -> None:
-    known = dict.fromkeys(large.clock("default"), 1)
+    known = dict.fromkeys(large.buckets.clock("default"), 1)
     tracemalloc.start()
     try:
         count = read(large, known)

@@ -29,7 +29,7 @@ def test_a_register_is_stamped_as_the_clock_says(before: int, now: int) -> None:
     store.transact("default", lambda txn: lwwregister.write(txn, place, payload))
 
     def stamp() -> int:
-        bucket = store.bucket("default")
+        bucket = store.buckets.get("default")
         image = None if bucket is None else bucket.get(place.prefix)
         assert image is not None
         return kernels.row_latest(image)[0]
@@ -37,7 +37,7 @@ def test_a_register_is_stamped_as_the_clock_says(before: int, now: int) -> None:
     for at in (before, now, now):
         wall[0] = at
         expected = HybridClock(lambda: wall[0]).stamp(stamp())
-        record = store.writer.write("default", lwwregister.SET, place, payload)
+        record = store.core.writer.write("default", lwwregister.SET, place, payload)
         assert bool(record) == (kernels.IMPLEMENTATION == "native")
         if record:
             assert stamp() == expected

@@ -9,9 +9,9 @@ import pytest
 
 from crdtsync.errors import BatchTooLarge, Closed, InvariantViolated, Overloaded
 from crdtsync.kernels import presence_add, row_latest
-from crdtsync.storage.core import LONGEST_REST
 from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.wal.disk import MemoryDisk
+from crdtsync.storage.writes import LONGEST_DELAY
 from tests.storage.helpers import (
     NOW,
     add,
@@ -32,8 +32,8 @@ from tests.storage.helpers import (
 def test_a_transaction_is_visible_whole_and_numbered() -> None:
     store = open_store()
     store.transact("default", lambda txn: [add(txn, "s", item) for item in range(5)])
-    assert store.clock("default") == {0: 5}
-    assert store.buckets() == ["default"]
+    assert store.buckets.clock("default") == {0: 5}
+    assert store.buckets.names() == ["default"]
     assert len(rows_of(store)) == 5
     check_inner(store)
 
@@ -41,16 +41,16 @@ def test_a_transaction_is_visible_whole_and_numbered() -> None:
 def test_a_clock_once_given_stays_and_the_next_is_that_of_now() -> None:
     store = open_store()
     store.transact("default", lambda txn: add(txn, "s", 1))
-    first = store.clock("default")
-    assert store.clock("default") is first  # made once for each state
+    first = store.buckets.clock("default")
+    assert store.buckets.clock("default") is first  # made once for each state
     store.transact("default", lambda txn: add(txn, "s", 2))
-    second = store.clock("default")
+    second = store.buckets.clock("default")
     assert (first, second) == ({0: 1}, {0: 2})
-    store.publish(7)
-    third = store.clock("default")
+    store.identity.publish(7)
+    third = store.buckets.clock("default")
     assert third != second == {0: 2} and list(third.values()) == [2]  # the private actor has its id
-    store.apply("default", [], {5: 3}, {}, 0)
-    assert store.clock("default") == third | {5: 3} and 5 not in third
+    store.applier.apply("default", [], {5: 3}, {}, 0)
+    assert store.buckets.clock("default") == third | {5: 3} and 5 not in third
 
 
 def test_reads_see_what_the_transaction_has_put() -> None:
@@ -66,14 +66,14 @@ def test_reads_see_what_the_transaction_has_put() -> None:
         assert [key for key, _ in txn.scan(b"s\0", limit=1)] == [element("s", 0)]
 
     store.transact("default", ops)
-    assert store.clock("default") == {0: 4}
+    assert store.buckets.clock("default") == {0: 4}
     check_inner(store)
 
 
 def test_an_exception_leaves_nothing() -> None:
     store = open_store()
     store.transact("default", lambda txn: add(txn, "s", 1))
-    before, record = state_of(store), store.last_record
+    before, record = state_of(store), store.wal.last_record
 
     def ops(txn):  # type: ignore[no-untyped-def]
         add(txn, "s", 2)
@@ -84,8 +84,8 @@ def test_an_exception_leaves_nothing() -> None:
     with pytest.raises(RuntimeError):
         store.transact("fresh", ops)
     assert state_of(store) == before
-    assert store.last_record == record
-    assert store.bucket("fresh") is None
+    assert store.wal.last_record == record
+    assert store.buckets.get("fresh") is None
 
 
 def test_an_event_without_its_put_is_our_bug() -> None:
@@ -101,7 +101,7 @@ def test_an_event_without_its_put_is_our_bug() -> None:
     for ops in (twice, bare):
         with pytest.raises(InvariantViolated):
             store.transact("default", ops)
-    assert store.clock("default") == {}
+    assert store.buckets.clock("default") == {}
 
 
 def test_a_batch_beyond_its_bound_is_refused_and_counted() -> None:
@@ -109,7 +109,7 @@ def test_a_batch_beyond_its_bound_is_refused_and_counted() -> None:
     with pytest.raises(BatchTooLarge):
         store.transact("default", lambda txn: [set_register(txn, f"r{n}", "x" * 1_000_000) for n in range(5)])
     assert store.counters["batch_too_large"] == 1
-    assert store.clock("default") == {}
+    assert store.buckets.clock("default") == {}
 
 
 def test_stamps_follow_time_the_replaced_stamp_and_the_floor() -> None:
@@ -126,8 +126,8 @@ def test_stamps_follow_time_the_replaced_stamp_and_the_floor() -> None:
 
 def test_listeners_hear_what_changed_and_their_errors_are_their_own() -> None:
     store, heard = open_store(), []
-    store.on_change.append(lambda *change: 1 / 0)
-    store.on_change.append(lambda *change: heard.append(change))
+    store.core.on_change.append(lambda *change: 1 / 0)
+    store.core.on_change.append(lambda *change: heard.append(change))
     store.transact("default", lambda txn: add(txn, "s", 1))
     assert heard == [("default", [element("s", 1)], True)]
     assert store.counters["listener_failed"] == 1
@@ -138,10 +138,10 @@ def test_a_checkpoint_changes_nothing_that_can_be_seen() -> None:
     for _ in range(40):
         batch(store, rng)
         batch(store, rng, bucket="second")
-    before = state_of(store), state_of(store, "second"), store.digest()
+    before = state_of(store), state_of(store, "second"), store.buckets.digest()
     assert store.checkpoint()
     assert not store.checkpoint()
-    assert (state_of(store), state_of(store, "second"), store.digest()) == before
+    assert (state_of(store), state_of(store, "second"), store.buckets.digest()) == before
     for name in ("default", "second"):
         check_inner(store, name)
     assert bucket_of(store).rows == len(rows_of(store))
@@ -157,7 +157,7 @@ def test_against_a_dumb_model_over_checkpoints_and_starts(seed: int, tmp_path: P
         roll = rng.random()
         if roll < 0.75:
             changed: list[bytes] = []
-            store.on_change[:] = [lambda _, keys, __, into=changed: into.extend(keys)]
+            store.core.on_change[:] = [lambda _, keys, __, into=changed: into.extend(keys)]
             batch(store, rng, 5)
             rows = rows_of(store)
             model.update({key: rows[key] for key in changed})
@@ -265,31 +265,30 @@ def test_a_closed_store_says_so() -> None:
 def test_durability_each_returns_after_the_sync() -> None:
     store = open_store(durability="each")
     store.transact("default", lambda txn: add(txn, "s", 1))
-    assert store.synced_record == store.last_record
-    assert store.synced_clock("default") == {0: 1}
+    assert store.wal.synced_record == store.wal.last_record
+    assert store.buckets.synced_clock("default") == {0: 1}
 
 
 def test_the_synced_clock_moves_with_flush_and_with_checkpoint() -> None:
     store = open_store()
     store.transact("default", lambda txn: add(txn, "s", 1))
-    assert store.synced_clock("default") == {}
+    assert store.buckets.synced_clock("default") == {}
     store.flush()
-    assert store.synced_clock("default") == {0: 1}
+    assert store.buckets.synced_clock("default") == {0: 1}
     store.transact("default", lambda txn: add(txn, "s", 2))
     store.checkpoint()
-    assert store.synced_clock("default") == {0: 2}
-    store.wait_durable(store.last_record)
+    assert store.buckets.synced_clock("default") == {0: 2}
+    store.wal.wait_durable(store.wal.last_record)
 
 
 def test_writers_rest_the_longer_the_nearer_the_bound_is(monkeypatch: pytest.MonkeyPatch) -> None:
     """While a checkpoint is under way, which may take long; without one a rest would be of no use."""
     store = open_store(dirty_bytes_max=100_000)
     rests: list[float] = []
-    monkeypatch.setattr(store.changed, "wait", rests.append)
+    monkeypatch.setattr(store.core.changed, "wait", rests.append)
     for checkpointing in (False, True):
-        store._checkpointing = checkpointing
+        store.checkpointer.running = checkpointing
         for dirty in (10_000, 84_000, 86_000, 92_000, 99_000):
-            store.dirty = dirty
+            store.core.dirty = dirty
             store.transact("default", lambda txn: add(txn, "s", 1))
-    assert len(rests) == 3 and 0 < rests[0] < rests[1] < rests[2] < LONGEST_REST
-
+    assert len(rests) == 3 and 0 < rests[0] < rests[1] < rests[2] < LONGEST_DELAY

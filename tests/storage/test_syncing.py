@@ -97,8 +97,8 @@ def test_a_checkpoint_begins_though_a_segment_fills_up_during_each_sync() -> Non
 
     def fill() -> None:
         nonlocal written
-        begun = store.journal.segments()
-        while store.journal.segments() == begun and not store.lock._is_owned():  # others wait for it
+        begun = store.wal.journal.segments()
+        while store.wal.journal.segments() == begun and not store.lock._is_owned():  # others wait for it
             written += 1
             assert written < 1000, "it does not begin"
             store.transact("default", lambda txn, number=written: add(txn, "s", number))
@@ -125,7 +125,7 @@ def test_a_checkpoint_of_a_failed_journal_names_no_segment_that_the_disk_may_not
         with pytest.raises(JournalFailed):
             store.flush()
         before = disk.cut_power(), copy_of(disk, table)[0]
-    assert store.checkpoint() and store.journal_failure()
+    assert store.checkpoint() and store.wal.failure()
     state = state_of(store)
     store.abandon()
     for left in (*before, disk.cut_power()):
@@ -134,7 +134,7 @@ def test_a_checkpoint_of_a_failed_journal_names_no_segment_that_the_disk_may_not
 
 def noted(store: Store) -> int:
     """What the header of the current segment says has been synced."""
-    header = decode_header(store.disk.read(store.journal._segment.name))
+    header = decode_header(store.core.disk.read(store.wal.journal._segment.name))
     assert header is not None
     return header.synced
 
@@ -142,7 +142,7 @@ def noted(store: Store) -> int:
 def write_and_wait(store: Store, count: int) -> None:
     for number in range(count):
         store.transact("default", lambda txn, number=number: add(txn, "s", number))
-        assert store.synced_record == store.last_record
+        assert store.wal.synced_record == store.wal.last_record
 
 
 def test_the_header_is_not_written_for_each_record_that_is_waited_for(tmp_path: Path) -> None:
@@ -153,9 +153,11 @@ def test_the_header_is_not_written_for_each_record_that_is_waited_for(tmp_path: 
     assert noted(store) == before
     background = Background(store)
     background.start()
-    wait_for(lambda: noted(store) == store.last_record)  # the round of the flusher that the last write has called for
+    wait_for(
+        lambda: noted(store) == store.wal.last_record
+    )  # the round of the flusher that the last write has called for
     write_and_wait(store, 5)
-    wait_for(lambda: noted(store) == store.last_record)
+    wait_for(lambda: noted(store) == store.wal.last_record)
     background.stop()
     store.close()
 
@@ -167,7 +169,7 @@ def test_a_spoilt_last_record_is_damage_once_the_header_tells_of_it(tmp_path: Pa
     write_and_wait(store, 5)
     if told:
         store.flush()
-    name, last = store.journal._segment.name, store.journal.tail.offset - 1
+    name, last = store.wal.journal._segment.name, store.wal.journal.tail.offset - 1
     store.abandon()
     with open(tmp_path / "s" / "journal" / name, "r+b") as file:
         file.seek(last)
@@ -185,18 +187,18 @@ def test_a_spoilt_last_record_is_damage_once_the_header_tells_of_it(tmp_path: Pa
 def test_the_short_way_takes_one_file_that_nobody_else_syncs(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s", durability="each", segment_bytes=1 << 12)
     write_and_wait(store, 2)
-    assert store.writer.sync()
-    store.writer.syncing = True
-    assert not store.writer.sync()
-    store.writer.syncing = False
-    segment = store.journal._segment
-    while store.journal._segment is segment:
-        store.transact("default", lambda txn: add(txn, "s", store.last_record), wait=False)
-    assert not store.writer.sync()  # there are two files to sync
+    assert store.core.writer.sync()
+    store.core.writer.syncing = True
+    assert not store.core.writer.sync()
+    store.core.writer.syncing = False
+    segment = store.wal.journal._segment
+    while store.wal.journal._segment is segment:
+        store.transact("default", lambda txn: add(txn, "s", store.wal.last_record), wait=False)
+    assert not store.core.writer.sync()  # there are two files to sync
     write_and_wait(store, 1)
-    assert store.writer.sync()
+    assert store.core.writer.sync()
     store.close()
-    assert not store.writer.sync()
+    assert not store.core.writer.sync()
 
 
 @pytest.mark.skipif(kernels.IMPLEMENTATION == "pure", reason="the pure kernels always go the long way")
@@ -205,11 +207,11 @@ def test_a_sync_that_fails_on_the_short_way_ends_the_journal(tmp_path: Path) -> 
     write_and_wait(store, 2)
     store.transact("default", lambda txn: add(txn, "s", "last"), wait=False)
     reading, writing = os.pipe()
-    os.dup2(reading, store.journal._segment.file)  # type: ignore[attr-defined]  # which nothing can sync
+    os.dup2(reading, store.wal.journal._segment.file)  # type: ignore[attr-defined]  # which nothing can sync
     for _ in range(2):
         with pytest.raises(JournalFailed):
-            store.wait_durable(store.last_record)
-    assert not store.writer.syncing and store.synced_record < store.last_record
+            store.wal.wait_durable(store.wal.last_record)
+    assert not store.core.writer.syncing and store.wal.synced_record < store.wal.last_record
     assert store.counters["journal_failed"] == 2
     os.close(reading)
     os.close(writing)
@@ -220,8 +222,8 @@ def test_who_waits_for_the_disk_while_the_store_is_closed_has_it() -> None:
     """Its write is there after the next start: an error would have it repeated."""
     store = on_seams(MemoryDisk(), MemoryMap())
     store.transact("a", lambda txn: add(txn, "s", 1))
-    record = store.last_record
+    record = store.wal.last_record
     store.close()
-    store.wait_durable(record)
+    store.wal.wait_durable(record)
     with pytest.raises(Closed):
-        store.wait_durable(record + 1)
+        store.wal.wait_durable(record + 1)

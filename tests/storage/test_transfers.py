@@ -56,7 +56,7 @@ def test_random_histories_converge_with_checkpoints_and_crashes() -> None:
                 batch(stores[at], rng)
             elif roll < 0.8:
                 pull(stores[at], stores[rng.choice([n for n in range(3) if n != at])])
-                check_inner(stores[at]) if stores[at].bucket("default") else None
+                check_inner(stores[at]) if stores[at].buckets.get("default") else None
             elif roll < 0.9:
                 stores[at].checkpoint()
             else:
@@ -69,7 +69,7 @@ def test_random_histories_converge_with_checkpoints_and_crashes() -> None:
                 for server in stores:
                     if reader is not server:
                         pull(reader, server)
-        clocks = [store.clock("default") for store in stores]
+        clocks = [store.buckets.clock("default") for store in stores]
         assert clocks[0] == clocks[1] == clocks[2]
         assert len({bucket_of(store).digest() for store in stores}) == 1
         for store in stores:
@@ -88,12 +88,12 @@ def test_lacking_is_what_a_brute_force_scan_finds(seed: int, tmp_path: Path) -> 
             pull(store, other)
         if rng.random() < 0.2:
             store.checkpoint()
-        clock = {actor: rng.randint(0, seq) for actor, seq in store.clock("default").items()}
+        clock = {actor: rng.randint(0, seq) for actor, seq in store.buckets.clock("default").items()}
         parts = lacking(store, "default", clock, rng.choice([50, PART]), NO_BOUND)
         assert parts is not None
-        inward = store.actors.inward(clock)
+        inward = store.core.actors.inward(clock)
         expected = sorted(row for row in rows_of(store).items() if beyond(row[1], inward))
-        got = [row for part in parts for row in store.stage("default", part).local(store.actors.index)]
+        got = [row for part in parts for row in store.applier.decode("default", part).local(store.core.actors.index)]
         assert sorted(got) == expected
     assert lacking(store, "default", {}, PART, 10) is None
     assert lacking(store, "nowhere", {}, PART, NO_BOUND) == []
@@ -104,16 +104,16 @@ def test_a_second_delivery_changes_nothing_and_writes_no_record() -> None:
     a, b = pair()
     a.transact("default", lambda txn: [add(txn, "s", n) for n in range(5)])
     assert pull(b, a).rows == 5
-    record = b.last_record
+    record = b.wal.last_record
     assert pull(b, a).rows == 0
-    assert b.last_record == record
+    assert b.wal.last_record == record
 
 
 def test_parts_name_few_enough_actors() -> None:
     a, b = pair(actors_per_part_max=3)
     for start in range(6):
-        a.new_actor()
-        a.transact("default", lambda txn, start=start: add(txn, "s", start), crowd=True)
+        a.identity.new_actor()
+        a.writes.transact("default", lambda txn, start=start: add(txn, "s", start), ignore_actor_limit=True)
     parts = lacking(a, "default", {}, PART, NO_BOUND)
     assert parts is not None
     assert len(parts) > 1 and all(len(part.actors) <= 3 for part in parts)
@@ -126,8 +126,8 @@ def test_conflicts_are_counted_and_remembered() -> None:
     a.transact("default", lambda txn: set_register(txn, "r", "from a"))
     b.transact("default", lambda txn: [set_register(txn, "r", "from b"), set_register(txn, "r", "again")])
     assert pull(a, b).conflicts == 1
-    (conflict,) = a.conflicts
-    assert conflict.winner == b.actor() and conflict.loser == a.actor()
+    (conflict,) = a.applier.conflicts
+    assert conflict.winner == b.identity.actor() and conflict.loser == a.actor()
     assert conflict.won_stamp > conflict.lost_stamp
     assert pull(b, a).conflicts == 0, "a's row has met b's write by now"
     assert rows_of(a).keys() == rows_of(b).keys()
@@ -141,26 +141,26 @@ def test_rows_beyond_the_claim_are_refused() -> None:
     a.transact("default", lambda txn: [add(txn, "s", n) for n in range(3)])
     before = state_of(b)
     (part,) = lacking(a, "default", {}, PART, NO_BOUND) or []
-    for target in ({}, {a.actor(): 2}, {a.actor() + 1: 3}):
+    for target in ({}, {a.identity.actor(): 2}, {a.actor() + 1: 3}):
         with pytest.raises(BadTransfer):
-            b.apply("default", [b.stage("default", part)], target, {}, 0)
+            b.applier.apply("default", [b.applier.decode("default", part)], target, {}, 0)
     assert state_of(b) == before
-    assert len(b.actors.ids) == 1
+    assert len(b.core.actors.ids) == 1
     assert b.counters["bad_transfer"] == 3
 
 
 def test_events_of_our_own_that_we_never_wrote_are_refused() -> None:
     b = pair()[1]
     b.transact("default", lambda txn: add(txn, "s", 1))
-    own = b.actor()
+    own = b.identity.actor()
     for target in ({own: 2}, {own: 2**63}):
         with pytest.raises(BadTransfer, match="our own"):
-            b.apply("default", [], target, {}, 0)
-    b.apply("default", [], {own: 1}, {}, 0)
+            b.applier.apply("default", [], target, {}, 0)
+    b.applier.apply("default", [], {own: 1}, {}, 0)
     forged = PackedRows((own,), *_one_row(seq=9))
     with pytest.raises(BadTransfer):
-        b.apply("default", [b.stage("default", forged)], {own: 9}, {}, 0)
-    assert b.clock("default") == {own: 1}
+        b.applier.apply("default", [b.applier.decode("default", forged)], {own: 9}, {}, 0)
+    assert b.buckets.clock("default") == {own: 1}
 
 
 def _one_row(seq: int) -> tuple[int, bytes, bytes]:
@@ -176,8 +176,8 @@ def test_impossible_claims_are_refused() -> None:
         ({5: 1}, {6: 1}, 0), ({5: 1}, {5: 2}, 0), ({5: 1}, {}, -1), ({5: 1}, {}, 2**64),
     ):  # fmt: skip
         with pytest.raises(BadTransfer):
-            b.apply("default", [], target, floor, stamp)
-    assert b.clock("default") == {} and b.buckets() == []
+            b.applier.apply("default", [], target, floor, stamp)
+    assert b.buckets.clock("default") == {} and b.buckets.names() == []
 
 
 def test_parts_that_do_not_check_out_are_refused() -> None:
@@ -204,12 +204,12 @@ def test_parts_that_do_not_check_out_are_refused() -> None:
     refused = 0
     for candidate in bad:
         try:
-            b.stage("default", candidate)
+            b.applier.decode("default", candidate)
         except BadTransfer:
             refused += 1
     assert refused > 200
     assert b.counters["bad_transfer"] == refused
-    assert b.clock("default") == {}
+    assert b.buckets.clock("default") == {}
 
 
 def test_values_that_are_not_canonical_are_refused() -> None:
@@ -224,17 +224,17 @@ def test_values_that_are_not_canonical_are_refused() -> None:
     ]
     for row in rows:
         with pytest.raises(BadTransfer):
-            b.stage("default", PackedRows((5,), 1, *rows_pack([row], {0: 0})))
+            b.applier.decode("default", PackedRows((5,), 1, *rows_pack([row], {0: 0})))
 
 
 def test_a_row_that_comes_twice_is_refused() -> None:
     a, b = pair()
     a.transact("default", lambda txn: add(txn, "s", 1))
     (part,) = lacking(a, "default", {}, PART, NO_BOUND) or []
-    staged = b.stage("default", part)
+    staged = b.applier.decode("default", part)
     with pytest.raises(BadTransfer, match="twice"):
-        b.apply("default", [staged, staged], a.clock("default"), {}, 0)
-    assert b.buckets() == []
+        b.applier.apply("default", [staged, staged], a.buckets.clock("default"), {}, 0)
+    assert b.buckets.names() == []
 
 
 def under_one_event(*items: int) -> PackedRows:
@@ -247,21 +247,21 @@ def test_a_part_with_two_rows_under_one_event_is_refused() -> None:
     """Of a push as of a long transfer: the log can name only one of them to others."""
     store = open_store()
     with pytest.raises(BadTransfer, match="one event"):
-        store.stage("default", under_one_event(1, 2))
-    assert store.counters["bad_transfer"] == 1 and store.buckets() == []
+        store.applier.decode("default", under_one_event(1, 2))
+    assert store.counters["bad_transfer"] == 1 and store.buckets.names() == []
 
 
 @pytest.mark.parametrize("long", [False, True])
 def test_two_parts_with_rows_under_one_event_do_not_stop_the_checkpoints(tmp_path: Path, long: bool) -> None:
     store = open_store(tmp_path / "s")
     publish(store)
-    staged = [store.stage("default", under_one_event(item)) for item in (1, 2)]
+    staged = [store.applier.decode("default", under_one_event(item)) for item in (1, 2)]
     if long:
         for part in staged:
-            store.stage_scan("default", {5: 1}, part, b"")
-        store.finish_scan("default", [], {5: 1}, {}, 0)
+            store.staging.add("default", {5: 1}, part, b"")
+        store.installer.finish("default", [], {5: 1}, {}, 0)
     else:
-        store.apply("default", staged, {5: 1}, {}, 0)
+        store.applier.apply("default", staged, {5: 1}, {}, 0)
     store.checkpoint()
     store.close()
     assert len(rows_of(open_store(tmp_path / "s"))) == 2
@@ -271,16 +271,16 @@ def test_removed_and_collected_rows_do_not_come_back() -> None:
     a, b = pair()
     a.transact("default", lambda txn: add(txn, "s", 1))
     pull(b, a)
-    old = lacking(a, "default", {}, PART, NO_BOUND), a.clock("default")
+    old = lacking(a, "default", {}, PART, NO_BOUND), a.buckets.clock("default")
     b.transact("default", lambda txn: remove(txn, "s", 1))
     pull(a, b)
     for store in (a, b):
-        assert store.collect("default", store.clock("default"), 0).rows == 1
+        assert store.gc.collect("default", store.buckets.clock("default"), 0).rows == 1
     assert rows_of(a) == rows_of(b) == {}
     parts, target = old
-    b.apply("default", [b.stage("default", part) for part in parts or []], target, {}, 0)
+    b.applier.apply("default", [b.applier.decode("default", part) for part in parts or []], target, {}, 0)
     assert rows_of(b) == {}
-    assert a.floor("default") == b.floor("default") == b.clock("default")
+    assert a.buckets.floor("default") == b.floor("default") == b.buckets.clock("default")
 
 
 def test_a_private_store_keeps_one_actor_and_publishes_it_for_good(tmp_path: Path) -> None:
@@ -288,21 +288,21 @@ def test_a_private_store_keeps_one_actor_and_publishes_it_for_good(tmp_path: Pat
     for start in range(3):
         store = open_store(path, seed=start)
         store.transact("default", lambda txn: increment(txn, "c"))
-        assert store.actor() == 0
+        assert store.identity.actor() == 0
         store.close()
     store = open_store(path, seed=9)
     assert list(rows_of(store)) == [b"c\0p\0\0\0\0"]
-    store.publish(7)
-    (private,) = store.clock("default")
-    assert private and store.clock("default") == {private: 3}
+    store.identity.publish(7)
+    (private,) = store.buckets.clock("default")
+    assert private and store.buckets.clock("default") == {private: 3}
     store.transact("default", lambda txn: increment(txn, "c"))
-    assert store.actor() not in (0, private)
+    assert store.identity.actor() not in (0, private)
     store.abandon()
     store = open_store(path, seed=10)
-    assert store.cluster() == 7 and store.clock("default")[private] == 3
+    assert store.identity.cluster() == 7 and store.buckets.clock("default")[private] == 3
     with pytest.raises(MembershipMisuse):
-        store.publish(8)
-    store.publish(7)
+        store.identity.publish(8)
+    store.identity.publish(7)
     store.close()
 
 
@@ -310,30 +310,30 @@ def test_every_start_of_a_published_store_writes_under_a_new_actor(tmp_path: Pat
     actors, starts = set(), []
     for start in range(4):
         store = open_store(tmp_path / "s", seed=start)
-        store.publish(7)
-        assert store.actor() == 0
+        store.identity.publish(7)
+        assert store.identity.actor() == 0
         store.transact("default", lambda txn: increment(txn, "c"))
-        actors.add(store.actor())
-        starts.append(store.start)
+        actors.add(store.identity.actor())
+        starts.append(store.identity.start)
         store.abandon() if start % 2 else store.close()
     assert len(actors) == 4
     assert starts == sorted(set(starts))
     store = open_store(tmp_path / "s", seed=9)
-    assert len(store.clock("default")) == 4
-    before = store.start
-    store.raise_start(before + 1000)
+    assert len(store.buckets.clock("default")) == 4
+    before = store.identity.start
+    store.identity.raise_start(before + 1000)
     store.abandon()
-    assert open_store(tmp_path / "s", seed=9).start > before + 1000
+    assert open_store(tmp_path / "s", seed=9).identity.start > before + 1000
 
 
 def test_publishing_forgets_the_private_floor() -> None:
     store = open_store()
     store.transact("default", lambda txn: add(txn, "s", 1))
     store.transact("default", lambda txn: remove(txn, "s", 1))
-    assert store.collect("default", store.clock("default"), 0).rows == 1
-    assert store.floor("default")
-    store.publish(7)
-    assert store.floor("default") == {}
+    assert store.gc.collect("default", store.buckets.clock("default"), 0).rows == 1
+    assert store.buckets.floor("default")
+    store.identity.publish(7)
+    assert store.buckets.floor("default") == {}
 
 
 def test_members_are_joined_and_kept(tmp_path: Path) -> None:
@@ -341,15 +341,15 @@ def test_members_are_joined_and_kept(tmp_path: Path) -> None:
 
     store = open_store(tmp_path / "s")
     old, new = MemberRecord("b", 1, EVICTED), MemberRecord("b", 2, MEMBER, "h:1", 3)
-    assert store.put_members([old])
-    assert store.put_members([new])
-    assert not store.put_members([old, new])
+    assert store.identity.put_members([old])
+    assert store.identity.put_members([new])
+    assert not store.identity.put_members([old, new])
     store.abandon()
     store = open_store(tmp_path / "s")
-    assert store.members() == {"b": new}
+    assert store.identity.members() == {"b": new}
     store.close()
     store = open_store(tmp_path / "s")
-    assert store.members() == {"b": new}
+    assert store.identity.members() == {"b": new}
     store.close()
 
 
@@ -361,15 +361,15 @@ def test_every_state_and_ballot_of_a_member_is_kept(tmp_path: Path) -> None:
     records |= {"voter": MemberRecord("voter", 1, "member", "", 3, 7, ballot)}
     records |= {"free again": MemberRecord("free again", 1, "member", "", 3, 8)}
     store = open_store(tmp_path / "s")
-    store.put_members(records.values())
+    store.identity.put_members(records.values())
     store.abandon()
     for _ in ("from the journal", "from the table"):
         store = open_store(tmp_path / "s")
-        assert store.members() == records
+        assert store.identity.members() == records
         store.close()
 
 
 def test_empty_parts_stage(tmp_path: Path) -> None:
     store = open_store()
-    assert store.stage("default", NO_ROWS).rows == []
-    assert store.is_empty()
+    assert store.applier.decode("default", NO_ROWS).rows == []
+    assert store.buckets.is_empty()

@@ -62,7 +62,7 @@ def test_a_node_with_a_peer(pair: tuple[Node, Node, MetricsServer]) -> None:
         return (rows, dead, lag, dirty) == (3, 0, 0, 0)
 
     scrape = settled(server, quiet)
-    cluster = f"{first._store.cluster():016x}"
+    cluster = f"{first._store.identity.cluster():016x}"
     assert scrape(
         "crdtsync_node_info", node="a", cluster=cluster, version=crdtsync.__version__, durability="group",
         encryption="plaintext",

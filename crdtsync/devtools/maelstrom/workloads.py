@@ -50,7 +50,7 @@ def _step(node: Node, body: Body) -> Body:
 def _generate(node: Node, body: Body) -> Body:
     """Return a globally unique id: the dot of a new local event."""
     node.gcounter(NAME).increment()
-    actor = node.local.store.actor()
+    actor = node.local.store.identity.actor()
     return {"id": f"{actor:016x}-{node.clock()[actor]}"}
 
 

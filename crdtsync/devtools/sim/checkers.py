@@ -104,7 +104,9 @@ class Oracles:
                 if not node.is_resyncing():
                     raise Violation(f"clock: {bucket} went back at {node.name}: {before} to {clock}")
                 self._check_resync(node, bucket, before)
-            node.discarded_buckets[bucket] = node.store.named[bucket].number  # a restarted resync discards this bucket
+            node.discarded_buckets[bucket] = node.store.core.named[
+                bucket
+            ].number  # a restarted resync discards this bucket
             if went_back:
                 continue
             rows = {event.row for event in self.history(bucket).between(before, clock)}
@@ -128,7 +130,7 @@ class Oracles:
 
     def _check_derived(self, node: SimReplica, bucket: str, rows: Iterable[bytes]) -> None:
         """Check the multi-row state that depends on `rows`: bounded counters, summaries and deadlines."""
-        held, where = node.store.bucket(bucket), f"{bucket} at {node.name}"
+        held, where = node.store.buckets.get(bucket), f"{bucket} at {node.name}"
         if held is None:
             return
         try:

@@ -197,10 +197,10 @@ class ExtendedWorkload:
             self.world.after(self._rng.uniform(*UPKEEP_EVERY), self.start)
 
     def _upkeep(self, node: SimNode, bucket: str) -> None:
-        held = node.store.bucket(bucket)
+        held = node.store.buckets.get(bucket)
         if held is None:
             return
-        for scope in held.deadlines.due(node.store.hybrid.now_us(), 3):
+        for scope in held.deadlines.due(node.store.core.hybrid.now_us(), 3):
             self._submit(node, bucket, _checked("reap", place_of(scope + lwwregister.CODE), scope, self._reap))
         for place in (*AUDITED, self._rng.choice(DELETABLE)):
             need = self._needs.pop((node.name, bucket, place), 0)

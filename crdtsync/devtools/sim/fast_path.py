@@ -38,14 +38,14 @@ class ShortWay:
     @property
     def writer(self) -> Any:
         """The fast-path writer of the node's current process."""
-        return self.node.store.writer
+        return self.node.store.core.writer
 
     def takes(self, bucket: str, operations: list[Operation]) -> bool:
         """Decide whether these operations take the fast path."""
         verb, place = operations[0].plain, operations[0].place
         if IMPLEMENTATION == "pure" or len(operations) > 1 or verb is None or verb.way == LONG_WAY or place.levels:
             return False
-        known = self.node.up and self.node.own_index() is not None and bucket in self.node.store.named
+        known = self.node.up and self.node.own_index() is not None and bucket in self.node.store.core.named
         return known and self._rng.random() < SHARE
 
     def perform(self, bucket: str, operation: Operation) -> None:
@@ -65,7 +65,7 @@ class ShortWay:
     def write(self, verb: Verb, place: Place, argument: Any) -> None:
         """Write under the store's lock. The handle calls this when it cannot update a counter lock-free."""
         store = self.node.store
-        if store.writer.write(self.name, verb, place, argument):
+        if store.core.writer.write(self.name, verb, place, argument):
             self.world.count("written in one call")
         else:
             store.transact(self.name, lambda txn: verb.run(txn, place, argument))
@@ -73,7 +73,7 @@ class ShortWay:
     def _expected_change(self, bucket: str, verb: Verb, place: Place, argument: Any) -> Change:
         store = self.node.store
         with store.lock:
-            txn = Txn(store.named[bucket], store.writer.own, store.hybrid)
+            txn = Txn(store.core.named[bucket], store.core.writer.own, store.core.hybrid)
             verb.run(txn, place, argument)
             ((rowkey, image),) = txn.rows.items()
             assert image is not None
@@ -89,10 +89,10 @@ class ShortWay:
 
     def _repeat(self, bucket: str, change: Change, place: Place, step: int) -> Change:
         """Repeat a counter update through a handle, and return the last change."""
-        own = self.node.store.writer.own
+        own = self.node.store.core.writer.own
         self.writer.batches = CURRENT
         handle = PNCounter(self, place)
-        seq = self.node.store.named[bucket].clock[own]
+        seq = self.node.store.core.named[bucket].clock[own]
         for _ in range(self._rng.choice(STEPS) - 1):
             seq += 1
             rowkey, _, before = change

@@ -150,7 +150,7 @@ class SimNode:
             None, config, disk=self.disk, maps=lambda: self.disk.map, random=rng, now_ms=self.wall_ms
         )
         self.cluster.opened(self)
-        if self.accept_damage and not self.store.cluster():
+        if self.accept_damage and not self.store.identity.cluster():
             # The surviving state predates the node's join. Continuing with it would found a second cluster.
             self.accept_damage = False
             self.cluster.wipe(self)
@@ -305,7 +305,7 @@ class SimNode:
         try:
             for _ in range(self.world.rng.choice(CONCURRENT_WRITES)):
                 self.cluster.operate(self)
-            if not self.store._syncing:  # during a row table commit, the WAL's own thread may flush too
+            if not self.store.core.writer.syncing:  # during a row table commit, the WAL's own thread may flush too
                 self._run_concurrently(self.store.flush)
         finally:
             self._concurrent = False
@@ -398,7 +398,7 @@ class SimNode:
                     self.store.transact(bucket, ops)
                     done = Written(len(changes), None)
                 else:
-                    done = Written(len(changes), self.store.transact_once(bucket, request, ops))
+                    done = Written(len(changes), self.store.idempotency.transact_once(bucket, request, ops))
             except Gone:
                 self.cluster.checkers.in_doubt(self.replica, bucket, changes)
                 if request is not None and changes:

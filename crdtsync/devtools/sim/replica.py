@@ -58,7 +58,7 @@ class SimReplica:
     def started(self) -> None:
         """Mark the replica as running, and begin to track changes to its newly opened store."""
         self.up, self._last_seen, self.touched = True, {}, {}
-        self.store.on_change.append(self._touch)
+        self.store.core.on_change.append(self._touch)
         if self.disk.flipped:
             self.look_for_damage()
 
@@ -73,10 +73,10 @@ class SimReplica:
 
     def resync_started(self) -> None:
         """Record the state that a full resync is about to replace, to check the rescue files against."""
-        self.old_horizons = {bucket: self.store.floor(bucket) for bucket in self.buckets()}
+        self.old_horizons = {bucket: self.store.buckets.floor(bucket) for bucket in self.buckets()}
         self.old_contexts = {bucket: self.contexts(bucket) for bucket in self.buckets()}
         self.unreadable = {bucket: self.quarantined(bucket) for bucket in self.buckets()}
-        self.discarded_buckets = {bucket: held.number for bucket, held in self.store.named.items()}
+        self.discarded_buckets = {bucket: held.number for bucket, held in self.store.core.named.items()}
 
     def take_over(self, clone: SimReplica) -> None:
         """Continue with the directory of a clone, as its process left it."""
@@ -87,16 +87,19 @@ class SimReplica:
     # -- membership
     def members(self) -> dict[str, tuple[int, str]]:
         """Return the epoch and state of every member that this node knows."""
-        return {name: (record.epoch, record.state) for name, record in self.store.members().items()}
+        return {name: (record.epoch, record.state) for name, record in self.store.identity.members().items()}
 
     def knows_later(self, other: SimReplica) -> bool:
         """Return whether this node has seen a later incarnation with the name of `other`."""
         peer = self.engine.core.peers.get(other.identity)
-        return peer is not None and (peer.start, peer.instance) > (other.store.start, other.store.instance)
+        return peer is not None and (peer.start, peer.instance) > (
+            other.store.identity.start,
+            other.store.identity.instance,
+        )
 
     def published(self) -> bool:
         """Return whether the node is running and its events belong to a cluster."""
-        return self.up and self.store.cluster() != 0
+        return self.up and self.store.identity.cluster() != 0
 
     def is_resyncing(self) -> bool:
         """Return whether the version vector may go back, because the node is replacing its state with a member's."""
@@ -130,7 +133,7 @@ class SimReplica:
             "bytes parked": (parked.bytes, settings.parked_bytes_max),
             "pushes in flight": (max(map(len, flights), default=0), settings.credit_parts),
             "transfers served": (len(engine.transfers.served), settings.transfers_out_max + len(engine.core.peers)),
-            "conflicts kept": (len(self.store.conflicts), settings.conflicts_kept),
+            "conflicts kept": (len(self.store.applier.conflicts), settings.conflicts_kept),
         }
 
     # -- durability
@@ -156,16 +159,16 @@ class SimReplica:
     # -- version vectors
     def actor_id(self, index: int) -> int:
         """Return the id of a local actor index. The private actor has a negative placeholder until it is published."""
-        return self.store.actors.ids[index] or self.private
+        return self.store.core.actors.ids[index] or self.private
 
     def own_index(self) -> int | None:
         """Return the actor index that this incarnation writes under, or None if it has not written."""
-        return self.store._own
+        return self.store.core.own_actor
 
     def local_clock(self, bucket: str) -> dict[int, int]:
         """Return a bucket's version vector, keyed by local actor index."""
         with self.store.lock:
-            held = self.store.bucket(bucket)
+            held = self.store.buckets.get(bucket)
             return dict(held.clock) if held is not None else {}
 
     def clock(self, bucket: str) -> Clock:
@@ -174,18 +177,21 @@ class SimReplica:
 
     def synced_clock(self, bucket: str) -> Clock:
         """Return the version vector that the store reports as synced."""
-        held = self.store.bucket(bucket)
+        held = self.store.buckets.get(bucket)
         return self._by_actor_id(held.synced) if held is not None else {}
 
     def _by_actor_id(self, clock: dict[int, int]) -> Clock:
-        ids, private = self.store.actors.ids, self.private  # inlines `actor_id`, whose calls would dominate the cost
+        ids, private = (
+            self.store.core.actors.ids,
+            self.private,
+        )  # inlines `actor_id`, whose calls would dominate the cost
         return {ids[index] or private: seq for index, seq in clock.items()}
 
     def moved(self) -> list[str]:
         """Return the buckets whose version vector has changed since the last call."""
         moved = []
         with self.store.lock:
-            for name, bucket in self.store.named.items():
+            for name, bucket in self.store.core.named.items():
                 if self._last_seen.get(name) != bucket.clock:
                     self._last_seen[name] = dict(bucket.clock)
                     moved.append(name)
@@ -196,21 +202,21 @@ class SimReplica:
 
     # -- rows
     def buckets(self) -> list[str]:
-        return sorted(self.store.buckets())
+        return sorted(self.store.buckets.names())
 
     def rows(self, bucket: str) -> list[Row]:
         """Return all readable rows in key order, including tombstones."""
-        held = self.store.bucket(bucket)
+        held = self.store.buckets.get(bucket)
         return list(held.all_rows(skip_damaged=True)) if held is not None else []
 
     def image(self, bucket: str, key: bytes) -> bytes | None:
         """Return the encoded row with a local key, or None if it is absent or quarantined."""
-        held = self.store.bucket(bucket)
+        held = self.store.buckets.get(bucket)
         return held.peek(key) if held is not None else None
 
     def row(self, bucket: str, name: bytes, cell: bool) -> bytes | None:
         """Return an encoded row by its name in the history."""
-        held = self.store.bucket(bucket)
+        held = self.store.buckets.get(bucket)
         if held is None:
             return None
         if cell:
@@ -223,7 +229,7 @@ class SimReplica:
     def _index(self, owner: bytes) -> int | None:
         if owner == actor_bytes(self.private):
             return 0
-        return self.store.actors.index.get(int.from_bytes(owner, "big"))
+        return self.store.core.actors.index.get(int.from_bytes(owner, "big"))
 
     def contexts(self, bucket: str) -> dict[bytes, Clock]:
         """Return the causal context of each row of a bucket, by row name."""
@@ -235,7 +241,7 @@ class SimReplica:
 
     def digest(self, bucket: str) -> int:
         """Return the digest that the store maintains for a bucket."""
-        held = self.store.bucket(bucket)
+        held = self.store.buckets.get(bucket)
         return held.digest() if held is not None else 0
 
     def rescued(self, bucket: str) -> dict[bytes, Clock]:
@@ -254,19 +260,19 @@ class SimReplica:
     # -- corrupt rows
     def look_for_damage(self) -> None:
         """Scan all rows. A row with a corrupt key appears to be absent until a scan finds it."""
-        for held in self.store.named.values():
+        for held in self.store.core.named.values():
             for _ in held.all_rows(skip_damaged=True):
                 pass
 
     def holds_damage(self, bucket: str) -> bool:
         """Return whether a bucket has quarantined rows."""
-        held = self.store.bucket(bucket)
+        held = self.store.buckets.get(bucket)
         return held is not None and bool(held.damaged)
 
     def quarantined(self, bucket: str) -> set[bytes]:
         """Return the names of the rows that fail their checksums."""
-        self.store.damaged_keys(bucket)  # determines which of the keys are corrupt themselves
-        held = self.store.bucket(bucket)
+        self.store.repair.damaged_keys(bucket)  # determines which of the keys are corrupt themselves
+        held = self.store.buckets.get(bucket)
         return set() if held is None else {self._row_name(key) for key in held.damaged.values() if key}
 
     def flipped_rows(self, bucket: str) -> set[bytes]:

@@ -104,8 +104,8 @@ class ScaleCluster(Cluster):
 
     def opened(self, node: SimNode) -> None:
         """Write the cluster id and the member list to a new store."""
-        node.store.publish(self.id)
-        node.store.put_members(self.records)
+        node.store.identity.publish(self.id)
+        node.store.identity.put_members(self.records)
 
     def linked(self) -> bool:
         """Return whether every node is connected to a peer."""

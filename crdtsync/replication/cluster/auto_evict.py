@@ -141,7 +141,7 @@ class AutoEviction:
         core = self.core
         if not self.after or core.state != states.MEMBER or not self._has_majority() or self.eviction.busy():
             return
-        if binding(core.store.members(), core.store.node) is not None:
+        if binding(core.store.identity.members(), core.store.node) is not None:
             return
         rank = sum(name < core.store.node for name in core.reachable())
         for node in sorted(self.silences):

@@ -99,7 +99,7 @@ class Bootstrap:
         try:
             with core.store.lock:  # writers check the state under this lock
                 states.step(states.NODE_STATES, core.state, states.STARTING_OVER)
-                core.store.put_members([msgspec.structs.replace(mine, state=EVICTED)])
+                core.store.identity.put_members([msgspec.structs.replace(mine, state=EVICTED)])
                 self.begin(states.STARTING_OVER, reason)
         finally:
             if core.state == states.STARTING_OVER:  # peers on existing links see a member and would not sponsor it
@@ -170,7 +170,7 @@ class Bootstrap:
     def _keeps_rows(self) -> bool:
         """Return whether this node brings its rows into the cluster, instead of replacing them with the sponsor's."""
         mine = self.core.me()
-        return not self.core.store.cluster() or (mine is not None and mine.state == JOINING)
+        return not self.core.store.identity.cluster() or (mine is not None and mine.state == JOINING)
 
     def _last_resort(self, eligible: bool) -> None:
         """RULE: if all nodes are evicted, the eligible node with the lowest name among those linked reinstates itself.
@@ -187,7 +187,7 @@ class Bootstrap:
         """Return the sorted linked, evicted nodes with intact state, or [] if any node may still be a member."""
         core = self.core
         mine = core.me()
-        damaged = any(core.store.damaged(bucket) for bucket in core.store.buckets())
+        damaged = any(core.store.buckets.damaged(bucket) for bucket in core.store.buckets.names())
         if core.state != states.STARTING_OVER or mine is None or mine.state != EVICTED or damaged:
             return []
         others = [peer.node for peer in core.ready_peers() if peer.state == states.STARTING_OVER]
@@ -241,7 +241,7 @@ class Bootstrap:
             self._discard_state()
         store.publish(accept.cluster)
         if before is None or before.version() < mine.version():
-            store.put_members([mine])
+            store.identity.put_members([mine])
         core.replica.merge_members(record for record in accept.members if record.node != store.node)
         core.persist()
         self.sponsor, self.sponsor_seen, self.asked = peer.node, core.now, ""
@@ -266,9 +266,9 @@ class Bootstrap:
     def _clear_missing_buckets(self) -> None:
         """Empty the marked buckets that the sponsor does not have."""
         store = self.core.store
-        for bucket in store.buckets():
-            if store.given_up(bucket):
-                self._replaced(bucket, store.replace(bucket, [], {}, {}, 0, {}).rescued)
+        for bucket in store.buckets.names():
+            if store.resync.is_pending(bucket):
+                self._replaced(bucket, store.installer.replace(bucket, [], {}, {}, 0, {}).rescued)
 
     def _replaced(self, bucket: str, rows: int) -> None:
         """Report the number of rows that were rescued when a bucket was replaced."""
@@ -319,7 +319,7 @@ class Bootstrap:
         self._replaced(bucket, self.core.replica.last_applied.rescued)
         alone = [actor for actor in asked.pull.clock if actor not in part.target]
         if alone and part.stamp_floor:
-            store.restamp(bucket, alone, part.stamp_floor)
+            store.rebase.restamp(bucket, alone, part.stamp_floor)
         self.pending.discard(bucket)
         if not self.pending:
             self.done_at = self.core.now
@@ -372,7 +372,7 @@ class Bootstrap:
         core, store = self.core, self.core.store
         mine = MemberRecord(store.node, listed.epoch, MEMBER, core.address, store.start, features=store.features)
         with store.lock:
-            store.put_members([mine])
+            store.identity.put_members([mine])
             core.state = states.step(states.NODE_STATES, core.state, states.MEMBER)
         core.persist()
         core.broadcast_members([mine])

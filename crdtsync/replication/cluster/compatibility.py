@@ -41,7 +41,7 @@ class Search:
 
     def __init__(self, store: ReplicaStore, features: frozenset[str], now: float) -> None:
         self._store, self._features, self._began = store, features, now
-        self._buckets, self._after = store.buckets(), b""
+        self._buckets, self._after = store.buckets.names(), b""
         self.need: Need | None = None
         self.expires = NEVER
 
@@ -54,7 +54,7 @@ class Search:
         """Search the next batch of rows. Raises RowDamaged."""
         left = STEP_BYTES
         while self._buckets and self.need is None and left > 0:
-            rows, self._after = self._store.scan(self._buckets[-1], self._after, left)
+            rows, self._after = self._store.deltas.scan(self._buckets[-1], self._after, left)
             self.need = first_packed_need(rows, self._features)
             if self._after:
                 break
@@ -97,7 +97,7 @@ class Compatibility:
         store = self.core.store
         listed = sponsor.last_announce.members if sponsor.last_announce is not None else ()
         # The sponsor comes first: if it is an older version, it lists no features for the others either.
-        gaps = Gaps({sponsor.node: sponsor.lacks} | missing_features(listed, store.features, store.node))
+        gaps = Gaps({sponsor.node: sponsor.lacks} | missing_features(listed, store.identity.features, store.node))
         if not gaps.features:
             return True
         search = self._search(gaps.features)

@@ -61,7 +61,7 @@ class Eviction:
             return
         self._check_unbound()
         reached = {name for name in core.reachable() if name != node} | {core.store.node}
-        total = len(counted(core.store.members()))
+        total = len(counted(core.store.identity.members()))
         if 2 * len(reached) <= total:
             raise QuorumMissing(f"{len(reached)} of {total} members are reachable; an eviction needs more than half.")
         self._begin(record, 0)
@@ -100,7 +100,7 @@ class Eviction:
     def _outdated(self) -> bool:
         """Return whether the list has a later incarnation of this node, whose record would override this one's."""
         mine = self.core.me()
-        return mine is not None and mine.start > self.core.store.start
+        return mine is not None and mine.start > self.core.store.identity.start
 
     def _propose(self) -> None:
         members = self.core.store.members()
@@ -109,7 +109,7 @@ class Eviction:
     def _own_record(self, members: Members) -> MemberRecord:
         """Return this node's record with the current incarnation and address."""
         core = self.core
-        return msgspec.structs.replace(members[core.store.node], start=core.store.start, address=core.address)
+        return msgspec.structs.replace(members[core.store.node], start=core.store.identity.start, address=core.address)
 
     def victim_sought(self) -> str:
         """Return the victim of this node's open proposal, or "" if there is none."""
@@ -119,7 +119,7 @@ class Eviction:
     def on_members_changed(self) -> None:
         """Vote, or count the votes, after the member list has changed."""
         core = self.core
-        members = core.store.members()
+        members = core.store.identity.members()
         mine = members.get(core.store.node)
         if not core.is_active() or mine is None or mine.state != MEMBER:
             self._abandon("this node is no longer a member")

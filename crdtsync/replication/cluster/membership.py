@@ -130,9 +130,9 @@ class Membership:
             return  # written by a later incarnation; the handshake decides which of the two continues
         # RULE: a LEFT record applies to one incarnation. A later one that lost the record may have written since.
         if self.core.state == states.LEAVING and (theirs.epoch, theirs.state, theirs.start) == (
-            mine.epoch, LEFT, self.core.store.start,
+            mine.epoch, LEFT, self.core.store.identity.start,
         ):  # fmt: skip
-            self.core.store.put_members([theirs])
+            self.core.store.identity.put_members([theirs])
             self.core.persist()
             self._left()
         else:
@@ -196,9 +196,9 @@ class Membership:
         core.counters["evictions_withstood"] += 1
         record = MemberRecord(
             node=mine.node, epoch=max(epoch, mine.epoch) + 1, state=MEMBER, address=core.address,
-            start=core.store.start, revision=mine.revision + 1, features=core.store.features,
+            start=core.store.identity.start, revision=mine.revision + 1, features=core.store.identity.features,
         )  # fmt: skip
-        core.store.put_members([record])
+        core.store.identity.put_members([record])
         core.persist()
         core.notify("withstood", reason=reason)
         self.dialer.changed()
@@ -217,7 +217,11 @@ class Membership:
         since have lost or rolled back its disk, leaving no other copy. A record of a later epoch still takes
         precedence.
         """
-        if hello.cluster and hello.cluster == self.core.store.cluster() and self.core.record(record.node) is not None:
+        if (
+            hello.cluster
+            and hello.cluster == self.core.store.identity.cluster()
+            and self.core.record(record.node) is not None
+        ):
             self.merge((record,))
 
     # -- sponsoring
@@ -255,7 +259,9 @@ class Membership:
         peer.epoch = link.sponsored = epoch
         core.counters["joins_sponsored"] += 1
         accept = JoinAccept(
-            cluster=store.cluster(), members=tuple(store.members().values()), buckets=tuple(store.buckets())
+            cluster=store.identity.cluster(),
+            members=tuple(store.identity.members().values()),
+            buckets=tuple(store.buckets.names()),
         )
         core.send(link, accept)
 
@@ -268,16 +274,22 @@ class Membership:
         if core.state != states.LEAVING:
             return core.state == states.MEMBER
         entering = {peer.node for peer in core.ready_peers() if peer.state in (states.JOINING, states.STARTING_OVER)}
-        members = {record.node for record in core.store.members().values() if record.state == MEMBER}
+        members = {record.node for record in core.store.identity.members().values() if record.state == MEMBER}
         return members <= entering | {core.store.node}
 
     def found(self) -> None:
         """Create a cluster with this node as its first member, unless it already belongs to one."""
         core, store = self.core, self.core.store
-        if store.cluster() == 0:
-            store.publish(core.rng.getrandbits(64) | 1)
+        if store.identity.cluster() == 0:
+            store.identity.publish(core.rng.getrandbits(64) | 1)
         if core.me() is None:
-            store.put_members([MemberRecord(store.node, 1, MEMBER, core.address, store.start, features=store.features)])
+            store.identity.put_members(
+                [
+                    MemberRecord(
+                        store.node, 1, MEMBER, core.address, store.identity.start, features=store.identity.features
+                    )
+                ]
+            )
 
     def on_join_done(self, link: Link, peer: Peer, done: JoinDone) -> None:
         """Handle JoinDone by recording the joiner as a member. Until then the joiner can still expire."""
@@ -316,7 +328,7 @@ class Membership:
         In a partial mesh, the number of links that a node aims for is enough.
         """
         core = self.core
-        members = [record for record in core.store.members().values() if record.state == MEMBER]
+        members = [record for record in core.store.identity.members().values() if record.state == MEMBER]
         reached = len(core.reachable())
         return 2 * (reached + 1) > len(members) or 0 < core.links_wanted() <= reached
 
@@ -324,7 +336,7 @@ class Membership:
     def leave(self) -> None:
         """Begin to leave: stop writes, push until a member has everything on disk, then ask to be removed."""
         core = self.core
-        if core.state == states.MEMBER and core.store.cluster() == 0:
+        if core.state == states.MEMBER and core.store.identity.cluster() == 0:
             raise MembershipMisuse("There is no cluster to leave: no peer has been met yet.")
         if core.state != states.MEMBER:
             raise MembershipMisuse(f"{core.store.node} is {core.state} and cannot leave.")
@@ -359,12 +371,12 @@ class Membership:
             return  # RULE: a node bound by a vote does not leave before it knows the outcome
         able = [
             peer for peer in core.partners()
-            if all(covers(peer.synced.get(bucket, {}), store.clock(bucket)) for bucket in store.buckets())
+            if all(covers(peer.synced.get(bucket, {}), store.buckets.clock(bucket)) for bucket in store.buckets.names())
         ]  # fmt: skip
         for peer in core.sample(able, 1):
             if peer.link is not None:
                 self.ask_at = core.now + ASK_AGAIN
-                core.send(peer.link, Bye(reason="leaving", epoch=mine.epoch, start=store.start))
+                core.send(peer.link, Bye(reason="leaving", epoch=mine.epoch, start=store.identity.start))
 
     def on_leave_request(self, link: Link, peer: Peer, bye: Bye) -> None:
         """Handle a member's request to leave.

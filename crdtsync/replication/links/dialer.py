@@ -184,7 +184,9 @@ class Dialer:
         """Return whether the node at a target has left, by its own report or the member list, or is only a hint."""
         if target.address not in self.seeds and not self.core.is_counted(target.node):
             return True
-        there = {record.state for record in self.core.store.members().values() if record.address == target.address}
+        there = {
+            record.state for record in self.core.store.identity.members().values() if record.address == target.address
+        }
         return target.left or there == {LEFT}
 
     # -- timers
@@ -258,7 +260,9 @@ class Dialer:
         if core.state not in (states.JOINING, states.STARTING_OVER) or core.store.cluster():
             out = core.state == states.STARTING_OVER  # every remaining node may be evicted too
             wanted = (JOINING, MEMBER, EVICTED) if out else (JOINING, MEMBER)
-            members = [r for r in core.store.members().values() if r.state in wanted and r.node != core.store.node]
+            members = [
+                r for r in core.store.identity.members().values() if r.state in wanted and r.node != core.store.node
+            ]
             others |= {record.address: record.node for record in members if record.address}
             # A vanished node may share its address with a linked one. Never dial the address of a linked node.
             others |= {record.address: record.node for record in members if record.address and record.node in linked}

@@ -92,7 +92,7 @@ class Handshake:
         if left:  # send only its own LEFT record; every node that knew of the departure may have lost its disk
             members = tuple(record for record in members if record.node == store.node)
         return Hello(
-            node=store.node, cluster=store.cluster(), start=store.start, instance=store.instance, actor=store.actor(),
+            node=store.node, cluster=store.identity.cluster(), start=store.identity.start, instance=store.identity.instance, actor=store.identity.actor(),
             address=core.address, state=core.state if out else states.MEMBER, kinds=KINDS,
             settings=msgspec.structs.asdict(core.settings.cluster) | {LOCAL_SETTING: core.settings.transfer_bytes_max},
             wall_ms=core.wall_ms, features=store.features,
@@ -110,7 +110,7 @@ class Handshake:
             self.refuse(link, *mismatch)
             return
         store = self.core.store
-        if hello.node == store.node and hello.instance == store.instance:
+        if hello.node == store.node and hello.instance == store.identity.instance:
             self.core.counters["refused_myself"] += 1
             self.dialer.met(link, store.node)
             self.drop(link, "myself")
@@ -242,7 +242,9 @@ class Handshake:
     def _check_actor(self, link: Link, hello: Hello) -> Refusal | None:
         """Refuse a peer that writes under another node's actor. One of the two is a clone of a running process."""
         core = self.core
-        writers = {peer.actor: peer.node for peer in core.ready_peers()} | {core.store.actor(): core.store.node}
+        writers = {peer.actor: peer.node for peer in core.ready_peers()} | {
+            core.store.identity.actor(): core.store.node
+        }
         if hello.actor and writers.get(hello.actor, hello.node) != hello.node:
             text = f"{writers[hello.actor]} writes under the same actor"
             return Refusal("actor", text, "Restart one of the two nodes.")

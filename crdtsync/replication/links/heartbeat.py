@@ -65,7 +65,9 @@ class Heartbeats:
         core, store = self.core, self.core.store
         if not core.is_active():
             return {}
-        return {bucket: self._pair(bucket) if core.replica.serves(bucket) else ({}, {}) for bucket in store.buckets()}
+        return {
+            bucket: self._pair(bucket) if core.replica.serves(bucket) else ({}, {}) for bucket in store.buckets.names()
+        }
 
     def _pair(self, bucket: str) -> tuple[Clock, Clock]:
         """Return a bucket's version vector and its durable version vector.
@@ -73,8 +75,8 @@ class Heartbeats:
         The durable one is read first. Writers and the flusher keep running, and peers reject a heartbeat whose durable
         vector is ahead of the other.
         """
-        synced = self.core.store.synced_clock(bucket)
-        return self.core.store.clock(bucket), synced
+        synced = self.core.store.buckets.synced_clock(bucket)
+        return self.core.store.buckets.clock(bucket), synced
 
     def _announce(self, link: Link, clocks: Clocks, whole: bool) -> None:
         """Send one heartbeat, with the vectors that changed or, if `whole`, all of them."""
@@ -107,7 +109,7 @@ class Heartbeats:
         same = link.features_digest in (0, roster.features_digest)
         members = core.list_for_link(link, roster.records, roster.digest) if same else roster.records
         announce = Announce(
-            node=store.node, start=store.start, actor=store.actor(), wall_ms=core.wall_ms, seq=core.announce_seq,
+            node=store.node, start=store.identity.start, actor=store.identity.actor(), wall_ms=core.wall_ms, seq=core.announce_seq,
             answers=link.peer.announce_seq if link.peer is not None and last else 0,
             members=() if out else members, members_digest=0 if out else roster.digest, buckets=tuple(changes),
             features_digest=0 if out else roster.features_digest,
@@ -162,7 +164,7 @@ class Heartbeats:
     def _implausible(self, announce: Announce, author: Peer | None) -> str:
         """Return why no correct node could send this heartbeat, or "" if it is plausible. Also bounds memory use."""
         store, settings = self.core.store, self.core.settings
-        own, known = store.actor(), author.clock if author is not None else {}
+        own, known = store.identity.actor(), author.clock if author is not None else {}
         if own and announce.actor == own:
             return f"{announce.node} writes under the actor of {store.node}."
         if announce.answers > self.core.announce_seq:

@@ -42,7 +42,11 @@ class DeltaRead:
     def _state(self) -> tuple[Clock, Clock, int]:
         """Return the bucket's current version vector, GC horizon and stamp floor."""
         store = self._replica.store
-        return store.clock(self.bucket), store.floor(self.bucket), store.stamp_floor(self.bucket)
+        return (
+            store.buckets.clock(self.bucket),
+            store.buckets.floor(self.bucket),
+            store.buckets.stamp_floor(self.bucket),
+        )
 
     def turn(self) -> None:
         """Read for one time slice. If the store raises, the error propagates and the next call restarts the read."""

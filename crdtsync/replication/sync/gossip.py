@@ -182,7 +182,9 @@ class Gossip:
     def on_push(self, link: Link, peer: Peer, part: Part) -> None:
         """Handle a peer's push, which is one chunk: apply it, buffer it or reject it."""
         core, bucket = self.core, part.bucket
-        too_many = bucket not in core.store.buckets() and len(core.store.buckets()) >= core.settings.buckets_max
+        too_many = (
+            bucket not in core.store.buckets.names() and len(core.store.buckets.names()) >= core.settings.buckets_max
+        )
         asked = self.transfers.asked.get(bucket)
         if (
             not core.is_active()
@@ -269,7 +271,7 @@ class Gossip:
         self.advertise_at, self.last_advertised = NEVER, self.core.now
         news, self.news = self.news, {}
         for bucket, source in news.items():
-            clock = self.core.store.clock(bucket)
+            clock = self.core.store.buckets.clock(bucket)
             unaware = [
                 peer for peer in self.core.partners()
                 if peer.node != source and not covers(peer.clock.get(bucket, {}), clock)
@@ -330,7 +332,7 @@ class Gossip:
         wanted = core.is_active() and self.membership.accepts_remote_writes()
         if not wanted or bucket in self.transfers.asked or not core.replica.serves(bucket):
             return
-        clock = core.store.clock(bucket)
+        clock = core.store.buckets.clock(bucket)
         ahead = [peer for peer in core.partners() if not covers(clock, peer.clock.get(bucket, {}))]
         parked = [one.peer for one in self.parked.of(bucket) if not covers(clock, one.part.target)]
         peers = [peer for peer in [*ahead, *parked] if peer.link is not None]

@@ -75,8 +75,8 @@ class Repair:
         candidates = [peer for peer in partners if peer.node not in unable] or partners
         for peer in core.sample(candidates, 1):
             if peer.link is not None:
-                clock = core.store.damaged_clock(bucket)
-                request = RepairRequest(bucket=bucket, clock=clock, keys=core.store.damaged_keys(bucket))
+                clock = core.store.repair.damaged_clock(bucket)
+                request = RepairRequest(bucket=bucket, clock=clock, keys=core.store.repair.damaged_keys(bucket))
                 if request.keys.size() > core.settings.cluster.part_bytes_max:
                     self._too_large(bucket)
                     unable.setdefault(peer.node, core.now)
@@ -97,7 +97,7 @@ class Repair:
         In a partial mesh the linked members are enough, because they receive whatever any other member has.
         """
         core = self.core
-        others = [name for name in core.store.members() if core.is_member(name) and name != core.store.node]
+        others = [name for name in core.store.identity.members() if core.is_member(name) and name != core.store.node]
         linked = [peer.node for peer in core.partners()]
         if 0 < core.links_wanted() <= len(linked):
             others = linked
@@ -109,7 +109,7 @@ class Repair:
         """Reply with the rows if their events are covered here and they fit one chunk, and with no keys otherwise."""
         core, store = self.core, self.core.store
         with store.lock:
-            clock: Clock = store.clock(request.bucket)
+            clock: Clock = store.buckets.clock(request.bucket)
             able = covers(clock, request.clock)
             room = core.settings.cluster.part_bytes_max - request.keys.size()
             try:  # even if other rows are corrupt or this node is resyncing, as this may be the only copy

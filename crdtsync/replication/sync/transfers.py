@@ -141,15 +141,15 @@ class Transfers:
         core, store = self.core, self.core.store
         if bucket in self.asked or peer.link is None or not peer.announced or peer.hold.get(bucket, 0.0) > core.now:
             return False
-        if bucket not in store.buckets() and len(store.buckets()) >= core.settings.buckets_max:
+        if bucket not in store.buckets.names() and len(store.buckets.names()) >= core.settings.buckets_max:
             core.counters["too_many_buckets"] += 1
             peer.hold[bucket] = core.now + core.settings.reconnect_max
             return False
-        if not store.has_room() or (self.asked and self.staged_bytes() >= core.settings.staged_bytes_max):
+        if not store.applier.has_room() or (self.asked and self.staged_bytes() >= core.settings.staged_bytes_max):
             core.counters["pulls_held_back"] += 1
             peer.hold[bucket] = core.now + core.jitter(HOLD_AFTER_FAILURE)
             return False
-        staging = store.staging(bucket)
+        staging = store.staging.progress(bucket)
         if staging is not None and not covers(peer.clock.get(bucket, {}), staging[0]):
             return self._pull_without_scan(bucket, peer, staging[0])
         self._ask(bucket, peer, staging)
@@ -170,8 +170,8 @@ class Transfers:
 
     def _drop_scan(self, bucket: str) -> None:
         store = self.core.store
-        if store.staging(bucket) is not None:
-            store.drop_scan(bucket)
+        if store.staging.progress(bucket) is not None:
+            store.staging.drop(bucket)
 
     def _ask(self, bucket: str, peer: Peer, staging: tuple[Clock, bytes] | None) -> None:
         core = self.core
@@ -276,7 +276,7 @@ class Transfers:
     def _end_scan(self, asked: RequestedPull) -> None:
         """Pull the delta that completes a fully staged snapshot."""
         del self.asked[asked.pull.bucket]
-        self._ask(asked.pull.bucket, asked.peer, self.core.store.staging(asked.pull.bucket))
+        self._ask(asked.pull.bucket, asked.peer, self.core.store.staging.progress(asked.pull.bucket))
 
     def _applied(self, asked: RequestedPull, part: Part) -> None:
         core, bucket = self.core, part.bucket
@@ -404,7 +404,7 @@ class Transfers:
     def _learn(self, peer: Peer, pull: Pull) -> None:
         """Learn from a pull the peer's actual version vector, and whether other nodes' pushes reach it."""
         bucket = pull.bucket
-        peer.holds(bucket, _meet(pull.clock, self.core.store.clock(bucket)))
+        peer.holds(bucket, _meet(pull.clock, self.core.store.buckets.clock(bucket)))
         if not peer.flight.get(bucket) and not covers(pull.clock, peer.believed.get(bucket, {})):
             peer.disbelieve(bucket)
             peer.unsure_until = self.core.now + UNSURE

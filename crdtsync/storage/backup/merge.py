@@ -1,14 +1,14 @@
-"""Merging: rows of a backup joined into a bucket in use, with the backup's clock as the claim.
+"""Merging a backup into a live bucket.
 
-A backup is a cut of some replica, so it merges as a transfer does, rows and claim together.  It differs from a
-replica in that it cannot start over, so what a transfer would refuse is decided here:
+A backup is a consistent state of some replica, so it is joined like a delta: rows and version vector together. Unlike a
+replica, a backup cannot do a full resync, so the two cases that would force one are decided here:
 
-- Deletions that the backup's source had collected and that were never seen here (its floor lies beyond our clock) could
-  not be told to anybody: refused, unless nobody else is in the cluster and the bucket is empty.
-- Deletions collected here that the backup has not seen: a row that is absent here, with an event that was never seen
-  here, is ambiguous in two kinds, and a new event of ours settles them for everybody.  A counter cell of which some
-  part was seen and deleted is deleted again, as nobody can tell how much of it that was.  A register at or below the
-  stamp floor is written again above it: below, one member could take it and another not.
+- The backup's source collected tombstones that we never saw (its GC horizon is beyond our version vector). We could not
+  pass those deletions on, so the merge is refused, unless this node is alone in its cluster and the bucket is empty.
+- We collected tombstones that the backup has not seen. A row that is absent here and has an unseen event is then
+  ambiguous in two cases, which a new event of ours settles for all members. A counter cell that we saw in part and
+  deleted is deleted again, because the size of that part is unknown. A register at or below the stamp floor is
+  rewritten above it, because otherwise one member could accept it and another not.
 """
 
 from __future__ import annotations
@@ -22,91 +22,97 @@ from crdtsync.kernels import CELL, LATEST, cell_reset, latest_set, row_cell, row
 from crdtsync.membership.records import counted
 from crdtsync.rows.packed import Row
 from crdtsync.storage.bucket import Bucket
-from crdtsync.storage.sync.delta_apply import Receiving
-from crdtsync.storage.sync.delta_reader import refuse_damaged
+from crdtsync.storage.catalog import Catalog, refuse_damaged
+from crdtsync.storage.core import Core
+from crdtsync.storage.identity import Identity
+from crdtsync.storage.sync.delta_apply import DeltaApplier
 from crdtsync.storage.sync.validate import Staged
 
 
 class Merged(msgspec.Struct):
-    """What merging a backup did."""
+    """The outcome of merging a backup."""
 
-    rows: int = 0  # that changed
+    rows: int = 0  # rows that changed
     conflicts: int = 0  # LWW registers where neither side had seen the other's write
-    rewritten: int = 0  # registers written again, above the stamp floor
+    rewritten: int = 0  # registers rewritten above the stamp floor
     deleted: int = 0  # counter cells that had been deleted here and were deleted again
 
     def add(self, other: Merged) -> None:
-        """Count another bucket in."""
+        """Add the outcome of another bucket."""
         for name in self.__struct_fields__:
             setattr(self, name, getattr(self, name) + getattr(other, name))
 
 
-class Merging(Receiving):
-    """The part of a store that takes in backups."""
+class BackupMerger:
+    """Merges backups into a store that is in use."""
+
+    def __init__(self, core: Core, catalog: Catalog, identity: Identity, applier: DeltaApplier) -> None:
+        self._core, self._catalog, self._identity, self._applier = core, catalog, identity, applier
 
     def merge(self, name: str, staged: list[Staged], clock: Clock, floor: Clock, stamp_floor: int) -> Merged:
-        """Join what a backup holds of a bucket beyond our clock, at once or not at all.
+        """Atomically join the part of a backup's bucket that lies beyond our version vector.
 
-        `staged`: all rows with a maximal event beyond the clock that we have, or had when they were gathered.  Raises
+        `staged` holds all rows with a maximal event beyond our version vector as of when they were read. Raises
         BackupMismatch, BadTransfer, RowDamaged, DiskFull, JournalFailed, UnsupportedByMember, ValueTooLarge.
         """
-        self.check_usable()
-        with self.lock, self.counting():
-            mine = self.clock(name)
-            if covers(mine, clock):
+        core = self._core
+        core.wal.check_usable()
+        with core.lock, core.errors:
+            ours = self._catalog.clock(name)
+            if covers(ours, clock):
                 return Merged()
-            self.check_claim(name, staged, clock, floor, stamp_floor)
+            self._applier.check_versions(name, staged, clock, floor, stamp_floor)
             inherited = self.check_floor(name, clock, floor)
-            most = self.config.actors_per_part_max
-            if len(mine.keys() | clock.keys()) > most:
-                raise BackupMismatch(f"The backup brings the actors of bucket {name!r} beyond {most}.")
-            with self.trying_actors(self.actors.unknown(clock)):
-                rows = self.local_rows(staged)
-                if self.gaps is not None:
-                    self.gaps.refuse(first_need(rows, self.gaps.features))
-                bucket = self.named.get(name) or self.add_bucket(self.new_bucket(name))
+            limit = core.config.actors_per_part_max
+            if len(ours.keys() | clock.keys()) > limit:
+                raise BackupMismatch(f"With this backup, bucket {name!r} would have more than {limit} actors.")
+            with core.tentative_actors(core.actors.unknown(clock)):
+                rows = self._applier.local_rows(staged)
+                if self._identity.gaps is not None:
+                    self._identity.gaps.refuse(first_need(rows, self._identity.gaps.features))
+                bucket = self._catalog.ensure(name)
                 refuse_damaged(bucket)
-                claim = self.actors.inward(clock)
-                done = Merged()
-                if not covers(clock, self.floor(name)):
-                    rows = self._settled(bucket, rows, claim, done)
-                low = self.actors.inward(floor) if inherited else {}
-                applied = self.join(bucket, rows, claim, low, stamp_floor if inherited else 0, True)
-            done.rows, done.conflicts = applied.rows, applied.conflicts
-            return done
+                target = core.actors.inward(clock)
+                merged = Merged()
+                if not covers(clock, self._catalog.floor(name)):
+                    rows = self._settle_ambiguous(bucket, rows, target, merged)
+                horizon = core.actors.inward(floor) if inherited else {}
+                applied = self._applier.join(bucket, rows, target, horizon, stamp_floor if inherited else 0, True)
+            merged.rows, merged.conflicts = applied.rows, applied.conflicts
+            return merged
 
     def check_floor(self, name: str, clock: Clock, floor: Clock) -> bool:
-        """Whether a merge takes the floor over, as whoever starts from a state does; else ours is enough.
+        """Return True if the merge must adopt the backup's GC horizon, and False if ours is enough.
 
-        Raises BackupMismatch when it could do neither.
+        Raises BackupMismatch if it would have to but cannot.
         """
-        mine = self.clock(name)
-        if covers(mine, floor) or covers(mine, clock):
+        ours = self._catalog.clock(name)
+        if covers(ours, floor) or covers(ours, clock):
             return False
-        # RULE: nobody falls below a floor that a backup brings
-        if mine or set(counted(self.members())) - {self.node}:
+        # RULE: no member falls behind a GC horizon that a backup brings
+        if ours or set(counted(self._identity.members())) - {self._core.node}:
             raise BackupMismatch(
                 f"The backup knows of deletions in bucket {name!r} that this cluster has never seen.",
-                hint="It is of another cluster, or of a branch of this one: restore it into a directory of its own.",
+                hint="It comes from another cluster or a fork of this one. Restore it into a new directory instead.",
             )
         return True
 
-    def _settled(self, bucket: Bucket, rows: list[Row], claim: Clock, done: Merged) -> list[Row]:
-        """The rows, with an event of our own on those that are ambiguous; `claim` gets these events, too."""
+    def _settle_ambiguous(self, bucket: Bucket, rows: list[Row], target: Clock, merged: Merged) -> list[Row]:
+        """Return the rows, with an event of our own added to each ambiguous one and to the version vector `target`."""
         settled = []
         for key, image in rows:
             if not self._is_ambiguous(bucket, key, image):
                 settled.append((key, image))
                 continue
             actor = self._event_actor()
-            seq = claim[actor] = max(claim.get(actor, 0), bucket.clock.get(actor, 0)) + 1
+            seq = target[actor] = max(target.get(actor, 0), bucket.clock.get(actor, 0)) + 1
             if row_kind(image) == CELL:
-                done.deleted += 1
+                merged.deleted += 1
                 settled.append((key, cell_reset(image, actor, seq)))
             else:
-                done.rewritten += 1
+                merged.rewritten += 1
                 stamp, _, _, value, expiry = row_latest(image)
-                stamp = self.hybrid.stamp(max(stamp, bucket.stamp_floor))
+                stamp = self._core.hybrid.stamp(max(stamp, bucket.stamp_floor))
                 settled.append((key, latest_set(image, actor, seq, stamp, value, expiry)))
         return settled
 
@@ -121,10 +127,11 @@ class Merging(Receiving):
         return seq > bucket.clock.get(actor, 0) and stamp <= bucket.stamp_floor
 
     def _event_actor(self) -> int:
-        """Index of the actor of this start, which an event of ours is written under."""
-        index = self._writer()
-        if index != self._own:
-            self.keep_actors()
-            index = self._writer()
-            self._settle_writer(index)
+        """Return the index of this incarnation's actor, creating it if necessary."""
+        core = self._core
+        index = self._identity.next_writer()
+        if index != core.own_actor:
+            core.keep_actors()
+            index = self._identity.next_writer()
+            self._identity.claim_writer(index)
         return index

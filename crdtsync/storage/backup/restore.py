@@ -1,7 +1,7 @@
-"""Loading: a store that nobody uses yet is filled from backups, file by file.
+"""Restore: filling a store that is not in use yet from a chain of backups.
 
-Rows come before the claim that covers them, so in between the store is at no cut; whoever loads keeps its directory
-out of use until everything is in.
+Rows are loaded before the version vector that covers them, so the store is inconsistent in between. The caller keeps
+the directory out of use until everything is loaded.
 """
 
 from __future__ import annotations
@@ -13,88 +13,92 @@ from crdtsync.errors import BackupMismatch
 from crdtsync.kernels import keys_remap, keys_unpack, layer_find
 from crdtsync.rows.packed import PackedRows
 from crdtsync.storage.bucket import Bucket
-from crdtsync.storage.integrity.repair import Repairing
+from crdtsync.storage.catalog import Catalog
+from crdtsync.storage.checkpointer import Checkpointer
+from crdtsync.storage.core import Core
+from crdtsync.storage.sync.delta_apply import DeltaApplier
 from crdtsync.storage.sync.validate import Staged
 from crdtsync.storage.wal import record_types
 from crdtsync.storage.wal.record_types import payload_of
 
-SLICE = 2_000  # rows looked at at once
+SLICE = 2_000  # rows examined in one hold of the lock
 
 
-class Loading(Repairing):
-    """The part of a store that is filled."""
+class BackupLoader:
+    """Loads the rows and version vectors of backups into a new store."""
+
+    def __init__(self, core: Core, catalog: Catalog, applier: DeltaApplier, checkpointer: Checkpointer) -> None:
+        self._core, self._catalog, self._applier, self._checkpointer = core, catalog, applier, checkpointer
 
     def load_rows(self, name: str, staged: Staged, clock: Clock) -> list[bytes]:
-        """Take rows of a backup at `clock` in; their keys, with local actor indexes.  Raises DiskFull, JournalFailed.
+        """Load rows of a backup taken at `clock`. Return their keys with local actor indexes.
 
-        Where `clock` covers all that is here they are put in place of what is here: a row may have been removed,
-        collected and written again since, and then it says nothing of what was removed.  Else they are joined.
+        If `clock` covers the store, the rows overwrite the stored ones: a row that was removed, collected and written
+        again carries no trace of the removal, so a join would be wrong. Otherwise they are joined. Raises DiskFull,
+        JournalFailed.
         """
-        self.check_usable()
-        with self.lock, self.counting():
-            self.add_actors(self.actors.unknown(staged.actors))
-            bucket = self._loaded(name)
-            keys, images = staged.columns(self.actors.index)
-            joined = self.joined(bucket, keys, images)
-            self.note(bucket, joined)
-            if covers(clock, self.clock(name)):
+        core = self._core
+        core.wal.check_usable()
+        with core.lock, core.errors:
+            core.add_actors(core.actors.unknown(staged.actors))
+            bucket = self._catalog.ensure(name)
+            keys, images = staged.columns(core.actors.index)
+            joined = self._applier.preview(bucket, keys, images)
+            self._applier.report(bucket, joined)
+            if covers(clock, self._catalog.clock(name)):
                 self._load(bucket, keys, images, layer_find(bucket, keys))
             else:
                 self._load(bucket, joined.keys, joined.images, joined.before)
-        self._make_room()
+        self._checkpointer.checkpoint_if_large()
         return keys
 
     def load_kept(self, name: str, start: bytes, until: bytes, kept: PackedRows, written: set[bytes]) -> None:
-        """Drop the rows from `start` to below `until` (b"": the end) that are neither kept nor `written`.
+        """Delete the rows from `start` up to `until` (exclusive; b"" for the end) that are not in `kept` or `written`.
 
-        `kept` has been checked.  Raises BackupMismatch when a row that is to be kept is not here; DiskFull,
-        JournalFailed.
+        `kept` must have been validated. Raises BackupMismatch if a row to keep is missing; DiskFull, JournalFailed.
         """
-        self.check_usable()
-        with self.lock, self.counting():
-            bucket, wanted = self._loaded(name), self._wanted(name, kept)
-        going_on: bytes | None = start
-        while going_on is not None:  # slice by slice: a stretch is as long as its keys allow, whatever their rows hold
-            with self.lock, self.counting():
-                found, going_on = bucket.stretch(b"", going_on, SLICE)
+        core = self._core
+        core.wal.check_usable()
+        with core.lock, core.errors:
+            bucket, wanted = self._catalog.ensure(name), self._wanted(name, kept)
+        resume: bytes | None = start
+        while resume is not None:  # in slices: the range is bounded by its keys, not by the size of its rows
+            with core.lock, core.errors:
+                found, resume = bucket.stretch(b"", resume, SLICE)
                 rows = [row for row in found if not until or row[0] < until]
-                going_on = going_on if len(rows) == len(found) else None
-                gone = [row for row in rows if row[0] not in wanted and row[0] not in written]
-                self._load(bucket, [key for key, _ in gone], [None] * len(gone), [image for _, image in gone])
+                resume = resume if len(rows) == len(found) else None
+                removed = [row for row in rows if row[0] not in wanted and row[0] not in written]
+                self._load(bucket, [key for key, _ in removed], [None] * len(removed), [image for _, image in removed])
                 wanted.difference_update([key for key, _ in rows])
-                if wanted and going_on is None:
-                    raise BackupMismatch(f"{len(wanted)} rows of bucket {name!r} are to be kept and are not there.")
-            self._make_room()
+                if wanted and resume is None:
+                    raise BackupMismatch(f"{len(wanted)} rows of bucket {name!r} that the backup keeps are missing.")
+            self._checkpointer.checkpoint_if_large()
 
     def _wanted(self, name: str, kept: PackedRows) -> set[bytes]:
-        """Kept keys with local indexes.  Their rows are here, so their actors are known."""
-        if self.actors.unknown(kept.actors):
-            raise BackupMismatch(f"Rows of bucket {name!r} are to be kept whose actors are not known.")
+        """Return the kept keys with local indexes. Their rows are already loaded, so their actors must be known."""
+        core = self._core
+        if core.actors.unknown(kept.actors):
+            raise BackupMismatch(f"This backup builds on rows of bucket {name!r} whose actors are unknown.")
         keys = keys_unpack(kept.count, kept.keys, len(kept.actors))
-        return set(keys_remap(keys, [self.actors.index[actor] for actor in kept.actors]))
+        return set(keys_remap(keys, [core.actors.index[actor] for actor in kept.actors]))
 
-    def load_claim(self, name: str, clock: Clock, floor: Clock, stamp_floor: int) -> None:
-        """All rows of a bucket are in: it holds these events."""
-        self.check_usable()
-        with self.lock, self.counting():
-            self.add_actors(self.actors.unknown([*clock, *floor]))
-            bucket = self._loaded(name)
-            self.join(bucket, [], self.actors.inward(clock), self.actors.inward(floor), stamp_floor)
-            bucket.table_clock = join(bucket.table_clock, bucket.clock)  # the rows came before the claim
-
-    def _loaded(self, name: str) -> Bucket:
-        return self.named.get(name) or self.add_bucket(self.new_bucket(name))
+    def load_versions(self, name: str, clock: Clock, floor: Clock, stamp_floor: int) -> None:
+        """Set a bucket's version vector and GC horizon, after all its rows are loaded."""
+        core = self._core
+        core.wal.check_usable()
+        with core.lock, core.errors:
+            core.add_actors(core.actors.unknown([*clock, *floor]))
+            bucket = self._catalog.ensure(name)
+            self._applier.join(bucket, [], core.actors.inward(clock), core.actors.inward(floor), stamp_floor)
+            bucket.table_clock = join(bucket.table_clock, bucket.clock)  # the rows preceded their version vector
 
     def _load(
         self, bucket: Bucket, keys: list[bytes], images: Sequence[bytes | None], before: Sequence[bytes | None]
     ) -> None:
+        core = self._core
         if keys:
             data = payload_of([(keys, images)], record_types.ROWS, bucket.number)
-            self.journal.append(data)
+            core.wal.journal.append(data)
             bucket.install(keys, images, before)
-            replaced = sum(map(len, filter(None, before)))  # the layer holds them until the next checkpoint
-            self.add_dirty(bucket, len(data) + replaced, len(keys))
-
-    def _make_room(self) -> None:
-        if self.dirty > self.config.checkpoint_bytes:
-            self.checkpoint()
+            replaced = sum(map(len, filter(None, before)))  # the memtable keeps them until the next checkpoint
+            core.add_dirty(bucket, len(data) + replaced, len(keys))

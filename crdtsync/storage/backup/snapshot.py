@@ -1,9 +1,9 @@
-"""A cut: one state of a store, read from a snapshot of its row table while writers go on.
+"""A point-in-time state of a store, which a backup reads while writers continue.
 
-A checkpoint brings the table up to the moment, and the snapshot then holds rows, log, clocks and floors of one journal
-position.  Nothing of the store is locked while it is read.  What it costs is room: pages that later checkpoints free
-are not used again while the snapshot is open, so its age is bounded by `backup_time_max`, and it is given up when the
-table has to grow, which LMDB does only while nobody reads.
+A checkpoint brings the row table up to date. An LMDB snapshot then holds the rows, dot index and version vectors of one
+WAL position, and reading it takes none of the store's locks. The cost is disk space: LMDB cannot reuse freed pages
+while the snapshot is open. Its age is therefore limited by `backup_time_max`. It is also closed when the table has to
+grow, which LMDB can do only without readers.
 """
 
 from __future__ import annotations
@@ -21,7 +21,8 @@ from crdtsync.membership.records import MemberRecord
 from crdtsync.rows.packed import Row
 from crdtsync.storage.actors import Actors
 from crdtsync.storage.bucket import HIDDEN, LIVE
-from crdtsync.storage.checkpointer import MEMBERS, Checkpointing
+from crdtsync.storage.checkpointer import MEMBERS, Checkpointer
+from crdtsync.storage.core import Core
 from crdtsync.storage.table.encoding import (
     BUCKETS,
     LOG,
@@ -39,49 +40,48 @@ from crdtsync.storage.table.kv import BYTES_AT_ONCE, Snapshot
 from crdtsync.storage.util.forks import Forks, check_fork
 from crdtsync.storage.wal.record_types import members_of
 
-SLICE = 1_000  # rows read in one hold of the cut's own lock
-GROWING = "Make the backup again; if that happens often, raise map_bytes."
-LOOK = 0.05  # s between looks whether a long transfer has been taken in
+SLICE = 1_000  # rows read in one hold of the snapshot's own lock
+POLL = 0.05  # seconds between checks whether a replication snapshot has been installed
 
 
-class CutBucket(NamedTuple):
-    """A bucket as of the cut; clocks are {actor id: seq}."""
+class SnapshotBucket(NamedTuple):
+    """A bucket as of the snapshot. Version vectors are {actor id: seq}."""
 
     number: int
     name: str
     clock: Clock
     floor: Clock
     stamp_floor: int
-    digest: int | None  # None: not known
+    digest: int | None  # None if unknown
     rows: int
 
 
-class Cut:
-    """Rows and clocks of one moment.  Used by one thread at a time; any thread may close it."""
+class BackupSnapshot:
+    """The rows and version vectors of one moment. One thread at a time may read; any thread may close it."""
 
     def __init__(self, snapshot: Snapshot, actors: Actors, deadline: float) -> None:
-        """`deadline`, on the monotonic clock: when the snapshot must be let go of."""
+        """`deadline` is the monotonic time at which the snapshot expires."""
         self._lock = threading.Lock()
         self._snapshot: Snapshot | None = snapshot
         self._actors, self._deadline = actors, deadline
         self._generation = Forks.generation
-        self._ended: CrdtsyncError = Closed("The cut has been closed.")
-        self.unfinished = False  # a long transfer was being joined in slices: some rows lie beyond the clocks
-        self.buckets: list[CutBucket] = []
+        self._ended: CrdtsyncError = Closed("The backup snapshot has been closed.")
+        self.unfinished = False  # True if a replication snapshot was half installed: rows may be ahead of the vectors
+        self.buckets: list[SnapshotBucket] = []
         self.members: list[MemberRecord] = []
 
     def begin(self) -> None:
-        """Read what there is besides rows.  Raises RowDamaged, StoreDamaged, BackupExpired, Closed."""
+        """Read the members and buckets. Raises RowDamaged, StoreDamaged, BackupExpired, Closed."""
         with self._lock:
             snapshot = self._open()
             members = snapshot.get(META, MEMBERS)
             if members is not None:
                 self.members = members_of(decode_meta(MEMBERS, members, "members"))
             for key, value in snapshot.range(BUCKETS, b""):
-                self._take_bucket(key, value)
+                self._add_bucket(key, value)
             self.buckets.sort(key=lambda bucket: bucket.name)
 
-    def _take_bucket(self, key: bytes, value: bytes) -> None:
+    def _add_bucket(self, key: bytes, value: bytes) -> None:
         number = number_of(key)
         record = decode_meta(key, value, f"record of bucket {number}")
         digest, rows, _, name, state, clock, floor, stamp_floor, damaged, scan = record
@@ -93,7 +93,7 @@ class Cut:
             known = None if digest is None else int.from_bytes(digest, "big")
             outward = self._actors.outward
             self.buckets.append(
-                CutBucket(number, name, outward(unflat(clock)), outward(unflat(floor)), stamp_floor, known, rows)
+                SnapshotBucket(number, name, outward(unflat(clock)), outward(unflat(floor)), stamp_floor, known, rows)
             )
 
     # -- reading
@@ -104,8 +104,8 @@ class Cut:
             raise self._ended
         return self._snapshot
 
-    def rows(self, bucket: CutBucket) -> Iterator[Row]:
-        """Every row in key order, with local actor indexes.  Raises RowDamaged, BackupExpired, Closed, Forked."""
+    def rows(self, bucket: SnapshotBucket) -> Iterator[Row]:
+        """Yield all rows in key order, with local actor indexes. Raises RowDamaged, BackupExpired, Closed, Forked."""
         start, more = b"", True
         while more:
             with self._lock:
@@ -115,18 +115,18 @@ class Cut:
             yield from found
             start = found[-1][0] + b"\0" if found else b""
 
-    def rows_beyond(self, bucket: CutBucket, clock: Clock) -> Iterator[Row]:
-        """Rows with a maximal event beyond `clock` ({actor id: seq}), each once, by the log: in no order of keys.
+    def rows_beyond(self, bucket: SnapshotBucket, clock: Clock) -> Iterator[Row]:
+        """Yield each row with a maximal event beyond `clock` ({actor id: seq}) once, in the order of the dot index.
 
-        Raises as `rows` does, and StoreDamaged for a log entry that fails its checksum, or leads to no row.
+        Raises what `rows` raises, and StoreDamaged for an index entry that is corrupt or points to no row.
         """
         known = self._actors.inward(clock)
         for actor, seq in sorted(self._actors.inward(bucket.clock).items()):
             if seq > known.get(actor, 0):
                 yield from self._rows_of(bucket, actor, known)
 
-    def _rows_of(self, bucket: CutBucket, actor: int, known: Clock) -> Iterator[Row]:
-        """Rows whose least unknown event is by `actor`; a row with several such events is met once for each."""
+    def _rows_of(self, bucket: SnapshotBucket, actor: int, known: Clock) -> Iterator[Row]:
+        """Yield the rows whose least unknown event is by `actor`. The index lists a row once for each event."""
         start = LOG_KEY.pack(bucket.number, actor, known.get(actor, 0) + 1)
         stop = LOG_KEY.pack(bucket.number, actor + 1, 0)
         while True:
@@ -142,27 +142,27 @@ class Cut:
                 return
             start = entries[-1][0] + b"\0"
 
-    # -- the end
+    # -- closing
 
     def close(self) -> None:
-        """Let go of the snapshot.  A second call does nothing."""
+        """Release the snapshot. Idempotent."""
         self.end(self._ended)
 
     def end(self, reason: CrdtsyncError) -> None:
-        """Let go of the snapshot; whoever still reads gets `reason`."""
+        """Release the snapshot. Later reads raise `reason`."""
         with self._lock:
             if self._snapshot is not None:
                 self._snapshot.close()
                 self._snapshot, self._ended = None, reason
 
     def expire(self) -> None:
-        """End a cut that is over its time."""
+        """End the snapshot if its deadline has passed."""
         if time.monotonic() > self._deadline:
             self.end(BackupExpired("A backup has held its snapshot of the row table for backup_time_max."))
 
     @property
     def closed(self) -> bool:
-        """Whether it has been let go of."""
+        """Whether the snapshot has been released."""
         return self._snapshot is None
 
 
@@ -171,12 +171,12 @@ def _refuse_row(key: bytes, value: bytes) -> NoReturn:
 
 
 def _row_of(snapshot: Snapshot, key: bytes, value: bytes) -> Row:
-    """The row that a log entry leads to."""
+    """Return the row that an entry of the dot index points to."""
     physical = decode_log(key, value)
     held = None if physical is None else snapshot.get(ROWS, physical)
-    if physical is None or held is None:  # a row that is not there was damaged in its key
+    if physical is None or held is None:  # a missing row means that its key is corrupt
         raise StoreDamaged(
-            "A log entry of the row table fails its checksum, or leads to no row.", hint="Make a full backup instead."
+            "An entry of the row table's dot index is corrupt or points to no row.", hint="Make a full backup instead."
         )
     row = decode_row(physical, held)
     if row is None:
@@ -184,50 +184,38 @@ def _row_of(snapshot: Snapshot, key: bytes, value: bytes) -> Row:
     return row
 
 
-class Cutting(Checkpointing):
-    """The part of a store that gives cuts."""
+class BackupSource:
+    """Takes the snapshots that backups read."""
 
-    def cut(self) -> Cut:
-        """The state of this moment; everything written before the call is in it.
+    def __init__(self, core: Core, checkpointer: Checkpointer) -> None:
+        self._core, self._checkpointer = core, checkpointer
 
-        Waits up to `write_stall_max` for a long transfer that is being taken in.  Raises WaitTimeout, RowDamaged,
+    def snapshot(self) -> BackupSnapshot:
+        """Return the current state, which includes every write that returned before this call.
+
+        Waits up to `write_stall_max` while a replication snapshot is being installed. Raises WaitTimeout, RowDamaged,
         DiskFull, TableFailed, StoreDamaged, Closed.
         """
-        deadline = time.monotonic() + self.config.write_stall_max
+        deadline = time.monotonic() + self._core.config.write_stall_max
         while True:
-            cut = self._cut_now()
-            if not cut.unfinished:
-                return cut
-            cut.close()
+            taken = self._snapshot_now()
+            if not taken.unfinished:
+                return taken
+            taken.close()
             if time.monotonic() > deadline:
-                raise WaitTimeout("A long transfer is being taken in.", hint="Try again when it is done.")
-            time.sleep(LOOK)
+                raise WaitTimeout("A snapshot from a peer is being installed.", hint="Try again when it is done.")
+            time.sleep(POLL)
 
-    def _cut_now(self) -> Cut:
-        self.checkpoint()
-        with self.lock:  # known to whoever ends cuts before the snapshot is anybody's to read
-            self.check_usable()
-            cut = Cut(self.table.snapshot(), self.actors, time.monotonic() + self.config.backup_time_max)
-            self.cuts = [*(held for held in self.cuts if not held.closed), cut]
+    def _snapshot_now(self) -> BackupSnapshot:
+        core = self._core
+        self._checkpointer.checkpoint()
+        with core.lock:  # register it under the lock, so that a checkpoint that must grow the table finds it
+            core.wal.check_usable()
+            taken = BackupSnapshot(core.table.snapshot(), core.actors, time.monotonic() + core.config.backup_time_max)
+            core.readers.add_backup(taken)
         try:
-            cut.begin()
+            taken.begin()
         except BaseException:
-            cut.close()
+            taken.close()
             raise
-        return cut
-
-    def maintain(self) -> None:
-        super().maintain()
-        for cut in list(self.cuts):
-            cut.expire()
-
-    def give_way(self) -> None:
-        for cut in self.cuts:
-            cut.end(BackupExpired("The row table had to grow while a backup of it was read.", hint=GROWING))
-        self.cuts = []
-
-    def close_cuts(self) -> None:
-        """The store is being closed."""
-        for cut in self.cuts:
-            cut.end(Closed("The store has been closed."))
-        self.cuts = []
+        return taken

@@ -81,9 +81,9 @@ class LogScan(Scan):
     def __init__(self, store: Store, name: str, key_prefix: bytes, records: bool, after: Clock, seen_max: int) -> None:
         """`after` has actor ids.  Call it under the store's lock.  Raises TokenTooOld."""
         super().__init__(store, name, key_prefix, records)
-        bucket = store.bucket(name)
+        bucket = store.buckets.get(name)
         self._end = {} if bucket is None else dict(bucket.clock)
-        self._position = store.actors.inward(after)
+        self._position = store.core.actors.inward(after)
         self._check(self._end)
         # Events that this replica lacks are reported when they arrive, so the position must not claim them.
         self._position = {a: min(seq, self._end[a]) for a, seq in self._position.items() if a in self._end}
@@ -103,14 +103,14 @@ class LogScan(Scan):
 
     def position(self) -> Clock:
         """Return the version vector, by actor id, of the events whose objects have been consumed."""
-        return self._store.actors.outward(self._position)
+        return self._store.core.actors.outward(self._position)
 
     def unread(self) -> int:
         """Return the number of events between the position and the end."""
         return sum(self._end[actor] - self._position.get(actor, 0) for actor in self._actors)
 
     def _check(self, clock: Clock) -> None:
-        if not self._store.deletions.reaches(self.name, self._position, clock):
+        if not self._store.core.deletions.reaches(self.name, self._position, clock):
             raise TokenTooOld(
                 f"This node no longer knows all deletions in bucket {self.name!r} since the token was taken.",
                 hint="Use a consumer, which then starts from a snapshot, or raise feed_retention and feed_bytes_max.",
@@ -118,7 +118,7 @@ class LogScan(Scan):
 
     def fill(self) -> None:
         """See Scan.  Raises TokenTooOld when retention has overtaken the scan."""
-        bucket, actor = self._store.named[self.name], self._actors[-1]
+        bucket, actor = self._store.core.named[self.name], self._actors[-1]
         self._check(bucket.clock)
         after, until = self._position.get(actor, 0), self._end[actor]
         if bucket is not self._bucket:
@@ -133,7 +133,7 @@ class LogScan(Scan):
         if len(self._seen) >= self._seen_max:
             self._seen.clear()
         objects = PrefixFilter.new_objects(rowkeys, self._prefix, self._records, self._seen)
-        origin = Origin(actor, self._store.now_ms(), False)
+        origin = Origin(actor, self._store.core.now_ms(), False)
         origins = {entry.head: Origin(actor, entry.ms, entry.exact) for entry in deleted}
         self._seqs = [seqs[at] for _, at in objects]
         self.found = [(head, rowkeys[at], origins.get(rowkeys[at], origin)) for head, at in objects]
@@ -156,10 +156,10 @@ class LogScan(Scan):
     def _deleted(self, bucket: Bucket, actor: int, after: int, until: int) -> list[Deletion]:
         store = self._store
         try:
-            return store.deletions.read(store.reader(), self.name, actor, after, until, WINDOW)
+            return store.core.deletions.read(store.core.reader(), self.name, actor, after, until, WINDOW)
         except StoreDamaged as error:
             store.counters["deletion_log_damaged"] += 1
-            store.deletions.distrust(self.name, bucket.floor)
+            store.core.deletions.distrust(self.name, bucket.floor)
             raise TokenTooOld(f"The deletion log of bucket {self.name!r} is corrupt: {error.message}") from error
 
     def _table_entries(self, bucket: Bucket, actor: int, after: int, until: int) -> Entries:
@@ -167,7 +167,7 @@ class LogScan(Scan):
         rowkeys: list[bytes] = []
         if not self._use_table or not bucket.table_dirty:
             return seqs, rowkeys
-        snapshot = self._store.reader()
+        snapshot = self._store.core.reader()
         start, stop = LOG_KEY.pack(bucket.number, actor, after + 1), LOG_KEY.pack(bucket.number, actor, until + 1)
         try:
             pairs = seeker(snapshot, LOG)(start)
@@ -235,7 +235,7 @@ class KeyScan(Scan):
 
     def fill(self) -> None:
         """See Scan.  Raises RowDamaged."""
-        bucket, now = self._store.bucket(self.name), self._store.now_ms()
+        bucket, now = self._store.buckets.get(self.name), self._store.core.now_ms()
         start = max(self.start or b"", b"\1")  # system rows sort first
         rows, more = ([], None) if bucket is None else bucket.stretch(self._prefix, start, WINDOW)
         objects = PrefixFilter.new_objects([key for key, _ in rows], self._prefix, self._records, set())
@@ -265,7 +265,7 @@ def read_objects(
     Reads up to `rows_max` rows per object, and starts no further object once it has `bytes_max` bytes. The caller holds
     the store's lock. Raises RowDamaged.
     """
-    bucket = store.bucket(name)
+    bucket = store.buckets.get(name)
     if bucket is None:
         return [([], 0, True)] * len(heads)
     first, stop = min(heads), after_object(max(heads))
@@ -273,7 +273,7 @@ def read_objects(
     objects: list[Object] = [([], 0, not bucket.table_dirty)] * len(heads)
     if bucket.table_dirty and not bucket.damaged:
         with suppress(lmdb.Error):  # `stretch` hits the same error below and raises StoreDamaged
-            seek = seeker(store.reader(), ROWS)
+            seek = seeker(store.core.reader(), ROWS)
             objects = PrefixFilter.table_objects(seek, prefix(bucket.number), heads, rows_max, bytes_max)
     if not layers and all(map(itemgetter(2), objects)):
         return objects

@@ -1,7 +1,8 @@
-"""Taking a transfer in: rows and claim are joined, journaled and shown together, or not at all."""
+"""Applying a delta: its rows and the sender's version vector are joined, logged and made visible atomically."""
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterable, Sequence
 from itertools import chain
 from typing import Any, NamedTuple
@@ -12,8 +13,10 @@ from crdtsync.errors import BadTransfer, RowDamaged
 from crdtsync.kernels import layer_find, row_latest, row_mend, rows_beyond, rows_merge
 from crdtsync.rows.packed import Applied, PackedRows, Row
 from crdtsync.storage.bucket import LIVE, Bucket
+from crdtsync.storage.catalog import Catalog
 from crdtsync.storage.conflicts import Conflict
-from crdtsync.storage.sync.delta_reader import Serving
+from crdtsync.storage.core import Core
+from crdtsync.storage.identity import Identity
 from crdtsync.storage.sync.equivocation import contradiction
 from crdtsync.storage.sync.validate import (
     Columns,
@@ -32,169 +35,180 @@ Images = list[bytes | None]
 
 
 class Joined(NamedTuple):
-    """What changes when rows are joined into a bucket, column by column."""
+    """The rows that a join changes, as columns."""
 
     keys: list[bytes]
     images: list[bytes]
     before: Images
-    skewed: int  # registers from a clock that runs far ahead
-    conflicts: list[tuple[bytes, bytes, bytes]]  # registers with one: key, what was here, what came
-    suspects: list[tuple[bytes, bytes, bytes]]  # rows that may contradict the ones that are here, likewise
+    skewed: int  # registers whose timestamp is far in the future
+    conflicts: list[tuple[bytes, bytes, bytes]]  # registers with concurrent writes: key, our row, incoming row
+    suspects: list[tuple[bytes, bytes, bytes]]  # incoming rows that may contradict ours, in the same form
 
 
-class Receiving(Serving):
-    """The part of a store that takes in what others send."""
+class DeltaApplier:
+    """Joins remote rows into a bucket. Snapshots, repairs and backups use its lower-level methods too."""
 
-    def stage(self, bucket: str, rows: PackedRows) -> Staged:
-        """Decode and check a part; changes nothing.  Raises BadTransfer."""
-        with self.counting():
-            staged = check_part(rows, self.config)
+    def __init__(self, core: Core, catalog: Catalog, identity: Identity) -> None:
+        self._core, self._catalog, self._identity = core, catalog, identity
+        self.conflicts: deque[Conflict] = deque(maxlen=core.config.conflicts_kept)
+
+    def has_room(self) -> bool:
+        """Return whether more rows may be applied before the next checkpoint."""
+        return self._core.dirty < self._core.config.dirty_bytes_max
+
+    def decode(self, bucket: str, rows: PackedRows) -> Staged:
+        """Decode and validate a chunk without changing anything. Raises BadTransfer."""
+        with self._core.errors:
+            staged = check_part(rows, self._core.config)
             check_events(rows)
             return staged
 
     def apply(self, bucket: str, staged: Sequence[Any], target: Clock, floor: Clock, stamp_floor: int) -> Applied:
-        """Join rows and claim together, for readers and for the journal.  `target` and `floor` are joined in.
+        """Atomically join decoded chunks, the sender's version vector `target` and its GC horizon `floor`.
 
-        Raises BadTransfer when a row has an event beyond `target`, or an event of our own actor that we never wrote;
-        RowDamaged when a row was set aside here and the sender does not hold all that we do; DiskFull, JournalFailed.
+        Raises BadTransfer if a row has an event beyond `target`, or an event of our actor that we never wrote;
+        RowDamaged if a row is quarantined here and the sender lacks some of our events; DiskFull, JournalFailed.
         """
-        self.check_usable()
-        with self.lock, self.counting():
-            self.check_claim(bucket, staged, target, floor, stamp_floor)
-            with self.trying_actors(self.actors.unknown(target)):
+        core = self._core
+        core.wal.check_usable()
+        with core.lock, core.errors:
+            self.check_versions(bucket, staged, target, floor, stamp_floor)
+            with core.tentative_actors(core.actors.unknown(target)):
                 check_apart(staged)
-                held = self.named.get(bucket) or self.add_bucket(self.new_bucket(bucket))
-                parts = (part.columns(self.actors.index) for part in staged)
-                inward = self.actors.inward
-                return self.join_parts(held, parts, inward(target), inward(floor), stamp_floor, True)
+                held = self._catalog.ensure(bucket)
+                chunks = (chunk.columns(core.actors.index) for chunk in staged)
+                inward = core.actors.inward
+                return self._join_chunks(held, chunks, inward(target), inward(floor), stamp_floor, True)
 
-    def check_claim(self, bucket: str, staged: Sequence[Staged], target: Clock, floor: Clock, stamp_floor: int) -> None:
-        """Raises BadTransfer when rows or claims contradict themselves or what is known here."""
-        check_clock(target, "claim")
-        check_clock(floor, "floor")
-        if not 0 <= stamp_floor <= STAMP_FLOOR_LAST:  # no register could be written any more
+    def check_versions(
+        self, bucket: str, staged: Sequence[Staged], target: Clock, floor: Clock, stamp_floor: int
+    ) -> None:
+        """Raise BadTransfer if the rows and version vectors contradict each other or what we have written."""
+        check_clock(target, "sender's version vector")
+        check_clock(floor, "GC horizon")
+        if not 0 <= stamp_floor <= STAMP_FLOOR_LAST:  # no later register write would be possible
             raise BadTransfer(f"The stamp floor is {stamp_floor}, beyond {STAMP_FLOOR_LAST}.")
-        for part in staged:
-            at = part.beyond(target)
+        for chunk in staged:
+            at = chunk.beyond(target)
             if at >= 0:
-                raise BadTransfer(f"Row {part.rows[at][0]!r} has an event beyond the claim of its transfer.")
+                raise BadTransfer(f"Row {chunk.rows[at][0]!r} has an event beyond the sender's version vector.")
         if not covers(target, floor):
-            raise BadTransfer("The floor lies beyond the claim of its transfer.")
-        own = self.actor()
-        held = self.named.get(bucket)
-        written = 0 if held is None or self._own is None else held.clock.get(self._own, 0)
+            raise BadTransfer("The GC horizon lies beyond the sender's version vector.")
+        own, index = self._identity.actor(), self._core.own_actor
+        held = self._core.named.get(bucket)
+        written = 0 if held is None or index is None else held.clock.get(index, 0)
         if own and target.get(own, 0) > written:
-            raise BadTransfer(f"The claim names event {target[own]} of our own actor; we have written {written}.")
+            raise BadTransfer(f"The sender reports event {target[own]} of our own actor; we have written {written}.")
 
     def local_rows(self, staged: Sequence[Staged]) -> list[Row]:
-        """All rows of a transfer with local indexes.  Raises BadTransfer when a row comes twice."""
+        """Return the rows of all chunks with local actor indexes. Raises BadTransfer for a duplicate key."""
         check_apart(staged)
-        return [row for part in staged for row in part.local(self.actors.index)]
+        return [row for chunk in staged for row in chunk.local(self._core.actors.index)]
 
     def join(
         self, bucket: Bucket, rows: list[Row], target: Clock, floor: Clock, stamp_floor: int, strict: bool = False
     ) -> Applied:
-        """`join_parts` of some rows."""
-        parts = [columns_of(rows)] if rows else []
-        return self.join_parts(bucket, parts, target, floor, stamp_floor, strict)
+        """Join rows and version vectors, all with local indexes, in one WAL record. For `strict`, see `preview`."""
+        chunks = [columns_of(rows)] if rows else []
+        return self._join_chunks(bucket, chunks, target, floor, stamp_floor, strict)
 
-    def join_parts(
-        self, bucket: Bucket, parts: Iterable[Columns], target: Clock, floor: Clock, stamp_floor: int, strict: bool
+    def _join_chunks(
+        self, bucket: Bucket, chunks: Iterable[Columns], target: Clock, floor: Clock, stamp_floor: int, strict: bool
     ) -> Applied:
-        """Join local rows, then the claim, in one journal record.  `strict`: see `joined`."""
-        mended: list[Row] = []
+        core = self._core
+        repaired: list[Row] = []
         if bucket.damaged:
-            whole, mended = self._mended(bucket, [row for part in parts for row in zip(*part, strict=True)], target)
-            parts = [columns_of(whole)]
-        done = [self.joined(bucket, *columns, strict) for columns in parts]
-        if mended:
-            keys, images = columns_of(mended)
-            done.append(self._merged(keys, [None] * len(keys), images, {}))
-        applied = Applied(rows=sum(len(joined.keys) for joined in done))
-        news = {actor: seq for actor, seq in target.items() if seq > bucket.clock.get(actor, 0)}
-        risen = {actor: seq for actor, seq in floor.items() if seq > bucket.floor.get(actor, 0)}
-        if applied.rows or news or risen or stamp_floor > bucket.stamp_floor:
-            self.keep_actors()
-            rows = [(joined.keys, joined.images) for joined in done]
-            data = payload_of(rows, record_types.JOIN, bucket.number, flat(news), flat(risen), stamp_floor)
+            incoming = [row for chunk in chunks for row in zip(*chunk, strict=True)]
+            ordinary, repaired = self._split_repairs(bucket, incoming, target)
+            chunks = [columns_of(ordinary)]
+        results = [self.preview(bucket, *columns, strict) for columns in chunks]
+        if repaired:
+            keys, images = columns_of(repaired)
+            results.append(self.merge(keys, [None] * len(keys), images, {}))
+        applied = Applied(rows=sum(len(joined.keys) for joined in results))
+        new_events = {actor: seq for actor, seq in target.items() if seq > bucket.clock.get(actor, 0)}
+        new_floor = {actor: seq for actor, seq in floor.items() if seq > bucket.floor.get(actor, 0)}
+        if applied.rows or new_events or new_floor or stamp_floor > bucket.stamp_floor:
+            core.keep_actors()
+            rows = [(joined.keys, joined.images) for joined in results]
+            data = payload_of(rows, record_types.JOIN, bucket.number, flat(new_events), flat(new_floor), stamp_floor)
 
-            def take_in() -> None:
-                self.inherit_floor(bucket, risen)
+            def apply() -> None:
+                self._catalog.inherit_floor(bucket, new_floor)
                 if not strict and bucket.state == LIVE:  # a restore drops tombstones that a later backup lacks
-                    self.deletions.raise_horizon(bucket.name, floor)
-                for joined in done:
+                    core.deletions.raise_horizon(bucket.name, floor)
+                for joined in results:
                     bucket.install(joined.keys, joined.images, joined.before)
-                bucket.claim(news)
-                bucket.raise_floor(risen, stamp_floor)
+                bucket.claim(new_events)
+                bucket.raise_floor(new_floor, stamp_floor)
 
-            changed = list(chain.from_iterable(joined.keys for joined in done)) if self.on_change else []
-            self.record(data, take_in, (bucket, changed, False) if self.on_change else None)
-            self.forget_damage(bucket, {key for key, _ in mended})
-            self.add_dirty(bucket, len(data), applied.rows)
-            applied.conflicts = sum(self.note(bucket, joined) for joined in done)
+            changed = list(chain.from_iterable(joined.keys for joined in results)) if core.on_change else []
+            core.wal.record(data, apply, (bucket, changed, False) if core.on_change else None)
+            self.end_quarantine(bucket, {key for key, _ in repaired})
+            core.add_dirty(bucket, len(data), applied.rows)
+            applied.conflicts = sum(self.report(bucket, joined) for joined in results)
         return applied
 
-    def joined(self, bucket: Bucket, keys: list[bytes], incoming: list[bytes], strict: bool = False) -> Joined:
-        """What changes when rows are joined into a bucket, which stays as it is.
+    def preview(self, bucket: Bucket, keys: list[bytes], incoming: list[bytes], strict: bool = False) -> Joined:
+        """Compute the join of rows with a bucket without changing the bucket.
 
-        `strict` raises BadTransfer for a row that contradicts the one that is here.  Raises RowDamaged.
+        With `strict`, raise BadTransfer for a row that contradicts ours. Raises RowDamaged.
         """
-        joined = self._merged(keys, layer_find(bucket, keys), incoming, bucket.clock)
+        joined = self.merge(keys, layer_find(bucket, keys), incoming, bucket.clock)
         if strict:
-            for key, mine, theirs in joined.suspects:
-                if fault := contradiction(mine, theirs):
-                    raise BadTransfer(f"Row {key!r} contradicts the one that is here: {fault}.")
+            for key, ours, theirs in joined.suspects:
+                if fault := contradiction(ours, theirs):
+                    raise BadTransfer(f"Row {key!r} contradicts the stored row: {fault}.")
         return joined
 
-    def _merged(self, keys: list[bytes], current: Images, incoming: list[bytes], clock: Clock) -> Joined:
-        alarm = stamp_of_ms(self.now_ms() + int(self.config.max_clock_skew_alarm * 1000))
+    def merge(self, keys: list[bytes], current: Images, incoming: list[bytes], clock: Clock) -> Joined:
+        """Compute the join of `incoming` with the rows `current`, whose version vector is `clock`."""
+        core = self._core
+        alarm = stamp_of_ms(core.now_ms() + int(core.config.max_clock_skew_alarm * 1000))
         changed, images, before, skewed, conflicts, suspects = rows_merge(
-            keys, current, incoming, clock, self.actors.ids, alarm
+            keys, current, incoming, clock, core.actors.ids, alarm
         )
-        met = [[(keys[at], current[at] or b"", incoming[at]) for at in found] for found in (conflicts, suspects)]
-        return Joined(changed, images, before, skewed, *met)
+        pairs = [[(keys[at], current[at] or b"", incoming[at]) for at in found] for found in (conflicts, suspects)]
+        return Joined(changed, images, before, skewed, *pairs)
 
-    def note(self, bucket: Bucket, joined: Joined) -> int:
-        """Note registers from clocks that run far ahead, and conflicts; the number of conflicts."""
+    def report(self, bucket: Bucket, joined: Joined) -> int:
+        """Count skewed timestamps and record the conflicts of a join. Return the number of conflicts."""
         if joined.skewed:
-            self.counters["clock_skew_stamps"] += joined.skewed
+            self._core.counters["clock_skew_stamps"] += joined.skewed
         for conflict in joined.conflicts:
-            self._remember(bucket, *conflict)
+            self._record_conflict(bucket, *conflict)
         return len(joined.conflicts)
 
-    def _remember(self, bucket: Bucket, key: bytes, old: bytes, incoming: bytes) -> None:
-        """A conflict: note what lost, and to whom."""
-        ids = self.actors.ids
+    def _record_conflict(self, bucket: Bucket, key: bytes, old: bytes, incoming: bytes) -> None:
+        ids = self._core.actors.ids
         sides = []
         for image in (old, incoming):
             stamp, actor, _, value, _ = row_latest(image)
             sides.append((stamp, ids[actor], value))
         (lost_stamp, loser, lost), (won_stamp, winner, won) = sorted(sides, key=lambda side: side[:2])
-        self.counters["conflicts"] += 1
+        self._core.counters["conflicts"] += 1
         self.conflicts.append(Conflict(bucket.name, key, winner, won_stamp, won, loser, lost_stamp, lost))
 
-    def _mended(self, bucket: Bucket, rows: list[Row], target: Clock) -> tuple[list[Row], list[Row]]:
-        """The rows that are joined, and those that were set aside here and are taken as they come.
+    def _split_repairs(self, bucket: Bucket, rows: list[Row], target: Clock) -> tuple[list[Row], list[Row]]:
+        """Separate the rows to join from those that replace a quarantined row.
 
-        That takes a sender that holds all that we do, or one whose rows a repair has just brought.
+        A row can replace a quarantined one only if the sender has all our events, or a repair has just fetched it.
         """
-        if not bucket.damaged:
-            return rows, []
-        given, bucket.mending = bucket.mending, {}
-        given = {key: image for key, image in given.items() if rows_beyond([(key, image)], target) < 0}
-        mended = {key for key, _ in rows if physical(bucket.number, key) in bucket.damaged}
-        if mended - given.keys() and not covers(target, bucket.clock):
-            raise RowDamaged(f"{len(mended)} rows of bucket {bucket.name!r} wait for their repair.")
+        fetched, bucket.mending = bucket.mending, {}
+        fetched = {key: image for key, image in fetched.items() if rows_beyond([(key, image)], target) < 0}
+        repaired = {key for key, _ in rows if physical(bucket.number, key) in bucket.damaged}
+        if repaired - fetched.keys() and not covers(target, bucket.clock):
+            raise RowDamaged(f"{len(repaired)} rows of bucket {bucket.name!r} are waiting to be repaired.")
         for key, image in rows:
-            if key in given:
-                given[key] = row_mend(given[key], image, self.actors.ids)
-        mended |= given.keys()
-        taken = {key: image for key, image in rows if key in mended} | given
-        return [row for row in rows if row[0] not in mended], list(taken.items())
+            if key in fetched:
+                fetched[key] = row_mend(fetched[key], image, self._core.actors.ids)
+        repaired |= fetched.keys()
+        replacements = {key: image for key, image in rows if key in repaired} | fetched
+        return [row for row in rows if row[0] not in repaired], list(replacements.items())
 
-    def forget_damage(self, bucket: Bucket, keys: set[bytes]) -> None:
-        """Rows that were set aside get new images: clear what the table still holds of the old ones."""
+    def end_quarantine(self, bucket: Bucket, keys: set[bytes]) -> None:
+        """Clear what the table still holds of quarantined rows that have been replaced."""
         for key in keys:
             bucket.clear_damaged(physical(bucket.number, key))
         if keys:
-            self.counters["rows_repaired"] += len(keys)
+            self._core.counters["rows_repaired"] += len(keys)

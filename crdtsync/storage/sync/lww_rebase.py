@@ -1,4 +1,4 @@
-"""Registers of a store that wrote alone, written again above the stamp floor of the cluster that it has joined."""
+"""Gives new timestamps to the registers that a store wrote alone, when it first joins a cluster."""
 
 from __future__ import annotations
 
@@ -6,40 +6,45 @@ from collections.abc import Collection
 
 from crdtsync.kernels import LATEST, latest_set, row_kind, row_latest
 from crdtsync.rows.packed import Row
-from crdtsync.storage.sync.delta_reader import Serving
+from crdtsync.storage.core import Core
 from crdtsync.storage.txn import Txn
+from crdtsync.storage.writes import LocalWrites
 
-SLICE = 500  # registers written at once
+SLICE = 500  # registers in one transaction
 
 
-class Restamping(Serving):
-    """The part of a store that makes its registers visible after a join."""
+class LwwRebase:
+    """Keeps a joiner's last-writer-wins registers visible on every member."""
+
+    def __init__(self, core: Core, writes: LocalWrites) -> None:
+        self._core, self._writes = core, writes
 
     def restamp(self, bucket: str, actors: Collection[int], stamp_floor: int) -> int:
-        """Write again every live register won by one of `actors` (ids) at or below `stamp_floor`; how many.
+        """Rewrite each live register that one of `actors` (ids) wrote at or below `stamp_floor`. Return the count.
 
-        Such a register could lie below a deletion that one member has collected and another has not.  Nobody else
-        writes meanwhile: the node is still on its way into the cluster.  Raises DiskFull, JournalFailed.
+        Such a register could be older than a deletion that one member has collected and another has not, and they would
+        disagree forever. There are no other writers, because the node is still joining. Raises DiskFull, JournalFailed.
         """
-        self.check_usable()
-        with self.lock:
-            held = self.named.get(bucket)
+        core = self._core
+        core.wal.check_usable()
+        with core.lock:
+            held = core.named.get(bucket)
             if held is None:
                 return 0
-            indexes = {self.actors.index[actor] for actor in actors if actor in self.actors.index}
-            low = [row for row in held.all_rows(skip_damaged=True) if _is_low(row[1], indexes, stamp_floor)]
+            indexes = {core.actors.index[actor] for actor in actors if actor in core.actors.index}
+            old = [row for row in held.all_rows(skip_damaged=True) if _is_too_old(row[1], indexes, stamp_floor)]
         batch: list[Row] = []
         size = 0
-        for row in low:
+        for row in old:
             size += len(row[0]) + len(row[1])
             batch.append(row)
-            if len(batch) == SLICE or 4 * size > self.config.cluster.batch_bytes_max:
-                self._write_again(bucket, batch)
+            if len(batch) == SLICE or 4 * size > core.config.cluster.batch_bytes_max:
+                self._rewrite(bucket, batch)
                 batch, size = [], 0
-        self._write_again(bucket, batch)
-        return len(low)
+        self._rewrite(bucket, batch)
+        return len(old)
 
-    def _write_again(self, bucket: str, rows: list[Row]) -> None:
+    def _rewrite(self, bucket: str, rows: list[Row]) -> None:
         def ops(txn: Txn) -> None:
             for key, image in rows:
                 stamp, _, _, value, expiry = row_latest(image)
@@ -47,10 +52,10 @@ class Restamping(Serving):
                 txn.put(key, latest_set(image, actor, seq, txn.stamp(stamp), value, expiry))
 
         if rows:
-            self.transact(bucket, ops, crowd=True)  # it could not get in else
+            self._writes.transact(bucket, ops, ignore_actor_limit=True)  # or the node could never join
 
 
-def _is_low(image: bytes, actors: set[int], stamp_floor: int) -> bool:
+def _is_too_old(image: bytes, actors: set[int], stamp_floor: int) -> bool:
     if row_kind(image) != LATEST:
         return False
     stamp, actor, _, value, _ = row_latest(image)

@@ -1,409 +1,262 @@
-"""Long transfers: staged in a hidden bucket that survives a crash, then put in the place of the bucket as a whole.
+"""Installing a staged snapshot: its hidden bucket atomically takes the place of the live one.
 
-What the bucket holds by then is folded into the hidden one, slice by slice, while readers and writers go on with the
-bucket as it is; what they write meanwhile follows, and the last few rows, the claim and the change of places are one
-hold of the lock.  So readers see the state from before, or rows and claim together, and a crash leaves one of the two.
+The live rows are first merged into the hidden bucket, slice by slice, while readers and writers keep using the live
+bucket. Rows written meanwhile follow. The last few of them, the version vector and the swap share one hold of the lock.
+A reader therefore sees the old state or the new one, and so does recovery after a crash.
+
+A full resync does not merge: it saves the live rows that the snapshot lacks to a rescue file (see `resync`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
-from crdtsync.clocks.vector import Clock, covers, join
+from crdtsync.clocks.vector import Clock, join
 from crdtsync.errors import BadTransfer, RowDamaged
-from crdtsync.kernels import layer_find, pairs_take, row_context, row_covered
-from crdtsync.rows.packed import Applied, Row
+from crdtsync.kernels import pairs_take, row_covered
+from crdtsync.rows.packed import Applied
 from crdtsync.storage.bucket import HIDDEN, Bucket
-from crdtsync.storage.core import log
-from crdtsync.storage.sync.delta_apply import Images, Receiving
-from crdtsync.storage.sync.validate import NO_BOUND, NOTHING, Staged, check_clock, columns_of
+from crdtsync.storage.catalog import Catalog
+from crdtsync.storage.checkpointer import Checkpointer
+from crdtsync.storage.core import Core
+from crdtsync.storage.error_counter import log
+from crdtsync.storage.sync.delta_apply import DeltaApplier
+from crdtsync.storage.sync.resync import Resync
+from crdtsync.storage.sync.snapshot_staging import SnapshotStaging
+from crdtsync.storage.sync.validate import NOTHING, columns_of
 from crdtsync.storage.table.encoding import flat, unflat
 from crdtsync.storage.table.kv import BYTES_AT_ONCE
 from crdtsync.storage.wal import record_types
-from crdtsync.storage.wal.record_types import payload, payload_of
+from crdtsync.storage.wal.record_types import payload
 
-BEGINNING = b"\0"  # where a scan goes on of which nothing is whole yet: before every row key
-TURNS_MAX = 1000  # slices for which the end waits for writers that change rows faster than they are folded in
+CATCH_UP_SLICES = 1000  # after this many slices, writers that outrun the merge are blocked until it ends
 
 
-class Scanning(Receiving):
-    """The part of a store that takes in scans.
+class SnapshotInstaller:
+    """Ends snapshot transfers."""
 
-    The state of a scan, kept with its hidden bucket: `t0` (clock that the scan claims), `resume` (where to go on),
-    `most` (events beyond `t0` in the rows that are staged), and once the last part is in, `finish`: (target, floor,
-    stamp floor).  A scan with `finish` is complete; an interrupted one is finished at the next open.
-    """
-
-    def _hidden(self, bucket: str) -> Bucket | None:
-        with self.lock:  # writers make buckets, and checkpoints remove them
-            for held in self.numbered.values():
-                if held.state == HIDDEN and held.name == bucket and held.staged is not None:
-                    return held
-        return None
-
-    def staging(self, bucket: str) -> tuple[Clock, bytes] | None:
-        """(T0, resume point) of a staged scan, if any."""
-        with self.lock:
-            hidden = self._hidden(bucket)
-            if hidden is None or hidden.staged is None:
-                return None
-            return self.actors.outward(unflat(hidden.staged["t0"])), hidden.staged["resume"]
-
-    def staged_buckets(self) -> list[str]:
-        """Names of the buckets that a staged scan is for, sorted; some hold nothing yet."""
-        with self.lock:
-            hidden = (held for held in self.numbered.values() if held.state == HIDDEN and held.staged is not None)
-            return sorted(held.name for held in hidden)
-
-    def stage_scan(self, bucket: str, scan_clock: Clock, staged: Staged | None, resume: bytes) -> None:
-        """Add a part (None: one without rows) to the staged scan of `scan_clock`; another scan's rows are dropped.
-
-        Raises BadTransfer, DiskFull, JournalFailed, TableFailed.
-        """
-        self.check_usable()
-        staged = staged or NOTHING
-        with self.counting():
-            check_clock(scan_clock, "scan's clock")
-            self._check_own(bucket, staged)
-            most = staged.most(scan_clock)
-            hidden = self._begin_scan(bucket, scan_clock, staged)
-            keys, images = staged.columns(self.actors.index)
-            self._note_most(hidden, self.actors.inward(most))
-            size = self.config.slice_rows
-            for at in range(0, max(len(keys), 1), size):
-                last = at + size >= len(keys)
-                self._stage_slice(hidden, keys[at : at + size], images[at : at + size], resume if last else None)
-                if not last:
-                    self.let_others_in()
-        self._keep_small()
-
-    def _check_own(self, bucket: str, staged: Staged) -> None:
-        own, held = self.actor(), self.named.get(bucket)
-        if own:
-            written = 0 if held is None else held.clock.get(self.actors.index[own], 0)
-            at = staged.beyond({own: written}, NO_BOUND)
-            if at >= 0:
-                raise BadTransfer(f"Row {staged.rows[at][0]!r} has an event of our own actor that we never wrote.")
-
-    def _begin_scan(self, bucket: str, scan_clock: Clock, staged: Staged) -> Bucket:
-        """The hidden bucket of a scan: the one there is, when it is of the same scan."""
-        with self.lock:
-            self.add_actors(self.actors.unknown([*scan_clock, *staged.actors]))
-            t0 = self.actors.inward(scan_clock)
-            hidden = self._hidden(bucket)
-            if hidden is not None and hidden.staged is not None and unflat(hidden.staged["t0"]) != t0:
-                self.drop_scan(bucket)
-                hidden = None
-            if hidden is not None:
-                self._go_on(hidden)
-            if hidden is None:
-                hidden = self.add_bucket(self.new_bucket(bucket, HIDDEN))
-                # `direct` is for earlier versions, which put a scan in place whole only if it says so.
-                hidden.staged = {"t0": flat(t0), "resume": BEGINNING, "direct": False, "finish": None, "most": []}
-            return hidden
-
-    def _go_on(self, hidden: Bucket) -> None:
-        """More is about to be taken in: what an attempt to finish has noted, which then failed, tells too little."""
-        # RULE: rows are never ahead of the clock; a start that finished by the earlier note would show such rows
-        if hidden.staged is not None and hidden.staged["finish"]:
-            self.put_state(hidden, {**hidden.staged, "finish": None})
-
-    def put_state(self, bucket: Bucket, state: dict[str, Any]) -> None:
-        """Journal the state of what is staged, and take it in.  Raises DiskFull, JournalFailed."""
-
-        def take_in() -> None:
-            bucket.staged, bucket.meta_dirty = state, True
-
-        self.record(payload(record_types.STAGED, bucket.number, state, []), take_in)
-
-    def _note_most(self, hidden: Bucket, most: Clock) -> None:
-        """The state counts rows before they are staged: after a crash in between they are staged anew."""
-        assert hidden.staged is not None
-        if "most" in hidden.staged:  # else an earlier version began this scan, and its rows are read at the end
-            hidden.staged = {**hidden.staged, "most": flat(join(unflat(hidden.staged["most"]), most))}
-
-    def _stage_slice(self, hidden: Bucket, keys: list[bytes], images: list[bytes], resume: bytes | None) -> None:
-        with self.lock:
-            assert hidden.staged is not None
-            try:
-                before = layer_find(hidden, keys)
-            except RowDamaged:  # of this part, staged before a crash: it would come again for ever
-                self.drop_scan(hidden.name)
-                raise
-            state = hidden.staged if resume is None else {**hidden.staged, "resume": resume}
-            self._put(hidden, (record_types.STAGED, hidden.number, state), keys, images, before)
-            hidden.staged, hidden.meta_dirty = state, True
-
-    def _put(
-        self, hidden: Bucket, told: tuple[Any, ...], keys: list[bytes], images: Sequence[bytes | None], before: Images
+    def __init__(
+        self,
+        core: Core,
+        catalog: Catalog,
+        applier: DeltaApplier,
+        checkpointer: Checkpointer,
+        staging: SnapshotStaging,
+        resync: Resync,
     ) -> None:
-        """Rows into the hidden bucket, journaled behind `told`.
+        self._core, self._catalog, self._applier = core, catalog, applier
+        self._checkpointer, self._staging, self._resync = checkpointer, staging, resync
 
-        Not by `record`: should memory lack some of them, they are staged again, and the store goes on meanwhile.
+    def finish(self, bucket: str, staged: Sequence[Any], target: Clock, floor: Clock, stamp_floor: int) -> Applied:
+        """Join the staged snapshot and its final delta `staged` into the bucket, atomically for readers.
+
+        Local writes may run meanwhile, but nothing else may change the bucket. After a crash the next open completes
+        the work. Raises what `DeltaApplier.apply` raises; BadTransfer and RowDamaged drop the snapshot.
         """
-        data = payload_of([(keys, images)], *told)
-        self.journal.append(data)
-        hidden.install(keys, images, before)
-        self.add_dirty(hidden, len(data), len(keys))
-
-    def _is_bare(self, bucket: str) -> bool:
-        held = self.named.get(bucket)
-        return held is None or not (held.clock or held.active.rows or held.rows)
-
-    def _keep_small(self) -> None:
-        """Checkpoint early, so that a long transfer does not fill the memory."""
-        if self.dirty > self.config.checkpoint_bytes:
-            self.checkpoint()
-
-    def advance_scan(self, bucket: str, scan_clock: Clock) -> None:
-        """What has changed between the scan's T0 and `scan_clock` is staged, too: that is its T0 from now on.
-
-        Raises BadTransfer when it does not cover the one before; DiskFull, JournalFailed.
-        """
-        self.check_usable()
-        with self.lock, self.counting():
-            hidden = self._hidden(bucket)
-            assert hidden is not None and hidden.staged is not None
-            self.add_actors(self.actors.unknown(scan_clock))
-            t0 = self.actors.inward(scan_clock)
-            if not covers(t0, unflat(hidden.staged["t0"])):
-                raise BadTransfer("What has changed since a scan is of a state from before it.")
-            self.put_state(hidden, {**hidden.staged, "t0": flat(t0)})
-
-    def drop_scan(self, bucket: str) -> None:
-        """Forget what was staged.  Raises DiskFull, JournalFailed."""
-        self.check_usable()
-        with self.lock:
-            hidden = self._hidden(bucket)
-            if hidden is not None:
-                self.record(payload(record_types.STAGED, hidden.number, None, []), lambda: self.drop_bucket(hidden))
-
-    # -- the end
-
-    def finish_scan(self, bucket: str, staged: Sequence[Any], target: Clock, floor: Clock, stamp_floor: int) -> Applied:
-        """Apply what was staged, then `staged` with the claim: for readers all of it at once.
-
-        Local writes go on meanwhile, and nothing else may change the bucket.  A crash in between is made good at the
-        next open.  Raises as `apply` does; BadTransfer, and RowDamaged for a row that is read, drop the scan.
-        """
-        self.check_usable()
-        hidden = self._hidden(bucket)
-        if hidden is None or hidden.staged is None:
-            return self.apply(bucket, staged, target, floor, stamp_floor)
+        self._core.wal.check_usable()
+        hidden = self._staging.hidden(bucket)
+        if hidden is None:
+            return self._applier.apply(bucket, staged, target, floor, stamp_floor)
         try:
-            with self.counting():
-                self._complete(hidden, staged, target, floor, stamp_floor)
-            return self._finish(hidden)
-        except (BadTransfer, RowDamaged):  # a staged row that was set aside comes again with another scan
-            self.drop_scan(bucket)
+            with self._core.errors:
+                self._staging.complete(hidden, staged, target, floor, stamp_floor)
+            return self._install(hidden)
+        except (BadTransfer, RowDamaged):  # another snapshot brings a quarantined row again
+            self._staging.drop(bucket)
             raise
 
-    def _complete(
-        self, hidden: Bucket, staged: Sequence[Staged], target: Clock, floor: Clock, stamp_floor: int, **more: Any
-    ) -> None:
-        """Rows and claim of the transfer that ends a scan go into the hidden bucket, too; `more` into its state."""
-        assert hidden.staged is not None
-        t0 = unflat(hidden.staged["t0"])
-        with self.lock:
-            self.check_claim(hidden.name, staged, target, floor, stamp_floor)
-            self.add_actors(self.actors.unknown([*target, *floor, *(a for part in staged for a in part.actors)]))
-            claim, low = self.actors.inward(target), self.actors.inward(floor)
-        self._check_scan(hidden, claim)
-        with self.lock:
-            self._go_on(hidden)
-        rows = self.local_rows(staged)
-        for part in staged:
-            self._note_most(hidden, self.actors.inward(part.most(self.actors.outward(t0))))
-        with self.lock:
-            # RULE: events are counted on the disk before it has their rows.  A power cut in between left rows that
-            # seemed to be below the claim of a later transfer, and their author had lost them (seed 7132441).
-            self.put_state(hidden, hidden.staged)
-            self.join(hidden, [], t0, {}, 0)  # what the scan held: journaled, too, or a replay would claim less
-        for some in self._slices(rows):
-            with self.lock:
-                self._join_staged(hidden, some, t0)
-        with self.lock:
-            self.join(hidden, [], claim, low, stamp_floor)
-            hidden.table_clock = join(hidden.table_clock, hidden.clock)  # the parts came before the claim
-            self.put_state(hidden, {**hidden.staged, "finish": [flat(claim), flat(low), stamp_floor], **more})
+    def replace(
+        self, bucket: str, staged: Sequence[Any], target: Clock, floor: Clock, stamp_floor: int, covered: Clock
+    ) -> Applied:
+        """End a full resync: replace the bucket by the staged snapshot, if any, and its final delta `staged`.
 
-    def _join_staged(self, hidden: Bucket, rows: list[Row], t0: Clock) -> None:
-        """Join rows into those that are staged, as seen from the clock of the scan.
-
-        The clock of the hidden bucket may say more: an attempt to finish that was cut off has claimed what it was about
-        to fold in.
+        `covered` ({actor id: seq}) is what the sender has on disk. Local rows beyond it go to a rescue file, except for
+        quarantined ones, which cannot be read. Raises what `finish` raises.
         """
-        # RULE: a row that is absent counts as collected only below a clock that the rows which are there were taken at
-        keys, images = columns_of(rows)
-        joined = self._merged(keys, layer_find(hidden, keys), images, t0)
-        self.note(hidden, joined)
-        if joined.keys:
-            self._put(hidden, (record_types.ROWS, hidden.number), joined.keys, joined.images, joined.before)
-
-    def _slices(self, rows: list[Row]) -> Iterable[list[Row]]:
-        """Rows in slices; others are let in between two of them."""
-        for at in range(0, len(rows), self.config.slice_rows):
-            if at:
-                self.let_others_in()
-            yield rows[at : at + self.config.slice_rows]
-
-    def _check_scan(self, hidden: Bucket, claim: Clock) -> None:
-        """Every staged row must be below the claim, or it holds events that their author lost."""
-        assert hidden.staged is not None
-        most = hidden.staged.get("most")
-        if not covers(claim, unflat(hidden.staged["t0"])):
-            raise BadTransfer("The claim does not cover the scan that it ends.")
-        if not covers(claim, unflat(most) if most is not None else _most(hidden.all_rows())):
-            raise BadTransfer("A staged row has an event beyond the claim: its author lost it.")
+        core = self._core
+        core.wal.check_usable()
+        try:
+            with core.errors:
+                hidden = self._staging.hidden(bucket) or self._staging.begin(bucket, {}, NOTHING)
+                local = flat(core.actors.inward(covered))
+                self._staging.complete(hidden, staged, target, floor, stamp_floor, covered=local)
+            return self._install(hidden)
+        except (BadTransfer, RowDamaged):  # another snapshot brings a quarantined row again
+            self._staging.drop(bucket)
+            raise
 
     def finish_interrupted(self) -> None:
-        """Finish scans that were complete when the last start ended; one with a damaged row has to come again."""
-        for hidden in [bucket for bucket in self.numbered.values() if bucket.state == HIDDEN]:
-            if hidden.staged is None:  # a crash came between its record and that of its scan
-                self.drop_bucket(hidden)
+        """Install the snapshots that were complete when the last incarnation ended. Drop one with a corrupt row."""
+        core = self._core
+        for hidden in [bucket for bucket in core.numbered.values() if bucket.state == HIDDEN]:
+            if hidden.staged is None:  # a crash fell between the bucket's record and that of its first chunk
+                self._catalog.drop(hidden)
             elif hidden.staged["finish"]:
                 try:
-                    self._finish(hidden)
+                    self._install(hidden)
                 except RowDamaged:
-                    self.counters["scans_dropped"] += 1
-                    log.error("%s: a long transfer of bucket %r has to come again", self.node, hidden.name)
-                    self.drop_scan(hidden.name)
+                    core.counters["scans_dropped"] += 1
+                    log.error("%s: the snapshot of bucket %r is corrupt and must be sent again", core.node, hidden.name)
+                    self._staging.drop(hidden.name)
 
-    def _finish(self, hidden: Bucket) -> Applied:
-        """Put a scan that is complete in place."""
-        with self._noting(hidden.name) as touched:
-            done = Applied(rows=hidden.count())
-            if not self._is_bare(hidden.name):
-                done = self._fold_staged(hidden)
-                self._fold_others(hidden)
+    def _install(self, hidden: Bucket) -> Applied:
+        assert hidden.staged is not None
+        live = self._core.named.get(hidden.name)
+        if live is not None and "covered" in hidden.staged:
+            return self._install_replacing(hidden, live, unflat(hidden.staged["covered"]))
+        with self._tracking_writes(hidden.name) as touched:
+            applied = Applied(rows=hidden.count())
+            if not self._is_empty(hidden.name):
+                applied = self._merge_staged_keys(hidden)
+                self._copy_other_keys(hidden)
             before = self._catch_up(hidden, touched)
-        self._tell_adopted(hidden, before)
-        return done
+        self._announce(hidden, before)
+        return applied
+
+    def _install_replacing(self, hidden: Bucket, live: Bucket, covered: Clock) -> Applied:
+        core = self._core
+        with self._tracking_writes(hidden.name) as touched:
+            lost: dict[bytes, bytes] = {}
+            removed: list[bytes] = []
+            start: bytes | None = b""
+            while start is not None:
+                rows, start = live.stretch(b"", start, core.config.slice_rows, skip_damaged=True)
+                lost.update(row for row in rows if not row_covered(row[1], covered))
+                if len(core.on_change) > 1:  # there is a listener besides our own
+                    removed += [key for key, _ in rows if hidden.get(key) is None]
+                core.let_others_in()
+            with core.lock, core.errors:
+                latest = [(key, image) for key in touched if (image := live.peek(key)) is not None]
+                lost.update(row for row in latest if not row_covered(row[1], covered))
+                self._resync.save_rescue_file(live, sorted(lost.items()), covered)
+                _mark_unsynced(hidden, {})
+                core.own_actor = None  # before the swap: the new state may lack this actor's last events
+                self._swap(hidden, live.number)
+                hidden.told = {}
+                core.notify(hidden, removed, False)
+        self._announce(hidden, {})
+        return Applied(rows=hidden.count(), rescued=len(lost))
+
+    def _is_empty(self, bucket: str) -> bool:
+        held = self._core.named.get(bucket)
+        return held is None or not (held.clock or held.active.rows or held.rows)
 
     @contextmanager
-    def _noting(self, bucket: str) -> Iterator[dict[bytes, None]]:
-        """The keys of the rows that are written to a bucket within."""
+    def _tracking_writes(self, bucket: str) -> Iterator[dict[bytes, None]]:
+        """Collect the keys of the rows that are written to a bucket during the block."""
+        core = self._core
         touched: dict[bytes, None] = {}
 
-        def note(name: str, keys: list[bytes], local: bool) -> None:
+        def track(name: str, keys: list[bytes], local: bool) -> None:
             if name == bucket:
                 touched.update(dict.fromkeys(keys))
 
-        with self.lock:
-            self.on_change.append(note)
+        with core.lock:
+            core.on_change.append(track)
         try:
             yield touched
         finally:
-            with self.lock:
-                self.on_change.remove(note)
+            with core.lock:
+                core.on_change.remove(track)
 
-    def _fold_staged(self, hidden: Bucket) -> Applied:
-        """Join the bucket's rows into those that are staged."""
+    def _merge_staged_keys(self, hidden: Bucket) -> Applied:
+        """Join each staged row with the live row of the same key."""
+        core = self._core
         total = Applied()
         start: bytes | None = b""
         while start is not None:
-            with self.lock, self.counting():
-                rows, start = hidden.stretch(b"", start, self.config.slice_rows)
-                done = self._fold(hidden, dict(rows))
-            total.rows += done.rows
-            total.conflicts += done.conflicts
-            self._keep_small()
-            self.let_others_in()
+            with core.lock, core.errors:
+                rows, start = hidden.stretch(b"", start, core.config.slice_rows)
+                applied = self._merge(hidden, dict(rows))
+            total.rows += applied.rows
+            total.conflicts += applied.conflicts
+            self._checkpointer.checkpoint_if_large()
+            core.let_others_in()
         return total
 
-    def _fold_others(self, hidden: Bucket) -> None:
-        """Copy the bucket's rows of which none is staged."""
+    def _copy_other_keys(self, hidden: Bucket) -> None:
+        """Copy the live rows whose keys are not in the snapshot."""
+        core = self._core
         start: bytes | None = b""
         while start is not None:
-            with self.lock, self.counting():
-                rows, start = self.named[hidden.name].stretch(b"", start, self.config.slice_rows)
-                self._fold(hidden, {key: None for key, _ in rows if hidden.get(key) is None})
-            self._keep_small()
-            self.let_others_in()
+            with core.lock, core.errors:
+                rows, start = core.named[hidden.name].stretch(b"", start, core.config.slice_rows)
+                self._merge(hidden, {key: None for key, _ in rows if hidden.get(key) is None})
+            self._checkpointer.checkpoint_if_large()
+            core.let_others_in()
 
-    def _fold(self, hidden: Bucket, held: dict[bytes, bytes | None]) -> Applied:
-        """Join what the bucket has of some rows into the hidden one, which has `held` of them."""
-        live = self.named[hidden.name]
-        keys, staged = columns_of([(key, image) for key, image in held.items() if image is not None])
-        joined = self.joined(live, keys, staged)
+    def _merge(self, hidden: Bucket, staged: dict[bytes, bytes | None]) -> Applied:
+        """Join the live rows of some keys into the hidden bucket. `staged` is what that holds under them."""
+        live = self._core.named[hidden.name]
+        keys, incoming = columns_of([(key, image) for key, image in staged.items() if image is not None])
+        joined = self._applier.preview(live, keys, incoming)
         images: dict[bytes, bytes | None] = dict(zip(joined.keys, joined.images, strict=True))
-        for key in held:
+        for key in staged:
             if key not in images:
                 images[key] = live.get(key)
-        news = [key for key, image in held.items() if images[key] != image]
-        if news:
-            told = (record_types.ROWS, hidden.number)
-            self._put(hidden, told, news, [images[key] for key in news], [held[key] for key in news])
-        return Applied(rows=len(joined.keys), conflicts=self.note(live, joined))
+        changed = [key for key, image in staged.items() if images[key] != image]
+        if changed:
+            after, before = [images[key] for key in changed], [staged[key] for key in changed]
+            self._staging.put_rows(hidden, (record_types.ROWS, hidden.number), changed, after, before)
+        return Applied(rows=len(joined.keys), conflicts=self._applier.report(live, joined))
 
     def _catch_up(self, hidden: Bucket, touched: dict[bytes, None]) -> Clock:
-        """Fold in what was written meanwhile, then change places; the clock of the bucket as it was until then."""
-        size = self.config.slice_rows
-        for _ in range(TURNS_MAX):
-            with self.lock, self.counting():
+        """Merge the rows written meanwhile, then swap the buckets. Return the old bucket's version vector."""
+        core = self._core
+        size = core.config.slice_rows
+        for _ in range(CATCH_UP_SLICES):
+            with core.lock, core.errors:
                 if len(touched) <= size:
                     break
-                self._fold_touched(hidden, touched, size)
-            self.let_others_in()
-        with self.lock, self.counting():
+                self._merge_touched(hidden, touched, size)
+            core.let_others_in()
+        with core.lock, core.errors:
             while touched:
-                self._fold_touched(hidden, touched, size)
-            return self._adopt(hidden)
+                self._merge_touched(hidden, touched, size)
+            return self._swap_merged(hidden)
 
-    def _fold_touched(self, hidden: Bucket, touched: dict[bytes, None], most: int) -> None:
-        live = self.named[hidden.name]
-        some, _ = pairs_take(((key, live.get(key) or b"") for key in touched), most, BYTES_AT_ONCE)
-        self._fold(hidden, {key: hidden.get(key) for key, _ in some})
-        for key, _ in some:
+    def _merge_touched(self, hidden: Bucket, touched: dict[bytes, None], limit: int) -> None:
+        live = self._core.named[hidden.name]
+        rows, _ = pairs_take(((key, live.get(key) or b"") for key in touched), limit, BYTES_AT_ONCE)
+        self._merge(hidden, {key: hidden.get(key) for key, _ in rows})
+        for key, _ in rows:
             del touched[key]
 
-    def _adopt(self, hidden: Bucket) -> Clock:
-        """The hidden bucket takes the place of the one there is, whose clock it gives back."""
-        live = self.named.get(hidden.name)
+    def _swap_merged(self, hidden: Bucket) -> Clock:
+        live = self._core.named.get(hidden.name)
         before: Clock = {}
         synced: Clock = {}
         if live is not None:
             before, synced = dict(live.clock), dict(live.synced)
-            self.join(hidden, [], before, dict(live.floor), live.stamp_floor)
-        self.unsure(hidden, synced)
-        hidden.table_clock = join(hidden.table_clock, hidden.clock)  # what was folded in came before its claim
-        replaced = 0 if live is None else live.number
-        self.adopt(hidden, replaced)
+            self._applier.join(hidden, [], before, dict(live.floor), live.stamp_floor)
+        _mark_unsynced(hidden, synced)
+        hidden.table_clock = join(hidden.table_clock, hidden.clock)  # the merged rows preceded their version vector
+        self._swap(hidden, 0 if live is None else live.number)
         hidden.told = before
-        self.tell(hidden, [], False)
+        self._core.notify(hidden, [], False)
         return before
 
-    def adopt(self, hidden: Bucket, replaced: int) -> None:
-        """The hidden bucket takes the place of the one numbered `replaced` (0: none).  Raises as `record`."""
-        self.record(payload(record_types.ADOPT, hidden.number, replaced), lambda: self.set_adopted(hidden.number, replaced))
+    def _swap(self, hidden: Bucket, replaced: int) -> None:
+        data = payload(record_types.ADOPT, hidden.number, replaced)
+        self._core.wal.record(data, lambda: self._catalog.swap(hidden.number, replaced))
 
-    def unsure(self, hidden: Bucket, synced: Clock) -> None:
-        """A hidden bucket is about to take a place, whose clock was durable up to `synced`.
-
-        Until that is synced, too, a crash brings back the one bucket or the other, whatever of this one is on the disk.
-        """
-        hidden.synced, hidden.unsynced = synced, dict(hidden.clock)
-
-    def _tell_adopted(self, bucket: Bucket, before: Clock) -> None:
-        """Tell listeners, slice by slice, of all rows that the clock from before does not cover."""
+    def _announce(self, bucket: Bucket, before: Clock) -> None:
+        """Notify the listeners, slice by slice, of all rows that the old version vector does not cover."""
+        core = self._core
         start: bytes | None = b""
         try:
-            while start is not None and self.on_change:
-                with self.lock:
-                    rows, start = bucket.stretch(b"", start, self.config.slice_rows, skip_damaged=True)
-                    self.tell(bucket, [key for key, image in rows if not row_covered(image, before)], False)
-                self.let_others_in()
+            while start is not None and core.on_change:
+                with core.lock:
+                    rows, start = bucket.stretch(b"", start, core.config.slice_rows, skip_damaged=True)
+                    core.notify(bucket, [key for key, image in rows if not row_covered(image, before)], False)
+                core.let_others_in()
         finally:
-            with self.lock:
+            with core.lock:
                 bucket.told = None
 
 
-def _most(rows: Iterable[Row]) -> Clock:
-    """The last events of each actor in some rows."""
-    most: Clock = {}
-    for _, image in rows:
-        if not row_covered(image, most):
-            most = join(most, dict(row_context(image)))
-    return most
+def _mark_unsynced(hidden: Bucket, synced: Clock) -> None:
+    """Count only `synced` as durable: until the swap is synced, a crash may bring back either bucket."""
+    hidden.synced, hidden.unsynced = synced, dict(hidden.clock)

@@ -20,10 +20,11 @@ from crdtsync.replication.lost_events import Tokens
 from crdtsync.replication.replica import APPLIED, STAGED, STALE_BASE, Incoming, Replica, split_rows
 from crdtsync.replication.sync.transfers import Transfers
 from crdtsync.storage import recovery
+from crdtsync.storage.identity import Identity
 from crdtsync.storage.memtable import Layer
-from crdtsync.storage.store import Store
 from crdtsync.storage.sync import delta_apply
-from crdtsync.storage.sync.resync import Replacing
+from crdtsync.storage.sync.delta_reader import DeltaReader
+from crdtsync.storage.sync.resync import Resync
 from crdtsync.storage.txn import Txn
 from crdtsync.storage.wal.journal import Cut, Journal
 from crdtsync.storage.wal.replay import Ending
@@ -34,16 +35,16 @@ Patch = pytest.MonkeyPatch
 
 def skip_a_delta(patch: Patch) -> None:
     """A transfer of several rows leaves its last one out, and claims all the same."""
-    answer = Store.answer
+    answer = DeltaReader.read
 
-    def forgetful(self: Store, *args: Any) -> Any:
+    def forgetful(self: DeltaReader, *args: Any) -> Any:
         given = answer(self, *args)
         columns = [] if given is None else given.parts
         if columns and columns[-1].count > 2:
             columns[-1] = split_rows(columns[-1], columns[-1].count - 1)[0]
         return given
 
-    patch.setattr(Store, "answer", forgetful)
+    patch.setattr(DeltaReader, "read", forgetful)
 
 
 def claim_too_much(patch: Patch) -> None:
@@ -91,8 +92,8 @@ def apply_parts_as_they_come(patch: Patch) -> None:
     def hasty(self: Replica, part: Any, staged: Incoming) -> str:
         verdict = receive(self, part, staged)
         if verdict == STAGED and part.rows.count:
-            bucket = self.store.named.get(part.bucket)
-            if bucket is not None and all(actor in self.store.actors.index for actor in part.rows.actors):
+            bucket = self.store.core.named.get(part.bucket)
+            if bucket is not None and all(actor in self.store.core.actors.index for actor in part.rows.actors):
                 self.store.join(bucket, self.store.local_rows(staged.rows[-1:]), {}, {}, 0)
         return verdict
 
@@ -113,19 +114,19 @@ def ignore_the_base(patch: Patch) -> None:
 def reuse_an_actor_after_a_restart(patch: Patch) -> None:
     """A start goes on under the actor of the start before."""
     last: dict[str, int] = {}
-    settle = Store._settle_writer
+    settle = Identity.claim_writer
 
-    def thrifty(self: Store, index: int) -> None:
+    def thrifty(self: Identity, index: int) -> None:
         settle(self, index)
-        last[self.node] = self.actors.ids[index]
+        last[self._core.node] = self._core.actors.ids[index]
 
-    def writer(self: Store) -> int:
-        before = self.actors.index.get(last.get(self.node, -1))
-        return original(self) if before is None or self._own is not None else before
+    def writer(self: Identity) -> int:
+        before = self._core.actors.index.get(last.get(self._core.node, -1))
+        return original(self) if before is None or self._core.own_actor is not None else before
 
-    original = Store._writer
-    patch.setattr(Store, "_settle_writer", thrifty)
-    patch.setattr(Store, "_writer", writer)
+    original = Identity.next_writer
+    patch.setattr(Identity, "claim_writer", thrifty)
+    patch.setattr(Identity, "next_writer", writer)
 
 
 def acknowledge_before_sync(patch: Patch) -> None:
@@ -162,7 +163,7 @@ def forget_the_last_record(patch: Patch) -> None:
 
 def collect_without_stability(patch: Patch) -> None:
     """A dead row goes as soon as it is on this disk."""
-    patch.setattr(Replica, "stable", lambda self, bucket: self.store.synced_clock(bucket))
+    patch.setattr(Replica, "stable", lambda self, bucket: self.store.buckets.synced_clock(bucket))
 
 
 def collect_without_joiners(patch: Patch) -> None:
@@ -212,7 +213,7 @@ def start_over_for_nothing(patch: Patch) -> None:
     advertise = Membership.advertise
 
     def modest(self: Membership) -> None:
-        if self.core.settings.join and self.core.state == "member" and self.core.store.start > 1:
+        if self.core.settings.join and self.core.state == "member" and self.core.store.identity.start > 1:
             self.told_out("it was told to join")
         else:
             advertise(self)
@@ -232,8 +233,8 @@ def write_with_a_majority_only(patch: Patch) -> None:
 
 def rescue_all_but_one(patch: Patch) -> None:
     """A rescue file lacks its last row."""
-    rescue = Replacing._rescue
-    patch.setattr(Replacing, "_rescue", lambda self, old, rows, covered: rescue(self, old, rows[:-1], covered))
+    rescue = Resync.save_rescue_file
+    patch.setattr(Resync, "save_rescue_file", lambda self, old, rows, covered: rescue(self, old, rows[:-1], covered))
 
 
 def joins_in_a_crowd(seed: int) -> Plan:

@@ -72,7 +72,7 @@ class Liar:
     def hello(self, **lies: Any) -> m.Hello:
         """Its Hello; fields by name replace what is right."""
         self.start += 1
-        cluster = self.node.local.store.cluster() if self.members else 0
+        cluster = self.node.local.store.identity.cluster() if self.members else 0
         plain: dict[str, Any] = {
             "node": self.name, "cluster": cluster, "start": self.start, "instance": self.start, "actor": self.ACTOR,
             "address": "", "state": "member" if self.members else "joining",
@@ -122,7 +122,7 @@ class Liar:
     # -- transfers
     def clock(self, bucket: str = BUCKET) -> m.Clock:
         """The node's own clock: where an honest push would begin."""
-        return self.node.local.store.clock(bucket)
+        return self.node.local.store.buckets.clock(bucket)
 
     def part(self, rows: PackedRows = NO_ROWS, target: m.Clock | None = None, **lies: Any) -> m.Part:
         """A push that is right but for what is passed.  `target` is joined into the node's clock."""

@@ -332,7 +332,7 @@ def test_too_many_starts_that_write() -> None:
         node.flag("x").enable()
         node.bucket("b").flag("x").enable()
         for bucket in ("b", "full"):
-            node.local.store.apply(bucket, [], {5: 1, 6: 1, 7: 1}, {}, 0)
+            node.local.store.applier.apply(bucket, [], {5: 1, 6: 1, 7: 1}, {}, 0)
         with refusal(node, "actors_exhausted"), pytest.raises(ActorsExhausted):
             node.bucket("full").flag("x").enable()
         full = node.bucket("full")
@@ -358,7 +358,7 @@ def test_a_batch_does_not_follow_into_a_thread(node: Node) -> None:
 def test_a_local_clock_beyond_all_stamps(ahead: int) -> None:
     with crdtsync.open(None) as node:
         node.lwwregister("r").set("before")
-        node.local.store.hybrid._now_ms = lambda: (STAMP_LAST >> 16) + 1 + ahead
+        node.local.store.core.hybrid._now_ms = lambda: (STAMP_LAST >> 16) + 1 + ahead
         with refusal(node, "clock_exhausted"), pytest.raises(OverflowError):
             node.lwwregister("r").set("after")
         assert node.lwwregister("r").value == "before"

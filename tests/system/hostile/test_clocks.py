@@ -80,7 +80,7 @@ def test_a_foreign_clock_drives_no_other_register(node: Node, liar: Liar) -> Non
     liar.ready()
     push_stamp(liar, "driver", stamp_of_ms(now_ms() + 10 * YEAR))
     node.lwwregister("untouched").set(1)
-    image = node.local.store.bucket("default").get(b"untouched\0l")
+    image = node.local.store.buckets.get("default").get(b"untouched\0l")
     assert image is not None and row_latest(image)[0] <= stamp_of_ms(now_ms()) | 0xFFFF
 
 

@@ -40,8 +40,8 @@ HELLOS: list[tuple[str, str, Lies]] = [
     ("our own name, an earlier start", "superseded", lambda liar: {"node": "a", "start": 0}),
     ("a living member's name, an earlier start", "superseded", lambda liar: {
         "node": "b", "start": 0, "state": "member"}),
-    ("ourselves", "myself", lambda liar: {"node": "a", "instance": liar.node.local.store.instance}),
-    ("our own actor", "actor", lambda liar: {"actor": liar.node.local.store.actor()}),
+    ("ourselves", "myself", lambda liar: {"node": "a", "instance": liar.node.local.store.identity.instance}),
+    ("our own actor", "actor", lambda liar: {"actor": liar.node.local.store.identity.actor()}),
     ("a friend's actor", "actor", lambda liar: {"actor": friends_actor(liar.node)}),
     ("an epoch of 0", "fault", lambda liar: {"members": (record("x", 0),)}),
     ("more members than may be", "fault", lambda liar: {
@@ -69,7 +69,7 @@ def stranger(node: Node, friend: Node, liar: Liar) -> Iterator[Liar]:
     """One that knows the cluster's id, and is no member."""
     stranger = Liar(node, "stranger")
     stranger.ACTOR = Liar.ACTOR + 100
-    stranger.members = tuple(node.local.store.members().values())
+    stranger.members = tuple(node.local.store.identity.members().values())
     stranger.start = 5
     yield stranger
     stranger.close()
@@ -117,7 +117,7 @@ ANNOUNCEMENTS: list[tuple[str, str, Lies]] = [
     ("passed on, with events of ours that we never wrote", "announcements_impossible", lambda liar: {
         "node": "b", "buckets": (never_written(liar),)}),
     ("that answers one which we never sent", "bad_record", lambda liar: {"answers": 2**63 - 1}),
-    ("under our actor", "bad_record", lambda liar: {"actor": liar.node.local.store.actor()}),
+    ("under our actor", "bad_record", lambda liar: {"actor": liar.node.local.store.identity.actor()}),
     ("with more on disk than in all", "bad_record", lambda liar: {"buckets": (m.BucketClocks("b", {}, {1: 1}),)}),
     ("with an epoch of 0", "bad_record", lambda liar: {"members": (record("x", 0),)}),
     ("with a crowd of fake members", "bad_record", lambda liar: {
@@ -126,7 +126,7 @@ ANNOUNCEMENTS: list[tuple[str, str, Lies]] = [
 
 
 def never_written(liar: Liar) -> m.BucketClocks:
-    own = liar.node.local.store.actor()
+    own = liar.node.local.store.identity.actor()
     clock = {own: liar.clock()[own] + 10**12}
     return m.BucketClocks("default", clock, clock)
 
@@ -217,7 +217,7 @@ def test_a_refused_push_leaves_no_bucket_behind(lone: Node, guest: Liar) -> None
     with refusal(lone, "bad_transfer"):
         answer = guest.push(columns([row, row], (Liar.ACTOR,)), {Liar.ACTOR: 1}, bucket="new")
         assert isinstance(answer, m.Abort) and answer.code == "bad"
-    assert "new" not in lone.local.store.named
+    assert "new" not in lone.local.store.core.named
 
 
 def test_strangers_leave_no_trace(lone: Node) -> None:

@@ -71,7 +71,7 @@ def claim(**lies: Callable[[Liar], object]) -> Lie:
 
 def own(liar: Liar) -> int:
     """The actor of the node itself."""
-    return liar.node.local.store.actor()
+    return liar.node.local.store.identity.actor()
 
 
 def mine(liar: Liar, beyond: int = 0) -> m.Clock:
@@ -90,12 +90,12 @@ def known(kind: bytes, change: Callable[[int, int, int], bytes]) -> Lie:
 
     def lie(liar: Liar) -> m.Part:
         store = liar.node.local.store
-        key, image = next(row for row in store.bucket("default").scan(kind) if row[0].startswith(kind))
+        key, image = next(row for row in store.buckets.get("default").scan(kind) if row[0].startswith(kind))
         from crdtsync.kernels import row_context
 
         actors = tuple(sorted([own(liar), Liar.ACTOR]))
         at, his, seq = actors.index(own(liar)), actors.index(Liar.ACTOR), liar.next_dot()
-        dot = dict(row_context(image))[store.actors.index[own(liar)]]
+        dot = dict(row_context(image))[store.core.actors.index[own(liar)]]
         if kind.endswith((b"p", b"g")):
             key = key[:-4] + at.to_bytes(4, "big")
         context = dots(sorted([(at, dot), (his, seq)]))
@@ -107,7 +107,7 @@ def known(kind: bytes, change: Callable[[int, int, int], bytes]) -> Lie:
 def stamp_of(liar: Liar) -> int:
     from crdtsync.kernels import row_latest
 
-    return row_latest(liar.node.local.store.bucket("default").get(b"r\0l"))[0]
+    return row_latest(liar.node.local.store.buckets.get("default").get(b"r\0l"))[0]
 
 
 def other_register(liar: Liar) -> m.Part:

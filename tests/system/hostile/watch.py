@@ -20,15 +20,15 @@ def state(node: Node) -> dict[str, Any]:
     """Everything that a refused input may not change."""
     store, status = node.local.store, node.status()
     with store.lock:
-        buckets = {name: store.bucket(name) for name in sorted(store.named)}
+        buckets = {name: store.buckets.get(name) for name in sorted(store.core.named)}
         return {
-            "digest": store.digest(),
-            "clocks": {name: store.clock(name) for name in buckets},
-            "floors": {name: (store.floor(name), store.stamp_floor(name)) for name in buckets},
+            "digest": store.buckets.digest(),
+            "clocks": {name: store.buckets.clock(name) for name in buckets},
+            "floors": {name: (store.buckets.floor(name), store.buckets.stamp_floor(name)) for name in buckets},
             "rows": {name: bucket.scan(b"", b"", 10**6) for name, bucket in buckets.items() if bucket},
-            "members": store.members(),
-            "actors": len(store.actors.ids),
-            "start": store.start,
+            "members": store.identity.members(),
+            "actors": len(store.core.actors.ids),
+            "start": store.identity.start,
             "state": status["state"],
         }
 

@@ -113,7 +113,7 @@ class Twin(VotingTwin, Node):
         self.copy = None
         self.boot()
         super().__init__(name, world)
-        self.starts = self.store.start
+        self.starts = self.store.identity.start
         self.sync()
 
     # ---- lives ----
@@ -130,8 +130,8 @@ class Twin(VotingTwin, Node):
         return max(self.world.now + self.world.skew[self.name], 0)
 
     def found(self, members):
-        self.store.publish(CLUSTER)
-        self.store.put_members(to_members(members))
+        self.store.identity.publish(CLUSTER)
+        self.store.identity.put_members(to_members(members))
         super().found(members)
 
     def sync(self):
@@ -149,12 +149,12 @@ class Twin(VotingTwin, Node):
         if self.store._journal is None:
             self.boot()
         else:
-            self.store.raise_start(self.store.start)
-        return self.store.start
+            self.store.identity.raise_start(self.store.identity.start)
+        return self.store.identity.start
 
     def raise_start(self, start):
-        self.store.raise_start(start - 1)
-        assert self.store.start == start
+        self.store.identity.raise_start(start - 1)
+        assert self.store.identity.start == start
         super().raise_start(start)
 
     def keep_copy(self):
@@ -187,9 +187,9 @@ class Twin(VotingTwin, Node):
         """The row key of a model's key in this store."""
         held = place(key[0], key[1])
         if key[1] == CELL:
-            actors = self.store.actors
+            actors = self.store.core.actors
             first = len(actors.ids)  # the index that an actor gets with its first write, which may be under way
-            alone = self.store.cluster() == 0 and key[2] == self.born
+            alone = self.store.identity.cluster() == 0 and key[2] == self.born
             return held.prefix + (0 if alone else actors.index.get(actor_id(key[2]), first)).to_bytes(4, "big")
         return held.prefix + (values.encode(key[2]) if key[1] == SET else b"")
 
@@ -261,7 +261,7 @@ class Twin(VotingTwin, Node):
 
     def drop_scan(self):
         super().drop_scan()
-        self.store.drop_scan(BUCKET)
+        self.store.staging.drop(BUCKET)
 
     # ---- getting in ----
 
@@ -271,13 +271,13 @@ class Twin(VotingTwin, Node):
 
     def forget(self):
         super().forget()
-        self.store.give_up(BUCKET)
-        self.store.new_actor()
+        self.store.resync.begin(BUCKET)
+        self.store.identity.new_actor()
         self.replica = Replica(self.store, self.config)
 
     def publish(self):
-        if self.store.cluster() == 0:
-            self.store.publish(CLUSTER)
+        if self.store.identity.cluster() == 0:
+            self.store.identity.publish(CLUSTER)
         super().publish()
 
     def stage_entry(self, entry, part):
@@ -289,7 +289,7 @@ class Twin(VotingTwin, Node):
             staged.engine.append(part.engine)
 
     def take_in(self, entry, part):
-        incoming, over = Incoming(joining=True), self.store.given_up(BUCKET)
+        incoming, over = Incoming(joining=True), self.store.resync.is_pending(BUCKET)
         if entry.scan:
             self.stage_parts(entry.scan.parts, incoming)
         got = [self.replica.receive(part, incoming) for part in entry.transfer.staged.engine]
@@ -299,7 +299,7 @@ class Twin(VotingTwin, Node):
 
     def rewrite(self, writes, stamp_floor):
         Node.batch(self, writes)
-        self.agree("restamped", self.store.restamp(BUCKET, [actor_id(self.born)], stamp_floor), len(writes))
+        self.agree("restamped", self.store.rebase.restamp(BUCKET, [actor_id(self.born)], stamp_floor), len(writes))
 
     # ---- damage ----
 
@@ -307,18 +307,18 @@ class Twin(VotingTwin, Node):
         rowkey = self.engine_key(key)
         self.sync()
         self.store.checkpoint()
-        bucket = self.store.bucket(BUCKET)
+        bucket = self.store.buckets.get(BUCKET)
         at, table = physical(bucket.number, rowkey), self.device.map.database(ROWS)
         table[at] = table[at][:-1] + bytes([table[at][-1] ^ 1])
-        self.store.renew_reader()
+        self.store.core.renew_reader()
         bucket.cache = Cache(self.config.cache_bytes_max)
         with pytest.raises(RowDamaged):
             bucket.get(rowkey)
         super().damage(key)
 
     def repair(self, server):
-        keys = self.store.damaged_keys(BUCKET)
-        rows = server.store.rows_at(BUCKET, keys)
+        keys = self.store.repair.damaged_keys(BUCKET)
+        rows = server.store.repair.rows_at(BUCKET, keys)
         part = server.replica.open_transfer(BUCKET, to_ids(self.clock)).next_part()
         verdict = self.replica.receive_repair(keys, rows, part, Incoming())
         outcome = super().repair(server)
@@ -342,7 +342,7 @@ class Twin(VotingTwin, Node):
 
     def note(self, node, record):
         super().note(node, record)
-        self.store.put_members(to_members({node: record}))
+        self.store.identity.put_members(to_members({node: record}))
 
     def drop_announcement(self, node):
         super().drop_announcement(node)
@@ -350,7 +350,7 @@ class Twin(VotingTwin, Node):
 
     def collect(self):
         super().collect()
-        self.replica.collect(BUCKET, self.store.hybrid.now())
+        self.replica.collect(BUCKET, self.store.core.hybrid.now())
 
     # ---- comparing ----
 
@@ -361,12 +361,12 @@ class Twin(VotingTwin, Node):
     def decode(self, row):
         found = self.decoded.get(row)
         if found is None:
-            found = self.decoded[row] = model_row(*row, self.store.actors.ids, self.born)
+            found = self.decoded[row] = model_row(*row, self.store.core.actors.ids, self.born)
         return found
 
     def read(self, key):
         """What a handle of the engine shows."""
-        held, bucket = place(key[0], key[1]), self.store.bucket(BUCKET)
+        held, bucket = place(key[0], key[1]), self.store.buckets.get(BUCKET)
         rows = [] if bucket is None else [row for row in bucket.scan(held.prefix) if not kernels.row_dead(row[1])]
         return TYPES[held.code].value(rows, len(held.prefix))
 
@@ -383,26 +383,26 @@ class Twin(VotingTwin, Node):
 
     def compare(self, keys=()):
         """Everything that both have; of objects the values that readers see, too."""
-        store, bucket = self.store, self.store.bucket(BUCKET)
+        store, bucket = self.store, self.store.buckets.get(BUCKET)
         rows = [] if bucket is None else bucket.all_rows(skip_damaged=True)
         held = dict(self.decode(row) for row in rows)
         if held != self.rows:
             for key in sorted(held.keys() | self.rows.keys()):
                 self.agree(f"row {key}", held.get(key), self.rows.get(key))
         named = lambda clock: {actor_name(actor) if actor else self.born: seq for actor, seq in clock.items()}  # noqa: E731
-        self.agree("clock", named(store.clock(BUCKET)), self.clock)
-        self.agree("synced clock", named(store.synced_clock(BUCKET)), self.disk["clock"])
-        self.agree("floor", named(store.floor(BUCKET)), self.floor)
-        self.agree("stamp floor", store.stamp_floor(BUCKET), self.stamp_floor)
-        told = {node: (record.epoch, record.state) for node, record in store.members().items()}
+        self.agree("clock", named(store.buckets.clock(BUCKET)), self.clock)
+        self.agree("synced clock", named(store.buckets.synced_clock(BUCKET)), self.disk["clock"])
+        self.agree("floor", named(store.buckets.floor(BUCKET)), self.floor)
+        self.agree("stamp floor", store.buckets.stamp_floor(BUCKET), self.stamp_floor)
+        told = {node: (record.epoch, record.state) for node, record in store.identity.members().items()}
         if self.private is None:
             self.agree("members", told, {node: (e, STATES[rank]) for node, (e, rank) in self.members.items()})
-        self.agree("damaged", len(store.damaged(BUCKET)), len(self.damaged))
+        self.agree("damaged", len(store.buckets.damaged(BUCKET)), len(self.damaged))
         announced = self.replica.announced.get(BUCKET, {})
         theirs = {node: named(clock) for node, clock in announced.items()}
         self.agree("announced", theirs, {node: clock for node, (_, clock) in self.announced.items()})
         if not self.damaged:
             for key in keys:
                 self.agree(f"value of {key}", self.read(key), self.meant(key))
-        staging = store.staging(BUCKET)
+        staging = store.staging.progress(BUCKET)
         self.agree("scan", staging and named(staging[0]), self.scan and self.scan.t0)

@@ -1,0 +1,185 @@
+"""The buckets of a store: creating, dropping and swapping them, and reading their version vectors."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+import xxhash
+
+from crdtsync.clocks.vector import Clock, covers
+from crdtsync.errors import RowDamaged, ValueTooLarge
+from crdtsync.storage.actors import PRIVATE
+from crdtsync.storage.bucket import LIVE, Bucket
+from crdtsync.storage.core import Core
+from crdtsync.storage.error_counter import log
+from crdtsync.storage.wal import record_types
+from crdtsync.storage.wal.record_types import payload
+
+
+class Catalog:
+    """Version vectors returned here are {actor id: seq}; id 0 is the private actor of a store without a cluster."""
+
+    def __init__(self, core: Core) -> None:
+        self._core = core
+        self.on_system: Callable[[Bucket, bytes, bytes | None], None] | None = None  # listens to system rows
+
+    # -- reading
+
+    def names(self) -> list[str]:
+        """Return the sorted names of the buckets that were ever written to."""
+        with self._core.lock:
+            return sorted(name for name, bucket in self._core.named.items() if bucket.clock)
+
+    def clock(self, bucket: str) -> Clock:
+        """Return the bucket's version vector. Do not modify it: it is cached, because every message needs it."""
+        core = self._core
+        with core.lock:
+            held = core.named.get(bucket)
+            if held is None:
+                return {}
+            cached, private = held.outward, core.actors.ids[PRIVATE]
+            if cached is None or cached[0] is not held.clock or cached[1] != private:
+                cached = held.outward = (held.clock, private, core.actors.outward(held.clock))
+            return cached[2]
+
+    def notified_clock(self, bucket: str) -> Clock:
+        """Return the events that listeners have seen. This lags `clock` while an installed snapshot is announced."""
+        with self._core.lock:
+            held = self._core.named.get(bucket)
+            return {} if held is None else self._core.actors.outward(held.clock if held.told is None else held.told)
+
+    def synced_clock(self, bucket: str) -> Clock:
+        """Return the events that are durable."""
+        with self._core.lock:
+            held = self._core.named.get(bucket)
+            return {} if held is None else self._core.actors.outward(held.synced)
+
+    def floor(self, bucket: str) -> Clock:
+        """Return the GC horizon: the joined contexts of all tombstones collected here or by this state's source."""
+        with self._core.lock:
+            held = self._core.named.get(bucket)
+            return {} if held is None else self._core.actors.outward(held.floor)
+
+    def stamp_floor(self, bucket: str) -> int:
+        """Return the greatest timestamp among the collected register tombstones."""
+        held = self._core.named.get(bucket)
+        return 0 if held is None else held.stamp_floor
+
+    def damaged(self, bucket: str) -> Sequence[bytes]:
+        """Return the keys of quarantined rows. b"" stands for a lost key, which only a full resync can repair."""
+        with self._core.lock:
+            held = self._core.named.get(bucket)
+            return [] if held is None else sorted(held.damaged.values())
+
+    def row_counts(self, bucket: str) -> dict[str, int]:
+        """Return how many rows the bucket has in the row table, and how many of them are tombstones."""
+        with self._core.lock:
+            held = self._core.named.get(bucket)
+            return {"rows": 0 if held is None else held.rows, "dead_rows": 0 if held is None else held.dead}
+
+    def is_empty(self) -> bool:
+        """Return whether no bucket has an event or a row."""
+        with self._core.lock:
+            return not any(bucket.clock or bucket.active.rows or bucket.rows for bucket in self._core.named.values())
+
+    def digest(self) -> int:
+        """Return a hash of all buckets, which is equal on converged replicas."""
+        with self._core.lock:
+            total = 0
+            for name, bucket in self._core.named.items():
+                held = bucket.digest()
+                if held:
+                    total += xxhash.xxh3_128_intdigest(name.encode() + b"\0" + held.to_bytes(16, "big"))
+            return total % 2**128
+
+    def get(self, name: str, create: bool = False) -> Bucket | None:
+        """Return a live bucket. A created one is durable with the next sync. Raises ValueTooLarge, DiskFull."""
+        core = self._core
+        bucket = core.named.get(name)
+        if bucket is None and create:
+            core.wal.check_usable()
+            with core.lock, core.errors:
+                bucket = self.ensure(name)
+        return bucket
+
+    # -- changing; all of these need the lock
+
+    def ensure(self, name: str) -> Bucket:
+        """Return a live bucket, creating it if necessary."""
+        return self._core.named.get(name) or self.add(self.new(name))
+
+    def new(self, name: str, state: int = LIVE) -> Bucket:
+        """Return a bucket with the next number, neither logged nor registered yet. Raises ValueTooLarge."""
+        core = self._core
+        if state == LIVE and len(core.named) >= core.config.buckets_max:
+            raise ValueTooLarge(
+                f"The store has {len(core.named)} buckets, which is its limit.", hint="Raise buckets_max."
+            )
+        bucket = self.construct(max(core.numbered, default=0) + 1, name)
+        bucket.state = state
+        return bucket
+
+    def construct(self, number: int, name: str) -> Bucket:
+        """Return a Bucket object that is connected to this store."""
+        core = self._core
+        bucket = Bucket(number, name, core.lock, core.reader, core.config.cache_bytes_max)
+        bucket.on_damage, bucket.on_system = self._quarantined, self._system_row_changed
+        return bucket
+
+    def add(self, bucket: Bucket) -> Bucket:
+        """Log a new bucket and register it."""
+        data = payload(record_types.BUCKET, bucket.number, bucket.name, bucket.state)
+        self._core.wal.record(data, lambda: self.register(bucket))
+        return bucket
+
+    def register(self, bucket: Bucket) -> None:
+        """Add a bucket to the in-memory state only."""
+        core = self._core
+        core.numbered[bucket.number] = bucket
+        bucket.meta_dirty = True
+        if bucket.state == LIVE:
+            core.named[bucket.name] = bucket
+        for held in core.numbered.values():  # all buckets share one cache budget
+            held.cache.resize(core.config.cache_bytes_max // len(core.numbered))
+
+    def drop(self, bucket: Bucket) -> None:
+        """Discard a bucket's memtable. Checkpoints delete its rows from the table."""
+        self._core.dirty -= bucket.active.size
+        bucket.drop()
+
+    def swap(self, number: int, replaced: int) -> None:
+        """Make the hidden bucket `number` live in place of the bucket `replaced` (0: none), in memory only."""
+        core = self._core
+        old, bucket = core.numbered.get(replaced), core.numbered.get(number)
+        if bucket is not None and bucket.staged is not None:
+            before = {} if old is None else old.clock
+            if "covered" in bucket.staged:
+                core.deletions.note_resync(bucket.name, before, bucket.clock, bucket.floor)
+            elif not covers(before, bucket.floor):
+                core.deletions.raise_horizon(bucket.name, bucket.floor)
+        if old is not None:
+            self.drop(old)
+        if bucket is not None:
+            bucket.state, bucket.staged, bucket.meta_dirty = LIVE, None, True
+            if old is not None:  # new writes must stay later than the registers that were collected here
+                bucket.stamp_floor = max(bucket.stamp_floor, old.stamp_floor)
+            core.named[bucket.name] = bucket
+
+    def inherit_floor(self, bucket: Bucket, floor: Clock) -> None:
+        """Call before joining a peer's GC horizon: tombstones that we never held are not in our deletion log."""
+        if bucket.state == LIVE and not covers(bucket.clock, floor):
+            self._core.deletions.raise_horizon(bucket.name, floor)
+
+    def _system_row_changed(self, bucket: Bucket, rowkey: bytes, image: bytes | None) -> None:
+        if self.on_system is not None:
+            self.on_system(bucket, rowkey, image)
+
+    def _quarantined(self, bucket: Bucket) -> None:
+        self._core.counters["rows_damaged"] += 1
+        log.error("%s: a row of bucket %r fails its checksum and was quarantined", self._core.node, bucket.name)
+
+
+def refuse_damaged(bucket: Bucket) -> None:
+    """Raise RowDamaged if the bucket has quarantined rows."""
+    if bucket.damaged:
+        raise RowDamaged(f"{len(bucket.damaged)} rows of bucket {bucket.name!r} fail their checksums.")

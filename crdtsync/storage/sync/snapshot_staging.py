@@ -1,0 +1,253 @@
+"""Receiving a snapshot: its chunks are staged in a hidden bucket, which survives a crash.
+
+The hidden bucket's `staged` dict is the state of the transfer. It is stored on disk, so its keys are fixed:
+
+    t0       the version vector that the snapshot covers
+    resume   the key at which the transfer continues
+    most     the events beyond `t0` that the staged rows contain
+    finish   (target, floor, stamp floor), set when the last chunk is in; the next open installs such a snapshot
+    covered  only in a full resync; see `resync`
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+from crdtsync.clocks.vector import Clock, covers, join
+from crdtsync.errors import BadTransfer, RowDamaged
+from crdtsync.kernels import layer_find, row_context, row_covered
+from crdtsync.rows.packed import Row
+from crdtsync.storage.bucket import HIDDEN, Bucket
+from crdtsync.storage.catalog import Catalog
+from crdtsync.storage.checkpointer import Checkpointer
+from crdtsync.storage.core import Core
+from crdtsync.storage.identity import Identity
+from crdtsync.storage.sync.delta_apply import DeltaApplier, Images
+from crdtsync.storage.sync.validate import NO_BOUND, NOTHING, Staged, check_clock, columns_of
+from crdtsync.storage.table.encoding import flat, unflat
+from crdtsync.storage.wal import record_types
+from crdtsync.storage.wal.record_types import payload, payload_of
+
+BEGINNING = b"\0"  # the resume point before the first complete chunk; it sorts before every row key
+
+
+class SnapshotStaging:
+    """The incoming snapshots of a store, at most one for each bucket."""
+
+    def __init__(
+        self, core: Core, catalog: Catalog, identity: Identity, applier: DeltaApplier, checkpointer: Checkpointer
+    ) -> None:
+        self._core, self._catalog, self._identity = core, catalog, identity
+        self._applier, self._checkpointer = applier, checkpointer
+
+    def hidden(self, bucket: str) -> Bucket | None:
+        """Return the hidden bucket in which a snapshot of `bucket` is staged."""
+        with self._core.lock:  # writers add buckets, and checkpoints remove them
+            for held in self._core.numbered.values():
+                if held.state == HIDDEN and held.name == bucket and held.staged is not None:
+                    return held
+        return None
+
+    def progress(self, bucket: str) -> tuple[Clock, bytes] | None:
+        """Return the version vector and the resume point of the staged snapshot, if there is one."""
+        with self._core.lock:
+            hidden = self.hidden(bucket)
+            if hidden is None or hidden.staged is None:
+                return None
+            return self._core.actors.outward(unflat(hidden.staged["t0"])), hidden.staged["resume"]
+
+    def names(self) -> list[str]:
+        """Return the sorted names of the buckets with a staged snapshot, which may still be empty."""
+        with self._core.lock:
+            buckets = self._core.numbered.values()
+            return sorted(held.name for held in buckets if held.state == HIDDEN and held.staged is not None)
+
+    def add(self, bucket: str, scan_clock: Clock, staged: Staged | None, resume: bytes) -> None:
+        """Stage a chunk (None: an empty one) of the snapshot at `scan_clock`, dropping any other snapshot.
+
+        Raises BadTransfer, DiskFull, JournalFailed, TableFailed.
+        """
+        core = self._core
+        core.wal.check_usable()
+        staged = staged or NOTHING
+        with core.errors:
+            check_clock(scan_clock, "snapshot's version vector")
+            self._check_own_events(bucket, staged)
+            most = staged.most(scan_clock)
+            hidden = self.begin(bucket, scan_clock, staged)
+            keys, images = staged.columns(core.actors.index)
+            _count_events(hidden, core.actors.inward(most))
+            size = core.config.slice_rows
+            for at in range(0, max(len(keys), 1), size):
+                last = at + size >= len(keys)
+                self._add_slice(hidden, keys[at : at + size], images[at : at + size], resume if last else None)
+                if not last:
+                    core.let_others_in()
+        self._checkpointer.checkpoint_if_large()
+
+    def advance(self, bucket: str, scan_clock: Clock) -> None:
+        """Raise the snapshot's version vector to `scan_clock`, once the changes up to there are staged too.
+
+        Raises BadTransfer if it does not cover the previous one; DiskFull, JournalFailed.
+        """
+        core = self._core
+        core.wal.check_usable()
+        with core.lock, core.errors:
+            hidden = self.hidden(bucket)
+            assert hidden is not None and hidden.staged is not None
+            core.add_actors(core.actors.unknown(scan_clock))
+            t0 = core.actors.inward(scan_clock)
+            if not covers(t0, unflat(hidden.staged["t0"])):
+                raise BadTransfer("The changes that follow a snapshot are from a state before that snapshot.")
+            self.put_state(hidden, {**hidden.staged, "t0": flat(t0)})
+
+    def drop(self, bucket: str) -> None:
+        """Discard the staged snapshot. Raises DiskFull, JournalFailed."""
+        core = self._core
+        core.wal.check_usable()
+        with core.lock:
+            hidden = self.hidden(bucket)
+            if hidden is not None:
+                data = payload(record_types.STAGED, hidden.number, None, [])
+                core.wal.record(data, lambda: self._catalog.drop(hidden))
+
+    def begin(self, bucket: str, scan_clock: Clock, staged: Staged) -> Bucket:
+        """Return the hidden bucket for the snapshot at `scan_clock`, creating it unless that one is under way."""
+        core = self._core
+        with core.lock:
+            core.add_actors(core.actors.unknown([*scan_clock, *staged.actors]))
+            t0 = core.actors.inward(scan_clock)
+            hidden = self.hidden(bucket)
+            if hidden is not None and hidden.staged is not None and unflat(hidden.staged["t0"]) != t0:
+                self.drop(bucket)
+                hidden = None
+            if hidden is not None:
+                self._reopen(hidden)
+            else:
+                hidden = self._catalog.add(self._catalog.new(bucket, HIDDEN))
+                # Older versions read `direct`, and install a snapshot without merging only if it is true.
+                hidden.staged = {"t0": flat(t0), "resume": BEGINNING, "direct": False, "finish": None, "most": []}
+            return hidden
+
+    def complete(
+        self, hidden: Bucket, staged: Sequence[Staged], target: Clock, floor: Clock, stamp_floor: int, **state: Any
+    ) -> None:
+        """Join the delta that ends a snapshot into the hidden bucket, and mark it complete, with `state` added."""
+        core, applier = self._core, self._applier
+        assert hidden.staged is not None
+        t0 = unflat(hidden.staged["t0"])
+        with core.lock:
+            applier.check_versions(hidden.name, staged, target, floor, stamp_floor)
+            core.add_actors(core.actors.unknown([*target, *floor, *(a for chunk in staged for a in chunk.actors)]))
+            clock, horizon = core.actors.inward(target), core.actors.inward(floor)
+        _check_covered(hidden, clock)
+        with core.lock:
+            self._reopen(hidden)
+        rows = applier.local_rows(staged)
+        for chunk in staged:
+            _count_events(hidden, core.actors.inward(chunk.most(core.actors.outward(t0))))
+        with core.lock:
+            # RULE: events are counted on disk before their rows are there. Otherwise a power cut could leave rows that
+            # seem to be covered by a later delta although their author has lost them (seed 7132441).
+            self.put_state(hidden, hidden.staged)
+            applier.join(hidden, [], t0, {}, 0)  # logged too, or a replay would give a smaller version vector
+        for found in self._slices(rows):
+            with core.lock:
+                self._join_rows(hidden, found, t0)
+        with core.lock:
+            applier.join(hidden, [], clock, horizon, stamp_floor)
+            hidden.table_clock = join(hidden.table_clock, hidden.clock)  # the rows arrived before their version vector
+            self.put_state(hidden, {**hidden.staged, "finish": [flat(clock), flat(horizon), stamp_floor], **state})
+
+    def put_state(self, bucket: Bucket, state: dict[str, Any]) -> None:
+        """Log and set a bucket's `staged` dict. Raises DiskFull, JournalFailed."""
+
+        def apply() -> None:
+            bucket.staged, bucket.meta_dirty = state, True
+
+        self._core.wal.record(payload(record_types.STAGED, bucket.number, state, []), apply)
+
+    def put_rows(
+        self, hidden: Bucket, head: tuple[Any, ...], keys: list[bytes], images: Sequence[bytes | None], before: Images
+    ) -> None:
+        """Put rows in the hidden bucket, logged in a record that starts with the fields `head`.
+
+        This bypasses `WriteAheadLog.record`: rows missing from memory are staged again, so the store need not stop.
+        """
+        data = payload_of([(keys, images)], *head)
+        self._core.wal.journal.append(data)
+        hidden.install(keys, images, before)
+        self._core.add_dirty(hidden, len(data), len(keys))
+
+    def _check_own_events(self, bucket: str, staged: Staged) -> None:
+        own, held = self._identity.actor(), self._core.named.get(bucket)
+        if own:
+            written = 0 if held is None else held.clock.get(self._core.actors.index[own], 0)
+            at = staged.beyond({own: written}, NO_BOUND)
+            if at >= 0:
+                raise BadTransfer(f"Row {staged.rows[at][0]!r} has an event of our own actor that we never wrote.")
+
+    def _reopen(self, hidden: Bucket) -> None:
+        """Clear the `finish` that a failed attempt left, because more rows are about to be staged."""
+        # RULE: rows are never ahead of the version vector, which they would be if an open installed by the old `finish`
+        if hidden.staged is not None and hidden.staged["finish"]:
+            self.put_state(hidden, {**hidden.staged, "finish": None})
+
+    def _add_slice(self, hidden: Bucket, keys: list[bytes], images: list[bytes], resume: bytes | None) -> None:
+        with self._core.lock:
+            assert hidden.staged is not None
+            try:
+                before = layer_find(hidden, keys)
+            except RowDamaged:  # a row of this chunk, staged before a crash; resuming would fail here forever
+                self.drop(hidden.name)
+                raise
+            state = hidden.staged if resume is None else {**hidden.staged, "resume": resume}
+            self.put_rows(hidden, (record_types.STAGED, hidden.number, state), keys, images, before)
+            hidden.staged, hidden.meta_dirty = state, True
+
+    def _join_rows(self, hidden: Bucket, rows: list[Row], t0: Clock) -> None:
+        """Join rows with the staged ones, relative to the snapshot's version vector `t0`.
+
+        The hidden bucket's own vector may be larger: an interrupted attempt added the events it was about to merge.
+        """
+        # RULE: an absent row counts as collected only below the version vector at which the present rows were read
+        keys, images = columns_of(rows)
+        joined = self._applier.merge(keys, layer_find(hidden, keys), images, t0)
+        self._applier.report(hidden, joined)
+        if joined.keys:
+            self.put_rows(hidden, (record_types.ROWS, hidden.number), joined.keys, joined.images, joined.before)
+
+    def _slices(self, rows: list[Row]) -> Iterable[list[Row]]:
+        """Yield rows in slices, letting other threads run in between."""
+        size = self._core.config.slice_rows
+        for at in range(0, len(rows), size):
+            if at:
+                self._core.let_others_in()
+            yield rows[at : at + size]
+
+
+def _count_events(hidden: Bucket, most: Clock) -> None:
+    """Add events to the state's `most` before their rows are staged; after a crash the rows are staged again."""
+    assert hidden.staged is not None
+    if "most" in hidden.staged:  # otherwise an older version began this snapshot, and `_check_covered` reads the rows
+        hidden.staged = {**hidden.staged, "most": flat(join(unflat(hidden.staged["most"]), most))}
+
+
+def _check_covered(hidden: Bucket, clock: Clock) -> None:
+    """Raise BadTransfer unless `clock` covers every staged row. Other rows have events that their author lost."""
+    assert hidden.staged is not None
+    most = hidden.staged.get("most")
+    if not covers(clock, unflat(hidden.staged["t0"])):
+        raise BadTransfer("The sender's version vector does not cover the snapshot that it ends.")
+    if not covers(clock, unflat(most) if most is not None else _last_events(hidden.all_rows())):
+        raise BadTransfer("A staged row has an event beyond the sender's version vector: its author lost it.")
+
+
+def _last_events(rows: Iterable[Row]) -> Clock:
+    """Return the join of the rows' causal contexts."""
+    most: Clock = {}
+    for _, image in rows:
+        if not row_covered(image, most):
+            most = join(most, dict(row_context(image)))
+    return most
