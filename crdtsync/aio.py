@@ -11,7 +11,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Unpack
 
 if TYPE_CHECKING:
-    from crdtsync.client.aio.client import AsyncBucket as AsyncBucket
+    from crdtsync.client.aio.bucket import AsyncBucket as AsyncBucket
     from crdtsync.client.aio.client import AsyncClient as AsyncClient
     from crdtsync.client.aio.client import Connecting
     from crdtsync.client.aio.extension_handles import AsyncBoundedCounter as AsyncBoundedCounter

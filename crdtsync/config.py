@@ -48,7 +48,7 @@ class ClusterSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """Settings of one node. `crdtsync.open(path, **settings)` takes each as a keyword argument."""
 
-    # -- who and where
+    # -- identity and addresses
     name: str = ""  # node name, unique in the cluster; empty: generated at the first open and kept
     listen: str = ""  # "host:port" to accept peers on; port 0 picks a free one; empty: no network
     advertise: str = ""  # address that peers dial; empty: the bound address; required if that is 0.0.0.0 or [::]

@@ -15,7 +15,7 @@ PACKAGE = ROOT / "crdtsync"
 GENERATED = PACKAGE / "transport" / "pb"
 
 # Who may import whom, as ARCHITECTURE.md draws it.  A name stands for itself and all below it.
-LEAVES = {"errors", "bounds", "config", "keywords", "threads"}
+LEAVES = {"errors", "bounds", "config", "keywords", "threads", "version"}
 KERNELS = LEAVES | {"kernels"}
 CLOCKS = KERNELS | {"clocks", "membership"}
 ROWS = CLOCKS | {"rows"}
@@ -25,6 +25,7 @@ ARROWS = {
     "errors": set(),
     "bounds": set(),
     "threads": set(),
+    "version": set(),
     "config": {"errors", "bounds"},
     "keywords": {"config"},
     "_native": set(),
@@ -38,12 +39,12 @@ ARROWS = {
     "replication": DATATYPES,
     "security": LEAVES,
     "transport": LEAVES | {"security", "replication.messages", "rows.packed", "membership.records"},
-    "backup": DATATYPES | {"storage", "__init__"},
+    "backup": DATATYPES | {"storage"},
     "node": DATATYPES | {"handles", "storage", "replication", "security", "transport", "backup"},
     "client": DATATYPES | {"handles", "security", "transport.pb", "transport.loop"},
     "client.objects": DATATYPES | {"node", "transport.pb"},  # also reads embedded buckets
     "service": DATATYPES | {"handles", "node", "backup", "security", "replication.peers", "transport.pb",
-                            "transport.addresses", "transport.descriptors", "transport.loop", "__init__"},
+                            "transport.addresses", "transport.descriptors", "transport.loop"},
     "__init__": LEAVES | {"node", "handles", "service", "client", "aio", "rows.columns"},
     "aio": {"node", "client", "keywords"},
     "testing": LEAVES | {"__init__", "transport.memory"},

@@ -13,7 +13,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from crdtsync import __version__
+from crdtsync.version import __version__
 from crdtsync.backup import content, framing
 from crdtsync.backup.chain import lineage
 from crdtsync.backup.content import Header, Section, Summary, flat

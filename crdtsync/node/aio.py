@@ -195,7 +195,7 @@ class AioBatch:
         batch, local = self._scope.leave(failed=kind is not None), self._local
         if batch is None:
             return
-        local.store.check_apart()  # a __del__ may run its own event loop
+        local.store.core.check_not_reentrant()  # a __del__ may run its own event loop
 
         async def attempt() -> None:
             batch.carry_out(partial(local.carry_out, wait=False))  # the event loop must not wait for the disk

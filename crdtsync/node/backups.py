@@ -70,7 +70,7 @@ class Backups:
 
     def _ensure_cluster(self) -> None:
         """Found a cluster if the node has none; the module docstring says why."""
-        if self._store.cluster() == 0:
+        if self._store.identity.cluster() == 0:
             self._network().found()
 
     def _since(self, since: PathName | None, parent: str) -> Since | None:
@@ -154,7 +154,7 @@ class Backups:
     def _merge(self, source: Store, last: Backup) -> Merged:
         total = Merged()
         for section in last.sections:  # fail, where possible, before anything has been changed
-            self._store.check_floor(section.name, section.clock, section.floor)
+            self._store.merger.check_floor(section.name, section.clock, section.floor)
             self._check_features(source, section.name)
         self._ensure_cluster()
         for section in last.sections:
@@ -170,7 +170,7 @@ class Backups:
 
     def _check_features(self, source: Store, bucket: str) -> None:
         """Raise UnsupportedByMember if the backup contains a row that a member cannot read."""
-        gaps = self._store.gaps
+        gaps = self._store.identity.gaps
         if gaps is not None:
             _, parts = source.deltas.stream(bucket, self._store.buckets.clock(bucket), self._local.config.part_bytes)
             with closing(parts):
@@ -179,7 +179,7 @@ class Backups:
 
     def _merge_bucket(self, source: Store, section: Section) -> Merged:
         store, config = self._store, self._local.config
-        local_clock = store.clock(section.name)
+        local_clock = store.buckets.clock(section.name)
         if covers(local_clock, section.clock):
             return Merged()
         answer = source.answer(section.name, local_clock, config.part_bytes, config.merge_bytes_max)

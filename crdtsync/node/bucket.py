@@ -51,7 +51,7 @@ class Bucket(Objects, BulkCalls):
         self._local = local
         self._store = local.store
         self._sync_each = local.config.durability == "each"
-        self.writer = local.store.writer
+        self.writer = local.store.core.writer
         self.writer.batch_owner = local
         self._runner = local.runner(name)
         self.depth_max = local.config.cluster.depth_max
@@ -93,7 +93,7 @@ class Bucket(Objects, BulkCalls):
             run = self._runner.run
             self._store.transact(self.name, lambda txn: run(txn, verb, place, argument))
         elif self._sync_each:
-            self._store.wait_durable(record)
+            self._store.wal.wait_durable(record)
         if local.written is not None:
             local.written()
 
@@ -107,7 +107,7 @@ class Bucket(Objects, BulkCalls):
                 raise self.refused(error) from None
         elif self._local.write_refusal is None and (record := self.writer.write_all(self.name, operations)):
             if self._sync_each and record > 0:
-                self._store.wait_durable(record)
+                self._store.wal.wait_durable(record)
             if self._local.written is not None:
                 self._local.written()
         elif len(operations) == 1:
@@ -122,7 +122,7 @@ class Bucket(Objects, BulkCalls):
             return None
         result = self._carry_out(verb, place, argument)
         if verb.bulk:  # one of many steps, so yield the lock
-            self._store.let_others_in()
+            self._store.core.let_others_in()
         return result
 
     def _carry_out(self, verb: Verb, place: Place, argument: Any) -> Any:

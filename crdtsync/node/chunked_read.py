@@ -31,7 +31,7 @@ def read_large(
             with store.lock:
                 if cancelled():
                     return None
-                if reading.step(store.bucket(name)):
+                if reading.step(store.buckets.get(name)):
                     break
             store.core.let_others_in()
     finally:

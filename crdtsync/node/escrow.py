@@ -77,7 +77,7 @@ class Escrow:
     @contextmanager
     def operation(self, name: str, verb: Verb, place: Place, argument: Any) -> Iterator[None]:
         """Wrap an operation on a bounded counter in the bucket `name`: check it, then schedule rebalancing."""
-        if verb is bounded.RECLAIM and values.load(argument) in (self._store.node, *counted(self._store.members())):
+        if verb is bounded.RECLAIM and values.load(argument) in (self._store.node, *counted(self._store.identity.members())):
             raise MembershipMisuse(
                 f"Node {values.load(argument)!r} is a member and may still spend its rights.", hint="Evict it first."
             )
@@ -122,7 +122,7 @@ class Escrow:
 
     def _is_in_rescue(self, name: str, prefix: bytes) -> bool:
         """Return whether a full resync moved the counter's changes to a rescue file, so rights could be spent twice."""
-        files = [file for file in self._store.disk.list() if file.startswith(FILE) and "." not in file]
+        files = [file for file in self._store.core.disk.list() if file.startswith(FILE) and "." not in file]
         if files != self._rescued[0]:
             found: set[tuple[str, bytes]] = set()
             for file in files:

@@ -34,6 +34,6 @@ def health(resources: Resources, local: Local, network: Network | None) -> Healt
         unready.append("The node is still opening.")
     elif network.state != MEMBER:
         unready.append(f"The node's state is {network.state}.")
-    if resources.store.journal_failure():
+    if resources.store.wal.failure():
         unready.append("The write-ahead log cannot be written.")
     return Health(not failures, not failures and not unready, (*failures, *unready))

@@ -54,12 +54,12 @@ class Local:
         self.refusal: Callable[[], CrdtsyncError] | None = None  # makes the error for any access once closed or forked
         self.write_refusal: Callable[[], CrdtsyncError] | None = None  # makes the error for writes; see `refuse_writes`
         self.engine: Engine | None = None  # its state, read under the store lock, decides whether writes are allowed
-        store.writer.batches = CURRENT
+        store.core.writer.batches = CURRENT
         self.written: Callable[[], None] | None = None  # called after every write; see `on_write`
 
     def refuse_writes(self, refusal: Callable[[], CrdtsyncError]) -> None:
         """Fail all further writes with the error that `refusal` returns."""
-        self.write_refusal, self.store.writer.shut = refusal, True
+        self.write_refusal, self.store.core.writer.shut = refusal, True
 
     def on_write(self, written: Callable[[], None]) -> None:
         """Call `written` after every write."""
@@ -180,7 +180,7 @@ class Local:
 
     def wait_durable(self) -> None:
         """Wait until everything written so far is on disk."""
-        self.store.wait_durable(self.store.last_record)
+        self.store.wal.wait_durable(self.store.wal.last_record)
 
 
 def digest_of(operations: list[Operation]) -> bytes:

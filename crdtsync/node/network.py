@@ -192,7 +192,7 @@ class Network:
         return self._transport.address
 
     def _call(self, run: Callable[[Engine, float, int], Any], timeout: float = CALL_TIMEOUT) -> Any:
-        self._store.check_apart()  # the engine would deadlock on the store lock
+        self._store.core.check_not_reentrant()  # the engine would deadlock on the store lock
         engine = self._engine
         assert engine is not None, "started"
         return self._loop.call(lambda now, wall: run(engine, now, wall), timeout)
@@ -240,7 +240,7 @@ class Network:
 
         Raises Closed, SignalMisuse.
         """
-        self._store.check_apart()  # as in `_call`
+        self._store.core.check_not_reentrant()  # as in `_call`
         with self._state_lock:
             self._state_changed.wait_for(lambda: holds() or self._stopped, timeout)
             if self._stopped and not holds():

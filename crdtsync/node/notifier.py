@@ -75,8 +75,8 @@ class Hub:
 
     def _connect(self) -> None:
         """Update the registration with the store to match the current listeners and subscribers."""
-        on_change, wanted = self._store.on_change, bool(self._listeners or self._subscribers)
-        self._store.writer.interest = None
+        on_change, wanted = self._store.core.on_change, bool(self._listeners or self._subscribers)
+        self._store.core.writer.interest = None
         if wanted and self._notify not in on_change:
             on_change.append(self._notify)
         elif not wanted and self._notify in on_change:

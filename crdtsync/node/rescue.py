@@ -121,7 +121,7 @@ class Rescue:
         StoreDamaged if it fails its checksum. While the node takes no writes it raises StartingOver or
         MembershipMisuse, like any write, and keeps the file.
         """
-        self._store.check_apart()
+        self._store.core.check_not_reentrant()
         with self._replay_lock:
             content = self._read_split(name)
             done, written = {"applied": 0, "skipped": 0}, 0
@@ -130,7 +130,7 @@ class Rescue:
                     self._replay_part(name, content, part, done)
                     written += 1
                 self._local.wait_durable()
-                self._store.disk.remove(name)
+                self._store.core.disk.remove(name)
             except BaseException as error:  # including ^C
                 with suppress(CrdtsyncError):  # a closed node or a full disk; the marks still prevent repeats
                     self._local.wait_durable()

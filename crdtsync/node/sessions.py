@@ -27,11 +27,11 @@ class Sessions:
 
     def clocks(self, buckets: Iterable[str]) -> Clocks:
         """Return this replica's version vector of each bucket."""
-        return {name: clock for name in buckets if (clock := self._store.clock(name))}
+        return {name: clock for name in buckets if (clock := self._store.buckets.clock(name))}
 
     def notified(self, buckets: Iterable[str]) -> Clocks:
         """Return, for each bucket, the version vector up to which listeners have been notified."""
-        return {name: clock for name in buckets if (clock := self._store.told_clock(name))}
+        return {name: clock for name in buckets if (clock := self._store.buckets.notified_clock(name))}
 
     def token(self, buckets: Iterable[str] | None = None) -> str:
         """Return the token of the given buckets, or of all."""
@@ -65,12 +65,12 @@ class Sessions:
 
     def clocks_of(self, token: str) -> Clocks:
         """Decode a token as `read` does, without counting an error."""
-        clocks = read_token(token, (self._store.cluster() or self._store.node, self._store.node))
+        clocks = read_token(token, (self._store.identity.cluster() or self._store.node, self._store.node))
         return {name: self._published(clock) for name, clock in clocks.items()}
 
     def _published(self, clock: dict[int, int]) -> dict[int, int]:
         """Replace actor 0, the private actor of a store that had no cluster yet, with the id that it has now."""
-        private = self._store.actors.ids[0]
+        private = self._store.core.actors.ids[0]
         return {private if actor == 0 else actor: seq for actor, seq in clock.items()} if private else clock
 
     def missing(self, wanted: Clocks) -> Clocks:

@@ -35,7 +35,7 @@ def status(resources: Resources, local: Local, hub: Hub, network: Network, timeo
         "state": network.state,
         "address": network.address,
         "path": resources.path,
-        "start": store.start,
+        "start": store.identity.start,
         "up_seconds": round(time.monotonic() - resources.since, 3),
         "durability": local.config.durability,
         "members": engine["members"],
@@ -46,7 +46,7 @@ def status(resources: Resources, local: Local, hub: Hub, network: Network, timeo
         "lateness": engine["lateness"],
         "engine_age": round(replication["engine_age"], 3),
         "queues": replication["queues"],
-        "buckets": {name: _bucket(resources, name) for name in sorted(store.buckets())},
+        "buckets": {name: _bucket(resources, name) for name in sorted(store.buckets.names())},
         "storage": store.stats(),
         "links": list(transport["links"].values()),
         "encryption": transport.get("encryption"),
@@ -54,7 +54,7 @@ def status(resources: Resources, local: Local, hub: Hub, network: Network, timeo
         "unreachable": transport.get("unreachable", {}),
         "watchers": [{"bucket": each.bucket, "prefix": each.prefix, "pending": each.pending} for each in hub.watchers],
         "consumers": [consumer._asdict() for consumer in list_consumers(local, None)],
-        "deletion_log_bytes": store.deletions.bytes,
+        "deletion_log_bytes": store.core.deletions.bytes,
         "conflicts": _conflicts(resources),
         "rescue": Rescue(local).names(),
         "counters": dict(sorted(counters.items())),
@@ -63,7 +63,7 @@ def status(resources: Resources, local: Local, hub: Hub, network: Network, timeo
 
 def _conflicts(resources: Resources) -> list[dict[str, Any]]:
     with resources.store.lock:
-        latest = list(resources.store.conflicts)
+        latest = list(resources.store.applier.conflicts)
     return [_conflict(conflict) for conflict in latest]
 
 

@@ -95,8 +95,8 @@ class Watcher:
         if (self.bucket is not None and bucket != self.bucket) or self._rescan or self._behind or not changed:
             return
         store, pending = self._store, self._pending
-        rows, now = store.named[bucket], store.now_ms()
-        known = store.actors.inward(self._position.get(bucket, {})) if not local else {}
+        rows, now = store.core.named[bucket], store.core.now_ms()
+        known = store.core.actors.inward(self._position.get(bucket, {})) if not local else {}
         for head, at in PrefixFilter.new_objects(changed, b"", self._records, set()):
             # Take the origin now, because a tombstone may be garbage-collected before the change is read.
             image = rows.peek(changed[at])

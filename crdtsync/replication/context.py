@@ -56,7 +56,7 @@ class Context:
         self.last_transfer_id = rng.getrandbits(40)  # the last transfer id used
         # Sequence number of this node's latest heartbeat on any link. It exceeds those of earlier incarnations, so that
         # a delayed acknowledgement of one of theirs is not mistaken for a current one.
-        self.announce_seq = (store.start << ID_BITS_PER_START) % ID_MAX
+        self.announce_seq = (store.identity.start << ID_BITS_PER_START) % ID_MAX
         self.lists_sent: dict[int, Records] = {}  # digest -> recently sent member list, oldest first
         self.incarnations_seen = 0  # handshakes that showed a new incarnation, instance or epoch
 
@@ -115,7 +115,7 @@ class Context:
 
     def is_active(self) -> bool:
         """Return whether this node is a bootstrapped member of a cluster, and so may push, serve and receive."""
-        return self.state in states.ACTIVE_STATES and self.store.cluster() != 0
+        return self.state in states.ACTIVE_STATES and self.store.identity.cluster() != 0
 
     def ready_links(self) -> list[Link]:
         return [link for link in self.links.values() if link.state == states.READY]
@@ -208,7 +208,7 @@ class Context:
 
     def next_transfer(self) -> int:
         """Return a transfer id above those of earlier incarnations, so that their delayed Pulls are seen as stale."""
-        self.last_transfer_id = max(self.last_transfer_id, (self.store.start << ID_BITS_PER_START) % ID_MAX) + 1
+        self.last_transfer_id = max(self.last_transfer_id, (self.store.identity.start << ID_BITS_PER_START) % ID_MAX) + 1
         return self.last_transfer_id
 
     # -- reporting

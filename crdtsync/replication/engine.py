@@ -100,7 +100,7 @@ class Engine:
     def _enter_initial_state(self) -> None:
         """Choose the initial node state from what is on disk."""
         core, store = self.core, self.core.store
-        if core.settings.new_cluster and store.cluster():
+        if core.settings.new_cluster and store.identity.cluster():
             self._found_new_cluster()
         mine = core.me()
         if store.identity.cluster() == 0:
@@ -232,7 +232,7 @@ class Engine:
         if core.state in (states.LEAVING, states.SUPERSEDED):
             raise MembershipMisuse(f"The node cannot join while it is {core.state}.")
         fresh = self.dialer.add_seeds(addresses)
-        if core.state == states.LEFT or (core.state == states.MEMBER and core.store.cluster() == 0):
+        if core.state == states.LEFT or (core.state == states.MEMBER and core.store.identity.cluster() == 0):
             with core.store.lock:  # writers check the state under this lock
                 self.entry.begin(states.JOINING, "join() was called")
             self._reset_for_bootstrap()

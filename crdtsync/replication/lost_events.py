@@ -30,17 +30,17 @@ class Tokens:
         That requires that no member still writes under the event's actor, that every member has replied since the first
         query, and that no member covers the event or is withholding its vector until corrupt rows are repaired.
         """
-        beyond = missing(self.core.store.clock(bucket), clock)
+        beyond = missing(self.core.store.buckets.clock(bucket), clock)
         return any(self._is_lost(bucket, actor, seq) for actor, seq in beyond.items())
 
     def _is_lost(self, bucket: str, actor: int, seq: int) -> bool:
         core = self.core
         asked_at = self._asked(bucket, actor, seq)
-        if not core.is_active() and core.store.cluster() != 0:
+        if not core.is_active() and core.store.identity.cluster() != 0:
             return False
-        if actor == core.store.actor():
+        if actor == core.store.identity.actor():
             return True  # this node's actor, beyond what it has written: the event never existed
-        for name in counted(core.store.members()):
+        for name in counted(core.store.identity.members()):
             if name == core.store.node:
                 continue
             peer = core.peers.get(name)

@@ -86,7 +86,7 @@ class OutgoingSnapshot:
 
     def _read_next(self, part_bytes: int) -> tuple[PackedRows, bytes]:
         """Return the next key range's rows and the resume point, which is b"" at the end."""
-        return self._store.scan(self.bucket, self._after, part_bytes)
+        return self._store.deltas.scan(self.bucket, self._after, part_bytes)
 
     def next_part(self, rows_max: int = 0) -> Part:
         """Return the next chunk. After the last one, the receiver pulls a delta from `scan_clock` to finish."""
@@ -98,7 +98,7 @@ class OutgoingSnapshot:
         rows = self._read.popleft()
         resume_at = b"" if self._read else self._after  # sent only with the range's last fragment
         self.done = not self._read and not self._after
-        floor = self._store.floor(self.bucket)  # read after the rows, so it covers any tombstone missing from them
+        floor = self._store.buckets.floor(self.bucket)  # read after the rows, so it covers any tombstone missing from them
         fields = {"number": self.number, "last": self.done, "scan_next": resume_at, "floor": floor}
         fields |= FIRST_ONLY if self.number else {}
         self.number += 1
@@ -154,7 +154,7 @@ class Replica:
 
     def roster(self) -> Roster:
         """Return the current member list."""
-        members = self.store.members()
+        members = self.store.identity.members()
         if members is not self._roster.members:
             self._roster = Roster(members)
         return self._roster
@@ -162,7 +162,7 @@ class Replica:
     # -- sending
     def serves(self, bucket: str) -> bool:
         """Return whether a bucket may be sent to peers, which it may not while it has quarantined rows."""
-        return not self.store.damaged(bucket)
+        return not self.store.buckets.damaged(bucket)
 
     def open_transfer(
         self, bucket: str, their_clock: Clock, transfer: int = 0, push: bool = False, bytes_max: int = 0
@@ -213,7 +213,7 @@ class Replica:
 
     def open_changes(self, bucket: str, scan_clock: Clock, transfer: int = 0) -> CatchUpRound | None:
         """Open a catch-up round for a staged snapshot. Return None if this replica does not cover `scan_clock`."""
-        if not self.serves(bucket) or not scan_clock or not covers(self.store.clock(bucket), scan_clock):
+        if not self.serves(bucket) or not scan_clock or not covers(self.store.buckets.clock(bucket), scan_clock):
             return None
         clock, parts = self.store.deltas.stream(bucket, scan_clock, self.settings.part_bytes)
         first = self._part(bucket, transfer, False, scan_clock, clock, scan=True, scan_clock=clock)
@@ -279,17 +279,17 @@ class Replica:
 
         Local writers block in that case. The engine must stay responsive, so it reports "busy" instead.
         """
-        if not self.store.has_room():
+        if not self.store.applier.has_room():
             raise Overloaded("Too much data is waiting for a checkpoint. Transfers resume once it is written.")
-        return self.store.stage(bucket, rows)
+        return self.store.applier.decode(bucket, rows)
 
     def clock(self, bucket: str) -> Clock:
         """Return a bucket's effective version vector, which is empty if the bucket is marked for replacement."""
-        return {} if self.store.given_up(bucket) else self.store.clock(bucket)
+        return {} if self.store.resync.is_pending(bucket) else self.store.buckets.clock(bucket)
 
     def takes(self, bucket: str) -> bool:
         """Return whether a bucket accepts transfers. A corrupt one does only if it is marked for replacement."""
-        return self.serves(bucket) or self.store.given_up(bucket)
+        return self.serves(bucket) or self.store.resync.is_pending(bucket)
 
     def apply(self, part: Part, staged: Incoming) -> str:
         """Apply a completely staged delta and return the verdict. `part` is its last chunk."""
@@ -312,7 +312,7 @@ class Replica:
             raise BadTransfer(f"The delta would raise the number of actors above {most}, the limit for a message.")
         held = clock
         if staged.scan_clock is not None:
-            if self.store.staging(part.bucket) != (staged.scan_clock, b""):
+            if self.store.staging.progress(part.bucket) != (staged.scan_clock, b""):
                 return STALE_BASE  # the snapshot that this delta would complete has been dropped
             # RULE: the final delta of a snapshot must bring everything since T0, even events held here. Otherwise a
             # counter that was reset and collected here meanwhile would return from the snapshot with its old value.
@@ -323,7 +323,7 @@ class Replica:
             # RULE: rows staged before a deletion are invalid once its tombstone has been collected
             return APPLIED if staged.scan_clock is None or covers(held, part.floor) else STALE_BASE
         below = not covers(clock, part.floor)
-        if not covers(part.target, self.store.floor(part.bucket)):
+        if not covers(part.target, self.store.buckets.floor(part.bucket)):
             # RULE: if two nodes are each behind the other's GC horizon, the one with the higher name resyncs
             return BELOW_FLOOR if below and self.store.node > part.node else OLD_NEWS
         return BELOW_FLOOR if below else APPLIED
@@ -331,8 +331,8 @@ class Replica:
     def _install(self, part: Part, staged: Incoming) -> str:
         store, bucket, claim = self.store, part.bucket, (part.target, part.floor, part.stamp_floor)
         try:
-            if store.given_up(bucket):
-                self.last_applied = store.replace(bucket, staged.rows, *claim, part.synced)
+            if store.resync.is_pending(bucket):
+                self.last_applied = store.installer.replace(bucket, staged.rows, *claim, part.synced)
                 # RULE: a peer's vector counts only while it is covered here, and the new local vector may be lower
                 self.announced.pop(bucket, None)
             elif staged.scan_clock is None:
@@ -375,7 +375,7 @@ class Replica:
         # If the sender has collected beyond T0, a deleted row is missing without any delta reporting its deletion.
         if not covers(join(clock, t0), part.floor):
             return STALE_BASE
-        if since and self.store.staging(part.bucket) != (since, b""):
+        if since and self.store.staging.progress(part.bucket) != (since, b""):
             return STALE_BASE  # the snapshot that these changes build on has been dropped
         rows = self._reassemble(part, staged)
         if not is_fragment(part.rows):
@@ -403,7 +403,7 @@ class Replica:
 
     def _from_evicted(self, node: str, theirs: Iterable[MemberRecord]) -> bool:
         """Return whether `node`, at the epoch in its own list `theirs`, was evicted or has rejoined since."""
-        mine = self.store.members().get(node)
+        mine = self.store.identity.members().get(node)
         if mine is None:
             return False
         epoch = next((record.epoch for record in theirs if record.node == node), mine.epoch)
@@ -411,7 +411,7 @@ class Replica:
 
     def merge_members(self, records: Iterable[MemberRecord]) -> list[MemberRecord]:
         """Merge member records and return those that changed. A rejoined node's earlier vectors are dropped."""
-        mine = self.store.members()
+        mine = self.store.identity.members()
         joined = (join_records(mine.get(record.node), record) for record in records)
         news = [record for record in joined if record is not mine.get(record.node)]
         for record in news:

@@ -22,13 +22,13 @@ def snapshot(
     store = core.store
     lacking = missing_features(store.identity.members().values(), store.identity.features, store.node)
     return {
-        "node": store.node, "state": core.state, "cluster": store.cluster(), "start": store.start,
+        "node": store.node, "state": core.state, "cluster": store.identity.cluster(), "start": store.identity.start,
         "address": core.address, "sponsor": bootstrap.sponsor, "buckets_to_take": sorted(bootstrap.pending),
         "members": {
             record.node: {"state": record.state, "epoch": record.epoch, "address": record.address}
             | {"missing_features": sorted(lacking.get(record.node, ()))}
             | auto_eviction.status(record.node)
-            for record in sorted(store.members().values(), key=lambda record: record.node)
+            for record in sorted(store.identity.members().values(), key=lambda record: record.node)
         },
         "peers": {
             node: _peer(core, core.peers[node]) | {"lag_seconds": gc.lag_of(core.peers[node])}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from crdtsync import __version__ as VERSION
+from crdtsync.version import __version__ as VERSION
 from crdtsync.errors import BadRequest, Unavailable
 from crdtsync.handles.batches import DEFAULT_BUCKET
 from crdtsync.service.apply import Applier
@@ -158,8 +158,8 @@ class Data:
     def _position(self, wanted: list[str]) -> pb.PositionResponse:
         store = self._node.local.store
         with store.lock:  # for a consistent snapshot
-            names = sorted(set(wanted)) or sorted(store.buckets())
-            response = pb.PositionResponse(token=self._node.sessions.token(names), digest=_digest(store.digest()))
+            names = sorted(set(wanted)) or sorted(store.buckets.names())
+            response = pb.PositionResponse(token=self._node.sessions.token(names), digest=_digest(store.buckets.digest()))
             for name in names:
                 bucket, clock = self._node.bucket(name), store.buckets.clock(name)
                 response.buckets.add(

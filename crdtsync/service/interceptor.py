@@ -184,7 +184,7 @@ class Calls:
         """Parse a Data request. Raises BadRequest, or OtherInstance if it names another incarnation."""
         message = read(kind, data)
         meant: int = message.instance  # type: ignore[attr-defined]  # every Data request has it
-        if meant and meant != self._local.store.instance:
+        if meant and meant != self._local.store.identity.instance:
             raise OtherInstance(f"The call was meant for another node or an earlier run of {self._local.store.node}.")
         return message
 

@@ -80,8 +80,8 @@ class Workers:
 
     async def durable(self) -> None:
         """Wait until everything written so far is on disk. Raises JournalFailed or Closed."""
-        record = self._store.last_record
-        if self._store.synced_record >= record:
+        record = self._store.wal.last_record
+        if self._store.wal.synced_record >= record:
             return
         waiting = asyncio.get_running_loop().create_future()
         self._waiting.append((record, waiting))
@@ -95,7 +95,7 @@ class Workers:
             while self._waiting:
                 waiters, self._waiting = self._waiting, []
                 try:
-                    await self.run(self._store.wait_durable, max(record for record, _ in waiters))
+                    await self.run(self._store.wal.wait_durable, max(record for record, _ in waiters))
                 except Exception as error:
                     _resolve(waiters, error)
                 else:

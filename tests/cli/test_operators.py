@@ -242,7 +242,7 @@ def test_a_change_that_is_not_answered_in_time_may_go_on(tmp_path: Path, monkeyp
             done = call("leave", "--wait", "0.1", "--node", server.admin_address)
         finally:
             go_on.set()
-    assert done.code == 3 and "may have taken this up, and goes on" in done.err
+    assert done.code == 3 and "may have received the request and may still be working on it" in done.err
 
 
 def test_an_interrupted_change_may_go_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -273,7 +273,7 @@ def test_a_merge_that_is_cut_off_may_go_on(tmp_path: Path) -> None:
         line = SimpleNamespace(answer=lost, caller=client._line.caller)
         operator = Operator(client)
         operator._line = line  # type: ignore[assignment]
-        with pytest.raises(Unreachable, match="may have taken this up"):
+        with pytest.raises(Unreachable, match="may have received the request"):
             operator.merge([], lambda sent: None)
 
 

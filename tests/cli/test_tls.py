@@ -184,9 +184,9 @@ def test_inspect_finds_what_does_not_fit(pki: Path, tmp_path: Path, capsys: pyte
     assert status == 5
     assert [row["problems"] for row in rows] == [
         [],
-        ["none of the authorities has signed it", "none of the private keys belongs to it"],
-        ["belongs to none of the certificates"],
-        ["holds neither a certificate nor a plain private key in PEM form"],
+        ["not signed by any of the CAs", "matches none of the private keys"],
+        ["matches none of the certificates"],
+        ["holds no PEM certificate or unencrypted private key"],
     ]
 
 

@@ -125,7 +125,7 @@ def test_a_node_that_stays_away_leaves_the_outcome_unknown(fault: str) -> None:
     error = caught.value
     assert (error.node, error.address, error.bucket) == ("n1", "127.0.0.1:1", "default")
     assert world.nodes["127.0.0.1:2"].carried_out == {}
-    assert "once, or not at all" in str(error)
+    assert "applied once or not at all" in str(error)
     assert error.request_id in str(error)
     write(world)
     assert world.sent[-1] == ("n2", "Apply"), "other writes go on elsewhere"

@@ -59,13 +59,13 @@ def test_in(secured: Secured, tmp_path: Path) -> None:
 
 def test_kept_out(secured: Secured, tmp_path: Path) -> None:
     _, server = secured
-    assert "speaks TLS, and this side plaintext" in denied(server.address, None)
+    assert "uses TLS, but this side uses plaintext" in denied(server.address, None)
     stranger = write(tmp_path / "1", client_pair("app", "other"), "other")
     assert "not signed by an authority" in denied(server.address, stranger)
     stranger = write(tmp_path / "1", client_pair("app", "other"), "other", "test")
     assert "our certificate" in denied(server.address, stranger)
     paths = write(tmp_path / "2", client_pair("app"))
-    assert "does not carry the name" in denied(server.address, paths, tls_node="n2")
+    assert "which lacks the name" in denied(server.address, paths, tls_node="n2")
     with pytest.raises(CertificateError):
         crdtsync.connect(server.address, tls_ca="/none", tls_cert="/none", tls_key="/none")
 
@@ -73,7 +73,7 @@ def test_kept_out(secured: Secured, tmp_path: Path) -> None:
 def test_a_node_without_tls(tmp_path: Path) -> None:
     paths = write(tmp_path, client_pair("app"))
     with crdtsync.open(None) as node, crdtsync.serve(node) as server:
-        assert "speaks plaintext, and this side TLS" in denied(server.address, paths)
+        assert "uses plaintext, but this side uses TLS" in denied(server.address, paths)
 
 
 def test_certificates_are_replaced(secured: Secured, tmp_path: Path) -> None:

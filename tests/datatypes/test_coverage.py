@@ -11,7 +11,7 @@ from crdtsync import kernels
 from crdtsync.datatypes.registry import BY_NAME, TYPES
 from crdtsync.devtools.sim import run
 from crdtsync.devtools.sim.checkers import Change, Oracles
-from crdtsync.devtools.sim.node import SimNode
+from crdtsync.devtools.sim.replica import SimReplica
 from crdtsync.rows import keys
 from tests.datatypes import test_laws
 from tests.datatypes.replica import Network
@@ -47,7 +47,7 @@ def test_the_simulators_usual_seeds_write_every_type(monkeypatch: pytest.MonkeyP
     rowkeys: set[bytes] = set()
     written = Oracles.written
 
-    def record(self: Oracles, node: SimNode, bucket: str, changes: Sequence[Change]) -> None:
+    def record(self: Oracles, node: SimReplica, bucket: str, changes: Sequence[Change]) -> None:
         rowkeys.update(rowkey for rowkey, _, _ in changes)
         written(self, node, bucket, changes)
 

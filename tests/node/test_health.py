@@ -22,7 +22,7 @@ def test_an_open_node_is_alive_and_ready_until_it_is_closed(node: Node) -> None:
 
 
 def test_a_node_that_is_closing_or_cannot_write_is_not_ready(node: Node) -> None:
-    node._store.journal.failed = "the test says so"
+    node._store.wal.journal.failed = "the test says so"
     assert node.health() == (True, False, ("The write-ahead log cannot be written.",))
     assert node.status()["storage"]["journal_error"] == "the test says so"
     node._store.wal.journal.failed = ""

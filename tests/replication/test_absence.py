@@ -113,7 +113,7 @@ def test_a_paused_voter_counts_from_when_it_runs_again() -> None:
     nodes[2].kill()
     cluster.run(AFTER - 5.0)
     listener = nodes[1].engine.auto_eviction
-    members = nodes[0].store.members()
+    members = nodes[0].store.identity.members()
     ballot = propose(members, members["n0"], "n2", AFTER - 10).ballot
     assert ballot is not None and not listener.agrees(ballot)  # by its own setting it is too early
     listener.after = AFTER - 10

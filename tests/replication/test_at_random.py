@@ -53,7 +53,7 @@ class Machine:
         )  # fmt: skip
         self.replica = Replica(self.store, settings)
         if self.is_out():  # as `Bootstrap` does when it begins
-            self.store.drop_scan(BUCKET)
+            self.store.staging.drop(BUCKET)
 
     def dies(self, power: bool) -> None:
         """The process ends, with or without the power, and starts again."""

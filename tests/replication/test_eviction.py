@@ -287,8 +287,8 @@ def test_a_late_announcement_of_a_member_keeps_nobody_from_getting_in_again() ->
 def test_a_start_that_has_been_overtaken_neither_evicts_nor_votes() -> None:
     """What it writes into its own record is dropped, as that of the later start wins (simulator, seed 2000869)."""
     cluster, nodes = mesh(5)
-    mine = nodes[0].store.members()["n0"]
-    nodes[0].store.put_members([msgspec.structs.replace(mine, start=mine.start + 1)])
+    mine = nodes[0].store.identity.members()["n0"]
+    nodes[0].store.identity.put_members([msgspec.structs.replace(mine, start=mine.start + 1)])
     with pytest.raises(MembershipMisuse, match="n0 has a newer incarnation elsewhere"):
         evict(nodes[0], nodes[4])
     nodes[0].engine.eviction.propose_absent("n4", 60)

@@ -199,6 +199,6 @@ def test_what_others_tell_of_a_later_start_counts_though_the_old_link_is_not_kno
         cluster.settle(nodes[0])
     cluster.until(lambda: author.link is None)
     cluster.run(nodes[0].config.heartbeat_interval)
-    assert author.latest_heartbeat[0] == nodes[2].store.start
+    assert author.latest_heartbeat[0] == nodes[2].store.identity.start
     assert BUCKET in author.synced
     assert nodes[0].engine.core.counters["announcements_outdated"] == 0

@@ -62,7 +62,7 @@ def test_clocks_from_before_starting_over_do_not_count() -> None:
     cluster.lose = lambda one, two, message: (
         (two in ("n0", "n2") and isinstance(message, m.Part)) or (two == "n0" and isinstance(message, m.JoinRequest))
     )
-    z = dict(nodes[1].store.clock(BUCKET))
+    z = dict(nodes[1].store.buckets.clock(BUCKET))
     nodes[2].engine.entry.begin_resync("below a floor")
     cluster.settle(nodes[2])
     cluster.until(lambda: nodes[2].engine.entry.sponsor == "n1")
@@ -145,7 +145,7 @@ def test_who_comes_back_with_the_same_is_passed_on_again() -> None:
     nodes[3].kill()
     nodes[0].remove("k", "first")  # waits for n3
     cluster.run(20.0)
-    assert counts(nodes[0], "n2") == nodes[0].store.clock(BUCKET)
+    assert counts(nodes[0], "n2") == nodes[0].store.buckets.clock(BUCKET)
     nodes[2].engine.entry.begin_resync("as after damage that nobody can mend")
     cluster.settle(nodes[2])
     cluster.until(lambda: nodes[2].engine.state == "member")
@@ -349,12 +349,12 @@ def test_a_full_disk_as_somebody_gets_in_anew_does_not_hold_collection_up(
     def full(records: object) -> bool:
         raise DiskFull("no room")
 
-    monkeypatch.setattr(nodes[0].store, "put_members", full)
+    monkeypatch.setattr(nodes[0].store.identity, "put_members", full)
     nodes[2].engine.entry.begin_resync("as after damage that nobody can mend")
     cluster.settle(nodes[2])
     cluster.until(lambda: nodes[2].engine.state == "member")
     cluster.run(6.0)
-    monkeypatch.setattr(nodes[0].store, "put_members", put_members)
+    monkeypatch.setattr(nodes[0].store.identity, "put_members", put_members)
     cluster.run(3.0)
     nodes[0].remove("k", "other")
     cluster.run(60.0)

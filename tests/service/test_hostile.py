@@ -372,7 +372,7 @@ def test_buckets_that_are_only_asked_for_are_not_kept(node: crdtsync.Node) -> No
     with crdtsync.open(None, buckets_max=4) as small, crdtsync.serve(small) as server, Caller(server.address) as caller:
         for number in range(20):
             assert not caller.read(pb.Query(place=place("flag", "f"), exists=True), bucket=f"b{number}")[0].truth
-        assert len(small.local.buckets) <= 4
+        assert len(small.local.buckets) <= 4 and len(small._buckets) <= 4
         for number in range(4):
             caller.apply(add("x"), bucket=f"w{number}")
         with pytest.raises(Refused) as refused:

@@ -93,7 +93,7 @@ def test_a_scan_with_a_damaged_row_is_dropped() -> None:
     reader.core.renew_reader()
     hidden = next(bucket for bucket in reader.core.numbered.values() if bucket.staged is not None)
     hidden.cache.clear()
-    rows = reader.table.database(ROWS)  # type: ignore[attr-defined]
+    rows = reader.core.table.database(ROWS)  # type: ignore[attr-defined]
     key = physical(hidden.number, next(iter(rows_of(server))))
     rows[key] = rows[key][:-1] + bytes((rows[key][-1] ^ 1,))
     with pytest.raises(RowDamaged):

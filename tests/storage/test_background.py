@@ -196,7 +196,7 @@ def test_a_spare_that_comes_too_late_is_let_go() -> None:
     store.transact("default", lambda txn: add(txn, "s", 1))
     store.close()
     early = open_store()
-    early.wal.journal.adopt(early.journal.make_spare())
+    early.wal.journal.adopt(early.wal.journal.make_spare())
     assert not early.wal.journal.wants_spare() and "spare" not in early.core.disk.list()
     early.close()
 

@@ -203,14 +203,14 @@ PLANTED = {
     longer_bucket_key: "fails its checksum",
     stale_log: "leads to a row without that event",
     lost_row: "leads to no row",
-    mark_dead: "alive and marked otherwise",
-    mark_alive: "dead and marked otherwise",
-    mark_nothing: "stands for no row",
-    lower_clock: "beyond the clock",
+    mark_dead: "live but is indexed as a tombstone",
+    mark_alive: "a tombstone but is not indexed as one",
+    mark_nothing: "tombstone index refers to a missing row",
+    lower_clock: "events beyond the version vector",
     strange_clock: "not in the table",
-    high_floor: "floor lies beyond",
+    high_floor: "GC horizon is beyond",
     wrong_digest: "digest",
-    wrong_count: "its record tells of",
+    wrong_count: "but its record says",
     flip_record: "record of bucket 1 fails",
     same_name: "Two buckets have the name",
     same_actor: "has the id",
@@ -247,12 +247,12 @@ def test_files_that_are_cut_or_gone_are_named(path: Path) -> None:
     (segment,) = (path / "journal").glob("segment-*")
     kept = segment.read_bytes()
     segment.write_bytes(kept[:40] + b"x" + kept[41:])
-    assert "header does not check out" in check(path).problems[0]
+    assert "header is invalid" in check(path).problems[0]
     segment.write_bytes(kept)
     (path / "journal" / "rescue-1-1").write_bytes(b"CRDTRSC1 and nonsense")
     (path / "journal" / "segment-1.damaged").write_bytes(b"x")
     report = check(path)
-    assert "rescue-1-1" in report.problems[0] and "set aside" in report.notes[0]
+    assert "rescue-1-1" in report.problems[0] and "quarantined" in report.notes[0]
     (path / "CRDTSYNC").write_text("nonsense")
     assert "does not name a format" in check(path).problems[0]
 

@@ -103,7 +103,7 @@ def test_a_foreign_directory_is_refused_and_left_alone(tmp_path: Path) -> None:
 def test_a_file_in_the_way_is_a_foreign_directory(tmp_path: Path, where: str) -> None:
     (tmp_path / "file").write_text("chapter one")
     (tmp_path / "dangling").symlink_to(tmp_path / "no" / "where")
-    with pytest.raises(ForeignDirectory, match="something else"):
+    with pytest.raises(ForeignDirectory, match="exists and is not a directory"):
         open_store(tmp_path / where)
     assert (tmp_path / "file").read_text() == "chapter one"
 

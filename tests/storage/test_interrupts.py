@@ -181,7 +181,7 @@ def test_an_interrupt_at_any_moment_leaves_memory_as_the_journal_is(
         assert sum(map(len, [state[1] for state in states])) == len(buckets)  # one actor a bucket
         store.abandon()
         again = on_seams(disk, table, segment_bytes=SMALL)
-        assert (again.buckets.names(), [state_of(again, name) for name in again.buckets()]) == (buckets, states), point
+        assert (again.buckets.names(), [state_of(again, name) for name in again.buckets.names()]) == (buckets, states), point
         assert answered_write(again).repeated  # type: ignore[attr-defined]
         if not met:
             assert point > 10
@@ -218,7 +218,7 @@ def take_all_at_length(store: Store, server: Store) -> object:
 def take_in_its_place(store: Store, server: Store) -> object:
     store.resync.begin("default")
     staged = [store.applier.decode("default", part) for part in lacking(server, "default", {}, 1 << 20, 1 << 20)]
-    return store.installer.replace("default", staged, server.buckets.clock("default"), {}, 0, server.clock("default"))
+    return store.installer.replace("default", staged, server.buckets.clock("default"), {}, 0, server.buckets.clock("default"))
 
 
 def merge_a_backup(store: Store, server: Store) -> object:
@@ -319,7 +319,7 @@ def one_element(store: Store) -> object:
 def two_elements(store: Store) -> object:
     """As a batch adds them."""
     operations = [(orset.ADD, top("s", orset.CODE), values.encode_element(number)) for number in (1, 2)]
-    return store.transact("default", lambda txn: kernels.operations_run(txn, operations, 0))
+    return store.transact("default", lambda txn: txn.run_fast(operations, 0))
 
 
 def steps(store: Store) -> object:

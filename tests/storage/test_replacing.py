@@ -54,7 +54,7 @@ def take(old: Store, member: Store, scan_clock: dict[int, int] | None = None) ->
     """The member's state takes the bucket's place."""
     parts = lacking(member, "default", scan_clock or {}, 200, NO_BOUND)
     staged = [old.applier.decode("default", part) for part in parts]
-    return old.installer.replace("default", staged, member.buckets.clock("default"), {}, 0, member.clock("default"))
+    return old.installer.replace("default", staged, member.buckets.clock("default"), {}, 0, member.buckets.clock("default"))
 
 
 def rescued(disk: MemoryDisk) -> set[bytes]:
@@ -78,7 +78,7 @@ def test_a_bucket_given_up_is_read_until_the_new_one_takes_its_place(
     old, member = two(disk, table)
     first, before, clock = old.identity.actor(), rows_of(old), old.buckets.clock("default")
     seen: list[Any] = []
-    monkeypatch.setattr(old, "let_others_in", lambda: seen.append((rows_of(old), old.buckets.clock("default"))))
+    monkeypatch.setattr(old.core, "let_others_in", lambda: seen.append((rows_of(old), old.buckets.clock("default"))))
     old.resync.begin("default")
     assert old.resync.is_pending("default") and (rows_of(old), old.buckets.clock("default")) == (before, clock)
     scan_clock = None
@@ -93,7 +93,7 @@ def test_a_bucket_given_up_is_read_until_the_new_one_takes_its_place(
     whole = [state for state in seen if state != (before, clock)]
     assert len(whole) < len(seen), "it was looked at before"
     assert all(state == (rows_of(old), old.buckets.clock("default")) for state in whole)
-    assert old.buckets.clock("default") == member.clock("default") and not old.resync.is_pending("default")
+    assert old.buckets.clock("default") == member.buckets.clock("default") and not old.resync.is_pending("default")
     assert bucket_of(old).digest() == bucket_of(member).digest()
     assert rescued(disk) == UNSENT and old.counters["rows_rescued"] == 7
     assert told >= UNSENT | set(rows_of(member)), "listeners hear of what is gone, too"
@@ -132,7 +132,7 @@ def test_a_crash_leaves_the_old_state_or_the_new_one_with_its_rescue_file(
 
             return counted
 
-        monkeypatch.setattr(old.wal.journal, "append", step(old.journal.append))
+        monkeypatch.setattr(old.wal.journal, "append", step(old.wal.journal.append))
         monkeypatch.setattr(disk, "write", step(disk.write))
         scan_clock = member.buckets.clock("default") if by_scan else None
         try:
@@ -190,7 +190,7 @@ def test_what_is_written_to_a_bucket_given_up_is_rescued(monkeypatch: pytest.Mon
             late.append(1)
             old.transact("default", lambda txn: add(txn, "after", 1))
 
-    monkeypatch.setattr(old, "let_others_in", write)
+    monkeypatch.setattr(old.core, "let_others_in", write)
     assert take(old, member).rescued == 8
     assert rescued(disk) == UNSENT | {element("after", 1)}
     assert old.identity.actor() == 0
@@ -243,5 +243,5 @@ def test_a_replacement_that_failed_and_took_in_more_is_not_finished_by_what_it_n
         assert all(seq <= bucket_of(back).clock.get(actor, 0) for actor, seq in row_context(image))
     check_inner(back)
     take(back, member)
-    assert back.buckets.clock("default") == member.clock("default")
+    assert back.buckets.clock("default") == member.buckets.clock("default")
     check_inner(back)

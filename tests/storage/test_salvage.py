@@ -112,7 +112,7 @@ def test_rows_that_the_log_names_are_mended_by_a_peer(tmp_path: Path) -> None:
     rows, _ = made(tmp_path / "s")
     shutil.copytree(tmp_path / "s", tmp_path / "peer")
     lose_leaf(tmp_path / "s", keep_log=True)
-    with pytest.raises(StoreDamaged, match="LMDB would not survive it"):
+    with pytest.raises(StoreDamaged, match="opening it would crash LMDB"):
         open_store(tmp_path / "s")
     store = open_store(tmp_path / "s", seed=5, accept_damage=True)
     assert store.counters["tables_salvaged"] == 1

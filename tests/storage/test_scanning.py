@@ -104,7 +104,7 @@ def test_scans_survive_crashes_writes_and_another_sender(seed: int, empty: bool)
     assert reader.staging.progress("default") is None
     if not empty:
         pull(first, reader)
-    assert reader.buckets.clock("default") == first.clock("default")
+    assert reader.buckets.clock("default") == first.buckets.clock("default")
     assert bucket_of(reader).digest() == bucket_of(first).digest() == live_meaning(reader)
     check_inner(reader)
     while any(bucket.state == 2 for bucket in reader.core.numbered.values()):
@@ -128,7 +128,7 @@ def test_a_scan_that_was_complete_is_finished_by_the_next_start() -> None:
         finish(reader, server, server.buckets.clock("default"))
         reader = on_seams(*seam, seed=5, name="r")
         assert reader.staging.progress("default") is None
-        assert covers(reader.buckets.clock("default"), server.clock("default"))
+        assert covers(reader.buckets.clock("default"), server.buckets.clock("default"))
         assert len(rows_of(reader)) == len(rows_of(server)) + (not empty)
         check_inner(reader)
 
@@ -151,7 +151,7 @@ def test_a_second_attempt_to_finish_takes_in_what_became_of_rows_that_only_the_b
         finish(reader, server, join(t0, reader.buckets.clock("default")))
     server.transact("default", lambda txn: reset(txn, "mine"))
     finish(reader, server, join(t0, reader.buckets.clock("default")))
-    assert covers(reader.buckets.clock("default"), server.clock("default"))
+    assert covers(reader.buckets.clock("default"), server.buckets.clock("default"))
     assert bucket_of(reader).digest() == bucket_of(server).digest()
     check_inner(reader)
 
@@ -243,7 +243,7 @@ def test_what_takes_a_place_is_not_told_as_synced_before_it_has_it_on_the_disk()
 
     reader.staging._slices = synced_between  # type: ignore[method-assign, assignment]
     finish(reader, server, t0)
-    assert reader.buckets.clock("default") == server.clock("default")
+    assert reader.buckets.clock("default") == server.buckets.clock("default")
     assert not reader.buckets.synced_clock("default")
     reader.flush()
     assert reader.buckets.synced_clock("default") == reader.buckets.clock("default")

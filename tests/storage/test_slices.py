@@ -102,7 +102,7 @@ def test_writers_get_in_between_the_slices_of_a_long_transfer(
     if mine:  # at least while what was here before is folded in, readers see nothing of the transfer
         assert all(rows <= expected | own | cell for rows in seen[:counted])
     assert set(rows_of(reader)) == expected | own | cell | set(rows_of(server))
-    assert covers(reader.buckets.clock("default"), join(before, server.clock("default")))
+    assert covers(reader.buckets.clock("default"), join(before, server.buckets.clock("default")))
     assert told >= set(rows_of(server)) - expected, "listeners hear of all that is new"
     assert bucket_of(reader).told is None
     check_inner(reader)
@@ -195,12 +195,12 @@ def test_an_answer_that_is_not_wanted_any_more_lets_go_of_its_snapshot(tmp_path:
         server.transact("default", lambda txn, number=number: add(txn, "set", number))  # type: ignore[misc]
     server.checkpoint()
     server.deltas.read("default", {}, PART, NO_BOUND)  # the store's own snapshot is open from here on
-    held = server.table._open_snapshots  # type: ignore[attr-defined]
+    held = server.core.table._open_snapshots  # type: ignore[attr-defined]
     turns = server.deltas.read_sliced("default", {}, PART, NO_BOUND)
     next(turns)
-    assert server.table._open_snapshots == held + 1  # type: ignore[attr-defined]
+    assert server.core.table._open_snapshots == held + 1  # type: ignore[attr-defined]
     turns.close()
-    assert server.table._open_snapshots == held  # type: ignore[attr-defined]
+    assert server.core.table._open_snapshots == held  # type: ignore[attr-defined]
     server.close()
 
 

@@ -127,7 +127,7 @@ def test_conflicts_are_counted_and_remembered() -> None:
     b.transact("default", lambda txn: [set_register(txn, "r", "from b"), set_register(txn, "r", "again")])
     assert pull(a, b).conflicts == 1
     (conflict,) = a.applier.conflicts
-    assert conflict.winner == b.identity.actor() and conflict.loser == a.actor()
+    assert conflict.winner == b.identity.actor() and conflict.loser == a.identity.actor()
     assert conflict.won_stamp > conflict.lost_stamp
     assert pull(b, a).conflicts == 0, "a's row has met b's write by now"
     assert rows_of(a).keys() == rows_of(b).keys()
@@ -141,7 +141,7 @@ def test_rows_beyond_the_claim_are_refused() -> None:
     a.transact("default", lambda txn: [add(txn, "s", n) for n in range(3)])
     before = state_of(b)
     (part,) = lacking(a, "default", {}, PART, NO_BOUND) or []
-    for target in ({}, {a.identity.actor(): 2}, {a.actor() + 1: 3}):
+    for target in ({}, {a.identity.actor(): 2}, {a.identity.actor() + 1: 3}):
         with pytest.raises(BadTransfer):
             b.applier.apply("default", [b.applier.decode("default", part)], target, {}, 0)
     assert state_of(b) == before
@@ -280,7 +280,7 @@ def test_removed_and_collected_rows_do_not_come_back() -> None:
     parts, target = old
     b.applier.apply("default", [b.applier.decode("default", part) for part in parts or []], target, {}, 0)
     assert rows_of(b) == {}
-    assert a.buckets.floor("default") == b.floor("default") == b.buckets.clock("default")
+    assert a.buckets.floor("default") == b.buckets.floor("default") == b.buckets.clock("default")
 
 
 def test_a_private_store_keeps_one_actor_and_publishes_it_for_good(tmp_path: Path) -> None:

@@ -171,7 +171,7 @@ def test_a_verifier_that_stumbles_refuses(tmp_path: Path, monkeypatch: pytest.Mo
         raise IndexError("beyond")
 
     monkeypatch.setattr(verify, "verify", stumble)
-    with pytest.raises(StoreDamaged, match="gives up: beyond"):
+    with pytest.raises(StoreDamaged, match="verifier failed: beyond"):
         open_store(tmp_path, verify_on_open="always")
     open_store(tmp_path).close()
 

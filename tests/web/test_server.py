@@ -67,7 +67,7 @@ def test_head_has_no_body_and_other_methods_are_refused(server: MetricsServer) -
 def test_a_node_that_is_not_ready_says_why(node: Node, server: MetricsServer) -> None:
     node._store.wal.journal.failed = "the test says so"
     assert get(server, "/livez")[0] == 200
-    assert get(server, "/readyz")[::2] == (503, "The journal cannot be written.\n")
+    assert get(server, "/readyz")[::2] == (503, "The write-ahead log cannot be written.\n")
     assert "crdtsync_node_ready 0.0" in get(server, "/metrics")[2]
     node._store.wal.journal.failed = ""
     node.close()

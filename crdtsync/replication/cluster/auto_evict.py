@@ -64,14 +64,14 @@ class AutoEviction:
             self.isolated += passed
             if self.isolated > self.gap:
                 self._restart_count("cannot reach a majority of the members", first=self.isolated - passed <= self.gap)
-        members = core.store.members()
+        members = core.store.identity.members()
         others = [r for r in members.values() if r.state == MEMBER and r.node != core.store.node]
         self.silences = {record.node: self._silence(record) for record in others}
         self.retry_at = {node: at for node, at in self.retry_at.items() if node in self.silences}
 
     def _has_majority(self) -> bool:
         core = self.core
-        return core.is_active() and 2 * (len(core.reachable()) + 1) > len(counted(core.store.members()))
+        return core.is_active() and 2 * (len(core.reachable()) + 1) > len(counted(core.store.identity.members()))
 
     def _restart_count(self, why: str, first: bool) -> None:
         if self.after and first:  # log once per partition
@@ -109,7 +109,7 @@ class AutoEviction:
     def _review_proposals(self) -> None:
         """Vote for proposals that arrived early and are now due, and dispute the others."""
         core = self.core
-        proposals = absences(core.store.members(), core.store.node)
+        proposals = absences(core.store.identity.members(), core.store.node)
         if any(self.agrees(ballot) for ballot in proposals):
             self.eviction.on_members_changed()
         self.disputed = {

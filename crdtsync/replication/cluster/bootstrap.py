@@ -137,15 +137,15 @@ class Bootstrap:
         self.pending = set()
         for asked in list(self.transfers.asked.values()):
             self.transfers.abort_pull(asked, "join restarted")
-        for bucket in store.staged_buckets():
-            store.drop_scan(bucket)
+        for bucket in store.staging.names():
+            store.staging.drop(bucket)
 
     def on_hello(self, link: Link, hello: Hello) -> None:
         """Learn other members, or the list of another resyncing node, from a Hello."""
         if hello.state == states.MEMBER:
             self.dialer.hint(hello.members)
             self.check_sponsor_list(hello.node, hello.members)
-        elif hello.cluster == self.core.store.cluster() and hello.cluster:
+        elif hello.cluster == self.core.store.identity.cluster() and hello.cluster:
             self.lists[hello.node] = hello.members
 
     # -- finding a sponsor
@@ -192,7 +192,7 @@ class Bootstrap:
             return []
         others = [peer.node for peer in core.ready_peers() if peer.state == states.STARTING_OVER]
         reported = {node: self.lists.get(node, ()) for node in others}
-        members = core.store.members()
+        members = core.store.identity.members()
         for records in reported.values():
             members = join_members(members, records)
         # A bootstrapping node cannot sponsor. If its record says MEMBER, it has lost its disk or runs from an old copy.
@@ -224,9 +224,9 @@ class Bootstrap:
             core.counters["joins_unasked"] += 1
             return
         mine = next((record for record in accept.members if record.node == store.node), None)
-        if mine is None or mine.state != JOINING or (store.cluster() not in (0, accept.cluster)):
+        if mine is None or mine.state != JOINING or (store.identity.cluster() not in (0, accept.cluster)):
             raise BadRecord("JoinAccept does not list this node as joining, or is from another cluster.")
-        if mine.start != store.start:  # this answers the request of an earlier incarnation
+        if mine.start != store.identity.start:  # this answers the request of an earlier incarnation
             core.counters["joins_unasked"] += 1
             return
         before = core.me()
@@ -239,7 +239,7 @@ class Bootstrap:
             return
         if not self._keeps_rows():
             self._discard_state()
-        store.publish(accept.cluster)
+        store.identity.publish(accept.cluster)
         if before is None or before.version() < mine.version():
             store.identity.put_members([mine])
         core.replica.merge_members(record for record in accept.members if record.node != store.node)
@@ -253,14 +253,14 @@ class Bootstrap:
 
     def _discard_state(self) -> None:
         """Mark every bucket for replacement. Each stays readable until the sponsor's copy is complete."""
-        for bucket in self.core.store.buckets():
+        for bucket in self.core.store.buckets.names():
             self._discard_bucket(bucket)
-        self.core.store.new_actor()
+        self.core.store.identity.new_actor()
         self.core.counters["started_over"] += 1
 
     def _discard_bucket(self, bucket: str) -> None:
-        self.core.store.drop_scan(bucket)
-        self.core.store.give_up(bucket)
+        self.core.store.staging.drop(bucket)
+        self.core.store.resync.begin(bucket)
         self.core.replica.announced.pop(bucket, None)
 
     def _clear_missing_buckets(self) -> None:
@@ -304,7 +304,7 @@ class Bootstrap:
         core = self.core
         free = PULLS_AT_ONCE - len(self.transfers.asked)
         for bucket in sorted(self.pending - set(self.transfers.asked))[: max(free, 0)]:
-            if core.store.damaged(bucket) and not core.store.given_up(bucket):  # marking twice drops staged data
+            if core.store.buckets.damaged(bucket) and not core.store.resync.is_pending(bucket):  # marking twice drops staged data
                 self._discard_bucket(bucket)
             self.transfers.pull(bucket, sponsor)
         if not self.pending and sponsor.link is not None and core.now >= self.done_at:
@@ -327,7 +327,7 @@ class Bootstrap:
 
     def on_pull_failed(self, asked: RequestedPull, code: str) -> None:
         """Handle a failed pull. A bucket behind the sponsor's GC horizon is marked for replacement."""
-        if code == verdicts.BELOW_FLOOR and self.core.store.clock(asked.pull.bucket):
+        if code == verdicts.BELOW_FLOOR and self.core.store.buckets.clock(asked.pull.bucket):
             self._discard_bucket(asked.pull.bucket)
 
     def on_members_update(self, link: Link, peer: Peer, records: tuple[MemberRecord, ...]) -> None:
@@ -370,7 +370,7 @@ class Bootstrap:
     def _become_member(self, listed: MemberRecord, records: tuple[MemberRecord, ...]) -> None:
         """Become a member, now that the sponsor has recorded this node as one."""
         core, store = self.core, self.core.store
-        mine = MemberRecord(store.node, listed.epoch, MEMBER, core.address, store.start, features=store.features)
+        mine = MemberRecord(store.node, listed.epoch, MEMBER, core.address, store.identity.start, features=store.identity.features)
         with store.lock:
             store.identity.put_members([mine])
             core.state = states.step(states.NODE_STATES, core.state, states.MEMBER)
@@ -378,7 +378,7 @@ class Bootstrap:
         core.broadcast_members([mine])
         self.transfers.end_bootstrap()
         self.step_at = NEVER
-        log.info("%s: joined cluster %016x", store.node, store.cluster())
+        log.info("%s: joined cluster %016x", store.node, store.identity.cluster())
         core.counters["joined"] += 1
         core.notify("state", state=core.state, reason=f"admitted by {self.sponsor}")
         self.dialer.changed()

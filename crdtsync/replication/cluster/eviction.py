@@ -92,7 +92,7 @@ class Eviction:
         self._withdraw(text)
 
     def _check_unbound(self) -> None:
-        bound = binding(self.core.store.members(), self.core.store.node)
+        bound = binding(self.core.store.identity.members(), self.core.store.node)
         if bound is not None:
             text = f"{self.core.store.node} has voted to evict {bound.victim}, as {bound.proposer} proposed"
             raise QuorumMissing(f"{text}; the outcome is not known yet.")
@@ -103,7 +103,7 @@ class Eviction:
         return mine is not None and mine.start > self.core.store.identity.start
 
     def _propose(self) -> None:
-        members = self.core.store.members()
+        members = self.core.store.identity.members()
         self.membership.put(propose(members, self._own_record(members), self.victim, self.absent))
 
     def _own_record(self, members: Members) -> MemberRecord:
@@ -136,7 +136,7 @@ class Eviction:
             return
         ballot = electable(members, core.store.node, self.agrees)
         # RULE: only a node that could sponsor may vote, so a majority of the remaining nodes can serve a resync.
-        if ballot is None or not all(core.replica.serves(bucket) for bucket in core.store.buckets()):
+        if ballot is None or not all(core.replica.serves(bucket) for bucket in core.store.buckets.names()):
             return
         log.info("%s: voting to evict %s (proposed by %s)", core.store.node, ballot.victim, ballot.proposer)
         core.counters["ballots_cast"] += 1
@@ -169,7 +169,7 @@ class Eviction:
 
     def on_member_list(self, author: str, records: Iterable[MemberRecord]) -> None:
         """Release this node's vote if the complete member list of its proposer, `author`, shows the proposal closed."""
-        members = self.core.store.members()
+        members = self.core.store.identity.members()
         mine = members.get(self.core.store.node)
         if mine is None or mine.ballot is None or mine.ballot.proposer != author or author == mine.node:
             return
@@ -202,7 +202,7 @@ class Eviction:
             raise
 
     def _withdraw(self, text: str) -> None:
-        self._end(with_ballot(self._own_record(self.core.store.members()), None))
+        self._end(with_ballot(self._own_record(self.core.store.identity.members()), None))
         self._report(self.victim, text)
 
     def _abandon(self, text: str) -> None:
@@ -224,6 +224,6 @@ class Eviction:
     def tick(self) -> None:
         if self.until <= self.core.now:
             if self.core.is_active():
-                self._withdraw(self._tally(self.core.store.members()))
+                self._withdraw(self._tally(self.core.store.identity.members()))
             else:
                 self._abandon("this node is no longer a member")

@@ -65,7 +65,7 @@ class Membership:
 
     def _track_joiners(self) -> None:
         """Start the expiry timer of every known joiner, because its sponsor may be gone."""
-        for record in self.core.store.members().values():
+        for record in self.core.store.identity.members().values():
             seen = self.sponsoring.get(record.node, (0, 0.0))[0] == record.epoch
             if record.state == JOINING and record.node != self.core.store.node and not seen:
                 self.sponsoring[record.node] = (record.epoch, self.core.now)
@@ -79,7 +79,7 @@ class Membership:
         core = self.core
         if not core.is_active():
             return
-        mine, before = core.me(), core.store.members()
+        mine, before = core.me(), core.store.identity.members()
         if records is core.replica.roster().records:  # identical to the local list
             if author:
                 self.on_list(author, records)
@@ -138,20 +138,20 @@ class Membership:
         else:
             self.core.counters["told_out"] += 1
             # Store it as EVICTED, the only state from which a restart resumes the full resync.
-            self.core.store.put_members([msgspec.structs.replace(theirs, state=EVICTED)])
+            self.core.store.identity.put_members([msgspec.structs.replace(theirs, state=EVICTED)])
             self.told_out(f"other nodes say {theirs.state} at epoch {theirs.epoch}")
 
     def put(self, *records: MemberRecord) -> None:
         """Store records durably, then send them to every peer in one message."""
-        core, before = self.core, self.core.store.members()
-        core.store.put_members(records)
+        core, before = self.core, self.core.store.identity.members()
+        core.store.identity.put_members(records)
         for record in records:
             known = before.get(record.node)
             if known is not None and known.epoch < record.epoch:
                 core.replica.forget(record.node, record.epoch)
         core.persist()
         core.broadcast_members(
-            core.store.members()[record.node] for record in records
+            core.store.identity.members()[record.node] for record in records
         )  # as stored, with their features
         for record in records:
             if record.node != core.store.node:
@@ -164,12 +164,12 @@ class Membership:
         core, mine = self.core, self.core.me()
         if mine is None or mine.state != MEMBER:
             return
-        record = msgspec.structs.replace(mine, address=core.address, start=core.store.start)
-        if mine.start != core.store.start and mine.ballot is not None and mine.ballot.proposer == mine.node:
+        record = msgspec.structs.replace(mine, address=core.address, start=core.store.identity.start)
+        if mine.start != core.store.identity.start and mine.ballot is not None and mine.ballot.proposer == mine.node:
             record = with_ballot(record, None)  # RULE: a proposal does not outlive its incarnation
-        record = msgspec.structs.replace(record, features=core.store.features)
+        record = msgspec.structs.replace(record, features=core.store.identity.features)
         if record != mine and record.version() > mine.version():
-            core.store.put_members([record])
+            core.store.identity.put_members([record])
             core.broadcast_members([record])
 
     def on_evicted_hello(self, hello: Hello) -> None:
@@ -207,7 +207,7 @@ class Membership:
 
     def on_hello(self, link: Link, hello: Hello) -> None:
         """Merge the member list in a Hello, if its sender is a member of this cluster."""
-        if hello.state == states.MEMBER and hello.cluster and hello.cluster == self.core.store.cluster():
+        if hello.state == states.MEMBER and hello.cluster and hello.cluster == self.core.store.identity.cluster():
             self.merge(hello.members, link, author=hello.node)
 
     def on_left_hello(self, hello: Hello, record: MemberRecord) -> None:
@@ -234,12 +234,12 @@ class Membership:
             core.counters["joins_outdated"] += 1  # a delayed request: a real rejoin starts with a new Hello
             return
         known = core.record(peer.node)
-        if not self._may_sponsor() or any(not core.replica.serves(bucket) for bucket in store.buckets()):
+        if not self._may_sponsor() or any(not core.replica.serves(bucket) for bucket in store.buckets.names()):
             why = "has corrupt rows" if self._may_sponsor() else f"is {core.state}"
             self.handshake.refuse(link, "busy", f"{store.node} {why}", "Ask another member.")
             return
-        if known is None and len(store.members()) >= core.settings.members_max:
-            text = f"the cluster has had {len(store.members())} members, and members_max is {core.settings.members_max}"
+        if known is None and len(store.identity.members()) >= core.settings.members_max:
+            text = f"the cluster has had {len(store.identity.members())} members, and members_max is {core.settings.members_max}"
             self.handshake.refuse(link, "busy", text, "Raise members_max on every member.")
             return
         if not self.compatibility.admits(link, peer, lambda: self.on_join_request(link, peer, request)):
@@ -340,7 +340,7 @@ class Membership:
             raise MembershipMisuse("There is no cluster to leave: no peer has been met yet.")
         if core.state != states.MEMBER:
             raise MembershipMisuse(f"{core.store.node} is {core.state} and cannot leave.")
-        if len([name for name in counted(core.store.members()) if core.is_member(name)]) < 2:
+        if len([name for name in counted(core.store.identity.members()) if core.is_member(name)]) < 2:
             raise MembershipMisuse("The last member cannot leave.", hint="Close the node instead.")
         core.state = states.step(states.NODE_STATES, core.state, states.LEAVING)
         core.notify("state", state=core.state, reason="leave() was called")
@@ -367,7 +367,7 @@ class Membership:
         core, store = self.core, self.core.store
         self.ask_at = core.now + ASK_AGAIN / 10
         mine = core.me()
-        if mine is None or binding(store.members(), store.node) is not None:
+        if mine is None or binding(store.identity.members(), store.node) is not None:
             return  # RULE: a node bound by a vote does not leave before it knows the outcome
         able = [
             peer for peer in core.partners()
@@ -405,7 +405,7 @@ class Membership:
     def _is_last(self) -> bool:
         """Return whether all members are leaving and this node has the lowest name, so the others leave through it."""
         core = self.core
-        others = [r for r in core.store.members().values() if r.state == MEMBER and r.node != core.store.node]
+        others = [r for r in core.store.identity.members().values() if r.state == MEMBER and r.node != core.store.node]
         # RULE: a node that has rejoined since its request is not leaving. It may have recorded this node's departure,
         # and the data that the others hand to this node would then be lost.
         starts = {node: peer.start for node, peer in core.peers.items()}

@@ -152,7 +152,7 @@ class Dialer:
 
         The two nodes may hit the same error on every link, whichever of them dials.
         """
-        known = {*self.core.store.members(), *self.seeds.values(), *self.hints.values()}  # anyone can invent a name
+        known = {*self.core.store.identity.members(), *self.seeds.values(), *self.hints.values()}  # anyone can invent a name
         self.short_lived = {name: count for name, count in self.short_lived.items() if name in known}
         if self.core.now >= link.opened + self.core.settings.reconnect_max:
             self.short_lived.pop(node, None)
@@ -257,7 +257,7 @@ class Dialer:
         if core.is_active():  # once linked, a node is known through the member list
             self.hints = {address: node for address, node in self.hints.items() if node not in linked}
         others = dict(self.hints)
-        if core.state not in (states.JOINING, states.STARTING_OVER) or core.store.cluster():
+        if core.state not in (states.JOINING, states.STARTING_OVER) or core.store.identity.cluster():
             out = core.state == states.STARTING_OVER  # every remaining node may be evicted too
             wanted = (JOINING, MEMBER, EVICTED) if out else (JOINING, MEMBER)
             members = [

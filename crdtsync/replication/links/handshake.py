@@ -95,7 +95,7 @@ class Handshake:
             node=store.node, cluster=store.identity.cluster(), start=store.identity.start, instance=store.identity.instance, actor=store.identity.actor(),
             address=core.address, state=core.state if out else states.MEMBER, kinds=KINDS,
             settings=msgspec.structs.asdict(core.settings.cluster) | {LOCAL_SETTING: core.settings.transfer_bytes_max},
-            wall_ms=core.wall_ms, features=store.features,
+            wall_ms=core.wall_ms, features=store.identity.features,
             members=members, members_digest=0 if out or left else core.replica.roster().digest,
         )  # fmt: skip
 
@@ -149,13 +149,13 @@ class Handshake:
         """
         if not self.accepted:
             self.accepted = True
-            if self.heard_start > self.core.store.start:
+            if self.heard_start > self.core.store.identity.start:
                 self._raise_start(self.heard_start)
 
     def _raise_start(self, start: int) -> None:
         store = self.core.store
-        log.warning("%s: raising incarnation %d above %d, which peers have seen", store.node, store.start, start)
-        store.raise_start(start)
+        log.warning("%s: raising incarnation %d above %d, which peers have seen", store.node, store.identity.start, start)
+        store.identity.raise_start(start)
         self.called_old = None
         self.core.counters["start_raised"] += 1
         self.core.persist()
@@ -185,7 +185,7 @@ class Handshake:
         return None
 
     def _check_cluster(self, link: Link, hello: Hello) -> Refusal | None:
-        mine, theirs = self.core.store.cluster(), hello.cluster
+        mine, theirs = self.core.store.identity.cluster(), hello.cluster
         joining = states.JOINING in (hello.state, self.core.state)
         if (mine and theirs and mine != theirs) or ((not mine or not theirs) and not joining):
             hint = "Start one of them from an empty directory with join=."
@@ -197,7 +197,7 @@ class Handshake:
         core = self.core
         alive = core.peers.get(hello.node)
         same_name = hello.node == core.store.node
-        if (same_name and 0 in (hello.cluster, core.store.cluster())) or (
+        if (same_name and 0 in (hello.cluster, core.store.identity.cluster())) or (
             hello.cluster == 0
             and alive is not None
             and alive.link is not None
@@ -207,7 +207,7 @@ class Handshake:
         if hello.cluster == 0 and not self._is_gone(link, hello.node):
             return Refusal("busy", f"still checking whether the member {hello.node} is gone")
         if same_name:
-            if (hello.start, hello.instance) > (core.store.start, core.store.instance):
+            if (hello.start, hello.instance) > (core.store.identity.start, core.store.identity.instance):
                 self.superseded()
                 return Refusal("old_start", "")
             return Refusal("superseded", "this node is the later incarnation", f"{hello.start}:{hello.instance}")
@@ -296,7 +296,7 @@ class Handshake:
             peer.start, peer.instance, peer.epoch = hello.start, hello.instance, epoch
         peer.actor, peer.state, link.greeted = hello.actor, hello.state, hello.state
         peer.transfer_bytes_max = hello.settings.get(LOCAL_SETTING, 0)
-        peer.features, peer.lacks = hello.features, frozenset(core.store.features).difference(hello.features)
+        peer.features, peer.lacks = hello.features, frozenset(core.store.identity.features).difference(hello.features)
         link.members_digest = hello.members_digest
         link.become(states.READY)
         del self.greeting[link.number]
@@ -334,11 +334,11 @@ class Handshake:
         core.counters["refused_by_peer_" + (message.code if message.code in CODES else "other")] += 1
         log.warning("%s: refused at %s: %s: %s", store.node, link.address, message.code, message.text)
         core.notify("refused", address=link.address, code=message.code, text=message.text, hint=message.hint)
-        about_me = message.hint == f"{store.start}:{store.instance}"  # otherwise it is for an earlier incarnation
+        about_me = message.hint == f"{store.identity.start}:{store.identity.instance}"  # otherwise it is for an earlier incarnation
         if message.code == "superseded" and about_me:
             self.superseded()
         elif message.code == "old_start" and about_me and (not self.accepted or self._outlived()):
-            self._raise_start(max(store.start, self.heard_start, message.start))
+            self._raise_start(max(store.identity.start, self.heard_start, message.start))
         else:
             self.drop(link, "refused")
 

@@ -171,7 +171,7 @@ class Heartbeats:
             return f"{announce.node} acknowledges heartbeat {announce.answers}, which {store.node} has not sent."
         for clocks in announce.buckets:
             sent = max(clocks.clock.get(own, 0), clocks.synced.get(own, 0)) if own else 0
-            if sent and sent > store.clock(clocks.bucket).get(own, 0):
+            if sent and sent > store.buckets.clock(clocks.bucket).get(own, 0):
                 return f"A heartbeat includes event {sent} of this node's actor, which this node never wrote."
             if len(known.get(clocks.bucket, {})) + len(clocks.clock) > 2 * settings.actors_per_part_max:
                 return f"Heartbeats list more than {settings.actors_per_part_max} actors."
@@ -297,7 +297,7 @@ class Heartbeats:
         if core.is_out(author.node, own.epoch if own is not None else author.epoch):
             return
         if announce.actor and core.is_counted(author.node):  # the only source for versions without `Part.writers`
-            core.store.name_actors({announce.actor: author.node})
+            core.store.identity.name_actors({announce.actor: author.node})
         if listed and (announce.start, announce.seq) >= author.list_as_of:
             author.last_announce, author.list_as_of = announce, (announce.start, announce.seq)
         self._note(author, announce)

@@ -76,7 +76,7 @@ class Gossip:
 
     def push_all(self) -> None:
         """Schedule a push of all buckets."""
-        self.local(self.core.store.buckets())
+        self.local(self.core.store.buckets.names())
 
     def _flush(self) -> None:
         self.push_at, self.last_push = NEVER, self.core.now
@@ -90,7 +90,7 @@ class Gossip:
 
     def _push(self, bucket: str) -> None:
         core = self.core
-        clock = core.store.clock(bucket)
+        clock = core.store.buckets.clock(bucket)
         made: list[tuple[Clock, int, Part | None]] = []  # peers with the same assumed vector share one chunk
         for peer in self._targets():
             believed = peer.believed.get(bucket, {})
@@ -118,7 +118,7 @@ class Gossip:
 
     def _more_than_own(self, believed: Clock, clock: Clock) -> bool:
         """Return whether a peer also lacks events that other nodes wrote."""
-        own = self.core.store.actor()
+        own = self.core.store.identity.actor()
         return any(actor != own for actor in missing(believed, clock))
 
     def _targets(self) -> list[Peer]:
@@ -290,7 +290,7 @@ class Gossip:
 
     def on_peer_clock(self, peer: Peer, bucket: str) -> None:
         """Schedule a pull if a peer's heartbeat shows it ahead, after a grace period for pushes in flight."""
-        if not covers(self.core.store.clock(bucket), peer.clock.get(bucket, {})):
+        if not covers(self.core.store.buckets.clock(bucket), peer.clock.get(bucket, {})):
             self.schedule_pull(bucket, peer, self._grace())
 
     def schedule_pull(self, bucket: str, peer: Peer, delay: float) -> None:
@@ -309,7 +309,7 @@ class Gossip:
 
     def _pull_if_behind(self, bucket: str) -> None:
         """Schedule another pull after a transfer, if some peer is still ahead."""
-        clock = self.core.store.clock(bucket)
+        clock = self.core.store.buckets.clock(bucket)
         ahead = [peer for peer in self.core.partners() if not covers(clock, peer.clock.get(bucket, {}))]
         for peer in ahead:
             self.schedule_pull(bucket, peer, self._grace())
@@ -402,7 +402,7 @@ class Gossip:
             self.push_all()
         for peer in core.sample(core.partners(), 1):
             for bucket, clock in peer.clock.items():
-                if not covers(core.store.clock(bucket), clock):
+                if not covers(core.store.buckets.clock(bucket), clock):
                     self.schedule_pull(bucket, peer, 0.0)
 
     def _expire_pushes(self, peer: Peer) -> None:

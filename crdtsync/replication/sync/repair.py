@@ -52,8 +52,8 @@ class Repair:
         self.check_at = core.now + CHECK_EVERY
         if not core.is_active():
             return
-        for bucket in core.store.buckets():
-            if core.store.damaged(bucket):
+        for bucket in core.store.buckets.names():
+            if core.store.buckets.damaged(bucket):
                 self._request(bucket)
             elif bucket in self.attempts or bucket in self.unable:
                 self.attempts.pop(bucket, None)
@@ -113,7 +113,7 @@ class Repair:
             able = covers(clock, request.clock)
             room = core.settings.cluster.part_bytes_max - request.keys.size()
             try:  # even if other rows are corrupt or this node is resyncing, as this may be the only copy
-                rows = store.rows_at(request.bucket, request.keys, room) if able else None
+                rows = store.repair.rows_at(request.bucket, request.keys, room) if able else None
             except RowDamaged:
                 able, rows = False, None
         if able and rows is None:
@@ -142,8 +142,8 @@ class Repair:
             del self.attempts[reply.bucket]
             raise BadTransfer("A repair reply does not match its request.")
         if reply.rows.count == reply.keys.count:  # a row that the member collected needs the delta to confirm it
-            self.core.store.repair(reply.bucket, reply.keys, reply.rows)
-            if not self.core.store.damaged(reply.bucket):
+            self.core.store.repair.apply(reply.bucket, reply.keys, reply.rows)
+            if not self.core.store.buckets.damaged(reply.bucket):
                 del self.attempts[reply.bucket]
                 self._repaired(reply)
                 return

@@ -323,7 +323,7 @@ class Transfers:
         elif pull.scan_from is None and not pull.scan_clock:  # otherwise `clock` is a snapshot's T0
             self._learn(peer, pull)
         link.pulled[pull.bucket] = pull.transfer
-        shared = _meet(pull.clock, core.store.clock(pull.bucket))
+        shared = _meet(pull.clock, core.store.buckets.clock(pull.bucket))
         served = ServedPull(link, peer, pull, shared, core.settings.credit_parts, core.now)
         if pull.scan_from is None:
             served.reading = self._reading(pull, peer)

@@ -40,7 +40,7 @@ class StoreDeltas(Adapter):
         """The store, opened on first use with the cluster id that both sides share."""
         if self._store is None:
             self._store = Store.open(self.directory / "node", Config())
-            self._store.publish(CLUSTER)
+            self._store.identity.publish(CLUSTER)
         return self._store
 
     def put_all(self, keys: Sequence[str], value: str) -> None:
@@ -53,14 +53,14 @@ class StoreDeltas(Adapter):
 
     def update(self) -> Answer:
         """Return a delta of all rows, with its version vector."""
-        answer = self.store.answer(BUCKET, {}, self.store.config.part_bytes, NO_BOUND)
+        answer = self.store.deltas.read(BUCKET, {}, self.store.config.part_bytes, NO_BOUND)
         assert answer is not None
         return answer
 
     def merge(self, update: Answer) -> None:
         """Apply a delta: decode and validate its chunks, join the rows, and write the WAL."""
-        staged = [self.store.stage(BUCKET, part) for part in update.parts]
-        self.store.apply(BUCKET, staged, update.target, update.floor, update.stamp_floor)
+        staged = [self.store.applier.decode(BUCKET, part) for part in update.parts]
+        self.store.applier.apply(BUCKET, staged, update.target, update.floor, update.stamp_floor)
 
     def make_durable(self) -> bool:
         """Sync the WAL."""
@@ -69,7 +69,7 @@ class StoreDeltas(Adapter):
 
     def fingerprint(self) -> object:
         """Return the digest, which is equal for equal replicas."""
-        return self.store.digest()
+        return self.store.buckets.digest()
 
     def close(self) -> None:
         """Close the store."""
