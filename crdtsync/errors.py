@@ -513,4 +513,13 @@ class InvariantViolated(InternalError):
 
 # Transient errors: the node is stopping, starting, overloaded or not the one addressed. The call may succeed on another
 # node, or later on the same one.
-PASSING = (Closed, Unavailable, ServerBusy, StartingOver, MembershipMisuse, NotOffered, Overloaded, OtherInstance)
+TRANSIENT_ERRORS = (
+    Closed,
+    Unavailable,
+    ServerBusy,
+    StartingOver,
+    MembershipMisuse,
+    NotOffered,
+    Overloaded,
+    OtherInstance,
+)

@@ -21,17 +21,17 @@ cdef int note_operation(Writer writer, str name, verb, PlaceState place, argumen
     cdef object found = writer.batches.get()
     cdef BatchState batch
     cdef Py_ssize_t size = OPERATION_BYTES
-    cdef int way
+    cdef int fast_path
     if not isinstance(found, BatchState):
         return False
-    batch, way = <BatchState>found, verb.way
-    if way == LONG_WAY or not batch.open or batch.writer is not writer.batch_owner or batch.bucket != name:
+    batch, fast_path = <BatchState>found, verb.fast_path
+    if fast_path == SLOW_PATH or not batch.open or batch.writer is not writer.batch_owner or batch.bucket != name:
         return False
     if batch.thread != PyThread_get_thread_ident() or batch.scope() is None or batch.task is not found.running_task():
         return False
     if type(argument) is bytes:
         size += PyBytes_GET_SIZE(argument)
-        if way == BY_ELEMENT and PyBytes_GET_SIZE(place.prefix) + PyBytes_GET_SIZE(argument) > ELEMENT_KEY_MAX:
+        if fast_path == BY_ELEMENT and PyBytes_GET_SIZE(place.prefix) + PyBytes_GET_SIZE(argument) > ELEMENT_KEY_MAX:
             return False
     total = batch.bytes + size
     if total > batch.bytes_max:

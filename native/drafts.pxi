@@ -53,18 +53,18 @@ cdef class Draft:
 
     cpdef Py_ssize_t run(self, list operations, Py_ssize_t first) except -1:
         cdef object last = None
-        cdef int way = LONG_WAY
+        cdef int fast_path = SLOW_PATH
         cdef PlaceState place
         while first < len(operations) and self.bucket is not None:
             verb, place, argument = <tuple?>operations[first]
             if verb is not last:
-                last, way = verb, verb.way
-                if way == LONG_WAY and verb.name == "lwwregister.assign":
-                    way = BY_ASSIGNMENT
-            if way == LONG_WAY or place is None or (self.bucket.expiring and place.name in self.bucket.expiring):
+                last, fast_path = verb, verb.fast_path
+                if fast_path == SLOW_PATH and verb.name == "lwwregister.assign":
+                    fast_path = BY_ASSIGNMENT
+            if fast_path == SLOW_PATH or place is None or (self.bucket.expiring and place.name in self.bucket.expiring):
                 break
             try:
-                if not (self.assign(place, argument) if way == BY_ASSIGNMENT else self.write(way, place, argument)):
+                if not (self.assign(place, argument) if fast_path == BY_ASSIGNMENT else self.write(fast_path, place, argument)):
                     break
             except (ValueError, TypeError, OverflowError):  # the slow path raises the error
                 break
@@ -96,13 +96,13 @@ cdef class Draft:
         self.flat_until += top_level
         return True
 
-    cdef int write(self, int way, PlaceState place, argument) except -1:
+    cdef int write(self, int fast_path, PlaceState place, argument) except -1:
         """Run a single-row operation. False: nothing was done."""
-        cdef bytes rowkey = row_of(way, place, argument, self.actor), before = self.get(rowkey)
+        cdef bytes rowkey = row_of(fast_path, place, argument, self.actor), before = self.get(rowkey)
         if place.levels and not is_live(before):
             if not fits_field(self.view(place.name, place.prefix), place.prefix, NULL):
                 return False
-        return self.put(way, rowkey, before, argument)
+        return self.put(fast_path, rowkey, before, argument)
 
     cdef bytes get(self, bytes rowkey):
         cdef PyObject* found = PyDict_GetItemWithError(self.rows, rowkey)
@@ -116,9 +116,9 @@ cdef class Draft:
             return None
         return (<object>self.bucket).below(rowkey)
 
-    cdef int put(self, int way, bytes rowkey, bytes before, argument) except -1:
+    cdef int put(self, int fast_path, bytes rowkey, bytes before, argument) except -1:
         cdef uint64_t seq = self.first + PyList_GET_SIZE(self.keys)
-        cdef bytes image = written(way, self.hybrid, self.bucket.stamp_floor, before, self.actor, seq, argument)
+        cdef bytes image = written(fast_path, self.hybrid, self.bucket.stamp_floor, before, self.actor, seq, argument)
         PyDict_SetDefault(self.before, rowkey, before)
         self.rows[rowkey] = image
         self.keys.append(rowkey)
@@ -283,7 +283,7 @@ cdef int install_draft(Writer writer, Draft draft, Py_ssize_t dirty) except -1:
             seq += 1
         writer.advance(bucket, who, last, dirty)
     except BaseException:  # out of memory
-        writer.core.wal.journal.get_ahead()
+        writer.core.wal.journal.fail_out_of_memory()
         raise
     if not writer.appended.up:
         writer.appended.set()

@@ -16,7 +16,7 @@ def fast_value(getter):
         cdef uint64_t epoch
         if writer is None:
             return getter(self)
-        if self.read_epoch == writer.epoch and not writer.shut and writer.forks == FORKS:
+        if self.read_epoch == writer.epoch and not writer.refuses_writes and writer.forks == FORKS:
             return self.read
         epoch = 0 if writer.held else writer.epoch
         found = DECLINED
@@ -85,7 +85,7 @@ cdef BucketState readable(Writer writer, str name, str key):
     """Return the bucket `name` if the fast path may read `key` in it, else None. Needs the store's lock."""
     cdef PyObject* found
     cdef BucketState bucket
-    if writer.shut or writer.tail is None or writer.tail.segment is None:
+    if writer.refuses_writes or writer.tail is None or writer.tail.segment is None:
         return None
     found = PyDict_GetItemWithError(writer.named, name)
     if found == NULL:

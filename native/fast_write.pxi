@@ -1,7 +1,7 @@
 # The fast path for single-row writes. Contract: crdtsync/kernels/pure/fast_write.py.
 
 cdef enum:
-    LONG_WAY = 0  # only Verb.run can do it
+    SLOW_PATH = 0  # only Verb.run can do it
     BY_GROWTH = 1
     BY_STEP = 2
     BY_ELEMENT = 3
@@ -64,13 +64,13 @@ cdef class Writer:
     cdef public object engine
     cdef public object batches
     cdef public object batch_owner
-    cdef public object told
+    cdef public object after_write
     cdef public object seek
     cdef public object guard
     cdef public object load
     cdef public PrefixFilter interest
-    cdef public bint shut
-    cdef public Tail tail
+    cdef public bint refuses_writes
+    cdef public WalTail tail
     cdef public long long own
     cdef public Py_ssize_t dirty
     cdef public bint syncing
@@ -85,7 +85,7 @@ cdef class Writer:
     cdef bint each
     cdef uint64_t forks
     cdef object verb  # the last write's operation
-    cdef int way  # its `way`
+    cdef int fast_path  # its `fast_path`
     # Incremented whenever a potential writer takes the lock. That covers lock-free steps too: a read closes the run,
     # and only a write under the lock opens one.
     cdef uint64_t epoch
@@ -193,10 +193,10 @@ cdef class Writer:
         """
         if not self.unbatched():
             return note_operation(self, name, verb, place, argument)
-        if self.shut or self.each or not self.write(name, verb, place, argument):
+        if self.refuses_writes or self.each or not self.write(name, verb, place, argument):
             return False
-        if self.told is not None:
-            self.told()
+        if self.after_write is not None:
+            self.after_write()
         return True
 
     cdef int unbatched(self) except -1:
@@ -210,16 +210,16 @@ cdef class Writer:
         return <object>batch is None
 
     cpdef uint64_t write(self, str name, verb, PlaceState place, argument) except? 0:
-        cdef int way
+        cdef int fast_path
         if verb is not self.verb:
-            self.way = verb.way
+            self.fast_path = verb.fast_path
             self.verb = verb
-        way = self.way
-        if way == LONG_WAY or self.forks != FORKS or self.lock.owned():
+        fast_path = self.fast_path
+        if fast_path == SLOW_PATH or self.forks != FORKS or self.lock.owned():
             return 0
         self.lock.enter()
         try:
-            return self.row(name, way, place, argument)
+            return self.row(name, fast_path, place, argument)
         finally:
             self.lock.leave()
 
@@ -236,7 +236,7 @@ cdef class Writer:
         found = PyDict_GetItemWithError(self.named, name)
         return None if found == NULL else <BucketState?><object>found
 
-    cdef uint64_t row(self, str name, int way, PlaceState place, argument) except? 0:
+    cdef uint64_t row(self, str name, int fast_path, PlaceState place, argument) except? 0:
         """Write one row and return its record number. 0: nothing has changed, and the slow path is needed."""
         cdef BucketState bucket = self.writable(name)
         cdef bytes rowkey, before, image
@@ -251,16 +251,16 @@ cdef class Writer:
             seq = clock_entry(bucket.clock, actor) + 1
             if seq == 1:  # the slow path checks that a new actor fits in the version vector
                 return 0
-            rowkey = row_of(way, place, argument, actor)
+            rowkey = row_of(fast_path, place, argument, actor)
             before = self.find(bucket, rowkey, False)
             if place.levels and not is_live(before):  # a live row shows that the field has this type
                 if not fits_field(bucket.objects.get(bucket, place.name, True), place.prefix, NULL):
                     return 0
-            image = written(way, self.hybrid, bucket.stamp_floor, before, actor, seq, argument)
-            if way <= BY_STEP and self.continues_run(bucket, rowkey, actor):
+            image = written(fast_path, self.hybrid, bucket.stamp_floor, before, actor, seq, argument)
+            if fast_path <= BY_STEP and self.continues_run(bucket, rowkey, actor):
                 record = self.continue_run(image, seq)
             else:
-                record = self.append(bucket, actor, seq, rowkey, image, way <= BY_STEP, &journaled)
+                record = self.append(bucket, actor, seq, rowkey, image, fast_path <= BY_STEP, &journaled)
         except self.core.FAULTS:
             return 0
         if record == 0:
@@ -268,7 +268,7 @@ cdef class Writer:
         try:
             self.install(bucket, place.name, actor, seq, rowkey, before, image, journaled)
         except BaseException:  # out of memory
-            self.core.wal.journal.get_ahead()
+            self.core.wal.journal.fail_out_of_memory()
             raise
         if journaled and not self.appended.up:
             self.appended.set()
@@ -276,7 +276,7 @@ cdef class Writer:
             self.notify(bucket, rowkey)
         # A listener may have written, in which case the run is no longer the last record.
         if (
-            way <= BY_STEP and self.continues_run(bucket, rowkey, actor)
+            fast_path <= BY_STEP and self.continues_run(bucket, rowkey, actor)
             and self.tail.alone and not self.each and self.held == 1
         ):
             self.place, self.name = place, name
@@ -399,7 +399,7 @@ cdef class Writer:
         return record
 
     cpdef bint sync(self) except -1:
-        cdef Tail tail = self.tail
+        cdef WalTail tail = self.tail
         cdef BucketState bucket
         cdef object segment
         cdef list moved = []
@@ -518,12 +518,12 @@ cdef class Writer:
         return 0
 
 
-cdef bytes row_of(int way, PlaceState place, argument, uint64_t actor):
+cdef bytes row_of(int fast_path, PlaceState place, argument, uint64_t actor):
     """Return the key of the one row that an operation writes."""
     cdef bytes rowkey
-    if way <= BY_STEP:
+    if fast_path <= BY_STEP:
         return place.cell(<uint32_t>actor)
-    if way != BY_ELEMENT:
+    if fast_path != BY_ELEMENT:
         return place.prefix
     rowkey = place.prefix + <bytes?>argument
     if PyBytes_GET_SIZE(rowkey) > ELEMENT_KEY_MAX:
@@ -531,16 +531,16 @@ cdef bytes row_of(int way, PlaceState place, argument, uint64_t actor):
     return rowkey
 
 
-cdef bytes written(int way, hybrid, uint64_t floor, bytes before, uint64_t actor, uint64_t seq, argument):
+cdef bytes written(int fast_path, hybrid, uint64_t floor, bytes before, uint64_t actor, uint64_t seq, argument):
     """Return the row after the event. `floor` is the bucket's stamp floor."""
     cdef uint64_t step
-    if way <= BY_STEP:
+    if fast_path <= BY_STEP:
         if step := simple(argument):
             return cell_moved(before, actor, seq, step, 0)
         return cell_moved(before, actor, seq, 0, -argument)
-    if way <= BY_PRESENCE:
+    if fast_path <= BY_PRESENCE:
         return present(before, actor, seq)
-    if way == BY_VALUES:
+    if fast_path == BY_VALUES:
         return values_set(before, actor, seq, argument)
     return register_set(hybrid, floor, before, actor, seq, argument)
 
@@ -773,7 +773,7 @@ cdef class StoreLock:
         self.writer.entered()
 
 
-cdef class Growing(HandleState):
+cdef class GCounterBase(HandleState):
     cdef object step_verb  # `_STEP`, once it has been looked up
 
     cdef inline object step_operation(self):
@@ -801,7 +801,7 @@ cdef class Growing(HandleState):
             self._increment(n)
 
 
-cdef class Stepping(Growing):
+cdef class PNCounterBase(GCounterBase):
     @cython.binding(False)
     def decrement(self, n=1):
         """Subtract `n`. Limits and errors are those of `increment`."""

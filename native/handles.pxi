@@ -94,7 +94,7 @@ cdef class Handles:
             code = kind.CODE
             self.kind, self.code = kind, code
         handle = <HandleState?>allocate(kind, EMPTY)
-        if isinstance(handle, Growing):  # its steps rely on `located`
+        if isinstance(handle, GCounterBase):  # its steps rely on `located`
             handle.located = self.places.of(name, code)
         elif is_name(name, self.places.most):
             handle.places, handle.key_name, handle.code = self.recent, <str>name, code

@@ -21,7 +21,7 @@ def rows_join(list current not None, list incoming not None, dict clock not None
     return joined
 
 
-def row_mend(bytes current, bytes incoming not None, ids):
+def row_repair(bytes current, bytes incoming not None, ids):
     """Join two rows without consulting a version vector, for repair. Always returns a row."""
     cdef Image cur, inc
     parse(incoming, &inc)

@@ -200,7 +200,7 @@ cdef int hint_rows(dict rows, list keys, Py_ssize_t first, Py_ssize_t last) exce
     return 0
 
 
-def layer_note(LayerState layer not None, list keys not None, list images not None, list before not None):
+def layer_log(LayerState layer not None, list keys not None, list images not None, list before not None):
     cdef Py_ssize_t number, count = PyList_GET_SIZE(keys)
     cdef bytes image
     cdef LogEnd end

@@ -82,10 +82,10 @@ cdef inline int read_limits(backend, Limits* limits) except -1:
 cdef int write_through(HandleState handle, list operations) except -1:
     """Like HandleState.put, for several operations."""
     cdef Writer writer = handle._hot
-    if writer is None or writer.shut or writer.each or not writer.unbatched():
+    if writer is None or writer.refuses_writes or writer.each or not writer.unbatched():
         handle._backend.write_all(operations)
     elif not write_operations(writer, handle.bucket, operations):
         handle._backend.write_all(operations)
-    elif writer.told is not None:
-        writer.told()
+    elif writer.after_write is not None:
+        writer.after_write()
     return 0

@@ -99,7 +99,7 @@ cdef inline void encode_slot(unsigned char* at, uint64_t seq, uint64_t ups, uint
     set32(at + 24, crc32(seed, at, 24))
 
 
-cdef class Tail:
+cdef class WalTail:
     cdef public uint64_t next
     cdef public uint64_t synced
     cdef public Py_ssize_t offset
@@ -143,7 +143,7 @@ cdef class Tail:
         self.file = getattr(segment, "file", -1)
         self.alone = self.base != NULL or getattr(segment, "alone", False)
 
-    def let_go(self):
+    def release_segment(self):
         self.release()
         self.segment = None
 

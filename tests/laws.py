@@ -14,14 +14,36 @@ from tests.lengths import cases
 State = TypeVar("State")
 SHARED = {"decode_slots", "encode_log", "encode_row"}  # plain Python for both
 # These take more than values, or fill what they get: test_requests.py, test_table.py, test_memtable.py, test_bulk.py
-OTHERWISE = {"operations_read", "table_rows", "layer_find", "layer_note", "layer_put", "layer_rows",
+OTHERWISE = {"operations_read", "table_rows", "layer_find", "layer_log", "layer_put", "layer_rows",
              "log_read", "pairs_take", "row_read", "table_read", "wall_ms"}  # fmt: skip
 OTHERWISE |= {name for name in kernels.__all__ if name.startswith("fast_")}  # decorators: test_fast_paths.py
-BULK = {"cells_gather", "cells_step", "cells_sum", "images_of", "latests_set", "listings_merge", "payloads_pack",
-        "presences_add", "singles_gather", "texts_check", "texts_pack"}
+BULK = {
+    "cells_gather",
+    "cells_step",
+    "cells_sum",
+    "images_of",
+    "latests_set",
+    "listings_merge",
+    "payloads_pack",
+    "presences_add",
+    "singles_gather",
+    "texts_check",
+    "texts_pack",
+}
 KERNELS = sorted(name for name in kernels.__all__ if name.islower() and name not in SHARED | OTHERWISE | BULK)
-PURE_PARTS = ("varint", "vectors", "rows", "operations", "joins", "keys", "columns", "digest", "chunks", "tokens",
-              "values")
+PURE_PARTS = (
+    "varint",
+    "vectors",
+    "rows",
+    "operations",
+    "joins",
+    "keys",
+    "columns",
+    "digest",
+    "chunks",
+    "tokens",
+    "values",
+)
 
 
 def implementations() -> list[str]:

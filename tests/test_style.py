@@ -43,8 +43,18 @@ ARROWS = {
     "node": DATATYPES | {"handles", "storage", "replication", "security", "transport", "backup"},
     "client": DATATYPES | {"handles", "security", "transport.pb", "transport.loop"},
     "client.objects": DATATYPES | {"node", "transport.pb"},  # also reads embedded buckets
-    "service": DATATYPES | {"handles", "node", "backup", "security", "replication.peers", "transport.pb",
-                            "transport.addresses", "transport.descriptors", "transport.loop"},
+    "service": DATATYPES
+    | {
+        "handles",
+        "node",
+        "backup",
+        "security",
+        "replication.peers",
+        "transport.pb",
+        "transport.addresses",
+        "transport.descriptors",
+        "transport.loop",
+    },
     "__init__": LEAVES | {"node", "handles", "service", "client", "aio", "rows.columns"},
     "aio": {"node", "client", "keywords"},
     "testing": LEAVES | {"__init__", "transport.memory"},
@@ -53,12 +63,23 @@ ARROWS = {
     "hub": LEAVES | {"__init__", "files"},  # of the store, the public API only
     "web": PUBLIC | {"hub", "replication.peers", "daemon.settings.service"},
     "daemon": PUBLIC | {"hub", "web", "transport.descriptors"},
-    "cli": PUBLIC | {"backup", "daemon", "devtools", "files", "hub", "transport", "replication.peers",
-                     "storage.directory", "storage.integrity.check", "storage.util.atomic_file",
-                     "storage.wal.mmap_disk"},
+    "cli": PUBLIC
+    | {
+        "backup",
+        "daemon",
+        "devtools",
+        "files",
+        "hub",
+        "transport",
+        "replication.peers",
+        "storage.directory",
+        "storage.integrity.check",
+        "storage.util.atomic_file",
+        "storage.wal.mmap_disk",
+    },
     "devtools": PUBLIC | {"daemon", "hub", "testing", "transport", "replication.messages", "replication.peers"},
-    "devtools.sim": DATATYPES | {"handles", "replication", "storage", "transport.wire", "transport.base",
-                                 "transport.field_codecs"},
+    "devtools.sim": DATATYPES
+    | {"handles", "replication", "storage", "transport.wire", "transport.base", "transport.field_codecs"},
     "devtools.bench": PUBLIC | {"storage", "hub"},  # measures the store alone, too
     "__main__": {"cli"},
     "ops": {"cli", "daemon", "devtools", "web"},  # re-exports of released import paths

@@ -39,7 +39,7 @@ def single_cases(k: Any) -> dict[str, Args]:
         cell = k.cell_add(cell, 0, seq, 3, 0)
     added = k.presence_add(k.presence_add(None, 1, 70_000), 0, 9)
     register = k.latest_set(None, 1, 5, 112_000_000_000_000_000, b"v" * 40)
-    values = k.row_mend(k.values_set(None, 0, 3, b"v" * 40), k.values_set(None, 1, 5, b"w" * 40), IDS)
+    values = k.row_repair(k.values_set(None, 0, 3, b"v" * 40), k.values_set(None, 1, 5, b"w" * 40), IDS)
     clock = {0: 999, 1: 70_000}
     return {
         "varint_encode": (112_000_000_000_000_000,),
@@ -65,7 +65,7 @@ def single_cases(k: Any) -> dict[str, Args]:
         "row_join (register)": (register, k.latest_set(register, 0, 1, 112_000_000_000_000_002, b"y"), clock, IDS),
         "row_join (new)": (None, k.presence_add(None, 2, 4), clock, IDS),
         "row_join (covered)": (added, added, clock, IDS),
-        "row_mend": (cell, k.cell_add(cell, 0, 1000, 1, 0), IDS),
+        "row_repair": (cell, k.cell_add(cell, 0, 1000, 1, 0), IDS),
         "row_conflict": (register, k.latest_set(None, 0, 1, 112_000_000_000_000_002, b"y")),
     }
 

@@ -15,7 +15,7 @@ from crdtsync.config import Config
 from crdtsync.errors import BackupDamaged, CrdtsyncError
 from crdtsync.kernels import keys_unpack
 from crdtsync.rows.packed import PackedRows
-from crdtsync.storage.sync.validate import Staged, check_part, check_table
+from crdtsync.storage.sync.validate import ValidatedChunk, check_part, check_table
 
 EXPANDED = 4  # a payload may decompress to framing.SMALL_MAX plus this many times part_bytes_max
 T = TypeVar("T")
@@ -25,7 +25,7 @@ class Rows(NamedTuple):
     """A validated chunk of a section's rows."""
 
     section: int
-    staged: Staged
+    staged: ValidatedChunk
 
 
 class Kept(NamedTuple):

@@ -36,7 +36,7 @@ from crdtsync.rows.keys import BUCKET_MAX, check_name
 from crdtsync.storage.directory import LOCK, MARKER, TABLE, check_marker, check_path, lock_file, make_directory
 from crdtsync.storage.filenames import STAGE, is_own
 from crdtsync.storage.store import Store
-from crdtsync.storage.wal.mmap_disk import full_disk, hand_over, sync_directory
+from crdtsync.storage.wal.mmap_disk import chown_to_parent, full_disk, sync_directory
 
 
 class Restored(msgspec.Struct, frozen=True, kw_only=True):
@@ -130,7 +130,7 @@ def _clear(target: FilePath) -> None:
 
 def _make_stage(target: FilePath) -> None:
     make_directory(target / STAGE)
-    hand_over(target / STAGE)  # files created inside then get the same owner
+    chown_to_parent(target / STAGE)  # files created inside then get the same owner
 
 
 def _drop_stage(target: FilePath) -> None:

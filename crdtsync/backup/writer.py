@@ -13,7 +13,6 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from crdtsync.version import __version__
 from crdtsync.backup import content, framing
 from crdtsync.backup.chain import lineage
 from crdtsync.backup.content import Header, Section, Summary, flat
@@ -26,6 +25,7 @@ from crdtsync.rows.packed import PackedRows, Row
 from crdtsync.storage.backup.snapshot import SnapshotBucket
 from crdtsync.storage.store import Store
 from crdtsync.storage.util import atomic_file
+from crdtsync.version import __version__
 
 Clocks = dict[str, Clock]  # bucket -> {actor id: seq}
 Progress = Callable[[int, int | None], None]  # called with the rows read so far, and the total if known
@@ -138,7 +138,7 @@ class Stream(Iterator[bytes]):
 
     def _key_ranges(self, number: int, bucket: SnapshotBucket, base: Clock) -> Iterator[bytes]:
         """Yield changed rows and kept keys, range by range in key order. A range never splits a counter's cells."""
-        known = self._store.core.actors.inward(base)
+        known = self._store.core.actors.to_indexes(base)
         rows: list[Row] = []
         kept: list[bytes] = []
         size, until = 0, b""
@@ -241,7 +241,7 @@ def write_pieces(
     """
     target = Path(path)
     check_free(target, force)
-    atomic_file.write_whole(target, force, lambda file: file.writelines(pieces), check)
+    atomic_file.write_atomically(target, force, lambda file: file.writelines(pieces), check)
 
 
 def check_free(target: Path, force: bool, since: str | os.PathLike[str] | None = None) -> None:

@@ -18,7 +18,7 @@ from crdtsync.daemon.escape import safe
 
 if TYPE_CHECKING:
     from crdtsync.client import Client
-    from crdtsync.client.admin import Operator
+    from crdtsync.client.admin import AdminClient
     from crdtsync.client.sync.bucket import RemoteBucket
 
 Function = Callable[..., Any]
@@ -169,16 +169,16 @@ class Remote:
         return connect(addresses, timeout=self.timeout, connect_timeout=connect_timeout, **settings, **self.security)
 
     @contextmanager
-    def operator(self) -> Iterator[Operator]:
+    def operator(self) -> Iterator[AdminClient]:
         """Connect to the Admin service of the selected node. Raises as `client` does, or click's UsageError."""
-        from crdtsync.client.admin import Operator
+        from crdtsync.client.admin import AdminClient
 
         if not self.named:
             raise click.UsageError("No node given. Pass its data directory with --node DIR, or set CRDTSYNC_NODE.")
         if len(self.nodes) > 1:
             raise click.UsageError("This command applies to one node. Pass a single --node.")
         with self._connect([address_of(node) for node in self.nodes], attempts=1) as client:
-            operator = Operator(client)
+            operator = AdminClient(client)
             try:
                 yield operator
             except Exception:

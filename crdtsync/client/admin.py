@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 from crdtsync.client.core.decode import read
 from crdtsync.client.core.failures import CallFailed
 from crdtsync.client.core.retry import Call
-from crdtsync.client.sync.connection import line_of
+from crdtsync.client.sync.connection import connection_of
 from crdtsync.config import milliseconds
 from crdtsync.errors import BadFrame, DeadlineExceeded, Unreachable
 from crdtsync.transport.pb import admin_pb2 as pb
@@ -33,20 +33,20 @@ M = TypeVar("M", bound=Message)
 T = TypeVar("T")
 
 
-class Operator:
+class AdminClient:
     """The Admin service of one node. Every call can raise the node's error, Unreachable or Denied."""
 
     def __init__(self, client: Client) -> None:
-        self._line = line_of(client)
+        self._conn = connection_of(client)
         self.unanswered = False  # a request that changes the node may still be running there
 
     def _call(self, method: str, request: Message, kind: type[M], timeout: float | None = None) -> M:
         """Make one call. `timeout` (seconds) is for calls that wait on the node."""
         call = Call(SERVICE + method, request.SerializeToString(), patient=True)
-        caller = self._line.caller
+        caller = self._conn.caller
         self.unanswered = method in MUTATING
         try:
-            answered = self._line.run(caller.make(call, timeout))
+            answered = self._conn.run(caller.make(call, timeout))
         except (Unreachable, DeadlineExceeded) as error:
             failure = error.__cause__
             if self.unanswered and isinstance(failure, CallFailed) and failure.maybe_applied:
@@ -98,7 +98,7 @@ class Operator:
         """Stream an online backup. For an incremental one, `since` and `parent` are the token and id of its base."""
         request = pb.BackupRequest(since=since, parent=parent).SerializeToString()
         with self._stream_errors():
-            for data in self._line.answers(self._line.caller.nodes.current, SERVICE + "Backup", request):
+            for data in self._conn.answers(self._conn.caller.nodes.current, SERVICE + "Backup", request):
                 yield read(pb.BackupChunk, data).data
 
     def merge(self, paths: Sequence[Path], on_progress: Callable[[int], None]) -> dict[str, int]:
@@ -106,7 +106,7 @@ class Operator:
         self.unanswered = True
         with self._stream_errors():
             chunks = _chunks(paths, on_progress)
-            answer = self._line.answer(self._line.caller.nodes.current, SERVICE + "Restore", chunks)
+            answer = self._conn.answer(self._conn.caller.nodes.current, SERVICE + "Restore", chunks)
         self.unanswered = False
         return _read_json(read(pb.RestoreResponse, answer).json, dict[str, int])
 
@@ -117,15 +117,15 @@ class Operator:
             yield
         except CallFailed as failure:
             changed = MAY_CONTINUE if self.unanswered and failure.maybe_applied else None
-            error = failure.error or Unreachable(f"{self._line.caller.nodes.current}: {failure.text}.", changed=changed)
-            raise self._line.caller.counters.of(self._explain(error)) from None
+            error = failure.error or Unreachable(f"{self._conn.caller.nodes.current}: {failure.text}.", changed=changed)
+            raise self._conn.caller.counters.of(self._explain(error)) from None
 
     def _explain(self, error: Exception) -> Exception:
         """Explain the error if the address has the Data service but no Admin service."""
         if not isinstance(error, Unreachable) or "does not serve" not in error.message:
             return error
         return Unreachable(
-            f"{self._line.caller.nodes.current} serves programs, not operators.",
+            f"{self._conn.caller.nodes.current} serves programs, not operators.",
             hint="Name the node's directory, or the address that it was given with --admin.",
         )
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from crdtsync.client.core.decode import plain, read
 from crdtsync.client.core.retry import Call
-from crdtsync.client.sync.connection import line_of
+from crdtsync.client.sync.connection import connection_of
 from crdtsync.datatypes.registry import BY_NAME
 from crdtsync.errors import BadFrame, InvalidToken
 from crdtsync.transport.pb import data_pb2 as pb
@@ -32,7 +32,7 @@ class Object(NamedTuple):
     beside: str = ""  # if concurrent writers gave its field several types: the type that is listed first
 
 
-class Found(NamedTuple):
+class ScanPage(NamedTuple):
     """One page of a scan."""
 
     items: list[pb.Item]
@@ -59,15 +59,15 @@ def handle(bucket: RemoteBucket | Bucket, key: str, fields: Sequence[str], kind:
 def objects(bucket: RemoteBucket, key: str, path: Sequence[str], kind: str | None = None) -> list[Object]:
     """Return all objects at a place, sorted by type, or only that of `kind`. Raises InvalidKey or ValueTooLarge."""
     if kind is None:
-        (result,) = ask(bucket, [pb.Query(place=pb.Place(key=key, path=path), value=True)])
+        (result,) = run_queries(bucket, [pb.Query(place=pb.Place(key=key, path=path), value=True)])
         return [Object(key, tuple(path), item.type, plain(item.value)) for item in result.objects.items]
     place = pb.Place(key=key, path=path, type=kind)  # objects of other types may be too large to return
     exists_query = pb.Query(place=place, exists=True)  # before and after: a missing object also returns a value
-    before, read_value, after = ask(bucket, [exists_query, pb.Query(place=place, value=True), exists_query])
+    before, read_value, after = run_queries(bucket, [exists_query, pb.Query(place=place, value=True), exists_query])
     return [Object(key, tuple(path), kind, plain(read_value.value))] if before.truth and after.truth else []
 
 
-def ask(bucket: RemoteBucket, queries: list[pb.Query]) -> Sequence[pb.Result]:
+def run_queries(bucket: RemoteBucket, queries: list[pb.Query]) -> Sequence[pb.Result]:
     """Run queries in one call and return their results. Raises the node's error."""
     request = pb.ReadRequest(bucket=bucket.name, queries=queries, packed=True)
     (answer,) = _call(bucket, Call("Read", request.SerializeToString()))
@@ -78,7 +78,7 @@ def ask(bucket: RemoteBucket, queries: list[pb.Query]) -> Sequence[pb.Result]:
 
 
 def _call(bucket: RemoteBucket, call: Call) -> list[bytes]:
-    conn = line_of(bucket)
+    conn = connection_of(bucket)
     _, answers, _ = conn.run(conn.caller.make(call))
     return answers
 
@@ -86,7 +86,7 @@ def _call(bucket: RemoteBucket, call: Call) -> list[bytes]:
 # ---- scans
 
 
-def scan(bucket: RemoteBucket, prefix: str, cursor: bytes, limit: int, kind: str | None = None) -> Found:
+def scan(bucket: RemoteBucket, prefix: str, cursor: bytes, limit: int, kind: str | None = None) -> ScanPage:
     """Return at most `limit` objects after `cursor`, sorted by key and then type."""
     items: list[pb.Item] = []
     while len(items) < limit:
@@ -95,22 +95,22 @@ def scan(bucket: RemoteBucket, prefix: str, cursor: bytes, limit: int, kind: str
         cursor = found.cursor
         if not cursor:
             break
-    return Found(items, cursor)
+    return ScanPage(items, cursor)
 
 
-def _page(bucket: RemoteBucket, prefix: str, cursor: bytes, limit: int, kind: str | None) -> Found:
+def _page(bucket: RemoteBucket, prefix: str, cursor: bytes, limit: int, kind: str | None) -> ScanPage:
     request = pb.ScanRequest(
         bucket=bucket.name, prefix=prefix, cursor=cursor, limit=limit, type=kind or "", packed=True
     )
-    conn = line_of(bucket)
+    conn = connection_of(bucket)
     _, answers, complete = conn.run(conn.caller.make(Call("Scan", request.SerializeToString(), pages=True)))
     responses = [read(pb.ScanResponse, answer) for answer in answers]
     items = [item for response in responses for item in response.items]
     more = responses and (not complete or len(items) >= limit)
-    return Found(items, responses[-1].cursor if more else b"", any(each.deadlines for each in responses))
+    return ScanPage(items, responses[-1].cursor if more else b"", any(each.deadlines for each in responses))
 
 
-def pages(bucket: RemoteBucket, prefix: str, cursor: bytes, limit: int) -> Iterator[Found]:
+def pages(bucket: RemoteBucket, prefix: str, cursor: bytes, limit: int) -> Iterator[ScanPage]:
     """Yield all pages after a cursor."""
     while True:
         found = _page(bucket, prefix, cursor, limit, None)
@@ -125,14 +125,14 @@ def listed(item: pb.Item) -> Object:
     return Object(item.key, (), item.type, None if item.omitted else plain(item.value))
 
 
-def cursor_of(text: str | None) -> bytes:
-    """Parse a cursor formatted by `text_of`. Raises InvalidToken."""
+def parse_cursor(text: str | None) -> bytes:
+    """Parse a cursor formatted by `format_cursor`. Raises InvalidToken."""
     try:
         return base64.b64decode(text + "=" * (-len(text) % 4), b"-_", validate=True) if text else b""
     except (binascii.Error, ValueError):
         raise InvalidToken("The cursor is not valid.", hint="Pass the cursor of an earlier scan unchanged.") from None
 
 
-def text_of(cursor: bytes) -> str:
+def format_cursor(cursor: bytes) -> str:
     """Format a cursor as URL-safe text."""
     return base64.urlsafe_b64encode(cursor).decode().rstrip("=")

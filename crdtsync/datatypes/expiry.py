@@ -106,7 +106,7 @@ def run(verb: Verb, txn: Txn, place: Place, argument: Any) -> Any:
         remove_if_live(txn, HEAD + scope)
     if verb is DELETE:
         remove_below(txn, HEAD + place.prefix)
-    result = verb.run(cast(Txn, _Stamped(txn, writing=True)), place, argument)
+    result = verb.run(cast(Txn, _ExpiryTxn(txn, writing=True)), place, argument)
     deadline = deadline_of(txn.get(HEAD + scope)) if place.code == lwwregister.CODE else None
     if deadline is not None and is_void(deadline, txn.get, scope):  # carry the deadline over to the new value
         _put(txn, scope, deadline.at)
@@ -128,7 +128,7 @@ def settle(txn: Txn, place: Place, verb: Verb | None = None) -> None:
             live = (row for row in rows_below(txn, scope) if not row_dead(row[1]))
             if next(islice(live, SETTLED_MAX, None), None) is not None:
                 raise Overloaded(f"The key {place.name!r} has expired and is being removed.", hint="Try again.")
-            remove_below(cast(Txn, _Stamped(txn, writing=False)), scope)
+            remove_below(cast(Txn, _ExpiryTxn(txn, writing=False)), scope)
             remove_below(txn, HEAD + scope)
 
 
@@ -141,13 +141,13 @@ def reap(txn: Txn, scope: bytes, cursor: bytes | None = None, final: bool = True
     if deadline is None or deadline.at > txn.now_us():
         return None
     void = is_void(deadline, txn.get, scope)
-    cursor = None if void else remove_some(cast(Txn, _Stamped(txn, writing=False)), scope, cursor)
+    cursor = None if void else remove_some(cast(Txn, _ExpiryTxn(txn, writing=False)), scope, cursor)
     if cursor is None and final:
         remove_if_live(txn, HEAD + scope)
     return cursor
 
 
-class _Stamped:
+class _ExpiryTxn:
     """A transaction wrapper that timestamps registers so that expiry never beats a concurrent write.
 
     Suppose a session is renewed on one side of a partition and expires on the other. With the local time as its

@@ -22,7 +22,7 @@ _NONE: frozenset[str] = frozenset()
 _SETS = b"so"  # type bytes of the rows whose key ends with an encoded element
 
 
-class Need(NamedTuple):
+class FeatureNeed(NamedTuple):
     """A row key, and a feature that is required to read that row."""
 
     rowkey: bytes
@@ -55,21 +55,21 @@ def of_row(rowkey: bytes, image: bytes) -> frozenset[str]:
     return needs | {_OF_TYPE[code]} if code in _OF_TYPE else needs
 
 
-def first_need(rows: Iterable[tuple[bytes, bytes | None]], features: Set[str]) -> Need | None:
+def first_need(rows: Iterable[tuple[bytes, bytes | None]], features: Set[str]) -> FeatureNeed | None:
     """Return the first row that needs one of `features`, or None."""
     for rowkey, image in rows:
         if image is not None and (needs := of_row(rowkey, image)) and not needs.isdisjoint(features):
             # The type's feature is named before that of a value in it.
-            return Need(rowkey, min(needs & features, key=lambda name: (name in values.FEATURES, name)))
+            return FeatureNeed(rowkey, min(needs & features, key=lambda name: (name in values.FEATURES, name)))
     return None
 
 
-def first_packed_need(rows: PackedRows, features: Set[str]) -> Need | None:
+def first_packed_need(rows: PackedRows, features: Set[str]) -> FeatureNeed | None:
     """Apply `first_need` to the rows of a chunk."""
     return first_need(rows_unpack(rows.count, rows.keys, rows.images, len(rows.actors)), features)
 
 
-class Gaps:
+class FeatureGaps:
     """The features that some members lack."""
 
     def __init__(self, missing: Mapping[str, Set[str]]) -> None:
@@ -77,13 +77,13 @@ class Gaps:
         self._missing = missing
         self.features: frozenset[str] = frozenset().union(*missing.values())
 
-    def explain(self, need: Need) -> str:
+    def explain(self, need: FeatureNeed) -> str:
         """Return a clause for an error message, such as "'old' cannot read a date value in key 'order'"."""
         names = [repr(node) for node, features in self._missing.items() if need.feature in features]
         more = f" and {len(names) - NAMES_SHOWN} more" if len(names) > NAMES_SHOWN else ""
         return f"{', '.join(names[:NAMES_SHOWN])}{more} cannot read {need.describe()}"
 
-    def refuse(self, need: Need | None) -> None:
+    def refuse(self, need: FeatureNeed | None) -> None:
         """Raise UnsupportedByMember unless `need` is None."""
         if need is not None:
             raise UnsupportedByMember(

@@ -31,7 +31,7 @@ def value(rows: Sequence[Row], skip: int) -> bool:
 
 
 VERBS = (
-    ENABLE := Verb("flag.enable", enable, way=BY_PRESENCE),
+    ENABLE := Verb("flag.enable", enable, fast_path=BY_PRESENCE),
     DISABLE := Verb("flag.disable", disable, writes=False),
 )
 TYPE = TypeInfo(NAME, CODE, VERBS, value, value)

@@ -47,7 +47,7 @@ def value(rows: Sequence[Row], skip: int) -> int:
 
 
 VERBS = (
-    INCREMENT := Verb("gcounter.increment", increment, GROWTH, way=BY_GROWTH),
+    INCREMENT := Verb("gcounter.increment", increment, GROWTH, fast_path=BY_GROWTH),
     ADD_AND_GET := Verb("gcounter.add_and_get", add_and_get, GROWTH, returns=True),
 )
 TYPE = TypeInfo(NAME, CODE, VERBS, value, value)

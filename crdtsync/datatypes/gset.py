@@ -67,7 +67,7 @@ def set_or_list(present: list[Any]) -> set[Any] | list[Any]:
 
 
 VERBS = (
-    ADD := Verb("gset.add", add, ELEMENT, way=BY_ELEMENT),
+    ADD := Verb("gset.add", add, ELEMENT, fast_path=BY_ELEMENT),
     UPDATE := Verb("gset.update", update, ELEMENTS, bulk=True),
 )
 TYPE = TypeInfo(NAME, CODE, VERBS, value, plain)

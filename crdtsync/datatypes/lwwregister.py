@@ -53,7 +53,7 @@ def value(rows: Sequence[Row], skip: int) -> Any:
 
 
 VERBS = (
-    SET := Verb("lwwregister.set", write, VALUE, way=BY_VALUE, replaces=True),
+    SET := Verb("lwwregister.set", write, VALUE, fast_path=BY_VALUE, replaces=True),
     COMPARE_AND_SET := Verb("lwwregister.compare_and_set", compare_and_set, ARGUMENTS, returns=True),
     CLEAR := Verb("lwwregister.clear", clear, writes=False),
 )

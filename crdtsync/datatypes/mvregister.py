@@ -45,7 +45,7 @@ def value(rows: Sequence[Row], skip: int) -> list[Any]:
 
 
 VERBS = (
-    SET := Verb("mvregister.set", write, VALUE, way=BY_VALUES, replaces=True),
+    SET := Verb("mvregister.set", write, VALUE, fast_path=BY_VALUES, replaces=True),
     RESOLVE := Verb("mvregister.resolve", resolve, VALUE),
     CLEAR := Verb("mvregister.clear", clear, writes=False),
 )

@@ -40,7 +40,7 @@ def clear(txn: Txn, place: Place, nothing: None) -> None:
 
 
 VERBS = (
-    ADD := Verb("orset.add", add, ELEMENT, way=BY_ELEMENT),
+    ADD := Verb("orset.add", add, ELEMENT, fast_path=BY_ELEMENT),
     UPDATE := Verb("orset.update", update, ELEMENTS, bulk=True),
     DISCARD := Verb("orset.discard", discard, ELEMENT, writes=False),
     REMOVE := Verb("orset.remove", remove, ELEMENT, writes=False),

@@ -42,7 +42,7 @@ def reset(txn: Txn, place: Place, nothing: None) -> None:
 
 
 VERBS = (
-    ADD := Verb("pncounter.add", add, STEP, way=BY_STEP),
+    ADD := Verb("pncounter.add", add, STEP, fast_path=BY_STEP),
     ADD_AND_GET := Verb("pncounter.add_and_get", add_and_get, STEP, returns=True),
     RESET := Verb("pncounter.reset", reset, writes=False, bulk=True),
 )

@@ -40,11 +40,11 @@ def map_value(rows: Sequence[Row], skip: int) -> dict[str, Any]:
     """Return a map as a dict: {field: value}, or {field: {type name: value}} where a field has several types."""
     plain = {}
     for field, below, start in map.by_field([row for row in rows if not row_dead(row[1])], skip):
-        plain[field.decode()] = single(meanings_of(below, start))
+        plain[field.decode()] = single(values_by_type(below, start))
     return plain
 
 
-def meanings_of(rows: Sequence[Row], start: int) -> dict[str, Any]:
+def values_by_type(rows: Sequence[Row], start: int) -> dict[str, Any]:
     """Return {type name: value} for the objects whose type byte is at offset `start` of their row keys."""
     return {
         TYPES[code].name: TYPES[code].plain(list(below), start + 1)

@@ -9,7 +9,7 @@ from crdtsync.errors import InvalidValue
 from crdtsync.kernels import row_dead
 from crdtsync.rows import values
 from crdtsync.rows.keys import Place
-from crdtsync.rows.txn import ROW_BYTES, SLICE, VALUE, Txn, Verb, bound_of, remove_below, remove_row
+from crdtsync.rows.txn import ROW_BYTES, SLICE, VALUE, Txn, Verb, remove_below, remove_row, size_limit
 
 STEP_BYTES = 128 * 1024  # approximate size of the tombstones that one step writes
 
@@ -25,7 +25,7 @@ def delete_step(txn: Txn, place: Place, payload: bytes) -> bytes | None:
 def remove_some(txn: Txn, prefix: bytes, cursor: bytes | None) -> bytes | None:
     """Like `delete_step`, for the rows under a prefix."""
     rows, size = txn.scan(prefix, b"" if cursor is None else prefix + cursor, SLICE), 0
-    budget = min(STEP_BYTES, bound_of(txn) // 2)
+    budget = min(STEP_BYTES, size_limit(txn) // 2)
     for rowkey, image in rows:
         if not row_dead(image):
             remove_row(txn, rowkey, image)

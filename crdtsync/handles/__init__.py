@@ -15,7 +15,7 @@ from crdtsync.handles.base import Backend, Handle
 from crdtsync.handles.bounded import BoundedCounter, Reservation
 from crdtsync.handles.counters import GCounter, PNCounter
 from crdtsync.handles.ledger import Ledger
-from crdtsync.handles.maps import Map, Objects
+from crdtsync.handles.maps import Map, TypedAccessors
 from crdtsync.handles.ranked import FWWRegister, MaxRegister, MinRegister, RankedRegister
 from crdtsync.handles.registers import Flag, LWWRegister, MVRegister
 from crdtsync.handles.results import Change, Item
@@ -38,8 +38,8 @@ __all__ = [
     "MaxRegister",
     "MinRegister",
     "ORSet",
-    "Objects",
     "PNCounter",
     "RankedRegister",
     "Reservation",
+    "TypedAccessors",
 ]

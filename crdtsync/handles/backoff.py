@@ -13,7 +13,7 @@ RIGHTS_WAIT = 2.0  # s that a call without a timeout waits for rights to arrive
 PAUSE_MIN, PAUSE_MAX = 0.005, 0.1  # s between attempts
 
 
-def patiently(attempt: Callable[[], R], timeout: float | None) -> R:
+def retry_insufficient(attempt: Callable[[], R], timeout: float | None) -> R:
     """Call `attempt` until it stops raising Insufficient, for up to `timeout` seconds.
 
     With a timeout of None, only RightsElsewhere is retried, for up to RIGHTS_WAIT seconds.
@@ -27,8 +27,8 @@ def patiently(attempt: Callable[[], R], timeout: float | None) -> R:
             time.sleep(backoff.after(error))
 
 
-async def patiently_async(attempt: Callable[[], Awaitable[R]], timeout: float | None) -> R:
-    """Retry like `patiently`, for a coroutine function."""
+async def retry_insufficient_async(attempt: Callable[[], Awaitable[R]], timeout: float | None) -> R:
+    """Retry like `retry_insufficient`, for a coroutine function."""
     import asyncio
 
     backoff = None

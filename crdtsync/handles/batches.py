@@ -24,7 +24,7 @@ from weakref import ref
 
 from crdtsync.datatypes.registry import RECORDS
 from crdtsync.errors import BatchMisuse, BatchTooLarge, CrdtsyncError
-from crdtsync.handles.backoff import patiently
+from crdtsync.handles.backoff import retry_insufficient
 from crdtsync.kernels import BatchState
 from crdtsync.rows.keys import REQUEST_MAX, Place, check_name
 from crdtsync.rows.txn import ELEMENT, ELEMENTS, Verb
@@ -50,7 +50,9 @@ class BatchWriter(Protocol):
 
     def refused(self, error: CrdtsyncError) -> CrdtsyncError: ...
 
-    def carry_out(self, bucket: str, operations: list[Operation], request_id: str | None, *, sync: bool) -> BatchResult:
+    def apply_batch(
+        self, bucket: str, operations: list[Operation], request_id: str | None, *, sync: bool
+    ) -> BatchResult:
         """Apply operations atomically. With `sync`, `wait_durable` is called next, unless this already waited."""
 
     def token_after(self, bucket: str, answer: Any) -> str:
@@ -75,7 +77,7 @@ class Batch(BatchState):
         self.operations: list[Operation] = []
         self.bytes = 0
         self.open = True
-        self.timeout: float | None = None  # for its bounded counters, see `patiently`
+        self.timeout: float | None = None  # for its bounded counters, see `retry_insufficient`
         self.scope: Callable[[], object] = bool  # a weak reference to the BatchScope, which alone can end the batch
         self.bytes_max = writer.batch_bytes_max
         self.thread, self.task = get_ident(), self.running_task()
@@ -160,10 +162,10 @@ class Batch(BatchState):
         """Whether there is nothing to apply."""
         return self.request_id is None and not self.operations
 
-    def carry_out(self, apply: Callable[..., BatchResult] | None = None) -> None:
-        """Apply the recorded operations with `apply`, which defaults to the writer's `carry_out`."""
+    def apply_batch(self, apply: Callable[..., BatchResult] | None = None) -> None:
+        """Apply the recorded operations with `apply`, which defaults to the writer's `apply_batch`."""
         if not self.empty:
-            apply = apply or self.writer.carry_out
+            apply = apply or self.writer.apply_batch
             self.answer = apply(self.bucket or DEFAULT_BUCKET, self.operations, self.request_id, sync=self.sync)
         self.ended = True
 
@@ -246,7 +248,7 @@ class BatchScope:
         batch = self.leave(failed)
         if batch is None:
             return False
-        patiently(batch.carry_out, batch.timeout)
+        retry_insufficient(batch.apply_batch, batch.timeout)
         return batch.sync and not batch.empty
 
     def leave(self, failed: bool) -> Batch | None:

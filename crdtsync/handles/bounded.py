@@ -6,7 +6,7 @@ import uuid
 from types import TracebackType
 
 from crdtsync.datatypes import bounded, reservations
-from crdtsync.handles.backoff import patiently
+from crdtsync.handles.backoff import retry_insufficient
 from crdtsync.handles.base import Handle
 from crdtsync.handles.batches import CURRENT
 from crdtsync.rows import times
@@ -44,7 +44,7 @@ class BoundedCounter(Handle):
         nodes hold the rights; that error is a RightsElsewhere. With `timeout` it waits that many seconds in both cases.
         Inside a batch, the waiting and the error happen when the batch ends.
         """
-        patiently(lambda: self._decrement(n), self._checked(seconds_to_wait, timeout))
+        retry_insufficient(lambda: self._decrement(n), self._checked(seconds_to_wait, timeout))
 
     def _decrement(self, n: int) -> None:
         if amount := self._checked(check_amount, n):
@@ -59,7 +59,7 @@ class BoundedCounter(Handle):
         knows subtracts nothing more.
         """
         chosen = new_id(id)
-        patiently(lambda: self._reserve(chosen, n, ttl), self._checked(seconds_to_wait, timeout))
+        retry_insufficient(lambda: self._reserve(chosen, n, ttl), self._checked(seconds_to_wait, timeout))
         return Reservation(self, chosen)
 
     def _reserve(self, id: str, n: int, ttl: Duration) -> None:

@@ -191,7 +191,7 @@ def column_of(code: bytes, found: Iterable[Any], keys: Sized) -> Array:
 
     if code in (gcounter.CODE, pncounter.CODE):
         return columns.numbers(found, cast("Texts", keys))
-    return columns.truths(found, len(keys)) if code == flag.CODE else columns.objects(found, len(keys))
+    return columns.booleans(found, len(keys)) if code == flag.CODE else columns.objects(found, len(keys))
 
 
 def scan_items(backend: Backend, prefix: str, code: bytes, rows: int) -> Iterator[Columns]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from crdtsync.datatypes import gcounter, pncounter
 from crdtsync.handles.base import Handle
-from crdtsync.kernels import Growing, Stepping, fast_value
+from crdtsync.kernels import GCounterBase, PNCounterBase, fast_value
 from crdtsync.rows.amounts import STEP_MAX, check_step
 from crdtsync.rows.txn import Verb
 
@@ -33,7 +33,7 @@ class _Counter(Handle):
         return int(self._backend.value(self._place))
 
 
-class GCounter(Growing, _Counter):
+class GCounter(GCounterBase, _Counter):
     """A counter that only grows."""
 
     __slots__ = ()
@@ -49,7 +49,7 @@ class GCounter(Growing, _Counter):
         self._write(self._STEP, self._place, n)
 
 
-class PNCounter(Stepping, _Counter):
+class PNCounter(PNCounterBase, _Counter):
     """A counter that goes up and down."""
 
     __slots__ = ()

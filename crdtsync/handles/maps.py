@@ -30,7 +30,7 @@ class HandleFactory(Protocol):
     def __call__(self, kind: type[H], name: str, /) -> H: ...
 
 
-class Objects:
+class TypedAccessors:
     """One accessor per type. `name` is a key in a bucket and a field in a map; an invalid one raises InvalidKey."""
 
     __slots__ = ()
@@ -106,7 +106,7 @@ class Objects:
         return self._object(BoundedCounter, name)
 
 
-class Map(Handle, Objects):
+class Map(Handle, TypedAccessors):
     """A map from field names to objects of any type.
 
     A field has one type: writing a different type to it raises FieldTypeError. Concurrent writes can still leave two

@@ -15,7 +15,7 @@ import os
 import sys
 from typing import TYPE_CHECKING
 
-from crdtsync.kernels.pure.fast_write import BY_ELEMENT, BY_GROWTH, BY_PRESENCE, BY_STEP, BY_VALUE, BY_VALUES, LONG_WAY
+from crdtsync.kernels.pure.fast_write import BY_ELEMENT, BY_GROWTH, BY_PRESENCE, BY_STEP, BY_VALUE, BY_VALUES, SLOW_PATH
 from crdtsync.kernels.pure.requests import TAKES_GROWTH, TAKES_NOTHING, TAKES_STEP, TAKES_VALUE
 from crdtsync.kernels.pure.table import LENGTH, LOG_KEY, NUMBER, PLAIN, PLAIN_MAX, TableChanges, encode_log, encode_row
 from crdtsync.kernels.pure.wal_tail import RECORD, RUN, SEALED, SLOTS_SIZE, decode_slots
@@ -69,12 +69,12 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
     from crdtsync.kernels.pure.drafts import Draft
     from crdtsync.kernels.pure.entries import Entries
     from crdtsync.kernels.pure.fast_read import fast_field, fast_item, fast_key, fast_value
-    from crdtsync.kernels.pure.fast_write import Growing, Signal, Stepping, Writer, wall_ms
+    from crdtsync.kernels.pure.fast_write import GCounterBase, PNCounterBase, Signal, Writer, wall_ms
     from crdtsync.kernels.pure.feed import PrefixFilter
     from crdtsync.kernels.pure.handles import Handles, Places, fast_handle
-    from crdtsync.kernels.pure.joins import row_conflict, row_join, row_mend, rows_join
+    from crdtsync.kernels.pure.joins import row_conflict, row_join, row_repair, rows_join
     from crdtsync.kernels.pure.keys import keys_named, keys_pack, keys_remap, keys_unpack, name_prefix
-    from crdtsync.kernels.pure.memtable import layer_find, layer_note, layer_put, layer_rows
+    from crdtsync.kernels.pure.memtable import layer_find, layer_log, layer_put, layer_rows
     from crdtsync.kernels.pure.objects import ObjectCache, SetSize
     from crdtsync.kernels.pure.operations import (
         cell_add,
@@ -106,7 +106,7 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
     from crdtsync.kernels.pure.values import value_pack
     from crdtsync.kernels.pure.varint import varint_decode, varint_encode
     from crdtsync.kernels.pure.vectors import vector_covers, vector_join, vector_missing
-    from crdtsync.kernels.pure.wal_tail import Tail
+    from crdtsync.kernels.pure.wal_tail import WalTail
 else:
     from crdtsync._native import (
         BatchState,
@@ -116,19 +116,19 @@ else:
         Draft,
         Entries,
         FastRecords,
-        Growing,
+        GCounterBase,
         Handles,
         HandleState,
         LayerState,
         ObjectCache,
         Places,
         PlaceState,
+        PNCounterBase,
         PrefixFilter,
         SetSize,
         Signal,
         Sorter,
-        Stepping,
-        Tail,
+        WalTail,
         Writer,
         cell_add,
         cell_at,
@@ -149,7 +149,7 @@ else:
         latest_set,
         latests_set,
         layer_find,
-        layer_note,
+        layer_log,
         layer_put,
         layer_rows,
         listings_merge,
@@ -176,9 +176,9 @@ else:
         row_latest,
         row_live_dots,
         row_log_dots,
-        row_mend,
         row_payloads,
         row_read,
+        row_repair,
         rows_actors,
         rows_beyond,
         rows_digest,
@@ -217,7 +217,6 @@ __all__ = [
     "LATEST",
     "LENGTH",
     "LOG_KEY",
-    "LONG_WAY",
     "NUMBER",
     "PLAIN",
     "PLAIN_MAX",
@@ -226,6 +225,7 @@ __all__ = [
     "RUN",
     "SEALED",
     "SLOTS_SIZE",
+    "SLOW_PATH",
     "TAKES_GROWTH",
     "TAKES_NOTHING",
     "TAKES_STEP",
@@ -238,20 +238,20 @@ __all__ = [
     "Draft",
     "Entries",
     "FastRecords",
-    "Growing",
+    "GCounterBase",
     "HandleState",
     "Handles",
     "LayerState",
     "ObjectCache",
+    "PNCounterBase",
     "PlaceState",
     "Places",
     "PrefixFilter",
     "SetSize",
     "Signal",
     "Sorter",
-    "Stepping",
     "TableChanges",
-    "Tail",
+    "WalTail",
     "Writer",
     "cell_add",
     "cell_at",
@@ -275,7 +275,7 @@ __all__ = [
     "latest_set",
     "latests_set",
     "layer_find",
-    "layer_note",
+    "layer_log",
     "layer_put",
     "layer_rows",
     "listings_merge",
@@ -302,9 +302,9 @@ __all__ = [
     "row_latest",
     "row_live_dots",
     "row_log_dots",
-    "row_mend",
     "row_payloads",
     "row_read",
+    "row_repair",
     "rows_actors",
     "rows_beyond",
     "rows_digest",

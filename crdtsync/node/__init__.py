@@ -10,7 +10,7 @@
 - `backups`, `rescue`, `status`, `health`: administration.
 
 Any thread may call a node. The store lock guards the data; the engine runs only on its own thread. Errors that reach
-the caller pass through `Local.refused`, which counts and logs them.
+the caller pass through `LocalReplica.refused`, which counts and logs them.
 """
 
 from __future__ import annotations

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, Protocol, TypeVar
 from crdtsync.clocks.tokens import Clocks
 from crdtsync.datatypes import lwwregister, orset, pncounter
 from crdtsync.handles import Change
-from crdtsync.handles.backoff import patiently_async
+from crdtsync.handles.backoff import retry_insufficient_async
 from crdtsync.handles.batches import CURRENT, DEFAULT_BUCKET, BatchScope
 from crdtsync.handles.bulk import ROWS
 from crdtsync.handles.feed import ChangeBatch
@@ -30,8 +30,8 @@ from crdtsync.threads import to_thread
 
 if TYPE_CHECKING:
     from crdtsync.node.bucket import Bucket
-    from crdtsync.node.local import Local
-    from crdtsync.node.notifier import Hub
+    from crdtsync.node.local import LocalReplica
+    from crdtsync.node.notifier import ChangeNotifier
     from crdtsync.node.sessions import Sessions
     from crdtsync.rows.columns import Array, Columns
 
@@ -43,8 +43,8 @@ T = TypeVar("T")
 class BlockingNode(Protocol):
     """The part of `Node` that `AioNode` wraps."""
 
-    local: Local
-    hub: Hub
+    local: LocalReplica
+    notifier: ChangeNotifier
     sessions: Sessions
 
     def sync(self) -> None: ...
@@ -103,9 +103,9 @@ class AioNode:
         """Wait like `wait_for`, given the version vectors of a decoded token."""
         if self._node.sessions.held(wanted):
             return
-        wake = Wake(asyncio.get_running_loop())
-        hub = self._node.hub
-        hub.listen(wake.note)
+        wake = WakeEvent(asyncio.get_running_loop())
+        notifier = self._node.notifier
+        notifier.listen(wake.note)
         try:
             async with asyncio.timeout(timeout):
                 interval = LOST_CHECK_INTERVAL
@@ -120,7 +120,7 @@ class AioNode:
         except TimeoutError as error:
             self._raise_timeout(wanted, timeout, error)
         finally:
-            hub.forget(wake.note)
+            notifier.forget(wake.note)
 
     def _raise_timeout(self, wanted: Clocks, timeout: float | None, error: TimeoutError) -> None:
         """Raise WaitTimeout, unless the awaited writes arrived at the last moment."""
@@ -185,7 +185,7 @@ async def _pages(pages: Iterator[Columns]) -> AsyncIterator[Columns]:
 class AioBatch:
     """The async context manager behind `node.aio.batch()`."""
 
-    def __init__(self, local: Local, scope: BatchScope) -> None:
+    def __init__(self, local: LocalReplica, scope: BatchScope) -> None:
         self._local, self._scope = local, scope
 
     async def __aenter__(self) -> BatchScope:
@@ -198,14 +198,14 @@ class AioBatch:
         local.store.core.check_not_reentrant()  # a __del__ may run its own event loop
 
         async def attempt() -> None:
-            batch.carry_out(partial(local.carry_out, wait=False))  # the event loop must not wait for the disk
+            batch.apply_batch(partial(local.apply_batch, wait=False))  # the event loop must not wait for the disk
 
-        await patiently_async(attempt, batch.timeout)
+        await retry_insufficient_async(attempt, batch.timeout)
         if not batch.empty and (batch.sync or local.config.durability == "each"):
             await to_thread(local.store.wal.wait_durable, local.store.wal.last_record)
 
 
-class Wake:
+class WakeEvent:
     """An asyncio event that any thread can set, cheaply and often."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -242,7 +242,7 @@ class AioWatcher:
 
     def __init__(self, watcher: Watcher) -> None:
         self._watcher = watcher
-        self._wake: Wake | None = None
+        self._wake: WakeEvent | None = None
 
     @property
     def token(self) -> str:
@@ -258,7 +258,7 @@ class AioWatcher:
 
     async def __anext__(self) -> Change:
         if self._wake is None:
-            self._wake = Wake(asyncio.get_running_loop())
+            self._wake = WakeEvent(asyncio.get_running_loop())
             self._watcher.wake = self._wake.set
         while True:
             self._wake.clear()
@@ -281,7 +281,7 @@ class AioWatcher:
 
 
 async def next_batch(
-    reader: FeedReader, read: Callable[[], Awaitable[ChangeBatch | None]], wake: Wake, timeout: float | None,
+    reader: FeedReader, read: Callable[[], Awaitable[ChangeBatch | None]], wake: WakeEvent, timeout: float | None,
     ended: Callable[[], bool],
 ) -> ChangeBatch | None:  # fmt: skip
     """Call `read` until it returns a batch, waiting for changes in between. Returns None on timeout or `ended()`."""
@@ -307,7 +307,7 @@ class AioConsumer:
         self._aio, self._open = aio, open_consumer
         self._consumer: Consumer | None = None
         self._reading: asyncio.Future[ChangeBatch | None] | None = None
-        self._wake: Wake | None = None
+        self._wake: WakeEvent | None = None
         self._closed = False
 
     async def _opened(self) -> Consumer:
@@ -320,7 +320,7 @@ class AioConsumer:
         if self.closed:
             return None
         consumer = await self._opened()
-        self._wake = Wake(asyncio.get_running_loop())
+        self._wake = WakeEvent(asyncio.get_running_loop())
         read = partial(self._read, consumer)
         batch = await next_batch(consumer.reader, read, self._wake, timeout, lambda: self.closed)
         return consumer.deliver(batch) if self._reading is None else None

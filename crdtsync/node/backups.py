@@ -36,7 +36,7 @@ from crdtsync.storage.filenames import RECEIVED, SCRATCH
 from crdtsync.storage.store import Store
 
 if TYPE_CHECKING:
-    from crdtsync.node.local import Local
+    from crdtsync.node.local import LocalReplica
     from crdtsync.node.network import Network
     from crdtsync.node.resources import Resources
     from crdtsync.node.sessions import Sessions
@@ -48,7 +48,9 @@ PathName = str | os.PathLike[str]
 class Backups:
     """Creates and merges the backups of one node."""
 
-    def __init__(self, local: Local, sessions: Sessions, resources: Resources, network: Callable[[], Network]) -> None:
+    def __init__(
+        self, local: LocalReplica, sessions: Sessions, resources: Resources, network: Callable[[], Network]
+    ) -> None:
         self._local, self._store, self._sessions, self._network = local, local.store, sessions, network
         self._path = None if resources.path is None else Path(resources.path)
         self._merging = threading.Lock()

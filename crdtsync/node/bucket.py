@@ -12,9 +12,9 @@ from itertools import chain, groupby
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.datatypes import expiry
-from crdtsync.datatypes.registry import DELETE, TYPES, everything_under, meanings_of
+from crdtsync.datatypes.registry import DELETE, TYPES, everything_under, values_by_type
 from crdtsync.errors import BatchTooLarge, CrdtsyncError, InvalidKey, InvalidValue
-from crdtsync.handles import Item, Objects
+from crdtsync.handles import Item, TypedAccessors
 from crdtsync.handles.batches import CURRENT, BatchScope, Operation, is_batched
 from crdtsync.handles.bulk import BulkCalls, column_of, operations_of, scan_items, write_each
 from crdtsync.handles.feed import ConsumerOptions
@@ -33,12 +33,12 @@ from crdtsync.storage.deadlines import NEVER
 from crdtsync.storage.summaries import SUMMARIZED
 
 if TYPE_CHECKING:
-    from crdtsync.node.local import Local
+    from crdtsync.node.local import LocalReplica
     from crdtsync.rows.columns import Arguments, Array, Columns, Texts
     from crdtsync.storage.txn import Txn as StoreTxn
 
 
-class Bucket(Objects, BulkCalls):
+class Bucket(TypedAccessors, BulkCalls):
     """A named group of keys, with the same handles and listings as a node. Its first write creates it."""
 
     __slots__ = (
@@ -46,7 +46,7 @@ class Bucket(Objects, BulkCalls):
         "writer",
     )  # fmt: skip
 
-    def __init__(self, local: Local, name: str) -> None:
+    def __init__(self, local: LocalReplica, name: str) -> None:
         self.name = name
         self._local = local
         self._store = local.store
@@ -89,7 +89,7 @@ class Bucket(Objects, BulkCalls):
                 remove_in_steps(self, error, (verb, place, argument))
             return
         record = self.writer.write(self.name, verb, place, argument)
-        if not record:  # `Local.change`, inlined for speed
+        if not record:  # `LocalReplica.change`, inlined for speed
             run = self._runner.run
             self._store.transact(self.name, lambda txn: run(txn, verb, place, argument))
         elif self._sync_each:
@@ -126,7 +126,7 @@ class Bucket(Objects, BulkCalls):
         return result
 
     def _carry_out(self, verb: Verb, place: Place, argument: Any) -> Any:
-        answer = self._local.carry_out(self.name, [(verb, place, argument)])
+        answer = self._local.apply_batch(self.name, [(verb, place, argument)])
         if verb.durable:
             self._local.wait_durable()
         return answer.result
@@ -139,7 +139,7 @@ class Bucket(Objects, BulkCalls):
         """Apply one operation per key, atomically. Uses the bulk kernels unless a batch is open."""
         batch = CURRENT.get()
         batched = batch is not None and batch.of(self._local) is not None
-        if verb.way not in bulk.KERNELS or batched:
+        if verb.fast_path not in bulk.KERNELS or batched:
             write_each(self, operations_of(verb, code, keys, arguments))
             return
         given = arguments if isinstance(arguments, tuple) else (arguments,)
@@ -150,7 +150,7 @@ class Bucket(Objects, BulkCalls):
                 return
             try:
                 self._runner.check_state()
-                bulk.write_columns(txn, verb.way, code, keys.buffers, given, self._local.batch_bytes_max)
+                bulk.write_columns(txn, verb.fast_path, code, keys.buffers, given, self._local.batch_bytes_max)
             except CrdtsyncError as error:
                 raise self.refused(error) from None
 
@@ -185,7 +185,7 @@ class Bucket(Objects, BulkCalls):
     def lookup(self, places: list[Place]) -> list[dict[str, Any]]:
         """Return {type name: value} of the objects at each of these untyped places."""
         live = ([row for row in self.rows(place) if not row_dead(row[1])] for place in places)
-        return [meanings_of(rows, len(place.prefix)) for place, rows in zip(places, live, strict=True)]
+        return [values_by_type(rows, len(place.prefix)) for place, rows in zip(places, live, strict=True)]
 
     def view(self, place: Place, name: str) -> Any:
         """Return a view of the object's type, or "ttl" or "own_ttl". Raises InvalidValue for any other name."""
@@ -284,7 +284,7 @@ class Bucket(Objects, BulkCalls):
             bucket = self._local.read(self.name)
             if bucket is None:
                 return [], False
-            rows, next_start = bucket.stretch(prefix, max(after, keys.AFTER_SYSTEM) + b"\0", SLICE)
+            rows, next_start = bucket.scan_page(prefix, max(after, keys.AFTER_SYSTEM) + b"\0", SLICE)
             return rows, next_start is not None
 
     def fields(self, place: Place) -> list[str]:

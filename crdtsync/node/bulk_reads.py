@@ -15,7 +15,7 @@ from crdtsync.rows.keys import AFTER_SYSTEM
 from crdtsync.storage import bulk
 
 if TYPE_CHECKING:
-    from crdtsync.node.local import Local
+    from crdtsync.node.local import LocalReplica
     from crdtsync.rows.columns import Array, Columns, Texts
 
 SINGLE = (b"f", b"l", b"v")  # types whose objects are one row
@@ -23,7 +23,7 @@ COUNTERS = (b"g", b"p")
 READ_SLICE = 16_384  # objects read per hold of the store lock: about 2 ms
 
 
-def read_counters(local: Local, name: str, code: bytes, keys: Texts) -> Array:
+def read_counters(local: LocalReplica, name: str, code: bytes, keys: Texts) -> Array:
     """Return the values of the counters under `keys` in the bucket `name`. Raises CounterOverflow."""
     from crdtsync.rows import columns
 
@@ -33,11 +33,11 @@ def read_counters(local: Local, name: str, code: bytes, keys: Texts) -> Array:
             bucket = local.read(name)
             bad = -1 if bucket is None else bulk.read_counters(bucket, code, keys.buffers, first, last, found)
         if bad >= 0:
-            raise local.refused(columns.beyond(bad, keys))
+            raise local.refused(columns.overflow_error(bad, keys))
     return found
 
 
-def read_singles(local: Local, name: str, code: bytes, keys: Texts) -> Iterator[Any]:
+def read_singles(local: LocalReplica, name: str, code: bytes, keys: Texts) -> Iterator[Any]:
     """Yield the values of the single-row objects under `keys` in the bucket `name`."""
     for first, last in _slices(len(keys)):
         with local.store.lock:
@@ -49,7 +49,7 @@ def read_singles(local: Local, name: str, code: bytes, keys: Texts) -> Iterator[
         yield from _decode(code, images)
 
 
-def scan(local: Local, name: str, prefix: bytes, code: bytes, rows: int) -> Iterator[Columns]:
+def scan(local: LocalReplica, name: str, prefix: bytes, code: bytes, rows: int) -> Iterator[Columns]:
     """Yield the counters or single-row objects of one type under `prefix`, in pages of `rows` objects."""
     from crdtsync.rows import columns
 

@@ -13,20 +13,20 @@ from crdtsync.kernels import row_dead
 from crdtsync.rows.packed import Row
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.bulk import SCAN_SLICE
-from crdtsync.storage.util.timeslice import in_order
+from crdtsync.storage.util.timeslice import sort_by_key
 
 if TYPE_CHECKING:
-    from crdtsync.node.notifier import Hub
+    from crdtsync.node.notifier import ChangeNotifier
     from crdtsync.storage.store import Store
 
 
 def read_large(
-    store: Store, hub: Hub, name: str, head: bytes, all_rows: bool, cancelled: Callable[[], bool] = bool
+    store: Store, notifier: ChangeNotifier, name: str, head: bytes, all_rows: bool, cancelled: Callable[[], bool] = bool
 ) -> list[Row] | None:
     """Return the rows of a large object (see `ChunkedRead`), or None if `cancelled()` becomes true meanwhile."""
     reading, key = ChunkedRead(name, head, all_rows), head[: head.index(0) + 1]
     try:
-        hub.subscribe(key, reading.note)
+        notifier.subscribe(key, reading.note)
         while True:
             with store.lock:
                 if cancelled():
@@ -35,7 +35,7 @@ def read_large(
                     break
             store.core.let_others_in()
     finally:
-        hub.unsubscribe(key, reading.note)
+        notifier.unsubscribe(key, reading.note)
     return reading.rows()
 
 
@@ -67,7 +67,7 @@ class ChunkedRead:
         if bucket is None:
             return True
         if self._start is not None:
-            rows, self._start = bucket.stretch(self._prefix, self._start, SCAN_SLICE)
+            rows, self._start = bucket.scan_page(self._prefix, self._start, SCAN_SLICE)
             if self._all_rows:
                 self._rows += rows
             elif live := [row for row in rows if not row_dead(row[1])]:
@@ -85,4 +85,4 @@ class ChunkedRead:
         if not self._reread:
             return self._rows
         rows = [row for row in self._rows if row[0] not in self._reread]
-        return in_order(rows + [(key, image) for key, image in self._reread.items() if image is not None])
+        return sort_by_key(rows + [(key, image) for key, image in self._reread.items() if image is not None])

@@ -30,11 +30,11 @@ from crdtsync.rows import keys
 from crdtsync.rows.keys import Place
 from crdtsync.rows.txn import Verb, rows_below
 from crdtsync.storage.feed.changes import WINDOW, KeyScan, LogScan, Scan, read_objects, size_of
-from crdtsync.storage.table.kv import BYTES_AT_ONCE
+from crdtsync.storage.table.kv import READ_BYTES_MAX
 
 if TYPE_CHECKING:
-    from crdtsync.node.local import Local
-    from crdtsync.node.notifier import Hub
+    from crdtsync.node.local import LocalReplica
+    from crdtsync.node.notifier import ChangeNotifier
 
 OBJECTS_AT_ONCE = 256  # objects read per hold of the store lock: a millisecond or two
 IDLE_INTERVAL = 1.0  # s after which a waiting reader moves past the changes of other keys
@@ -49,21 +49,21 @@ class FeedReader:
 
     def __init__(
         self,
-        local: Local,
-        hub: Hub,
+        local: LocalReplica,
+        notifier: ChangeNotifier,
         options: ConsumerOptions,
         position: Cursor | None = None,
         delivered: Cursor | None = None,
         *,
         value_of: ValueOf = plain_value,
-        bytes_max: int = BYTES_AT_ONCE,
+        bytes_max: int = READ_BYTES_MAX,
     ) -> None:
         """Start at `position`, or at the committed cursor, which is created if there is none.
 
         `delivered` is the position after the last batch. A batch ends once it has `bytes_max` bytes of rows. Raises
         ConsumerMisuse, and the errors of a write.
         """
-        self._local, self._store, self._hub, self.options = local, local.store, hub, options
+        self._local, self._store, self._notifier, self.options = local, local.store, notifier, options
         self._prefix, self._place = keys.check_prefix(options.prefix), cursor.place_of(options.name)
         self._maker, self._bytes_max = ChangeMaker(local.store, options.values, value_of), bytes_max
         self.position = position or self._committed() or self._create()
@@ -91,7 +91,7 @@ class FeedReader:
 
     def _save(self, position: Cursor) -> None:
         """Write the cursor now, outside any batch that the caller has open."""
-        self._local.carry_out(self.options.bucket, [(cursor.COMMIT, self._place, position.encode())])
+        self._local.apply_batch(self.options.bucket, [(cursor.COMMIT, self._place, position.encode())])
 
     def _cursor(self, clock: Clock, resume: bytes | None) -> Cursor:
         return Cursor(self.options.prefix, self._local.sessions.feed_token({self.options.bucket: clock}), resume)
@@ -107,13 +107,13 @@ class FeedReader:
 
         try:
             with self._store.lock:
-                self._hub.subscribe(self._prefix, note)
+                self._notifier.subscribe(self._prefix, note)
                 self._listening, self._quiet = True, False
             yield
         finally:
             with self._store.lock:
                 self._listening = self._quiet = False
-            self._hub.unsubscribe(self._prefix, note)
+            self._notifier.unsubscribe(self._prefix, note)
 
     def read(self) -> ChangeBatch | None:
         """Return the next batch, or None if there is nothing new. An exception leaves the position unchanged.
@@ -148,7 +148,7 @@ class FeedReader:
         If this member lags, it delivers old values. A newer cursor from elsewhere would then skip their replacement.
         """
         if len(self._store.identity.members()) > 1:
-            self._local.carry_out(self.options.bucket, [(cursor.RENEW, self._place, None)])
+            self._local.apply_batch(self.options.bucket, [(cursor.RENEW, self._place, None)])
         self._delivering = True
 
     def _open_log(self, after: Clock) -> LogScan:
@@ -182,7 +182,7 @@ class FeedReader:
         if last is None:
             return position_of(self._local, self.options.bucket, self.position)
         after, bucket = last.position(), self._store.buckets.get(self.options.bucket)
-        if self._quiet and bucket is not None and bucket.told is None:
+        if self._quiet and bucket is not None and bucket.notified_clock is None:
             now = self._store.buckets.clock(bucket.name)
             if (events := sum(now.values()) - sum(after.values())) > WINDOW:
                 self._skipped += events
@@ -224,7 +224,7 @@ class FeedReader:
             count = 0
             for changed, (rows, size, complete) in zip(found, objects, strict=False):
                 if not complete and not maker.suffice(rows):
-                    rows = read_large(store, self._hub, bucket, changed[0], maker.values) or []
+                    rows = read_large(store, self._notifier, bucket, changed[0], maker.values) or []
                     size = size_of(rows)
                 change = maker.change(bucket, changed, rows, token)
                 if deletions or not change.deleted:
@@ -251,7 +251,7 @@ class FeedReader:
                 self._skipped, self._saved_at = 0, now
 
 
-def position_of(local: Local, bucket: str, position: Cursor) -> Clock:
+def position_of(local: LocalReplica, bucket: str, position: Cursor) -> Clock:
     """Return a cursor's version vector. Raises TokenTooOld if only another node or cluster can resume from it."""
     try:
         return local.sessions.clocks_of(position.token).get(bucket, {})
@@ -265,10 +265,12 @@ class Consumer:
     Only one thread may read from it; any thread may call `close`.
     """
 
-    def __init__(self, local: Local, options: ConsumerOptions, write: Callable[[Verb, Place, bytes], None]) -> None:
-        self._local, self._hub, self._options, self._write = local, local.hub, options, write
+    def __init__(
+        self, local: LocalReplica, options: ConsumerOptions, write: Callable[[Verb, Place, bytes], None]
+    ) -> None:
+        self._local, self._notifier, self._options, self._write = local, local.notifier, options, write
         self.bucket, self.name, self.prefix = options[:3]
-        self.reader = FeedReader(local, local.hub, options)
+        self.reader = FeedReader(local, local.notifier, options)
         self._position = self.reader.position  # after the last batch returned to the caller
         self._changed = threading.Condition(local.store.lock)
         self._woken = self._closed = False
@@ -278,7 +280,7 @@ class Consumer:
 
         A timeout of None waits indefinitely. Raises RowDamaged, Forked.
         """
-        if self._closed or self._hub.closed:
+        if self._closed or self._notifier.closed:
             return None
         deadline = None if timeout is None else time.monotonic() + timeout
         self._local.check()
@@ -300,7 +302,7 @@ class Consumer:
         try:
             return self.reader.read()
         except CrdtsyncError:
-            if self._hub.closed:
+            if self._notifier.closed:
                 return None
             raise
 
@@ -324,7 +326,7 @@ class Consumer:
 
     def rewind(self) -> None:
         """Go back to the last commit, so that the changes since then are returned again."""
-        self.reader = FeedReader(self._local, self._hub, self._options)
+        self.reader = FeedReader(self._local, self._notifier, self._options)
         self._position = self.reader.position
 
     def lag(self) -> int:
@@ -335,7 +337,7 @@ class Consumer:
     @property
     def closed(self) -> bool:
         """Whether the consumer or its node has been closed."""
-        return self._closed or self._hub.closed
+        return self._closed or self._notifier.closed
 
     def close(self) -> None:
         """Close the consumer without committing, and wake a waiting reader."""
@@ -360,7 +362,7 @@ class Consumer:
         self.close()
 
 
-def list_consumers(local: Local, bucket: str | None, name: str | None = None) -> list[ConsumerInfo]:
+def list_consumers(local: LocalReplica, bucket: str | None, name: str | None = None) -> list[ConsumerInfo]:
     """List the consumers of a bucket (None: all), or the one called `name`. Corrupt rows hide a bucket's consumers."""
     store, found = local.store, []
     start = cursor.ROWS if name is None else cursor.place_of(name).prefix
@@ -377,7 +379,7 @@ def list_consumers(local: Local, bucket: str | None, name: str | None = None) ->
     return found
 
 
-def _lag(local: Local, bucket: str, position: Cursor) -> tuple[str, int, bool]:
+def _lag(local: LocalReplica, bucket: str, position: Cursor) -> tuple[str, int, bool]:
     """Return a consumer's state, its lag, and whether the lag is exact."""
     store, lag = local.store, 0
     state = "streaming" if position.resume is None else "snapshot"

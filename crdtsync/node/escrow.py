@@ -77,7 +77,10 @@ class Escrow:
     @contextmanager
     def operation(self, name: str, verb: Verb, place: Place, argument: Any) -> Iterator[None]:
         """Wrap an operation on a bounded counter in the bucket `name`: check it, then schedule rebalancing."""
-        if verb is bounded.RECLAIM and values.load(argument) in (self._store.node, *counted(self._store.identity.members())):
+        if verb is bounded.RECLAIM and values.load(argument) in (
+            self._store.node,
+            *counted(self._store.identity.members()),
+        ):
             raise MembershipMisuse(
                 f"Node {values.load(argument)!r} is a member and may still spend its rights.", hint="Evict it first."
             )
@@ -179,7 +182,7 @@ class Escrow:
     def _cluster(self) -> Cluster:
         records, engine = self._store.identity.members(), self._local.engine
         members = frozenset(name for name, record in records.items() if record.state == MEMBER) | {self._store.node}
-        peers = {} if engine is None else dict(engine.core.peers)
+        peers = {} if engine is None else dict(engine.ctx.peers)
         return Cluster(members, members & {name for name, peer in peers.items() if peer.link is not None})
 
     def _timers(self, bucket: Bucket, agenda: Agenda) -> list[tuple[int, bytes]]:
@@ -258,7 +261,7 @@ class Escrow:
         try:
             cluster, engine = self._cluster(), self._local.engine
             heir = min(cluster.reachable or cluster.members - {self._store.node}, default="")
-            if heir and engine is not None and engine.core.state == MEMBER:
+            if heir and engine is not None and engine.ctx.state == MEMBER:
                 self._for_each_counter(lambda txn, place: rights.hand_over(txn, place, heir))
             yield
         finally:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from crdtsync.replication.peers import MEMBER
 
 if TYPE_CHECKING:
-    from crdtsync.node.local import Local
+    from crdtsync.node.local import LocalReplica
     from crdtsync.node.network import Network
     from crdtsync.node.resources import Resources
 
@@ -20,7 +20,7 @@ class Health(NamedTuple):
     reasons: tuple[str, ...]  # why it is not alive or not ready, as sentences
 
 
-def health(resources: Resources, local: Local, network: Network | None) -> Health:
+def health(resources: Resources, local: LocalReplica, network: Network | None) -> Health:
     """Return the node's current health."""
     if local.refusal is not None:
         return Health(False, False, (local.refusal().message,))

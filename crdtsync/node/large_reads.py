@@ -17,13 +17,13 @@ from crdtsync.rows.txn import SLICE
 from crdtsync.storage.summaries import SUMMARIZED
 
 if TYPE_CHECKING:
-    from crdtsync.node.local import Local
+    from crdtsync.node.local import LocalReplica
     from crdtsync.storage.bucket import Bucket
 
 FEW = 16  # rows in which to look for a live one first; also the set size up to which the count is not cached
 
 
-def read_rows(local: Local, name: str, place: Place) -> list[Row] | None:
+def read_rows(local: LocalReplica, name: str, place: Place) -> list[Row] | None:
     """Return all rows of an object in the bucket `name`, including tombstones. A ledger may yield its summary."""
     prefix = place.prefix
     with local.store.lock:
@@ -38,7 +38,7 @@ def read_rows(local: Local, name: str, place: Place) -> list[Row] | None:
             rows = bucket.summarized(prefix, SLICE)
             complete = len(rows) < SLICE
         else:
-            rows, rest = bucket.stretch(prefix, b"", SLICE)
+            rows, rest = bucket.scan_page(prefix, b"", SLICE)
             complete = rest is None
     return rows if complete else _read_in_slices(local, name, prefix, True)
 
@@ -48,7 +48,7 @@ def _needs_summary(rows: list[Row]) -> bool:
     return any(TYPES[object_prefix(rowkey)[-1:]].summary is not None for rowkey, _ in rows[FEW::FEW])
 
 
-def has_live_row(local: Local, name: str, prefix: bytes) -> bool | None:
+def has_live_row(local: LocalReplica, name: str, prefix: bytes) -> bool | None:
     """Return whether an object exists."""
     with local.store.lock:
         bucket = _unexpired(local, name, prefix)
@@ -59,13 +59,13 @@ def has_live_row(local: Local, name: str, prefix: bytes) -> bool | None:
             return size.live > 0
         rows, rest = bucket.objects.scan(bucket, prefix, b"", FEW), None
         if rows is None or (len(rows) == FEW and not _any_live(rows)):
-            rows, rest = bucket.stretch(prefix, b"", FEW)
+            rows, rest = bucket.scan_page(prefix, b"", FEW)
     if rest is not None and not _any_live(rows):
         rows = _read_in_slices(local, name, prefix, False)
     return None if rows is None else _any_live(rows)
 
 
-def set_size(local: Local, name: str, prefix: bytes) -> int | None:
+def set_size(local: LocalReplica, name: str, prefix: bytes) -> int | None:
     """Return the size of a set. The first call counts the elements; after that, every write updates the count.
 
     Also returns None if the count cannot be cached: the bucket has corrupt rows, or the count was dropped midway.
@@ -81,7 +81,7 @@ def set_size(local: Local, name: str, prefix: bytes) -> int | None:
                 return None
             size = SetSize(0, b"") if known is None else known
             if size.start is not None:
-                rows, rest = bucket.stretch(prefix, size.start, SLICE)
+                rows, rest = bucket.scan_page(prefix, size.start, SLICE)
                 size.live, size.start = size.live + sum(not row_dead(image) for _, image in rows), rest
                 if known is None and (rest is not None or len(rows) > FEW):
                     bucket.cache.keep_size(prefix, size)
@@ -90,7 +90,7 @@ def set_size(local: Local, name: str, prefix: bytes) -> int | None:
         local.store.core.let_others_in()
 
 
-def _read_in_slices(local: Local, name: str, prefix: bytes, complete: bool) -> list[Row] | None:
+def _read_in_slices(local: LocalReplica, name: str, prefix: bytes, complete: bool) -> list[Row] | None:
     store, reading = local.store, ChunkedRead(name, prefix, complete)
     try:
         with store.lock:
@@ -110,7 +110,7 @@ def _read_in_slices(local: Local, name: str, prefix: bytes, complete: bool) -> l
     return reading.rows()
 
 
-def _unexpired(local: Local, name: str, prefix: bytes) -> Bucket | None:
+def _unexpired(local: LocalReplica, name: str, prefix: bytes) -> Bucket | None:
     """Return the bucket, or None if it is missing or a deadline in the key has passed. Raises Closed, Forked."""
     local.check()
     bucket = local.store.buckets.get(name)

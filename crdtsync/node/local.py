@@ -18,14 +18,14 @@ from crdtsync.handles.batches import CURRENT, Operation
 from crdtsync.kernels import Places
 from crdtsync.node.escrow import Escrow
 from crdtsync.node.maintenance import Alarm
-from crdtsync.node.notifier import Hub
+from crdtsync.node.notifier import ChangeNotifier
 from crdtsync.node.operations import OperationRunner
 from crdtsync.node.sessions import Sessions
 from crdtsync.replication.peers import JOINING, LEAVING, LEFT, STARTING_OVER
 from crdtsync.rows.keys import Place, check_bucket
 from crdtsync.rows.txn import ROW_BYTES, Txn
 from crdtsync.storage.deadlines import Unexpired
-from crdtsync.storage.idempotency_table import DIGEST_BYTES, Answer, Request
+from crdtsync.storage.idempotency_table import DIGEST_BYTES, Request, WriteOutcome
 
 if TYPE_CHECKING:
     from crdtsync.replication.engine import Engine
@@ -38,7 +38,7 @@ T = TypeVar("T")
 PLACES_MAX = 4096  # object places that a node caches
 
 
-class Local:
+class LocalReplica:
     """The read and write paths that all buckets of a node share. Thread-safe."""
 
     def __init__(self, store: Store, config: Config) -> None:
@@ -47,8 +47,8 @@ class Local:
         self.batch_bytes_max = config.cluster.batch_bytes_max
         self.buckets: dict[str, OperationRunner] = {}
         self.places = Places(Place, config.cluster.key_bytes_max, PLACES_MAX)
-        self.hub = Hub(store)
-        self.sessions = Sessions(self, self.hub)
+        self.notifier = ChangeNotifier(store)
+        self.sessions = Sessions(self, self.notifier)
         self.alarm = Alarm()
         self.escrow = Escrow(self, self.alarm)
         self.refusal: Callable[[], CrdtsyncError] | None = None  # makes the error for any access once closed or forked
@@ -59,11 +59,11 @@ class Local:
 
     def refuse_writes(self, refusal: Callable[[], CrdtsyncError]) -> None:
         """Fail all further writes with the error that `refusal` returns."""
-        self.write_refusal, self.store.core.writer.shut = refusal, True
+        self.write_refusal, self.store.core.writer.refuses_writes = refusal, True
 
     def on_write(self, written: Callable[[], None]) -> None:
         """Call `written` after every write."""
-        self.written = self.store.core.writer.told = written
+        self.written = self.store.core.writer.after_write = written
 
     def refused(self, error: CrdtsyncError) -> CrdtsyncError:
         """Count and log an error, only once, and return it for the caller to raise."""
@@ -122,7 +122,7 @@ class Local:
         """Call `check_state` with the engine's state, for writes that bypass OperationRunner. Needs the store lock."""
         if self.engine is not None:
             try:
-                self.check_state(self.engine.core.state)
+                self.check_state(self.engine.ctx.state)
             except CrdtsyncError as error:
                 raise self.refused(error) from None
 
@@ -138,7 +138,7 @@ class Local:
                 runner = self.buckets.setdefault(bucket, runner)
         return runner
 
-    def carry_out(
+    def apply_batch(
         self,
         bucket: str,
         operations: list[Operation],
@@ -146,7 +146,7 @@ class Local:
         wait: bool = True,
         *,
         sync: bool = False,
-    ) -> Answer:
+    ) -> WriteOutcome:
         """Apply a batch, or one operation that may touch many rows, atomically. `wait` is as in `change`.
 
         `sync` is left to `wait_durable`. With a request id, repeats of the batch are not applied. Raises BatchTooLarge,
@@ -154,22 +154,22 @@ class Local:
         """
         run_all = self.runner(bucket).run_all
 
-        def run(txn: StoreTxn) -> Answer:
+        def run(txn: StoreTxn) -> WriteOutcome:
             txn.result = run_all(txn, BoundedTxn(txn, self.batch_bytes_max), operations)
-            return Answer.of(txn)
+            return WriteOutcome.of(txn)
 
         if request_id is None:
             return self.change(bucket, run, wait)
         return self._once(bucket, Request(request_id, digest_of(operations)), run, wait)
 
-    def _once(self, bucket: str, request: Request, run: Callable[[StoreTxn], Answer], wait: bool) -> Answer:
+    def _once(self, bucket: str, request: Request, run: Callable[[StoreTxn], WriteOutcome], wait: bool) -> WriteOutcome:
         self.check_writable()
         answer = self.store.idempotency.transact_once(bucket, request, run, wait)
         if self.written is not None and not answer.repeated:
             self.written()
         return answer
 
-    def token_after(self, bucket: str, answer: Answer | None) -> str:
+    def token_after(self, bucket: str, answer: WriteOutcome | None) -> str:
         """Return the token of a write: its last event, which implies everything that this replica held before it.
 
         A write that changed nothing has no event, and gets the token of the bucket's current state.

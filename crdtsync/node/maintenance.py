@@ -92,7 +92,7 @@ class Maintenance:
 
     def _run_job(self, job: Job) -> float:
         engine, wait = self._local.engine, ROUND_MAX
-        if engine is None or engine.core.state != MEMBER or self._local.write_refusal is not None:
+        if engine is None or engine.ctx.state != MEMBER or self._local.write_refusal is not None:
             return wait
         for bucket in list(self._store.core.named.values()):
             try:

@@ -30,7 +30,7 @@ from crdtsync.errors import (
 )
 from crdtsync.kernels import wall_ms
 from crdtsync.node.engine_thread import EngineLoop
-from crdtsync.node.local import Local
+from crdtsync.node.local import LocalReplica
 from crdtsync.node.sessions import Sessions
 from crdtsync.replication import peers as states
 from crdtsync.replication.cluster import compatibility
@@ -56,7 +56,11 @@ class Network:
     """The engine and transport of one node."""
 
     def __init__(
-        self, local: Local, sessions: Sessions, transport: Callable[[Config], Transport] | None, tls: TlsFiles | None
+        self,
+        local: LocalReplica,
+        sessions: Sessions,
+        transport: Callable[[Config], Transport] | None,
+        tls: TlsFiles | None,
     ) -> None:
         self._local, self._store, self._sessions, self._config = local, local.store, sessions, local.config
         self.tls = tls
@@ -96,7 +100,7 @@ class Network:
         self._engine = Engine(self._store, self._config, rng, time.monotonic(), wall_ms(), address)
         self._set_state(self._engine.state)
         self._local.engine = self._engine
-        self._store.core.writer.engine = self._engine.core
+        self._store.core.writer.engine = self._engine.ctx
         self._loop.start(self._engine, Driver(self._transport, self._store.flush, self._notify))
         self._sessions.lost = self._lost
         if self._config.listen:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Protocol, Unpack
 from crdtsync.config import Config, make_config
 from crdtsync.datatypes import cursor
 from crdtsync.errors import Closed, CrdtsyncError, Forked, Misuse
-from crdtsync.handles import Item, Objects
+from crdtsync.handles import Item, TypedAccessors
 from crdtsync.handles.batches import DEFAULT_BUCKET, BatchScope
 from crdtsync.handles.bulk import BulkCalls
 from crdtsync.handles.feed import BATCH_SIZE, ConsumerInfo
@@ -23,7 +23,7 @@ from crdtsync.node.backups import Backups
 from crdtsync.node.bucket import Bucket
 from crdtsync.node.consumers import Consumer, list_consumers
 from crdtsync.node.health import Health, health
-from crdtsync.node.local import Local
+from crdtsync.node.local import LocalReplica
 from crdtsync.node.maintenance import THREAD as MAINTENANCE_THREAD
 from crdtsync.node.maintenance import Maintenance
 from crdtsync.node.reaper import Reaper
@@ -58,7 +58,7 @@ def open(
     return Node(path, make_config(settings), transport)
 
 
-class Node(Objects, BulkCalls):
+class Node(TypedAccessors, BulkCalls):
     """A replica. It is thread-safe, and as a context manager it closes itself on exit.
 
     The node's handles and listings use its default bucket; `bucket(name)` offers the same for any other.
@@ -80,8 +80,8 @@ class Node(Objects, BulkCalls):
         self._closed = False
         self._resources = open_store(path, config)
         self._store = self._resources.store
-        self.local = Local(self._store, config)
-        self.hub, self.sessions = self.local.hub, self.local.sessions
+        self.local = LocalReplica(self._store, config)
+        self.notifier, self.sessions = self.local.notifier, self.local.sessions
         self._buckets: dict[str, Bucket] = {}
         self._default = self.bucket(DEFAULT_BUCKET)
         self._object = self._default._object
@@ -285,7 +285,7 @@ class Node(Objects, BulkCalls):
         If the replication thread is busy for more than `timeout` seconds, its previous figures are returned, and
         `engine_age` gives their age. Raises WaitTimeout if there are none yet, and SignalMisuse.
         """
-        snapshot = status(self._resources, self.local, self.hub, self._net(), timeout)
+        snapshot = status(self._resources, self.local, self.notifier, self._net(), timeout)
         return snapshot | {"service": [part.status() for part in list(self.attached)]}
 
     def health(self) -> Health:
@@ -448,7 +448,7 @@ class Node(Objects, BulkCalls):
                 steps.callback(self._resources.close)
                 steps.callback(self.backups.close)
                 steps.callback(setattr, self.local, "refusal", _closed)
-                steps.callback(self.hub.close)
+                steps.callback(self.notifier.close)
                 if self.tls is not None:
                     steps.callback(self.tls.stop)
                 if self._network is not None:

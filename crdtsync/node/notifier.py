@@ -30,7 +30,7 @@ class OpenWatcher(Protocol):
     def close(self) -> None: ...
 
 
-class Hub:
+class ChangeNotifier:
     """The watchers and waiters of a node. The store calls it, under the store lock, only while there are any."""
 
     def __init__(self, store: Store) -> None:

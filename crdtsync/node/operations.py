@@ -80,5 +80,5 @@ class OperationRunner:
     def check_state(self) -> None:
         """Raise if the node's membership state forbids writes. Needs the store lock."""
         engine = self._local.engine
-        if engine is not None and engine.core.state != MEMBER:
-            self._local.check_state(engine.core.state)
+        if engine is not None and engine.ctx.state != MEMBER:
+            self._local.check_state(engine.ctx.state)

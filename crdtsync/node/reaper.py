@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from crdtsync.datatypes import expiry
 from crdtsync.datatypes.removal import STEP_BYTES
-from crdtsync.node.local import BoundedTxn, Local
+from crdtsync.node.local import BoundedTxn, LocalReplica
 from crdtsync.storage.bucket import Bucket
 
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ TRANSACTIONS_MAX = 8  # per call of `run`
 class Reaper:
     """Removes expired data from the buckets of one node."""
 
-    def __init__(self, local: Local, alarm: Alarm) -> None:
+    def __init__(self, local: LocalReplica, alarm: Alarm) -> None:
         self._local, self._store, self._alarm = local, local.store, alarm
         self._cursors: dict[tuple[str, bytes], bytes] = {}  # where to resume in large, partly removed scopes
 

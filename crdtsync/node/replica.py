@@ -1,4 +1,4 @@
-"""The interface through which the components of a `Local` call back into it."""
+"""The interface through which the components of a `LocalReplica` call back into it."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ T = TypeVar("T")
 
 
 class Replica(Protocol):
-    """A store and the checks that guard access to it. `Local` implements this and documents each member."""
+    """A store and the checks that guard access to it. `LocalReplica` implements this and documents each member."""
 
     store: Store
     config: Config

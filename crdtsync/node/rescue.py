@@ -44,8 +44,8 @@ from crdtsync.kernels import (
     row_kind,
     row_latest,
     row_live_dots,
-    row_mend,
     row_payloads,
+    row_repair,
     values_set,
 )
 from crdtsync.rows import keys
@@ -177,7 +177,7 @@ class Rescue:
     def _replay_part(self, name: str, content: Content, part: PackedRows, done: dict[str, int]) -> None:
         rows = self._checked(part)
         mark = _mark(name, part)
-        covered = self._store.core.actors.inward(content.covered)
+        covered = self._store.core.actors.to_indexes(content.covered)
         ids = self._store.core.actors.ids
         life = stamp_of_ms(int(self._mark_life * 1000))
         applied = 0
@@ -276,7 +276,7 @@ def _replay_values(txn: Txn, rowkey: bytes, image: bytes, covered: dict[int, int
     actor, seq = txn.next_event()
     if current is not None and actor in dict(row_live_dots(current)):
         raise ActorHasValue
-    txn.put(rowkey, row_mend(current, values_set(None, actor, seq, payload), ids))
+    txn.put(rowkey, row_repair(current, values_set(None, actor, seq, payload), ids))
     return True
 
 
@@ -308,7 +308,7 @@ def _replay_cell(txn: Txn, rowkey: bytes, image: bytes, covered: dict[int, int],
     if current is None and covered.get(owner, 0) >= start:
         return False
     has = 0 if current is None else row_cell_value(current)
-    difference = row_cell_value(row_mend(current, image, ids)) - has
+    difference = row_cell_value(row_repair(current, image, ids)) - has
     if difference == 0 or (difference < 0 and parse(rowkey).code == b"g"):
         return False
     actor, seq = txn.next_event()

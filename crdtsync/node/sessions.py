@@ -12,7 +12,7 @@ from crdtsync.clocks.vector import covers, missing
 from crdtsync.errors import CrdtsyncError, TokenLost, WaitTimeout
 
 if TYPE_CHECKING:
-    from crdtsync.node.notifier import Hub
+    from crdtsync.node.notifier import ChangeNotifier
     from crdtsync.node.replica import Replica
 
 LOST_CHECK_INTERVAL = 0.25  # s between checks of whether the awaited writes are permanently lost
@@ -21,8 +21,8 @@ LOST_CHECK_INTERVAL = 0.25  # s between checks of whether the awaited writes are
 class Sessions:
     """Creates, decodes and waits for the tokens of one node."""
 
-    def __init__(self, local: Replica, hub: Hub) -> None:
-        self._local, self._store, self._hub = local, local.store, hub
+    def __init__(self, local: Replica, notifier: ChangeNotifier) -> None:
+        self._local, self._store, self._notifier = local, local.store, notifier
         self.lost: Callable[[Clocks], bool] | None = None  # the engine's check for permanently lost events
 
     def clocks(self, buckets: Iterable[str]) -> Clocks:
@@ -84,7 +84,7 @@ class Sessions:
         self._local.check()
         wanted = self.read(token)
         if self.missing(wanted):
-            Waiter(self._local, self._hub, self).wait(wanted, timeout)
+            Waiter(self._local, self._notifier, self).wait(wanted, timeout)
 
     def held(self, wanted: Clocks) -> bool:
         """Return whether this replica has reached all of these version vectors."""
@@ -119,14 +119,14 @@ class Sessions:
 class Waiter:
     """One blocked call of `wait_for`, woken by changes."""
 
-    def __init__(self, local: Replica, hub: Hub, sessions: Sessions) -> None:
-        self._local, self._hub, self._sessions = local, hub, sessions
+    def __init__(self, local: Replica, notifier: ChangeNotifier, sessions: Sessions) -> None:
+        self._local, self._notifier, self._sessions = local, notifier, sessions
         self._changed = threading.Condition(local.store.lock)
 
     def wait(self, wanted: Clocks, timeout: float | None) -> None:
         self._local.store.core.check_not_reentrant()
         deadline = None if timeout is None else time.monotonic() + timeout
-        self._hub.listen(self._note)
+        self._notifier.listen(self._note)
         try:
             while True:
                 left = (
@@ -139,7 +139,7 @@ class Waiter:
                 if deadline is not None and time.monotonic() >= deadline:
                     raise self._sessions.timeout_error(wanted, timeout or 0.0)
         finally:
-            self._hub.forget(self._note)
+            self._notifier.forget(self._note)
 
     def _note(self, bucket: str, changed: list[bytes], local: bool) -> None:
         self._changed.notify_all()

@@ -14,15 +14,17 @@ from crdtsync.rows.keys import parse
 from crdtsync.storage.conflicts import Conflict
 
 if TYPE_CHECKING:
-    from crdtsync.node.local import Local
+    from crdtsync.node.local import LocalReplica
     from crdtsync.node.network import Network
-    from crdtsync.node.notifier import Hub
+    from crdtsync.node.notifier import ChangeNotifier
     from crdtsync.node.resources import Resources
 
 VALUE_SHOWN = 200  # characters of a value
 
 
-def status(resources: Resources, local: Local, hub: Hub, network: Network, timeout: float) -> dict[str, Any]:
+def status(
+    resources: Resources, local: LocalReplica, notifier: ChangeNotifier, network: Network, timeout: float
+) -> dict[str, Any]:
     """Return the status; docs/reference/python-api.md lists its fields. Waits `timeout` seconds for the engine."""
     store, replication = resources.store, network.status(timeout)
     engine, transport = replication["engine"], replication["transport"]
@@ -52,7 +54,9 @@ def status(resources: Resources, local: Local, hub: Hub, network: Network, timeo
         "encryption": transport.get("encryption"),
         "tls": network.tls.status() if network.tls is not None else None,
         "unreachable": transport.get("unreachable", {}),
-        "watchers": [{"bucket": each.bucket, "prefix": each.prefix, "pending": each.pending} for each in hub.watchers],
+        "watchers": [
+            {"bucket": each.bucket, "prefix": each.prefix, "pending": each.pending} for each in notifier.watchers
+        ],
         "consumers": [consumer._asdict() for consumer in list_consumers(local, None)],
         "deletion_log_bytes": store.core.deletions.bytes,
         "conflicts": _conflicts(resources),

@@ -26,8 +26,8 @@ from crdtsync.rows.packed import Row
 from crdtsync.storage.feed.changes import Changed, LogScan, Origin, origin_of, read_objects
 
 if TYPE_CHECKING:
-    from crdtsync.node.local import Local
-    from crdtsync.node.notifier import Hub
+    from crdtsync.node.local import LocalReplica
+    from crdtsync.node.notifier import ChangeNotifier
     from crdtsync.node.sessions import Sessions
 
 PageEntry = tuple[str, Changed]  # bucket, changed object
@@ -43,9 +43,9 @@ class Watcher:
 
     def __init__(
         self,
-        local: Local,
+        local: LocalReplica,
         sessions: Sessions,
-        hub: Hub,
+        notifier: ChangeNotifier,
         bucket: str | None,
         prefix: str,
         values: bool,
@@ -56,7 +56,7 @@ class Watcher:
     ) -> None:
         """`value_of` converts an object's rows to a change's value. `seen_max` is passed to LogScan."""
         self._prefix = keys.check_prefix(prefix)
-        self._local, self._store, self._sessions, self._hub = local, local.store, sessions, hub
+        self._local, self._store, self._sessions, self._notifier = local, local.store, sessions, notifier
         self.bucket, self.prefix, self._records = bucket, prefix, records
         self._maker = ChangeMaker(local.store, values, value_of)
         self._pending_max = local.config.watch_pending_max
@@ -78,15 +78,15 @@ class Watcher:
     def start(self, after: Clocks | None) -> None:
         """Start after the version vectors `after`, or from now for None. Raises TokenTooOld."""
         with self._store.lock:
-            if self._hub.closed:
+            if self._notifier.closed:
                 raise Closed("The node has been closed.")
             if after is None:
                 self._position = self._sessions.notified(self._buckets())
             else:
                 self._open_backlog(after)
                 self._read_backlog()
-            self._hub.watchers.append(self)
-            self._hub.subscribe(self._prefix, self._note)
+            self._notifier.watchers.append(self)
+            self._notifier.subscribe(self._prefix, self._note)
 
     def _buckets(self) -> list[str]:
         return self._store.buckets.names() if self.bucket is None else [self.bucket]
@@ -96,7 +96,7 @@ class Watcher:
             return
         store, pending = self._store, self._pending
         rows, now = store.core.named[bucket], store.core.now_ms()
-        known = store.core.actors.inward(self._position.get(bucket, {})) if not local else {}
+        known = store.core.actors.to_indexes(self._position.get(bucket, {})) if not local else {}
         for head, at in PrefixFilter.new_objects(changed, b"", self._records, set()):
             # Take the origin now, because a tombstone may be garbage-collected before the change is read.
             image = rows.peek(changed[at])
@@ -187,7 +187,9 @@ class Watcher:
                 token = self._token_for(position_after)
                 rows = self._read(bucket, changed[0])
             if rows is None:
-                rows = read_large(self._store, self._hub, bucket, changed[0], self._maker.values, lambda: self._closed)
+                rows = read_large(
+                    self._store, self._notifier, bucket, changed[0], self._maker.values, lambda: self._closed
+                )
         except RowDamaged:  # the change is reported once the row has been repaired
             self._advance(entry, position_after)
             raise
@@ -277,9 +279,9 @@ class Watcher:
             return
         with self._store.lock:
             self._closed = True
-            self._hub.unsubscribe(self._prefix, self._note)
-            if self in self._hub.watchers:
-                self._hub.watchers.remove(self)
+            self._notifier.unsubscribe(self._prefix, self._note)
+            if self in self._notifier.watchers:
+                self._notifier.watchers.remove(self)
             self._wake_up()
 
     def __iter__(self) -> Watcher:
@@ -302,7 +304,7 @@ W = TypeVar("W", bound=Watcher)
 
 
 def start_watcher(
-    local: Local,
+    local: LocalReplica,
     kind: Callable[..., W],
     bucket: str | None,
     prefix: str,
@@ -316,7 +318,7 @@ def start_watcher(
         if bucket is not None:
             keys.check_bucket(bucket)
         clocks = None if after is None else local.sessions.read(after)
-        watcher = kind(local, local.sessions, local.hub, bucket, prefix, values, records)
+        watcher = kind(local, local.sessions, local.notifier, bucket, prefix, values, records)
         watcher.start(clocks)
     except CrdtsyncError as error:
         raise local.refused(error) from None

@@ -208,7 +208,9 @@ class Context:
 
     def next_transfer(self) -> int:
         """Return a transfer id above those of earlier incarnations, so that their delayed Pulls are seen as stale."""
-        self.last_transfer_id = max(self.last_transfer_id, (self.store.identity.start << ID_BITS_PER_START) % ID_MAX) + 1
+        self.last_transfer_id = (
+            max(self.last_transfer_id, (self.store.identity.start << ID_BITS_PER_START) % ID_MAX) + 1
+        )
         return self.last_transfer_id
 
     # -- reporting

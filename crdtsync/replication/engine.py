@@ -28,7 +28,7 @@ from crdtsync.replication.gc import GarbageCollector
 from crdtsync.replication.links.dialer import Dialer
 from crdtsync.replication.links.handshake import Handshake
 from crdtsync.replication.links.heartbeat import Heartbeats
-from crdtsync.replication.lost_events import Tokens
+from crdtsync.replication.lost_events import LostEvents
 from crdtsync.replication.peers import BULK, Link, Peer
 from crdtsync.replication.status import snapshot
 from crdtsync.replication.store_protocol import ReplicaStore
@@ -48,34 +48,34 @@ class Engine:
         self, store: ReplicaStore, settings: Config, rng: Random, now: float, wall_ms: int, address: str = ""
     ) -> None:
         """`now` is monotonic seconds, `wall_ms` is Unix time in milliseconds, and `address` is what peers dial."""
-        core = self.core = Context(store, settings, rng, now, wall_ms, address or settings.advertise or settings.listen)
-        self.dialer = Dialer(core)
+        ctx = self.ctx = Context(store, settings, rng, now, wall_ms, address or settings.advertise or settings.listen)
+        self.dialer = Dialer(ctx)
         self.handshake = Handshake(
-            core, self.dialer,
+            ctx, self.dialer,
             on_ready=self._link_ready, on_lost=self._link_lost,
             on_evicted=self._evicted_greeted, on_left=self._peer_left,
         )  # fmt: skip
-        self.compatibility = Compatibility(core, self.handshake, expire=self._expire_joiner)
+        self.compatibility = Compatibility(ctx, self.handshake, expire=self._expire_joiner)
         self.membership = Membership(
-            core, self.handshake, self.dialer, self.compatibility,
-            told_out=self._removed, on_change=self._members_changed, on_list=self._list_merged,
+            ctx, self.handshake, self.dialer, self.compatibility,
+            on_removed=self._removed, on_change=self._members_changed, on_list=self._list_merged,
         )  # fmt: skip
-        self.eviction = Eviction(core, self.membership, agrees=self._agrees)
+        self.eviction = Eviction(ctx, self.membership, agrees=self._agrees)
         self.transfers = Transfers(
-            core, self.compatibility, install=self._install, on_applied=self._pull_applied, on_failed=self._pull_failed
+            ctx, self.compatibility, install=self._install, on_applied=self._pull_applied, on_failed=self._pull_failed
         )
-        self.entry = Bootstrap(
-            core, self.handshake, self.dialer, self.compatibility, self.membership, self.transfers,
+        self.bootstrap = Bootstrap(
+            ctx, self.handshake, self.dialer, self.compatibility, self.membership, self.transfers,
             on_resync=self._reset_for_bootstrap, on_joined=self._joined,
         )  # fmt: skip
-        self.gossip = Gossip(core, self.compatibility, self.membership, self.transfers, self.entry)
-        self.heartbeats = Heartbeats(core, self.handshake, self.dialer, self.membership, self.entry, self.gossip)
-        self.auto_eviction = AutoEviction(core, self.eviction, self.heartbeats)
-        self.gc = GarbageCollector(core)
-        self.repair = Repair(core, self.transfers, self.entry)
-        self.lost_events = Tokens(core)
+        self.gossip = Gossip(ctx, self.compatibility, self.membership, self.transfers, self.bootstrap)
+        self.heartbeats = Heartbeats(ctx, self.handshake, self.dialer, self.membership, self.bootstrap, self.gossip)
+        self.auto_eviction = AutoEviction(ctx, self.eviction, self.heartbeats)
+        self.gc = GarbageCollector(ctx)
+        self.repair = Repair(ctx, self.transfers, self.bootstrap)
+        self.lost_events = LostEvents(ctx)
         self._components = (
-            self.handshake, self.dialer, self.entry, self.membership, self.eviction, self.auto_eviction,
+            self.handshake, self.dialer, self.bootstrap, self.membership, self.eviction, self.auto_eviction,
             self.gossip, self.heartbeats, self.repair, self.gc, self.compatibility,
             self.transfers,  # last, so that the other components' messages go out before bulk data
         )  # fmt: skip
@@ -84,7 +84,7 @@ class Engine:
         self._handlers: dict[type[m.Message], Handler] = {
             m.Announce: self.heartbeats.on_heartbeat,
             m.JoinRequest: self.membership.on_join_request,
-            m.JoinAccept: self.entry.on_join_accept,
+            m.JoinAccept: self.bootstrap.on_join_accept,
             m.JoinDone: self.membership.on_join_done,
             m.Pull: self.transfers.serve,
             m.Part: self._on_part,
@@ -99,17 +99,17 @@ class Engine:
 
     def _enter_initial_state(self) -> None:
         """Choose the initial node state from what is on disk."""
-        core, store = self.core, self.core.store
-        if core.settings.new_cluster and store.identity.cluster():
+        ctx, store = self.ctx, self.ctx.store
+        if ctx.settings.new_cluster and store.identity.cluster():
             self._found_new_cluster()
-        mine = core.me()
+        mine = ctx.me()
         if store.identity.cluster() == 0:
-            if core.settings.join:
-                self.entry.begin(states.JOINING, "the directory belongs to no cluster yet")
+            if ctx.settings.join:
+                self.bootstrap.begin(states.JOINING, "the directory belongs to no cluster yet")
         elif mine is None or mine.state in (JOINING, LEFT):
-            self.entry.begin(states.JOINING, "it has left, or had not finished joining")
+            self.bootstrap.begin(states.JOINING, "it has left, or had not finished joining")
         elif mine.state == EVICTED:
-            self.entry.begin(states.STARTING_OVER, "it was evicted, or is behind the GC horizon")
+            self.bootstrap.begin(states.STARTING_OVER, "it was evicted, or is behind the GC horizon")
         else:
             self.membership.advertise()
 
@@ -119,16 +119,16 @@ class Engine:
         Raises MembershipMisuse if this node is one of several members. The setting may have been left on by mistake,
         and would then evict the others at every restart.
         """
-        core, store = self.core, self.core.store
-        mine = core.me() or MemberRecord(node=store.node, epoch=1, state=JOINING)
+        ctx, store = self.ctx, self.ctx.store
+        mine = ctx.me() or MemberRecord(node=store.node, epoch=1, state=JOINING)
         others = [record for record in store.identity.members().values() if record.node != store.node]
         if mine.state != MEMBER:
-            store.identity.publish(core.rng.getrandbits(64) | 1)
+            store.identity.publish(ctx.rng.getrandbits(64) | 1)
             mine = msgspec.structs.replace(
                 mine, epoch=mine.epoch + 1, state=MEMBER, start=store.identity.start, features=store.identity.features
             )
             store.identity.put_members([mine, *(msgspec.structs.replace(record, state=EVICTED) for record in others)])
-            core.persist()
+            ctx.persist()
         elif members := ", ".join(sorted(record.node for record in others if record.state == MEMBER)):
             raise MembershipMisuse(
                 f"new_cluster is set, but the cluster of this directory has other members: {members}.",
@@ -139,11 +139,11 @@ class Engine:
     def receive(self, link: int, message: m.Message, now: float, wall_ms: int) -> None:
         """Handle a message from a link. An invalid message neither raises nor changes replicated state."""
         self._set_time(now, wall_ms)
-        known = self.core.links.get(link)
+        known = self.ctx.links.get(link)
         if known is None:
             return
         try:
-            check(message, self.core.settings)
+            check(message, self.ctx.settings)
             self._dispatch(known, message)
         except PeerFault as fault:
             self._peer_fault(known, message, fault)
@@ -152,19 +152,19 @@ class Engine:
 
     def tick(self, now: float, wall_ms: int) -> None:
         """Run the timers that are due."""
-        self.core.lateness.ran(self._wakeup_at, now)
+        self.ctx.lateness.ran(self._wakeup_at, now)
         self._wakeup_at = None
         self._set_time(now, wall_ms)
         for part in self._components:
             try:
                 part.tick()
             except EnvironmentFault as error:
-                self.core.count(error)
+                self.ctx.count(error)
 
     def local(self, now: float, buckets: Iterable[str] = ()) -> None:
         """Schedule a push after a local write to `buckets`. If none are given, any bucket may have changed."""
-        self.core.now = max(self.core.now, now)
-        self.gossip.local(tuple(buckets) or self.core.store.buckets.names())
+        self.ctx.now = max(self.ctx.now, now)
+        self.gossip.local(tuple(buckets) or self.ctx.store.buckets.names())
 
     def next_wakeup(self) -> float | None:
         """Return the time by which `tick` must be called next."""
@@ -173,84 +173,84 @@ class Engine:
 
     def take_effects(self) -> list[Effect]:
         """Return and clear the pending effects, in order; see `driver.Driver`."""
-        effects, self.core.effects = self.core.effects, []
+        effects, self.ctx.effects = self.ctx.effects, []
         return effects
 
     # -- links
     def link_up(self, link: int, address: str, outgoing: bool, now: float, node: str = "") -> None:
         """Handle a new connection. `outgoing` means this node dialed; `node` is the name in the peer's certificate."""
-        self.core.now = max(self.core.now, now)
+        self.ctx.now = max(self.ctx.now, now)
         self.handshake.link_up(link, address, outgoing, node)
 
     def link_down(self, link: int, now: float) -> None:
         """Handle a closed connection."""
-        self.core.now = max(self.core.now, now)
+        self.ctx.now = max(self.ctx.now, now)
         self.handshake.link_down(link)
 
     def connect_failed(self, address: str, now: float) -> None:
         """Handle a failed attempt to dial an address."""
-        self.core.now = max(self.core.now, now)
-        self.core.counters["connects_failed"] += 1
+        self.ctx.now = max(self.ctx.now, now)
+        self.ctx.counters["connects_failed"] += 1
         self.dialer.failed(address)
 
     def set_address(self, address: str) -> None:
         """Set the address that peers dial, once the operating system has chosen the port."""
-        self.core.address = address
+        self.ctx.address = address
         self.membership.advertise()
 
     # -- operations for the node
     @property
     def state(self) -> str:
         """The node state: member, joining, starting_over, leaving, left or superseded."""
-        return self.core.state
+        return self.ctx.state
 
     @property
     def writable(self) -> bool:
         """Whether local writes are allowed. Read it under the store's lock."""
-        return self.core.state in (states.MEMBER, states.SUPERSEDED)
+        return self.ctx.state in (states.MEMBER, states.SUPERSEDED)
 
     def leave(self, now: float) -> None:
         """Begin to leave gracefully, which ends when `state` is "left". Raises MembershipMisuse if not possible."""
-        self.core.now = max(self.core.now, now)
-        with self.core.store.lock:
+        self.ctx.now = max(self.ctx.now, now)
+        with self.ctx.store.lock:
             self.membership.leave()
         self.gossip.push_all()
 
     def found(self, now: float) -> None:
         """Create a cluster with this node as its first member, unless it already belongs to one."""
-        self.core.now = max(self.core.now, now)
+        self.ctx.now = max(self.ctx.now, now)
         self.membership.found()
-        self.core.persist()
+        self.ctx.persist()
 
     def join(self, addresses: Sequence[str], now: float) -> list[str]:
         """Add seed addresses. A node that has no cluster, or has left it, joins through them.
 
         Return the addresses that are new. Raises MembershipMisuse if the node is leaving or superseded.
         """
-        core = self.core
-        core.now = max(core.now, now)
-        if core.state in (states.LEAVING, states.SUPERSEDED):
-            raise MembershipMisuse(f"The node cannot join while it is {core.state}.")
+        ctx = self.ctx
+        ctx.now = max(ctx.now, now)
+        if ctx.state in (states.LEAVING, states.SUPERSEDED):
+            raise MembershipMisuse(f"The node cannot join while it is {ctx.state}.")
         fresh = self.dialer.add_seeds(addresses)
-        if core.state == states.LEFT or (core.state == states.MEMBER and core.store.identity.cluster() == 0):
-            with core.store.lock:  # writers check the state under this lock
-                self.entry.begin(states.JOINING, "join() was called")
+        if ctx.state == states.LEFT or (ctx.state == states.MEMBER and ctx.store.identity.cluster() == 0):
+            with ctx.store.lock:  # writers check the state under this lock
+                self.bootstrap.begin(states.JOINING, "join() was called")
             self._reset_for_bootstrap()
         return fresh
 
     def met(self, addresses: Iterable[str]) -> bool:
         """Return whether one of the seed addresses led to a peer that is linked now, or to this node itself."""
-        linked = {self.core.store.node, *(peer.node for peer in self.core.ready_peers())}
+        linked = {self.ctx.store.node, *(peer.node for peer in self.ctx.ready_peers())}
         return any(self.dialer.seeds.get(address) in linked for address in addresses)
 
     def entered(self) -> tuple[str, int]:
         """Return the bootstrap's progress: the sponsor, or "" if there is none, and a counter that grows with work."""
-        return self.entry.sponsor, self.transfers.taken + self.compatibility.steps
+        return self.bootstrap.sponsor, self.transfers.taken + self.compatibility.steps
 
     def give_up_joining(self, addresses: Iterable[str], now: float) -> bool:
         """Cancel `join` and forget these addresses. Return False, changing nothing, if a sponsor has been found."""
-        self.core.now = max(self.core.now, now)
-        if self.core.state == states.MEMBER or self.entry.cancel_join():
+        self.ctx.now = max(self.ctx.now, now)
+        if self.ctx.state == states.MEMBER or self.bootstrap.cancel_join():
             self.dialer.drop_seeds(addresses)
             return True
         return False
@@ -260,21 +260,21 @@ class Engine:
 
         The "eviction" notification reports the outcome. Raises QuorumMissing if no majority is reachable for the vote.
         """
-        self.core.now = max(self.core.now, now)
+        self.ctx.now = max(self.ctx.now, now)
         self.eviction.evict(node, force)
 
     def reachable(self) -> list[str]:
         """Return the names of the other reachable members."""
-        return self.core.reachable()
+        return self.ctx.reachable()
 
     def close(self, now: float) -> None:
         """Begin shutdown by pushing what peers lack. Poll `drained`, then call `bye`."""
-        self.core.now = max(self.core.now, now)
+        self.ctx.now = max(self.ctx.now, now)
         self.gossip.push_all()
 
     def drained(self) -> bool:
         """Return whether some linked member is known to have all local events, or no member is linked."""
-        store, partners = self.core.store, self.core.partners()
+        store, partners = self.ctx.store, self.ctx.partners()
         return not partners or any(
             all(
                 not missing(peer.clock.get(bucket, {}), store.buckets.clock(bucket)) for bucket in store.buckets.names()
@@ -284,9 +284,9 @@ class Engine:
 
     def bye(self, now: float) -> None:
         """Send Bye on every link and close it."""
-        self.core.now = max(self.core.now, now)
-        for link in list(self.core.links.values()):
-            self.core.send(link, m.Bye(reason="closing"))
+        self.ctx.now = max(self.ctx.now, now)
+        for link in list(self.ctx.links.values()):
+            self.ctx.send(link, m.Bye(reason="closing"))
             self.handshake.drop(link, "closing")
 
     def token_lost(self, bucket: str, clock: m.Clock) -> bool:
@@ -299,11 +299,11 @@ class Engine:
 
     def status(self) -> dict[str, Any]:
         """Return the status report as plain values; see `status.snapshot`."""
-        return snapshot(self.core, self.transfers, self.gc, self.entry, self.auto_eviction)
+        return snapshot(self.ctx, self.transfers, self.gc, self.bootstrap, self.auto_eviction)
 
     # -- dispatch
     def _set_time(self, now: float, wall_ms: int) -> None:
-        self.core.now, self.core.wall_ms = max(self.core.now, now), wall_ms
+        self.ctx.now, self.ctx.wall_ms = max(self.ctx.now, now), wall_ms
 
     def _dispatch(self, link: Link, message: m.Message) -> None:
         if isinstance(message, m.Hello):
@@ -311,18 +311,18 @@ class Engine:
         elif isinstance(message, m.Refuse):
             self.handshake.on_refuse(link, message)
         elif link.state == states.READY and link.peer is not None:
-            link.peer.detector.heard(self.core.now)
+            link.peer.detector.heard(self.ctx.now)
             self.handshake.on_accepted()
             if link.state == states.READY:
                 self._handlers[type(message)](link, link.peer, message)
         else:
-            self.core.counters["before_greeting"] += 1
+            self.ctx.counters["before_greeting"] += 1
 
     def _on_part(self, link: Link, peer: Peer, part: m.Part) -> None:
         if part.node != peer.node:
             raise BadTransfer(f"{peer.node} sent a chunk in the name of {part.node}.")
         if part.rows.size() >= BULK:
-            link.moved_at = self.core.now
+            link.moved_at = self.ctx.now
         if part.push:
             self.gossip.on_push(link, peer, part)
         else:
@@ -330,13 +330,13 @@ class Engine:
 
     def _count_sender(self, part: m.Part, peer: Peer, link: Link) -> None:
         """Process the member list and durable vector in a pull's last chunk, like those of a heartbeat."""
-        records = self.core.resolve_list(part.members, part.members_digest)
+        records = self.ctx.resolve_list(part.members, part.members_digest)
         if records is None:
             return
         self.membership.merge(records, link)
         if link.state == states.READY:
-            self.core.replica.hear(part.bucket, peer.node, part.synced, records)
-            self.core.clock_advanced(part.bucket)
+            self.ctx.replica.hear(part.bucket, peer.node, part.synced, records)
+            self.ctx.clock_advanced(part.bucket)
 
     def _on_credit(self, link: Link, peer: Peer, credit: m.Credit) -> None:
         if credit.push:
@@ -353,10 +353,10 @@ class Engine:
         self.gossip.resume_deferred(peer)
 
     def _on_members_update(self, link: Link, peer: Peer, update: m.MembersUpdate) -> None:
-        if self.core.is_active():
+        if self.ctx.is_active():
             self.membership.merge(update.members, link)
         else:
-            self.entry.on_members_update(link, peer, update.members)
+            self.bootstrap.on_members_update(link, peer, update.members)
 
     def _on_bye(self, link: Link, peer: Peer, bye: m.Bye) -> None:
         if bye.epoch:
@@ -367,8 +367,8 @@ class Engine:
     # -- callbacks: how a component reaches one that is constructed after it
     def _link_ready(self, link: Link, hello: m.Hello) -> None:
         self.membership.on_hello(link, hello)
-        if not self.core.is_active():
-            self.entry.on_hello(link, hello)
+        if not self.ctx.is_active():
+            self.bootstrap.on_hello(link, hello)
         if link.state == states.READY:
             self.heartbeats.on_link_ready(link)
 
@@ -387,7 +387,7 @@ class Engine:
         self.membership.expire(joiner)
 
     def _removed(self, reason: str) -> None:
-        self.entry.begin_resync(reason)
+        self.bootstrap.begin_resync(reason)
 
     def _members_changed(self) -> None:
         self.eviction.on_members_changed()
@@ -403,15 +403,15 @@ class Engine:
 
     def _pull_applied(self, asked: RequestedPull, part: m.Part) -> None:
         if self.transfers.joining:
-            self.entry.on_pull_applied(asked, part)
+            self.bootstrap.on_pull_applied(asked, part)
             return
         self.gossip.on_pull_applied(asked, part)
-        if asked.link.state == states.READY and self.core.is_active():
+        if asked.link.state == states.READY and self.ctx.is_active():
             self._count_sender(part, asked.peer, asked.link)
 
     def _pull_failed(self, asked: RequestedPull, code: str) -> None:
         if self.transfers.joining:
-            self.entry.on_pull_failed(asked, code)
+            self.bootstrap.on_pull_failed(asked, code)
         else:
             self.repair.on_pull_failed(asked, code)
             self.gossip.on_pull_failed(asked, code)
@@ -422,34 +422,34 @@ class Engine:
     def _reset_for_bootstrap(self) -> None:
         """Discard peers' version vectors and pending work when a bootstrap begins."""
         self.gossip.reset()
-        self.core.replica.announced.clear()
+        self.ctx.replica.announced.clear()
         self.gc.reset()
         self.compatibility.searches.clear()
 
     # -- faults
     def _peer_fault(self, link: Link, message: m.Message, fault: PeerFault) -> None:
         """Handle an invalid message: count it, and abort its transfer or refuse the link."""
-        core = self.core
-        core.counters["peer_faults"] += 1
-        core.count(fault, link.peer.node if link.peer is not None else link.address)
+        ctx = self.ctx
+        ctx.counters["peer_faults"] += 1
+        ctx.count(fault, link.peer.node if link.peer is not None else link.address)
         if isinstance(message, m.Part) and isinstance(fault, BadTransfer) and link.peer is not None:
             asked = self.transfers.asked.get(message.bucket)
             if not message.push and asked is not None and (asked.link, asked.pull.transfer) == (link, message.transfer):
                 self.transfers.abort_pull(asked, "bad")  # now, because the pull blocks the bucket until it times out
-            link.peer.hold[message.bucket] = core.now + FAULT_PAUSE
-            if message.push and link.number in core.links:
-                core.send(link, m.Abort(transfer=message.transfer, push=True, code="bad", text=fault.message))
-        elif link.number in core.links:
+            link.peer.hold[message.bucket] = ctx.now + FAULT_PAUSE
+            if message.push and link.number in ctx.links:
+                ctx.send(link, m.Abort(transfer=message.transfer, push=True, code="bad", text=fault.message))
+        elif link.number in ctx.links:
             self.handshake.refuse(link, "fault", fault.message)
 
     def _local_fault(self, link: Link, message: m.Message, error: EnvironmentFault) -> None:
         """Handle a local fault, such as a full disk, by aborting the incoming transfer as "busy"."""
-        core = self.core
-        core.count(error)
+        ctx = self.ctx
+        ctx.count(error)
         if not isinstance(message, m.Part):
             return
         asked = self.transfers.asked.get(message.bucket)
         if message.push:
-            core.send(link, m.Abort(transfer=message.transfer, push=True, code="busy"))
+            ctx.send(link, m.Abort(transfer=message.transfer, push=True, code="busy"))
         elif asked is not None and asked.link is link:
             self.transfers.abort_pull(asked, "busy")

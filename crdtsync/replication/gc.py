@@ -9,17 +9,17 @@ from crdtsync.clocks.vector import covers
 from crdtsync.replication import peers as states
 from crdtsync.replication.context import Context
 from crdtsync.replication.peers import Peer
-from crdtsync.replication.store_protocol import Collected
+from crdtsync.replication.store_protocol import GcResult
 from crdtsync.replication.sync.lag import Key, LagTracker
 
 
 class GarbageCollector:
     """Runs garbage collection on each bucket periodically. The store scans rows only if something has changed."""
 
-    def __init__(self, core: Context) -> None:
-        self.core = core
-        self.collect_at = core.now + core.jitter(core.settings.collect_interval)
-        self.results: dict[str, Collected] = {}  # bucket -> result of the last run
+    def __init__(self, ctx: Context) -> None:
+        self.ctx = ctx
+        self.collect_at = ctx.now + ctx.jitter(ctx.settings.collect_interval)
+        self.results: dict[str, GcResult] = {}  # bucket -> result of the last run
         self.since: dict[tuple[str, str], float] = {}  # (bucket, member) -> when the member began to delay GC
         self.lags = LagTracker()
 
@@ -27,68 +27,68 @@ class GarbageCollector:
         return self.collect_at
 
     def tick(self) -> None:
-        core = self.core
-        if core.now < self.collect_at:
+        ctx = self.ctx
+        if ctx.now < self.collect_at:
             return
-        self.collect_at = core.now + core.settings.collect_interval
+        self.collect_at = ctx.now + ctx.settings.collect_interval
         self._sample_lag()
-        if core.state != states.MEMBER:
+        if ctx.state != states.MEMBER:
             return
-        for bucket in core.store.buckets.names():
-            if core.replica.serves(bucket):
+        for bucket in ctx.store.buckets.names():
+            if ctx.replica.serves(bucket):
                 self._collect(bucket)
 
     def _collect(self, bucket: str) -> None:
-        core = self.core
-        result = self.results[bucket] = core.replica.collect(bucket, stamp_of_ms(core.wall_ms))
-        core.counters["rows_collected"] += result.rows
+        ctx = self.ctx
+        result = self.results[bucket] = ctx.replica.collect(bucket, stamp_of_ms(ctx.wall_ms))
+        ctx.counters["rows_collected"] += result.rows
         self._note_blockers(bucket)
 
     def _note_blockers(self, bucket: str) -> None:
         """Record which members have not yet reported everything that is durable here, and since when."""
-        core = self.core
-        synced, announced = core.store.buckets.synced_clock(bucket), core.replica.announced.get(bucket, {})
-        others = [name for name in core.replica.roster().counted if name != core.store.node]
-        late = {(bucket, name): core.now for name in others if not covers(announced.get(name, {}), synced)}
+        ctx = self.ctx
+        synced, announced = ctx.store.buckets.synced_clock(bucket), ctx.replica.announced.get(bucket, {})
+        others = [name for name in ctx.replica.roster().counted if name != ctx.store.node]
+        late = {(bucket, name): ctx.now for name in others if not covers(announced.get(name, {}), synced)}
         self.since = late | {key: at for key, at in self.since.items() if key[0] != bucket or key in late}
 
     def _sample_lag(self) -> None:
         """Sample the local version vectors and update the lag of every peer and bucket."""
-        core, frontiers = self.core, self.core.replica.frontiers
-        self.lags.take(core.now, {bucket: core.store.buckets.clock(bucket) for bucket in core.store.buckets.names()})
-        followed: set[Key] = {("peer", node) for node in core.peers} | {("frontier", name) for name in frontiers}
+        ctx, frontiers = self.ctx, self.ctx.replica.frontiers
+        self.lags.take(ctx.now, {bucket: ctx.store.buckets.clock(bucket) for bucket in ctx.store.buckets.names()})
+        followed: set[Key] = {("peer", node) for node in ctx.peers} | {("frontier", name) for name in frontiers}
         self.lags.keep(followed)
-        for peer in core.peers.values():
+        for peer in ctx.peers.values():
             self.lag_of(peer)
         for bucket in frontiers:
             self.frontier_age(bucket)
 
     def lag_of(self, peer: Peer) -> float:
         """Return the seconds for which a peer has continuously lacked some local event."""
-        return self.lags.seconds(("peer", peer.node), self.core.now, lambda mark: mark.held_by(peer.clock))
+        return self.lags.seconds(("peer", peer.node), self.ctx.now, lambda mark: mark.held_by(peer.clock))
 
     def frontier_age(self, bucket: str) -> float:
         """Return the age in seconds of the oldest event in a bucket that some member may not have on disk."""
-        stable = self.core.replica.frontiers[bucket]
+        stable = self.ctx.replica.frontiers[bucket]
         return self.lags.seconds(
-            ("frontier", bucket), self.core.now, lambda mark: covers(stable, mark.clocks.get(bucket, {}))
+            ("frontier", bucket), self.ctx.now, lambda mark: covers(stable, mark.clocks.get(bucket, {}))
         )
 
     def reset(self) -> None:
         """Discard all results, because this node is beginning a bootstrap."""
         self.results.clear()
         self.since.clear()
-        self.core.replica.frontiers.clear()
+        self.ctx.replica.frontiers.clear()
         self.lags.clear()
 
     def status(self) -> dict[str, Any]:
         """Return, per bucket, the waiting tombstones, the members they wait for (in seconds) and the frontier's age."""
         waiting: dict[str, Any] = {}
         for bucket, result in self.results.items():
-            names = {name: self.core.now - since for (b, name), since in self.since.items() if b == bucket}
+            names = {name: self.ctx.now - since for (b, name), since in self.since.items() if b == bucket}
             waiting[bucket] = {
                 "rows_waiting": result.waiting, "rows_in_the_future": result.future,
                 "waits_for": names if result.waiting else {},
-                "frontier_age": self.frontier_age(bucket) if bucket in self.core.replica.frontiers else 0.0,
+                "frontier_age": self.frontier_age(bucket) if bucket in self.ctx.replica.frontiers else 0.0,
             }  # fmt: skip
         return waiting

@@ -10,7 +10,7 @@ from crdtsync.replication.messages import Clock
 QUERIES_MAX = 1024  # queries kept; the oldest is dropped first
 
 
-class Tokens:
+class LostEvents:
     """Records when each missing event was first queried. Every member must reply after that for it to count as lost.
 
     RULE: a reply is a heartbeat that acknowledges one that this node sent after the query. A heartbeat that was already
@@ -19,8 +19,8 @@ class Tokens:
     node that had already replied, and then lost it.
     """
 
-    def __init__(self, core: Context) -> None:
-        self.core = core
+    def __init__(self, ctx: Context) -> None:
+        self.ctx = ctx
         self.asked_at: dict[tuple[str, int, int], int] = {}  # (bucket, actor, seq) -> heartbeat seq at the first query
         self.valid_for = (0, 0)  # member list digest and `incarnations_seen` for which the queries are valid
 
@@ -30,20 +30,20 @@ class Tokens:
         That requires that no member still writes under the event's actor, that every member has replied since the first
         query, and that no member covers the event or is withholding its vector until corrupt rows are repaired.
         """
-        beyond = missing(self.core.store.buckets.clock(bucket), clock)
+        beyond = missing(self.ctx.store.buckets.clock(bucket), clock)
         return any(self._is_lost(bucket, actor, seq) for actor, seq in beyond.items())
 
     def _is_lost(self, bucket: str, actor: int, seq: int) -> bool:
-        core = self.core
+        ctx = self.ctx
         asked_at = self._asked(bucket, actor, seq)
-        if not core.is_active() and core.store.identity.cluster() != 0:
+        if not ctx.is_active() and ctx.store.identity.cluster() != 0:
             return False
-        if actor == core.store.identity.actor():
+        if actor == ctx.store.identity.actor():
             return True  # this node's actor, beyond what it has written: the event never existed
-        for name in counted(core.store.identity.members()):
-            if name == core.store.node:
+        for name in counted(ctx.store.identity.members()):
+            if name == ctx.store.node:
                 continue
-            peer = core.peers.get(name)
+            peer = ctx.peers.get(name)
             if peer is None or peer.link is None or not peer.announced or peer.answered <= asked_at:
                 return False
             if bucket in peer.silent:
@@ -53,13 +53,13 @@ class Tokens:
         return True
 
     def _asked(self, bucket: str, actor: int, seq: int) -> int:
-        core, query = self.core, (bucket, actor, seq)
-        valid_for = (core.replica.roster().digest, core.incarnations_seen)
+        ctx, query = self.ctx, (bucket, actor, seq)
+        valid_for = (ctx.replica.roster().digest, ctx.incarnations_seen)
         if valid_for != self.valid_for:
             self.valid_for = valid_for
             self.asked_at.clear()
         if query not in self.asked_at:
             while len(self.asked_at) >= QUERIES_MAX:
                 del self.asked_at[next(iter(self.asked_at))]
-            self.asked_at[query] = core.announce_seq
+            self.asked_at[query] = ctx.announce_seq
         return self.asked_at[query]

@@ -120,8 +120,8 @@ class Peer:
         self.announced = False  # whether it has sent a heartbeat on this link
         self.answered = 0  # seq of this node's latest heartbeat that it has acknowledged
         self.believed: dict[str, Clock] = dict(self.clock)
-        self.flight: dict[str, dict[int, Push]] = {}  # bucket -> transfer -> push
-        self.flight_bytes = 0  # total over all pushes in flight
+        self.in_flight: dict[str, dict[int, Push]] = {}  # bucket -> transfer -> push
+        self.in_flight_bytes = 0  # total over all pushes in flight
         self.waiting: set[str] = set()  # buckets to push again once there is credit
         self.held: set[str] = set()  # buckets with a large push, deferred until less is in flight
         self.paused: dict[str, float] = {}  # bucket -> earliest time of the next push
@@ -169,18 +169,18 @@ class Peer:
     def disbelieve(self, bucket: str) -> None:
         """Fall back to what it is known to hold, because something sent to it did not arrive."""
         self.believed[bucket] = self.clock.get(bucket, {})
-        self.flight_bytes -= sum(push.size for push in self.flight.pop(bucket, {}).values())
+        self.in_flight_bytes -= sum(push.size for push in self.in_flight.pop(bucket, {}).values())
 
     def pushed(self, bucket: str, transfer: int, push: Push) -> None:
         """Record a push in flight."""
         self.believe(bucket, push.claim)
-        self.flight.setdefault(bucket, {})[transfer] = push
-        self.flight_bytes += push.size
+        self.in_flight.setdefault(bucket, {})[transfer] = push
+        self.in_flight_bytes += push.size
 
     def acknowledged(self, bucket: str, transfer: int) -> None:
         """Record that it has acknowledged a push."""
-        push = self.flight[bucket].pop(transfer)
-        self.flight_bytes -= push.size
+        push = self.in_flight[bucket].pop(transfer)
+        self.in_flight_bytes -= push.size
         self.holds(bucket, push.claim)
 
     def note_clocks(self, clocks: BucketClocks) -> None:

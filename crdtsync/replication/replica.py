@@ -26,7 +26,7 @@ from crdtsync.errors import BadTransfer, Overloaded
 from crdtsync.kernels import rows_pack, rows_unpack
 from crdtsync.membership.records import EVICTED, MemberRecord, Roster, join_records
 from crdtsync.replication.messages import Clock, Part
-from crdtsync.replication.store_protocol import Answer, Applied, Collected, ReplicaStore
+from crdtsync.replication.store_protocol import ApplyResult, Delta, GcResult, ReplicaStore
 from crdtsync.replication.sync.fragments import FragmentBuffer, fragment, fragment_bytes_max, is_fragment
 from crdtsync.rows.packed import NO_ROWS, PackedRows
 
@@ -51,7 +51,7 @@ class OutgoingDelta:
     def __init__(self, first: Part, columns: Iterable[PackedRows], claim: dict[str, Any], settings: Config) -> None:
         self._first, self._settings = first, settings  # `first` has the fields common to all chunks
         self._columns = deque(rows for rows in columns if rows.count) or deque([NO_ROWS])
-        self._claim = claim  # the fields that only the last chunk carries
+        self._final_fields = claim  # the fields that only the last chunk carries
         self.bucket, self.target = first.bucket, claim["target"]
         self.number = 0  # of the next chunk
         self.done = False
@@ -65,7 +65,7 @@ class OutgoingDelta:
         rows, *more = fragment(rows, self._settings)
         self._columns.extendleft(reversed(more))
         self.done = not self._columns
-        fields = (self._claim if self.done else {}) | (FIRST_ONLY if self.number else {})
+        fields = (self._final_fields if self.done else {}) | (FIRST_ONLY if self.number else {})
         part = _replace(self._first, number=self.number, rows=rows, last=self.done, **fields)
         self.number += 1
         return part
@@ -98,7 +98,9 @@ class OutgoingSnapshot:
         rows = self._read.popleft()
         resume_at = b"" if self._read else self._after  # sent only with the range's last fragment
         self.done = not self._read and not self._after
-        floor = self._store.buckets.floor(self.bucket)  # read after the rows, so it covers any tombstone missing from them
+        floor = self._store.buckets.floor(
+            self.bucket
+        )  # read after the rows, so it covers any tombstone missing from them
         fields = {"number": self.number, "last": self.done, "scan_next": resume_at, "floor": floor}
         fields |= FIRST_ONLY if self.number else {}
         self.number += 1
@@ -149,7 +151,7 @@ class Replica:
         self.announced: dict[str, dict[str, Clock]] = {}  # bucket -> member -> durable vector, once covered here
         self.frontiers: dict[str, Clock] = {}  # bucket -> stable version vector at the last collection
         self.heard: dict[str, int] = {}  # node -> latest incarnation seen
-        self.last_applied = Applied()
+        self.last_applied = ApplyResult()
         self._roster = Roster({})
 
     def roster(self) -> Roster:
@@ -180,16 +182,16 @@ class Replica:
             return None
         return self.outgoing(bucket, their_clock, transfer, push, answer)
 
-    def answering(self, bucket: str, their_clock: Clock, bytes_max: int) -> Generator[None, None, Answer | None]:
+    def answering(self, bucket: str, their_clock: Clock, bytes_max: int) -> Generator[None, None, Delta | None]:
         """Read what `open_transfer` reads, in time slices so that pushes are not delayed. Exhaust or close it."""
         if not self.serves(bucket):
             return None
         return (yield from self.store.deltas.read_sliced(bucket, their_clock, self.settings.part_bytes, bytes_max))
 
-    def outgoing(self, bucket: str, their_clock: Clock, transfer: int, push: bool, answer: Answer) -> OutgoingDelta:
+    def outgoing(self, bucket: str, their_clock: Clock, transfer: int, push: bool, answer: Delta) -> OutgoingDelta:
         """Wrap a delta that was read for `their_clock` as an outgoing transfer."""
         first = self._part(bucket, transfer, push, dict(their_clock), answer.target)
-        return OutgoingDelta(first, answer.parts, self._claim(answer), self.settings)
+        return OutgoingDelta(first, answer.parts, self._final_fields(answer), self.settings)
 
     def push(self, bucket: str, believed: Clock, transfer: int = 0, bytes_max: int = 0) -> Part | None:
         """Return the delta for `believed` as a single chunk, or None if it is too large for a push."""
@@ -228,7 +230,7 @@ class Replica:
             base=base, rows=NO_ROWS, last=False, writers=writers, **fields,
         )  # fmt: skip
 
-    def _claim(self, answer: Answer) -> dict[str, Any]:
+    def _final_fields(self, answer: Delta) -> dict[str, Any]:
         return {
             "target": answer.target,
             "floor": answer.floor,
@@ -294,7 +296,7 @@ class Replica:
     def apply(self, part: Part, staged: Incoming) -> str:
         """Apply a completely staged delta and return the verdict. `part` is its last chunk."""
         with self.store.lock:
-            verdict = self.judge(part, staged) if self.takes(part.bucket) else DAMAGED
+            verdict = self.check_delta(part, staged) if self.takes(part.bucket) else DAMAGED
             at_once = staged.scan_clock is None and not self.store.resync.is_pending(part.bucket)
             if verdict != APPLIED or at_once:
                 return verdict if verdict != APPLIED else self._install(part, staged)
@@ -302,7 +304,7 @@ class Replica:
         # keeps the verdict valid.
         return self._install(part, staged)
 
-    def judge(self, part: Part, staged: Incoming) -> str:
+    def check_delta(self, part: Part, staged: Incoming) -> str:
         """Return APPLIED if the delta may be applied now, else the reason. Raises BadTransfer for too many actors."""
         if self._from_evicted(part.node, part.members):
             return EVICTED_SENDER
@@ -355,7 +357,7 @@ class Replica:
             return EARLIER_START
         self._stage(part, staged)
         with self.store.lock:
-            verdict = self.judge(part, staged)
+            verdict = self.check_delta(part, staged)
             if verdict != APPLIED:
                 return verdict
             self.store.repair.apply(part.bucket, keys, rows)
@@ -435,7 +437,7 @@ class Replica:
         synced = store.buckets.synced_clock(bucket)
         return stable([synced if name == store.node else announced.get(name, {}) for name in names], synced)
 
-    def collect(self, bucket: str, now_stamp: int) -> Collected:
+    def collect(self, bucket: str, now_stamp: int) -> GcResult:
         """Collect causally stable tombstones. A deleted register also waits until `now_stamp` passes its stamp."""
         with self.store.lock:
             frontier = self.frontiers[bucket] = self.stable(bucket)

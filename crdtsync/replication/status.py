@@ -16,14 +16,14 @@ from crdtsync.replication.sync.transfers import Transfers
 
 
 def snapshot(
-    core: Context, transfers: Transfers, gc: GarbageCollector, bootstrap: Bootstrap, auto_eviction: AutoEviction
+    ctx: Context, transfers: Transfers, gc: GarbageCollector, bootstrap: Bootstrap, auto_eviction: AutoEviction
 ) -> dict[str, Any]:
     """Return the current state of members, peers, transfers, garbage collection and corrupt rows."""
-    store = core.store
+    store = ctx.store
     lacking = missing_features(store.identity.members().values(), store.identity.features, store.node)
     return {
-        "node": store.node, "state": core.state, "cluster": store.identity.cluster(), "start": store.identity.start,
-        "address": core.address, "sponsor": bootstrap.sponsor, "buckets_to_take": sorted(bootstrap.pending),
+        "node": store.node, "state": ctx.state, "cluster": store.identity.cluster(), "start": store.identity.start,
+        "address": ctx.address, "sponsor": bootstrap.sponsor, "buckets_to_take": sorted(bootstrap.pending),
         "members": {
             record.node: {"state": record.state, "epoch": record.epoch, "address": record.address}
             | {"missing_features": sorted(lacking.get(record.node, ()))}
@@ -31,15 +31,15 @@ def snapshot(
             for record in sorted(store.identity.members().values(), key=lambda record: record.node)
         },
         "peers": {
-            node: _peer(core, core.peers[node]) | {"lag_seconds": gc.lag_of(core.peers[node])}
-            for node in sorted(core.peers)
+            node: _peer(ctx, ctx.peers[node]) | {"lag_seconds": gc.lag_of(ctx.peers[node])}
+            for node in sorted(ctx.peers)
         },
-        "reachable": core.reachable(),
+        "reachable": ctx.reachable(),
         "collection": gc.status(),
         "transfers": {
             "in": [
                 {"bucket": bucket, "from": asked.peer.node, "parts": asked.expected, "long": asked.scan,
-                 "bytes": asked.incoming.bytes, "seconds": core.now - asked.began}
+                 "bytes": asked.incoming.bytes, "seconds": ctx.now - asked.began}
                 for bucket, asked in transfers.asked.items()
             ],
             "out": [
@@ -48,28 +48,28 @@ def snapshot(
             ],
         },
         "damaged": {bucket: len(rows) for bucket in store.buckets.names() if (rows := store.buckets.damaged(bucket))},
-        "lateness": core.lateness.worst,
-        "counters": dict(sorted(core.counters.items())),
+        "lateness": ctx.lateness.worst,
+        "counters": dict(sorted(ctx.counters.items())),
     }  # fmt: skip
 
 
-def _peer(core: Context, peer: Peer) -> dict[str, Any]:
-    store, settings = core.store, core.settings
+def _peer(ctx: Context, peer: Peer) -> dict[str, Any]:
+    store, settings = ctx.store, ctx.settings
     buckets = sorted({*store.buckets.names(), *peer.clock})
     lag = {bucket: events(missing(peer.clock.get(bucket, {}), c), peer.clock.get(bucket, {})) for bucket in buckets
            if (c := store.buckets.clock(bucket))}  # fmt: skip
     behind = {bucket: events(missing(store.buckets.clock(bucket), c), store.buckets.clock(bucket)) for bucket in buckets
               if (c := peer.clock.get(bucket, {}))}  # fmt: skip
     linked = peer.link is not None
-    phi = core.phi(peer) if linked else None
+    phi = ctx.phi(peer) if linked else None
     state = "down" if phi is None else "suspect" if phi >= settings.suspect_phi else "up"
     alarm = abs(peer.skew_ms) > settings.max_clock_skew_alarm * 1000
     return {
         "state": state, "phi": phi, "address": peer.link.address if peer.link is not None else "",
         "lag": lag,  # local events that the peer lacks
         "behind": behind,  # the peer's events that this node lacks
-        "last_heard": core.now - peer.detector.last, "skew": peer.skew_ms / 1000, "skew_alarm": alarm,
-        "pushes_in_flight": sum(len(flight) for flight in peer.flight.values()),
+        "last_heard": ctx.now - peer.detector.last, "skew": peer.skew_ms / 1000, "skew_alarm": alarm,
+        "pushes_in_flight": sum(len(in_flight) for in_flight in peer.in_flight.values()),
     }  # fmt: skip
 
 

@@ -12,9 +12,9 @@ from typing import Any, Protocol
 
 from crdtsync.clocks.vector import Clock
 from crdtsync.membership.records import MemberRecord, Members
-from crdtsync.rows.packed import Answer as Answer
-from crdtsync.rows.packed import Applied as Applied
-from crdtsync.rows.packed import Collected as Collected
+from crdtsync.rows.packed import ApplyResult as ApplyResult
+from crdtsync.rows.packed import Delta as Delta
+from crdtsync.rows.packed import GcResult as GcResult
 from crdtsync.rows.packed import PackedRows
 
 
@@ -53,12 +53,12 @@ class Buckets(Protocol):
 class DeltaSource(Protocol):
     """Reads for peers."""
 
-    def read(self, bucket: str, clock: Clock, part_bytes: int, bytes_max: int) -> Answer | None:
+    def read(self, bucket: str, clock: Clock, part_bytes: int, bytes_max: int) -> Delta | None:
         """Return the delta against `clock` with the version vectors of the same state; None beyond `bytes_max`."""
 
     def read_sliced(
         self, bucket: str, clock: Clock, part_bytes: int, bytes_max: int
-    ) -> Generator[None, None, Answer | None]:
+    ) -> Generator[None, None, Delta | None]:
         """Like `read`, yielding every few milliseconds. Exhaust or close the generator."""
 
     def stream(self, bucket: str, clock: Clock, part_bytes: int) -> tuple[Clock, Generator[PackedRows, None, None]]:
@@ -75,7 +75,7 @@ class DeltaSink(Protocol):
     def decode(self, bucket: str, rows: PackedRows) -> Any:
         """Decode and validate a chunk, for the `staged` argument of other methods. Raises BadTransfer."""
 
-    def apply(self, bucket: str, staged: Sequence[Any], target: Clock, floor: Clock, stamp_floor: int) -> Applied:
+    def apply(self, bucket: str, staged: Sequence[Any], target: Clock, floor: Clock, stamp_floor: int) -> ApplyResult:
         """Join the rows, the sender's version vector `target` and its GC horizon `floor`. Raises BadTransfer."""
 
 
@@ -92,12 +92,12 @@ class SnapshotStaging(Protocol):
 class SnapshotInstaller(Protocol):
     """Makes a staged snapshot and its final delta visible. Local writes may run meanwhile; deltas may not."""
 
-    def finish(self, bucket: str, staged: Sequence[Any], target: Clock, floor: Clock, stamp_floor: int) -> Applied:
+    def finish(self, bucket: str, staged: Sequence[Any], target: Clock, floor: Clock, stamp_floor: int) -> ApplyResult:
         """Join them into the bucket. Raises BadTransfer, with nothing applied, for a row beyond `target`."""
 
     def replace(
         self, bucket: str, staged: Sequence[Any], target: Clock, floor: Clock, stamp_floor: int, covered: Clock
-    ) -> Applied:
+    ) -> ApplyResult:
         """Replace the bucket with them. Local rows that `covered` does not cover go to a rescue file."""
 
 
@@ -118,7 +118,7 @@ class Rebase(Protocol):
 class Collector(Protocol):
     """Garbage-collects tombstones."""
 
-    def collect(self, bucket: str, stable: Clock, now_stamp: int) -> Collected: ...
+    def collect(self, bucket: str, stable: Clock, now_stamp: int) -> GcResult: ...
 
 
 class RowRepair(Protocol):

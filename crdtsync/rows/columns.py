@@ -281,12 +281,12 @@ def numbers(values: Iterable[Any], keys: Texts) -> Int64s:
     found = np.zeros(len(keys), np.int64)
     for number, value in enumerate(values):
         if not -STEP_MAX - 1 <= value <= STEP_MAX:
-            raise beyond(number, keys)
+            raise overflow_error(number, keys)
         found[number] = value
     return found
 
 
-def beyond(number: int, keys: Texts) -> CounterOverflow:
+def overflow_error(number: int, keys: Texts) -> CounterOverflow:
     """Return the error for a counter whose value does not fit in int64."""
     start, end = keys.offsets[number : number + 2].tolist()
     key = keys.data[start:end].tobytes().decode()
@@ -295,7 +295,7 @@ def beyond(number: int, keys: Texts) -> CounterOverflow:
     )
 
 
-def truths(values: Iterable[bool], count: int) -> NDArray[np.bool_]:
+def booleans(values: Iterable[bool], count: int) -> NDArray[np.bool_]:
     """Return flag values as a bool array."""
     return np.fromiter(values, np.bool_, count)
 

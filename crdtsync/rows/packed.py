@@ -26,7 +26,7 @@ class PackedRows(msgspec.Struct, frozen=True):
 NO_ROWS = PackedRows(actors=(), count=0, keys=b"", images=b"")
 
 
-class Answer(msgspec.Struct, frozen=True):
+class Delta(msgspec.Struct, frozen=True):
     """A delta: the rows that a replica lacks, and the sender's version vectors, all read from one consistent state.
 
     Version vectors are {actor id: seq}.
@@ -39,7 +39,7 @@ class Answer(msgspec.Struct, frozen=True):
     synced: dict[int, int]
 
 
-class Applied(msgspec.Struct):
+class ApplyResult(msgspec.Struct):
     """The result of applying a delta."""
 
     rows: int = 0  # rows that changed
@@ -47,7 +47,7 @@ class Applied(msgspec.Struct):
     rescued: int = 0  # rows that a full resync discarded and saved to a rescue file
 
 
-class Collected(msgspec.Struct):
+class GcResult(msgspec.Struct):
     """The result of one garbage collection pass, with the reasons why tombstones remain."""
 
     rows: int = 0  # tombstones removed by this pass

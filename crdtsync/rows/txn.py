@@ -10,8 +10,8 @@ from crdtsync.errors import BatchTooLarge, InvalidValue
 from crdtsync.kernels import (
     CELL,
     LATEST,
-    LONG_WAY,
     PRESENCE,
+    SLOW_PATH,
     cell_reset,
     latest_set,
     presence_remove,
@@ -79,7 +79,7 @@ class Verb(NamedTuple):
     takes: str = NOTHING
     writes: bool = True  # may make the object visible, which fixes the type of its map field
     bulk: bool = False  # may write any number of rows
-    way: int = LONG_WAY  # if the operation always writes one row: its equivalent on the compiled fast path
+    fast_path: int = SLOW_PATH  # if the operation always writes one row: its equivalent on the compiled fast path
     returns: bool = False  # the caller needs the result of `run`, a storable value, so it cannot be batched
     replaces: bool = False  # overwrites the entire object, which clears its time to live
     durable: bool = False  # the call returns only once the write is on disk
@@ -149,18 +149,18 @@ def remove_below(txn: Txn, prefix: bytes) -> None:
     A concurrent write has dots that these removals have not seen, so it survives the merge. Raises BatchTooLarge before
     writing anything if the row keys alone exceed the transaction's size limit.
     """
-    live, budget = [], bound_of(txn)
+    live, budget = [], size_limit(txn)
     for row in rows_below(txn, prefix):
         if not row_dead(row[1]):
             live.append(row)
             budget -= len(row[0]) + ROW_BYTES
             if budget < 0:
-                raise BatchTooLarge(f"A removal writes over {bound_of(txn):,} bytes of rows.")
+                raise BatchTooLarge(f"A removal writes over {size_limit(txn):,} bytes of rows.")
     for row in live:
         remove_row(txn, *row)
 
 
-def bound_of(txn: Txn) -> int:
+def size_limit(txn: Txn) -> int:
     """Return how many bytes of rows a transaction may write. Only some transactions have a limit."""
     return getattr(txn, "bytes_max", sys.maxsize)
 

@@ -99,12 +99,12 @@ class TlsFiles:
     def _run(self) -> None:
         while not self._stop.wait(self._interval):
             try:
-                self.look()
+                self.reload()
             except Exception:
                 self.counters["internal_error"] += 1
                 log.exception("Could not check the TLS files for changes. This is a bug in crdtsync.")
 
-    def look(self) -> bool:
+    def reload(self) -> bool:
         """Reload the files if they have changed, and return whether a new set is in use. Invalid files do not raise."""
         with self._lock:
             changed = self._reload_if_changed()

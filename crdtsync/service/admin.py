@@ -18,7 +18,7 @@ import msgspec
 
 from crdtsync.errors import BadRequest, CrdtsyncError, DiskFull, NotOffered, ValueTooLarge
 from crdtsync.rows import jsonform
-from crdtsync.service.interceptor import Calls, confirm, read, read_next, write
+from crdtsync.service.interceptor import Interceptor, confirm, read, read_next, write
 from crdtsync.transport.pb import admin_pb2 as pb
 
 if TYPE_CHECKING:
@@ -54,7 +54,7 @@ class Admin:
     """The handlers of the Admin service. Requests and responses are bytes."""
 
     def __init__(
-        self, node: Node, config: ServeConfig, calls: Calls, workers: Workers, on_stop: Callable[[], None] | None
+        self, node: Node, config: ServeConfig, calls: Interceptor, workers: Workers, on_stop: Callable[[], None] | None
     ) -> None:
         self._node, self._config, self._calls, self._workers = node, config, calls, workers
         self._on_stop = on_stop

@@ -8,7 +8,7 @@ from crdtsync.errors import JournalFailed, NotDurable
 from crdtsync.handles.batches import DEFAULT_BUCKET, Operation, check_request_id
 from crdtsync.rows import txn, values
 from crdtsync.service.errors import Absent
-from crdtsync.service.interceptor import Calls
+from crdtsync.service.interceptor import Interceptor
 from crdtsync.service.values import make_value
 from crdtsync.transport.pb import data_pb2 as pb
 
@@ -25,7 +25,9 @@ Outcome = tuple[str, bool, Any]
 class Applier:
     """The write path of one server."""
 
-    def __init__(self, node: Node, calls: Calls, workers: Workers, operations: Operations, tokens: Tokens) -> None:
+    def __init__(
+        self, node: Node, calls: Interceptor, workers: Workers, operations: Operations, tokens: Tokens
+    ) -> None:
         self._node, self._calls, self._workers = node, calls, workers
         self._operations, self._tokens = operations, tokens
         self._always_sync = node.config.durability == "each"  # every response waits for a sync
@@ -75,7 +77,7 @@ class Applier:
             check_request_id(request.request_id)
         local, bucket = self._node.local, request.bucket or DEFAULT_BUCKET
         try:
-            answer = local.carry_out(bucket, operations, request.request_id or None, wait=False)
+            answer = local.apply_batch(bucket, operations, request.request_id or None, wait=False)
         except KeyError as missing:
             raise Absent(values.encode(missing.args[0])) from None
         return local.token_after(bucket, answer) if answer.seq else "", answer.repeated, answer.result

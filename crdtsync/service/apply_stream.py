@@ -12,8 +12,8 @@ import asyncio
 from collections import deque
 from typing import TYPE_CHECKING, Any
 
-from crdtsync.errors import PASSING, Unavailable
-from crdtsync.service.interceptor import CallerGone, Calls, read_next, write
+from crdtsync.errors import TRANSIENT_ERRORS, Unavailable
+from crdtsync.service.interceptor import CallerGone, Interceptor, read_next, write
 from crdtsync.transport.pb import data_pb2 as pb
 
 if TYPE_CHECKING:
@@ -25,7 +25,9 @@ if TYPE_CHECKING:
 class ApplyStream:
     """One ApplyStream call."""
 
-    def __init__(self, config: ServeConfig, applier: Applier, calls: Calls, workers: Workers, context: Any) -> None:
+    def __init__(
+        self, config: ServeConfig, applier: Applier, calls: Interceptor, workers: Workers, context: Any
+    ) -> None:
         self._config, self._applier, self._calls, self._workers = config, applier, calls, workers
         self._context = context
         self._queue: deque[bytes] = deque()
@@ -105,7 +107,7 @@ class ApplyStream:
 
     def _refused(self, error: Exception) -> pb.ApplyResponse:
         response = pb.ApplyResponse(error=self._calls.record_error(error))
-        if isinstance(error, PASSING):
+        if isinstance(error, TRANSIENT_ERRORS):
             self._refusal = response
         return response
 

@@ -16,7 +16,7 @@ from crdtsync.datatypes.cursor import Cursor
 from crdtsync.errors import BadRequest, InvalidToken, ServerBusy, Unavailable
 from crdtsync.handles.batches import DEFAULT_BUCKET, Operation
 from crdtsync.handles.feed import BATCH_SIZE, ChangeBatch, ConsumerOptions
-from crdtsync.node.aio import Wake, next_batch
+from crdtsync.node.aio import WakeEvent, next_batch
 from crdtsync.node.consumers import FeedReader, list_consumers
 from crdtsync.rows import values
 from crdtsync.service.encode import PACKED, PLAIN
@@ -27,7 +27,7 @@ from crdtsync.transport.pb import data_pb2 as pb
 if TYPE_CHECKING:
     from crdtsync.config import ServeConfig
     from crdtsync.node.node import Node
-    from crdtsync.service.interceptor import Calls
+    from crdtsync.service.interceptor import Interceptor
     from crdtsync.service.workers import Workers
 
 CHANGE_BYTES = 512  # bytes of a response budgeted for the names in one change
@@ -48,7 +48,7 @@ class FeedOperations(Operations):
 class Consumers:
     """The consumer calls of one server. Its methods run on the event loop."""
 
-    def __init__(self, node: Node, config: ServeConfig, calls: Calls, workers: Workers) -> None:
+    def __init__(self, node: Node, config: ServeConfig, calls: Interceptor, workers: Workers) -> None:
         self._node, self._config, self._calls, self._workers = node, config, calls, workers
         self._readers: dict[ConsumerOptions, tuple[int, FeedReader]] = {}  # idle readers with their ids, oldest first
         self._ids = itertools.count(1)
@@ -83,10 +83,10 @@ class Consumers:
         if reader is not None and number == request.reader and reader.position == position:
             return reader
         make = partial(FeedReader, value_of=Rows, bytes_max=self._config.page_bytes)
-        return await self._workers.run(make, self._node.local, self._node.hub, options, position, delivered)
+        return await self._workers.run(make, self._node.local, self._node.notifier, options, position, delivered)
 
     async def _next(self, reader: FeedReader, wait: float) -> ChangeBatch | None:
-        wake, calls = Wake(asyncio.get_running_loop()), self._calls
+        wake, calls = WakeEvent(asyncio.get_running_loop()), self._calls
         reader.more = False
         calls.on_stop.add(wake.set)
         try:

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from crdtsync.version import __version__ as VERSION
 from crdtsync.errors import BadRequest, Unavailable
 from crdtsync.handles.batches import DEFAULT_BUCKET
 from crdtsync.service.apply import Applier
 from crdtsync.service.apply_stream import ApplyStream
 from crdtsync.service.consumers import Consumers, FeedOperations
-from crdtsync.service.interceptor import Calls, write
+from crdtsync.service.interceptor import Interceptor, write
 from crdtsync.service.places import Places
 from crdtsync.service.read import QUICK_QUERIES, QueryRunner, TooManyRows
 from crdtsync.service.scan import Scan
 from crdtsync.service.tokens import Tokens
 from crdtsync.service.watch import Watches
 from crdtsync.transport.pb import data_pb2 as pb
+from crdtsync.version import __version__ as VERSION
 
 if TYPE_CHECKING:
     from crdtsync.config import ServeConfig
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 class Data:
     """The handlers of the Data service. Requests and responses are bytes."""
 
-    def __init__(self, node: Node, config: ServeConfig, calls: Calls, workers: Workers) -> None:
+    def __init__(self, node: Node, config: ServeConfig, calls: Interceptor, workers: Workers) -> None:
         self._node, self._config, self._calls, self._workers = node, config, calls, workers
         places = Places(node.config.cluster)
         operations = FeedOperations(node.config.cluster, places)
@@ -159,7 +159,9 @@ class Data:
         store = self._node.local.store
         with store.lock:  # for a consistent snapshot
             names = sorted(set(wanted)) or sorted(store.buckets.names())
-            response = pb.PositionResponse(token=self._node.sessions.token(names), digest=_digest(store.buckets.digest()))
+            response = pb.PositionResponse(
+                token=self._node.sessions.token(names), digest=_digest(store.buckets.digest())
+            )
             for name in names:
                 bucket, clock = self._node.bucket(name), store.buckets.clock(name)
                 response.buckets.add(

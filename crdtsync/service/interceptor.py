@@ -27,7 +27,7 @@ from crdtsync.service.errors import TRAILER, Absent, details, make_error, status
 
 if TYPE_CHECKING:
     from crdtsync.config import ServeConfig
-    from crdtsync.node.local import Local
+    from crdtsync.node.local import LocalReplica
 
 log = logging.getLogger("crdtsync.service")
 M = TypeVar("M", bound=Message)
@@ -48,10 +48,10 @@ class MethodStats:
         self.calls = self.errors = self.running = 0
 
 
-class Calls:
+class Interceptor:
     """Wraps and tracks the calls of one server. Its methods run on the event loop."""
 
-    def __init__(self, local: Local, config: ServeConfig, verified: bool) -> None:
+    def __init__(self, local: LocalReplica, config: ServeConfig, verified: bool) -> None:
         """With `verified`, TCP callers present a certificate, and its role is checked."""
         self._local, self._config, self._verified = local, config, verified
         self.running = 0

@@ -17,7 +17,7 @@ from typing import Any
 
 from crdtsync.config import is_loopback, is_socket, split_address
 from crdtsync.errors import ConfigError, ListenFailed
-from crdtsync.transport.addresses import bindable
+from crdtsync.transport.addresses import resolve_listen_address
 
 log = logging.getLogger("crdtsync.service")
 UNIX = "unix:"
@@ -34,7 +34,7 @@ def bind(server: Any, what: str, address: str, insecure: bool, credentials: Any 
     """
     if is_socket(what, address):
         return _bind_unix(server, socket_path(what, address))
-    target = bindable(what, address, insecure or credentials is not None)
+    target = resolve_listen_address(what, address, insecure or credentials is not None)
     if credentials is None and not is_loopback(split_address(what, address)[0]):
         log.warning("%s listens beyond loopback without TLS (insecure=True): anybody on the way can read and write: %s",
                     what, address)  # fmt: skip

@@ -22,10 +22,10 @@ from crdtsync.security.credentials import ServerCredentials
 from crdtsync.service.admin import Admin
 from crdtsync.service.data import Data
 from crdtsync.service.health import Health, offer_reflection
-from crdtsync.service.interceptor import Calls
+from crdtsync.service.interceptor import Interceptor
 from crdtsync.service.listener import Listener, bind
 from crdtsync.service.workers import Workers
-from crdtsync.transport.descriptors import connections
+from crdtsync.transport.descriptors import connection_limit
 from crdtsync.transport.loop import LOOP_THREAD, check_process, shared_loop
 
 if TYPE_CHECKING:
@@ -65,7 +65,7 @@ class Server:
         self._node, self.config, self._on_stop = node, config, on_stop
         self.address = self.admin_address = ""
         self._workers = Workers(node.local, config.workers, config.inline_bytes)
-        self._calls = Calls(node.local, config, verified=node.tls is not None)
+        self._calls = Interceptor(node.local, config, verified=node.tls is not None)
         self._data = Data(node, config, self._calls, self._workers)
         self._listeners: list[Listener] = []
         self._servers: list[Any] = []
@@ -225,7 +225,7 @@ def server_options(config: ServeConfig, what: str) -> list[tuple[str, Any]]:
         ("grpc.max_metadata_size", config.metadata_bytes_max),
         ("grpc.absolute_max_metadata_size", config.metadata_bytes_max),
         ("grpc.max_concurrent_streams", config.streams_max),
-        ("grpc.max_allowed_incoming_connections", connections(what, config.connections_max)),
+        ("grpc.max_allowed_incoming_connections", connection_limit(what, config.connections_max)),
         ("grpc.server_handshake_timeout_ms", milliseconds(config.handshake_timeout)),
         ("grpc.max_connection_idle_ms", milliseconds(config.connection_idle_max)),
         ("grpc.max_connection_age_ms", milliseconds(config.connection_age_max)),

@@ -11,14 +11,14 @@ from crdtsync.errors import Unavailable
 if TYPE_CHECKING:
     from crdtsync.config import ServeConfig
     from crdtsync.node.node import Node
-    from crdtsync.service.interceptor import Calls
+    from crdtsync.service.interceptor import Interceptor
     from crdtsync.service.workers import Workers
 
 
 class Tokens:
     """The token waits of one server."""
 
-    def __init__(self, node: Node, config: ServeConfig, calls: Calls, workers: Workers) -> None:
+    def __init__(self, node: Node, config: ServeConfig, calls: Interceptor, workers: Workers) -> None:
         self._node, self._config, self._calls, self._workers = node, config, calls, workers
 
     async def wait_for(self, token: str, context: Any, timeout: float = 0.0) -> None:

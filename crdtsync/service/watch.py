@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from crdtsync.errors import BadRequest, Closed, ServerBusy, SlowConsumer, Unavailable, WaitTimeout
 from crdtsync.handles import Change
 from crdtsync.handles.batches import DEFAULT_BUCKET
-from crdtsync.node.aio import Wake
+from crdtsync.node.aio import WakeEvent
 from crdtsync.node.watcher import Watcher
 from crdtsync.rows.packed import Row
 from crdtsync.service.encode import PACKED, PLAIN, RowEncoder
-from crdtsync.service.interceptor import Calls, write
+from crdtsync.service.interceptor import Interceptor, write
 from crdtsync.service.scan import set_value
 from crdtsync.transport.pb import data_pb2 as pb
 
@@ -52,7 +52,7 @@ def encode_change(message: pb.Change, change: Change, encoder: RowEncoder, confi
 class Watches:
     """All watches of one server."""
 
-    def __init__(self, node: Node, config: ServeConfig, calls: Calls, workers: Workers) -> None:
+    def __init__(self, node: Node, config: ServeConfig, calls: Interceptor, workers: Workers) -> None:
         self._node, self._config, self._calls, self._workers = node, config, calls, workers
         self._make_watcher = partial(Watcher, value_of=Rows, seen_max=config.backlog_max)
         self.running = 0
@@ -72,7 +72,7 @@ class Watches:
     async def _watch(self, request: pb.WatchRequest, context: Any) -> None:
         watcher = await self._begin(request)
         sender = WatchSender(watcher, request, self._config)
-        wake = Wake(asyncio.get_running_loop())
+        wake = WakeEvent(asyncio.get_running_loop())
         watcher.wake = wake.set
         self._calls.on_stop.add(wake.set)
         try:

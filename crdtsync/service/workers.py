@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from crdtsync.threads import ThreadPool
 
 if TYPE_CHECKING:
-    from crdtsync.node.local import Local
+    from crdtsync.node.local import LocalReplica
 
 T = TypeVar("T")
 
@@ -22,7 +22,7 @@ T = TypeVar("T")
 class Workers:
     """The thread pools and the group commit of one server."""
 
-    def __init__(self, local: Local, threads: int, inline_bytes: int) -> None:
+    def __init__(self, local: LocalReplica, threads: int, inline_bytes: int) -> None:
         self._store = local.store
         self.inline_bytes = inline_bytes  # smaller requests take a millisecond or two at most
         self._pool = ThreadPool(threads, "crdtsync-service")

@@ -44,12 +44,12 @@ class Actors:
         """Return the ids that have no index yet, without duplicates."""
         return [actor for actor in dict.fromkeys(ids) if actor not in self.index]
 
-    def outward(self, clock: Clock) -> Clock:
+    def to_ids(self, clock: Clock) -> Clock:
         """Convert a version vector from indexes to ids."""
         ids = self.ids
         return {ids[index]: seq for index, seq in clock.items()}
 
-    def inward(self, clock: Clock) -> Clock:
+    def to_indexes(self, clock: Clock) -> Clock:
         """Convert a version vector from ids to indexes, dropping unknown ids."""
         index = self.index
         return {index[actor]: seq for actor, seq in clock.items() if actor in index}

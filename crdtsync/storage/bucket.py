@@ -33,7 +33,7 @@ from crdtsync.rows.keys import SYSTEM
 from crdtsync.rows.packed import Row
 from crdtsync.storage.cache import Cache
 from crdtsync.storage.deadlines import Deadlines
-from crdtsync.storage.memtable import Layer
+from crdtsync.storage.memtable import Memtable
 from crdtsync.storage.summaries import Summaries
 from crdtsync.storage.table.encoding import (
     DEAD,
@@ -54,7 +54,7 @@ from crdtsync.storage.table.encoding import (
     rowkey_of,
     unflat,
 )
-from crdtsync.storage.table.kv import BYTES_AT_ONCE, Snapshot
+from crdtsync.storage.table.kv import READ_BYTES_MAX, Snapshot
 from crdtsync.storage.util.assign import Attribute
 
 ABSENT = b"absent"  # sentinel, compared by identity: the lookup found no entry, not even None
@@ -78,8 +78,8 @@ class Bucket(BucketState):
         self.floor: Clock = {}
         self.stamp_floor = 0
         self.table_clock: Clock = {}  # covers the row table's event log, so later events need no table lookup
-        self.active: Layer = Layer()
-        self.frozen: Layer | None = None
+        self.active: Memtable = Memtable()
+        self.frozen: Memtable | None = None
         self.cache = Cache(cache)
         self.objects = self.cache.objects
         self.deadlines = Deadlines(self.peek)
@@ -87,14 +87,14 @@ class Bucket(BucketState):
         self.summaries = Summaries()
         self.on_system: Callable[[Bucket, bytes, bytes | None], None] | None = None  # called when a system row changes
         self.damaged: dict[bytes, bytes] = {}  # quarantined rows: physical key -> row key (b"" if that is lost too)
-        self.mending: dict[bytes, bytes] = {}  # repaired rows, held back until `clock` covers their events
+        self.pending_repairs: dict[bytes, bytes] = {}  # repaired rows, held back until `clock` covers their events
         self._dots: dict[bytes, Clock] = {}  # quarantined physical key -> its events in the event log
         self._listed: set[bytes] = set()  # the quarantined keys that the event log refers to
         self._unreadable: set[bytes] | None = None  # cached result of `unreadable_keys`; None until computed
         self.stale: dict[str, list[bytes]] = {}  # database -> keys that the next checkpoint deletes first
         self.rows = self.dead = 0  # in the row table
         self.staged: dict[str, Any] | None = None  # state of the snapshot transfer that this hidden bucket receives
-        self.told: Clock | None = None  # while listeners have not been notified of changes: `clock` before them
+        self.notified_clock: Clock | None = None  # `clock` as listeners know it, while notifications are pending
         self.meta_dirty = False  # the next checkpoint must write something other than rows
         self.table_dirty = False  # the table has, or may have, rows or event log entries under this number
         self.on_damage: Callable[[Bucket], None] = _ignore
@@ -207,7 +207,7 @@ class Bucket(BucketState):
         start: bytes | None = after + b"\0" if after else b""
         with self.lock:
             while start is not None and len(found) < limit:
-                rows, start = self.stretch(prefix, start, limit - len(found), skip_damaged)
+                rows, start = self.scan_page(prefix, start, limit - len(found), skip_damaged)
                 found += rows
         return found
 
@@ -216,10 +216,10 @@ class Bucket(BucketState):
         with self.lock:
             return self.summaries.rows(self, prefix, limit)
 
-    def stretch(
+    def scan_page(
         self, prefix: bytes, start: bytes, limit: int, skip_damaged: bool = False
     ) -> tuple[list[Row], bytes | None]:
-        """Like `scan`, but from the row key `start` inclusive, and limited to about `BYTES_AT_ONCE` bytes.
+        """Like `scan`, but from the row key `start` inclusive, and limited to about `READ_BYTES_MAX` bytes.
 
         Returns the rows and the key at which the next page starts, or None at the end of the range.
         """
@@ -227,7 +227,7 @@ class Bucket(BucketState):
         with self.lock:
             while True:
                 rows, last_key = self._merge_sources(start, stop, limit, skip_damaged)
-                some, _ = pairs_take(iter(rows), limit, BYTES_AT_ONCE)
+                some, _ = pairs_take(iter(rows), limit, READ_BYTES_MAX)
                 if len(some) < len(rows):
                     return some, some[-1][0] + b"\0"
                 if last_key is None:
@@ -245,7 +245,7 @@ class Bucket(BucketState):
         ends: list[bytes] = []
         if self.table_dirty:
             rows = read_rows(self._snapshot(), self.number, start, stop, self.quarantine, limit)
-            found, more = pairs_take(rows, limit, BYTES_AT_ONCE)
+            found, more = pairs_take(rows, limit, READ_BYTES_MAX)
             if more:
                 ends.append(found[-1][0])
         for layer in (self.frozen, self.active):
@@ -309,7 +309,7 @@ class Bucket(BucketState):
             clock = join(clock, self._dots[key])
         return clock
 
-    def doubt_keys(self) -> None:
+    def forget_corrupt_keys(self) -> None:
         """Forget the row key of each quarantined row that the event log does not refer to.
 
         Such a row's key is itself corrupt, so it could have been any row.
@@ -371,7 +371,7 @@ class Bucket(BucketState):
 
     # -- the event log
 
-    def few_beyond(self, clock: Clock, most: int, bytes_max: int) -> list[Row] | None:
+    def small_delta(self, clock: Clock, most: int, bytes_max: int) -> list[Row] | None:
         """Like `rows_beyond`, but return None unless `most` event log entries suffice. Raises RowDamaged.
 
         Stops as soon as the rows exceed `bytes_max` bytes. The caller holds the lock.
@@ -462,7 +462,7 @@ class Bucket(BucketState):
         """Yield every row in key order, reading page by page."""
         start: bytes | None = b""
         while start is not None:
-            rows, start = self.stretch(b"", start, 1000, skip_damaged)
+            rows, start = self.scan_page(b"", start, 1000, skip_damaged)
             yield from rows
 
     # -- writing
@@ -518,7 +518,7 @@ class Bucket(BucketState):
         """Index the deadlines in the row table. Called once, when the store is opened."""
         start: bytes | None = b""
         while start is not None:
-            rows, start = self.stretch(expiry.HEAD, start, 1000, skip_damaged=True)
+            rows, start = self.scan_page(expiry.HEAD, start, 1000, skip_damaged=True)
             for row in rows:
                 self.deadlines.note(*row)
 
@@ -542,7 +542,7 @@ class Bucket(BucketState):
     def drop(self) -> None:
         """Mark the bucket as dropped. It is not read or written again."""
         self.state, self.staged, self.meta_dirty = DROPPED, None, True
-        self.active, self.unsynced = Layer(), {}
+        self.active, self.unsynced = Memtable(), {}
         self.objects.clear()
 
     def is_dirty(self) -> bool:
@@ -577,7 +577,7 @@ class Bucket(BucketState):
                 self.frozen.take_folded(folded)
             return None if self._digest is None else (self._digest + folded) % 2**128
 
-    def after_checkpoint(self, frozen: Layer, size: int) -> list[Attribute]:
+    def after_checkpoint(self, frozen: Memtable, size: int) -> list[Attribute]:
         """Return the assignments to make once the frozen memtable is in the table. `size` is its keys and rows in
         bytes.
         """
@@ -586,7 +586,7 @@ class Bucket(BucketState):
         return [(self, "_digest", digest), (self, "table_version", self.table_version + 1), (self, "frozen", None)]
 
     def _compute_digest(self) -> int:
-        fresh = Layer()
+        fresh = Memtable()
         fresh.rows.update(self.all_rows())
         return fresh.fold()
 

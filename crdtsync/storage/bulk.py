@@ -46,15 +46,15 @@ Buffers = tuple[Any, ...]
 Slice = tuple[tuple[bytes, bytes], Any, bytes]  # key column, values, row key to resume after (b"" at the end)
 
 
-def write_columns(txn: Txn, way: int, code: bytes, names: Buffers, arguments: Buffers, bytes_max: int) -> None:
-    """Apply one operation of kind `way` to each of `names`. See crdtsync.kernels.pure.bulk for the column layout.
+def write_columns(txn: Txn, fast_path: int, code: bytes, names: Buffers, arguments: Buffers, bytes_max: int) -> None:
+    """Apply one operation of kind `fast_path` to each of `names`. See crdtsync.kernels.pure.bulk for the column layout.
 
     Raises BatchTooLarge, and CounterOverflow or ClockExhausted with the index of the failing key.
     """
-    kernel = KERNELS[way]
+    kernel = KERNELS[fast_path]
     layers, below = txn.layers()
     rows = txn.bulk = BulkRows(min(len(names[0]) - 1, ROWS))
-    if way == BY_VALUE:
+    if fast_path == BY_VALUE:
         arguments = (*arguments, *txn.stamping(), STAMP_LAST)
     count, left = len(names[0]) - 1, bytes_max
     for first in range(0, count, SLICE):
@@ -68,12 +68,12 @@ def write_columns(txn: Txn, way: int, code: bytes, names: Buffers, arguments: Bu
                 last * bytes_max / (bytes_max - left),
             )
         if stopped >= 0:
-            raise _overflow_error(way, stopped)
+            raise _overflow_error(fast_path, stopped)
     txn.keys = rows.events
 
 
-def _overflow_error(way: int, number: int) -> CounterOverflow | ClockExhausted:
-    if way == BY_VALUE:
+def _overflow_error(fast_path: int, number: int) -> CounterOverflow | ClockExhausted:
+    if fast_path == BY_VALUE:
         return ClockExhausted(f"No stamp is left for the register of keys[{number}].")
     return CounterOverflow(f"The counter of keys[{number}] would pass 2^63 - 1 in this node's cell.")
 
@@ -117,7 +117,7 @@ def scan_counters(bucket: Bucket, prefix: bytes, after: bytes, code: bytes, most
     rows: list[Row] = []
     start = after + b"\0" if after else b""
     while True:
-        some, next_start = bucket.stretch(prefix, start, limit)
+        some, next_start = bucket.scan_page(prefix, start, limit)
         rows += some
         at_end = next_start is None
         offsets, data, values, used, bad = cells_gather(rows, code, most, at_end)
@@ -137,6 +137,6 @@ def scan_counters(bucket: Bucket, prefix: bytes, after: bytes, code: bytes, most
 
 def scan_singles(bucket: Bucket, prefix: bytes, after: bytes, code: bytes, most: int) -> Slice:
     """Return up to `most` single-row objects with their encoded rows, all read from one state. Raises RowDamaged."""
-    rows, next_start = bucket.stretch(prefix, after + b"\0" if after else b"", min(most, SCAN_SLICE) + 1)
+    rows, next_start = bucket.scan_page(prefix, after + b"\0" if after else b"", min(most, SCAN_SLICE) + 1)
     offsets, data, images, used = singles_gather(rows, code, most)
     return (offsets, data), images, b"" if used == len(rows) and next_start is None else rows[used - 1][0]

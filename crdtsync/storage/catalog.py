@@ -39,26 +39,30 @@ class Catalog:
                 return {}
             cached, private = held.outward, core.actors.ids[PRIVATE]
             if cached is None or cached[0] is not held.clock or cached[1] != private:
-                cached = held.outward = (held.clock, private, core.actors.outward(held.clock))
+                cached = held.outward = (held.clock, private, core.actors.to_ids(held.clock))
             return cached[2]
 
     def notified_clock(self, bucket: str) -> Clock:
         """Return the events that listeners have seen. This lags `clock` while an installed snapshot is announced."""
         with self._core.lock:
             held = self._core.named.get(bucket)
-            return {} if held is None else self._core.actors.outward(held.clock if held.told is None else held.told)
+            return (
+                {}
+                if held is None
+                else self._core.actors.to_ids(held.clock if held.notified_clock is None else held.notified_clock)
+            )
 
     def synced_clock(self, bucket: str) -> Clock:
         """Return the events that are durable."""
         with self._core.lock:
             held = self._core.named.get(bucket)
-            return {} if held is None else self._core.actors.outward(held.synced)
+            return {} if held is None else self._core.actors.to_ids(held.synced)
 
     def floor(self, bucket: str) -> Clock:
         """Return the GC horizon: the joined contexts of all tombstones collected here or by this state's source."""
         with self._core.lock:
             held = self._core.named.get(bucket)
-            return {} if held is None else self._core.actors.outward(held.floor)
+            return {} if held is None else self._core.actors.to_ids(held.floor)
 
     def stamp_floor(self, bucket: str) -> int:
         """Return the greatest timestamp among the collected register tombstones."""

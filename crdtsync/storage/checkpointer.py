@@ -11,9 +11,17 @@ from crdtsync.kernels import NUMBER
 from crdtsync.storage.bucket import DROPPED
 from crdtsync.storage.core import Core
 from crdtsync.storage.error_counter import log
-from crdtsync.storage.feed.deletion_log import DeletionCut
-from crdtsync.storage.idempotency_table import Mark, Unsaved
-from crdtsync.storage.table.checkpoint_encode import Frozen, Tally, drop_some, freeze, melt, write_bucket, write_record
+from crdtsync.storage.feed.deletion_log import UnsavedDeletions
+from crdtsync.storage.idempotency_table import RequestsMark, UnsavedRequests
+from crdtsync.storage.table.checkpoint_encode import (
+    FrozenBucket,
+    TableDelta,
+    finish_checkpoint,
+    freeze,
+    purge_dropped,
+    write_bucket,
+    write_record,
+)
 from crdtsync.storage.table.encoding import ACTORS, META, OLD_REQUESTS, REQUESTS, encode_meta, number_of
 from crdtsync.storage.table.kv import Changes, Pairs
 from crdtsync.storage.util.assign import set_all
@@ -29,11 +37,11 @@ class Checkpointer:
     """Moves the in-memory state into the row table, one checkpoint at a time."""
 
     # The frozen state of the running checkpoint. It survives a failure, so that the next attempt can write it again.
-    _frozen: list[Frozen]
+    _frozen: list[FrozenBucket]
     _frozen_position: Position
     _frozen_record: int
-    _frozen_requests: Mark
-    _frozen_deletions: DeletionCut
+    _frozen_requests: RequestsMark
+    _frozen_deletions: UnsavedDeletions
 
     def __init__(self, core: Core, saved_actors: int, old_requests: Pairs) -> None:
         """Recovery supplies how many actors the table holds, and idempotency entries to move from an older format."""
@@ -127,7 +135,7 @@ class Checkpointer:
             changes.delete(OLD_REQUESTS, [key for key, _ in self._old_requests])
         written = self._write_buckets(frozen, changes)
         with closing(core.table.snapshot()) as snapshot:
-            deleted = [bucket for bucket in dropped if drop_some(bucket, snapshot, changes)]
+            deleted = [bucket for bucket in dropped if purge_dropped(bucket, snapshot, changes)]
             swept = self._frozen_deletions.write(snapshot, changes)
         try:
             core.table.commit(changes)
@@ -174,7 +182,7 @@ class Checkpointer:
             *chain.from_iterable(changes for _, changes in buckets),
         ])  # fmt: skip
 
-    def _write_buckets(self, buckets: list[Frozen], changes: Changes) -> list[tuple[Frozen, Tally]]:
+    def _write_buckets(self, buckets: list[FrozenBucket], changes: Changes) -> list[tuple[FrozenBucket, TableDelta]]:
         written = []
         for frozen in buckets:
             tally = write_bucket(frozen, changes)
@@ -195,7 +203,9 @@ class Checkpointer:
             changes.put(ACTORS, [(key, encode_meta(key, ids[index]))])
         return len(ids)
 
-    def _release_memtables(self, written: list[tuple[Frozen, Tally]], requests: Unsaved, saved_actors: int) -> None:
+    def _release_memtables(
+        self, written: list[tuple[FrozenBucket, TableDelta]], requests: UnsavedRequests, saved_actors: int
+    ) -> None:
         """After the commit, drop all frozen memtables. If that is interrupted, the next attempt writes all again."""
         core = self._core
         core.renew_reader()
@@ -207,13 +217,13 @@ class Checkpointer:
             (self, "_old_requests", []),
             (self, "error", None),
             *core.requests.saved(requests),
-            *chain.from_iterable(melt(frozen, tally) for frozen, tally in written),
+            *chain.from_iterable(finish_checkpoint(frozen, tally) for frozen, tally in written),
         ])  # fmt: skip
 
     def _release_segments(self, position: Position, record: int) -> list[Segment]:
         """Return the WAL segments before `position`, whose contents are now in the table."""
         core, wal = self._core, self._wal
-        wal.journal.settle_until(record)
+        wal.journal.mark_checkpointed(record)
         core.changed.notify_all()
         wal.journal.retire(position)
         # Only the running sync can touch these segments. Do not wait for later ones: under load there always is one.

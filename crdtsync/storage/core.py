@@ -23,7 +23,7 @@ from crdtsync.storage.actors import Actors
 from crdtsync.storage.bucket import LIVE, Bucket
 from crdtsync.storage.error_counter import ErrorCounter, log
 from crdtsync.storage.feed.deletion_log import DeletionLog
-from crdtsync.storage.idempotency_table import Requests
+from crdtsync.storage.idempotency_table import IdempotencyTable
 from crdtsync.storage.memtable import ROW_OVERHEAD
 from crdtsync.storage.table.kv import OrderedMap, Snapshot
 from crdtsync.storage.table.readers import OpenReaders
@@ -65,7 +65,7 @@ class Core:
         self.meta_dirty = False  # whether the fields above have changed since the last checkpoint
         self.named: dict[str, Bucket] = {}  # live buckets
         self.numbered: dict[int, Bucket] = {}  # all buckets, also hidden and dropped ones
-        self.requests = Requests(config.requests_kept, config.request_age_max)
+        self.requests = IdempotencyTable(config.requests_kept, config.request_age_max)
         self.deletions = DeletionLog(config.feed_retention, config.feed_bytes_max)
 
         self.on_change: list[Listener] = []

@@ -101,7 +101,7 @@ class RowSource(Protocol):
 
     def scan(self, prefix: bytes, after: bytes = b"", limit: int = 1000) -> list[Row]: ...
 
-    def stretch(self, prefix: bytes, start: bytes, limit: int) -> tuple[list[Row], bytes | None]: ...
+    def scan_page(self, prefix: bytes, start: bytes, limit: int) -> tuple[list[Row], bytes | None]: ...
 
     def summarized(self, prefix: bytes, limit: int | None = None) -> list[Row]: ...
 
@@ -121,9 +121,9 @@ class Unexpired:
         """See `Bucket.scan`."""
         return self.hide(self._bucket.scan(prefix, after, limit))
 
-    def stretch(self, prefix: bytes, start: bytes, limit: int) -> tuple[list[Row], bytes | None]:
-        """See `Bucket.stretch`."""
-        rows, next_start = self._bucket.stretch(prefix, start, limit)
+    def scan_page(self, prefix: bytes, start: bytes, limit: int) -> tuple[list[Row], bytes | None]:
+        """See `Bucket.scan_page`."""
+        rows, next_start = self._bucket.scan_page(prefix, start, limit)
         return self.hide(rows), next_start
 
     def summarized(self, prefix: bytes, limit: int | None = None) -> list[Row]:

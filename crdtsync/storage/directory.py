@@ -9,7 +9,7 @@ import threading
 from pathlib import Path
 
 from crdtsync.errors import ConfigError, ForeignDirectory, StoreDamaged, StoreInUse, UnsupportedFormat
-from crdtsync.storage.wal.mmap_disk import full_disk, hand_over, sync_directory
+from crdtsync.storage.wal.mmap_disk import chown_to_parent, full_disk, sync_directory
 
 MARKER, LOCK, TABLE, JOURNAL = "CRDTSYNC", "lock", "table.mdb", "journal"
 MAJOR, MINOR = 1, 5
@@ -139,7 +139,7 @@ def write_marker(path: Path) -> None:
         file.write(TEXT.format(MAJOR, MINOR))
         file.flush()
         os.fsync(file.fileno())
-    hand_over(temporary)
+    chown_to_parent(temporary)
     os.replace(temporary, path / MARKER)
     for directory in (path, path.parent):
         sync_directory(directory)
@@ -153,7 +153,7 @@ def lock_file(path: Path) -> int:
     with full_disk(LOCK):
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     if fresh:
-        hand_over(path)
+        chown_to_parent(path)
     try:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except OSError:

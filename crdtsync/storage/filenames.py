@@ -6,7 +6,7 @@ docs/reference/store-format.md describes the files. Names with a leading dot are
 from __future__ import annotations
 
 from crdtsync.storage.directory import JOURNAL, LOCK, MARKER, TABLE
-from crdtsync.storage.integrity.clean_shutdown import NOTE, NOTE_MAKING
+from crdtsync.storage.integrity.clean_shutdown import STATE_FILE, STATE_FILE_TEMP
 
 STAGE = ".restoring"  # where a restore builds the store
 SCRATCH = ".merging"  # where a chain of backups is restored before it is merged
@@ -14,7 +14,7 @@ RECEIVED = ".received-"  # prefix of the directories that hold backups uploaded 
 SOCKET = "admin.sock"  # the admin socket; left behind if the node is killed
 
 OWN = frozenset((
-    MARKER, f"{MARKER}.new", LOCK, JOURNAL, NOTE, NOTE_MAKING, SOCKET, STAGE, SCRATCH,
+    MARKER, f"{MARKER}.new", LOCK, JOURNAL, STATE_FILE, STATE_FILE_TEMP, SOCKET, STAGE, SCRATCH,
     *(TABLE + ending for ending in ("", "-lock", ".new", ".new-lock", ".damaged")),
 ))  # fmt: skip
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from crdtsync.clocks.vector import Clock
 from crdtsync.kernels import LATEST, row_context, row_covered, row_dead, row_kind, row_latest
-from crdtsync.rows.packed import Collected
+from crdtsync.rows.packed import GcResult
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.core import Core
 from crdtsync.storage.feed.deletion_log import entries_of
@@ -24,7 +24,7 @@ class GarbageCollector:
     def __init__(self, core: Core) -> None:
         self._core = core
 
-    def collect(self, bucket: str, stable: Clock, now_stamp: int) -> Collected:
+    def collect(self, bucket: str, stable: Clock, now_stamp: int) -> GcResult:
         """Delete the tombstones that `stable` ({actor id: seq}) covers and whose timestamp is at most `now_stamp`.
 
         Raises DiskFull, JournalFailed.
@@ -34,13 +34,13 @@ class GarbageCollector:
         with core.lock, core.errors:
             held = core.named.get(bucket)
             if held is None or held.damaged:
-                return Collected()
-            done = self._collect(held, core.actors.inward(stable), now_stamp)
+                return GcResult()
+            done = self._collect(held, core.actors.to_indexes(stable), now_stamp)
             core.deletions.expire(bucket, core.now_ms())
             return done
 
-    def _collect(self, bucket: Bucket, stable: Clock, now_stamp: int) -> Collected:
-        done = Collected()
+    def _collect(self, bucket: Bucket, stable: Clock, now_stamp: int) -> GcResult:
+        done = GcResult()
         rows: dict[bytes, bytes] = {}
         for found in (self._tombstones_in_memory(bucket), self._tombstones_in_table(bucket, stable, done)):
             for key, image in found:
@@ -103,7 +103,7 @@ class GarbageCollector:
                 if image is not None and row_dead(image) and (memtable.rows is active or key not in active):
                     yield key, image
 
-    def _tombstones_in_table(self, bucket: Bucket, stable: Clock, done: Collected) -> Iterator[tuple[bytes, bytes]]:
+    def _tombstones_in_table(self, bucket: Bucket, stable: Clock, done: GcResult) -> Iterator[tuple[bytes, bytes]]:
         """Yield the table's tombstones from where the last collection stopped, unless nothing has changed since."""
         if not bucket.table_dirty:
             return

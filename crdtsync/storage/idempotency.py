@@ -9,7 +9,7 @@ from crdtsync.errors import BatchMisuse
 from crdtsync.rows import values
 from crdtsync.storage.catalog import Catalog
 from crdtsync.storage.core import Core
-from crdtsync.storage.idempotency_table import Answer, Request
+from crdtsync.storage.idempotency_table import Request, WriteOutcome
 from crdtsync.storage.identity import Identity
 from crdtsync.storage.txn import Txn
 from crdtsync.storage.wal import record_types
@@ -23,7 +23,9 @@ class IdempotentWrites:
     def __init__(self, core: Core, catalog: Catalog, identity: Identity, writes: LocalWrites) -> None:
         self._core, self._catalog, self._identity, self._writes = core, catalog, identity, writes
 
-    def transact_once(self, name: str, request: Request, ops: Callable[[Txn], object], wait: bool = True) -> Answer:
+    def transact_once(
+        self, name: str, request: Request, ops: Callable[[Txn], object], wait: bool = True
+    ) -> WriteOutcome:
         """Like `LocalWrites.transact`, but return the stored result if the bucket has already seen this request.
 
         The id is part of the write's WAL record, so a crash keeps both or neither. A write that changes nothing gets a
@@ -46,7 +48,7 @@ class IdempotentWrites:
             core.wal.wait_durable(record)
         return answer
 
-    def _stored(self, name: str, request: Request) -> Answer | None:
+    def _stored(self, name: str, request: Request) -> WriteOutcome | None:
         core = self._core
         entry = core.requests.find(name, request.id, core.now_ms())
         if entry is None:
@@ -58,9 +60,9 @@ class IdempotentWrites:
                     hint="A retry must repeat the same operations in the same order. Give a new write a new id.",
                 )
         core.counters["requests_repeated"] += 1
-        return Answer(entry.actor, entry.seq, True, values.load(entry.result) if entry.result else None)
+        return WriteOutcome(entry.actor, entry.seq, True, values.load(entry.result) if entry.result else None)
 
-    def _run(self, name: str, request: Request, ops: Callable[[Txn], object]) -> Answer:
+    def _run(self, name: str, request: Request, ops: Callable[[Txn], object]) -> WriteOutcome:
         core = self._core
         bucket = core.named.get(name)
         new_bucket = bucket is None
@@ -78,7 +80,7 @@ class IdempotentWrites:
             self._writes.commit(bucket, txn, new_bucket, entry)
         else:
             self._log_id_only(entry)
-        return Answer.of(txn)
+        return WriteOutcome.of(txn)
 
     def _log_id_only(self, entry: list[Any]) -> None:
         core = self._core

@@ -28,7 +28,7 @@ class Request(NamedTuple):
     digest: bytes
 
 
-class Answer(NamedTuple):
+class WriteOutcome(NamedTuple):
     """The outcome of a write."""
 
     actor: int  # index of the actor of its events
@@ -37,7 +37,7 @@ class Answer(NamedTuple):
     result: Any = None  # what the last operation returned
 
     @classmethod
-    def of(cls, txn: Txn) -> Answer:
+    def of(cls, txn: Txn) -> WriteOutcome:
         """Return the outcome of a transaction that has just run."""
         return cls(txn.actor, txn.next - 1, False, txn.result) if txn.keys else cls(0, 0, False, txn.result)
 
@@ -63,17 +63,17 @@ class Entry(NamedTuple):
         return ENTRY.pack(*self[:-1]) + self.result
 
 
-class Mark(NamedTuple):
+class RequestsMark(NamedTuple):
     """The position of the idempotency table when a checkpoint began."""
 
     last: int  # the next request number at that moment
     size: int  # bytes that count as dirty until the earlier requests are saved
 
 
-class Unsaved(NamedTuple):
+class UnsavedRequests(NamedTuple):
     """The entries that a checkpoint must add to the row table, and the numbers that it must delete."""
 
-    cut: Mark
+    cut: RequestsMark
     entries: list[tuple[bytes, bytes]]
     gone: list[int]
 
@@ -83,7 +83,7 @@ class Unsaved(NamedTuple):
         changes.put(REQUESTS, [_row(key, Entry.unpack(packed)) for key, packed in self.entries])
 
 
-class Requests:
+class IdempotencyTable:
     """The retained idempotency keys of a store, guarded by the store's lock."""
 
     def __init__(self, most: int, age_max: float) -> None:
@@ -174,11 +174,11 @@ class Requests:
         """Return whether a checkpoint has anything to write."""
         return bool(self._pending or self._gone)
 
-    def mark(self) -> Mark:
+    def mark(self) -> RequestsMark:
         """Return the current position, for a checkpoint."""
-        return Mark(self._next, self._pending)
+        return RequestsMark(self._next, self._pending)
 
-    def unsaved(self, cut: Mark) -> Unsaved:
+    def unsaved(self, cut: RequestsMark) -> UnsavedRequests:
         """Return the changes that a checkpoint at `cut` must commit."""
         # RULE: an id never reaches the row table before its write does, because the WAL may lose unsynced records
         entries = []
@@ -190,9 +190,9 @@ class Requests:
             if number < cut.last:
                 entries.append((key, packed))
         self._offered = max(self._offered, cut.last)
-        return Unsaved(cut, entries, list(self._gone))
+        return UnsavedRequests(cut, entries, list(self._gone))
 
-    def saved(self, written: Unsaved) -> list[Attribute]:
+    def saved(self, written: UnsavedRequests) -> list[Attribute]:
         """Return the assignments to make once `written` has been committed."""
         return [
             (self, "_saved", written.cut.last),

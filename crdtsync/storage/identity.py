@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from crdtsync.datatypes.features import SUPPORTED, Gaps
+from crdtsync.datatypes.features import SUPPORTED, FeatureGaps
 from crdtsync.errors import MembershipMisuse
 from crdtsync.membership.records import MemberRecord, Members, join_members, missing_features
 from crdtsync.storage.actors import PRIVATE
@@ -26,7 +26,7 @@ class Identity:
         self._core = core
         self.instance = core.instance
         self.writers = Writers(core.disk, core.counters, NAMED_CLOCKS * core.config.actors_per_part_max)
-        self.gaps: Gaps | None = None  # the features that other members or joiners lack; None if there are none
+        self.gaps: FeatureGaps | None = None  # the features that other members or joiners lack; None if there are none
         self._member_features = MemberFeatures(core.disk, core.counters, core.node)
         members = self._member_features.restore(core.member_records)
         self._set_members(members, self._gaps_of(members))
@@ -160,11 +160,11 @@ class Identity:
                 core.wal.record(payload(record_types.MEMBERS, record_types.members_flat(changed)), apply)
             return bool(changed)
 
-    def _gaps_of(self, members: Members) -> Gaps | None:
+    def _gaps_of(self, members: Members) -> FeatureGaps | None:
         missing = missing_features(members.values(), self.features, self._core.node)
-        return Gaps(missing) if missing else None
+        return FeatureGaps(missing) if missing else None
 
-    def _set_members(self, members: Members, gaps: Gaps | None) -> None:
+    def _set_members(self, members: Members, gaps: FeatureGaps | None) -> None:
         self._core.member_records, self.gaps = members, gaps
         self._core.writer.guard = None if gaps is None else gaps.guard
 

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 
 from sortedcontainers import SortedList
 
-from crdtsync.kernels import LayerState, ObjectCache, Sorter, layer_note, layer_put, rows_digest
+from crdtsync.kernels import LayerState, ObjectCache, Sorter, layer_log, layer_put, rows_digest
 
 FOLD = 4096  # rows hashed at once
 MANY = 1000  # above this many keys it pays to use Sorter, which releases the GIL
@@ -20,7 +20,7 @@ Arrived = tuple[list[bytes], list[bytes | None], list[bytes | None]]  # keys, en
 ROW_OVERHEAD = 300  # approximate bytes that Python needs per dirty row, beyond its key and encodings
 
 
-class Layer(LayerState):
+class Memtable(LayerState):
     """Dirty rows by row key. A value of None marks a garbage-collected row."""
 
     __slots__ = ()
@@ -55,7 +55,7 @@ class Layer(LayerState):
         """Yield the row keys of an actor's events after `seq`, newest first, including superseded events."""
         while self.arrived:
             last = self.arrived[-1]
-            layer_note(self, *last)
+            layer_log(self, *last)
             if self.arrived and self.arrived[-1] is last:  # else a signal handler has re-entered this method
                 del self.arrived[-1]
         for run in self.runs:

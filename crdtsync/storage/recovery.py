@@ -31,7 +31,7 @@ from crdtsync.storage.table.kv import Pairs, Snapshot
 from crdtsync.storage.wal import record_types
 from crdtsync.storage.wal.framing import HEADER_SIZE, Position, segment_number
 from crdtsync.storage.wal.record_types import members_of, rows_of
-from crdtsync.storage.wal.replay import Ending, describe, replay
+from crdtsync.storage.wal.replay import ReplayResult, describe, replay
 
 
 class Recovery:
@@ -43,7 +43,7 @@ class Recovery:
         self.saved_actors = 0  # how many actors the table holds
         self.old_requests: Pairs = []  # idempotency entries in an older format's database
 
-    def run(self) -> Ending:
+    def run(self) -> ReplayResult:
         """Recover the state and return where the WAL ends. Raises StoreDamaged, UnsupportedFormat.
 
         A corrupt WAL, unlike a torn tail, is refused unless `accept_damage` is set. Its files are then copied to

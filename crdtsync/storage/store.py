@@ -36,11 +36,11 @@ from crdtsync.storage.sync.snapshot_staging import SnapshotStaging
 from crdtsync.storage.table.kv import MemoryMap, OrderedMap
 from crdtsync.storage.table.lmdb_kv import LmdbMap
 from crdtsync.storage.txn import Txn
-from crdtsync.storage.util.malloc import give_back
+from crdtsync.storage.util.malloc import malloc_trim
 from crdtsync.storage.wal.disk import Disk, MemoryDisk
 from crdtsync.storage.wal.journal import Journal, remove_empty
 from crdtsync.storage.wal.mmap_disk import open_disk
-from crdtsync.storage.wal.replay import Ending
+from crdtsync.storage.wal.replay import ReplayResult
 from crdtsync.storage.writes import LocalWrites
 
 Path = str | os.PathLike[str]
@@ -114,7 +114,7 @@ class Store:
                 directory.close()
             raise
 
-    def _begin_incarnation(self, ending: Ending, first_segment: int) -> None:
+    def _begin_incarnation(self, ending: ReplayResult, first_segment: int) -> None:
         """Open the WAL and checkpoint the new incarnation number, before anything is written under it."""
         core = self.core
         core.start = max(core.start + 1, core.now_ms())
@@ -167,11 +167,11 @@ class Store:
         core = self.core
         self.wal.check_usable()
         with core.lock, core.errors:
-            if not core.table.swollen():
+            if not core.table.has_excess_memory():
                 return
             core.renew_reader()
-            core.table.slim()
-        give_back()
+            core.table.trim_memory()
+        malloc_trim()
 
     def close(self) -> None:
         """Checkpoint and release everything. If the checkpoint fails, the WAL keeps the data. Idempotent."""
@@ -212,7 +212,7 @@ class Store:
         core.table.close()
         if self._directory is not None:
             if clean and isinstance(core.table, LmdbMap):
-                clean_shutdown.note_closed(self._directory.table)
+                clean_shutdown.mark_closed(self._directory.table)
             self._directory.close()
 
     def stats(self) -> dict[str, Any]:
@@ -282,5 +282,5 @@ def _open_table(path: pathlib.Path, config: Config) -> tuple[LmdbMap, dict[str, 
         counters = {"tables_salvaged": 1, "rows_forgotten": salvage(path).forgotten}
     counters["tables_verified"] = int(verified)
     table = LmdbMap(path, config.map_bytes)
-    clean_shutdown.note_open(path, verified)
+    clean_shutdown.mark_open(path, verified)
     return table, counters

@@ -15,8 +15,8 @@ from crdtsync.errors import RowDamaged
 from crdtsync.kernels import pairs_take, rows_newer
 from crdtsync.rows.packed import Row
 from crdtsync.storage.bucket import Bucket
-from crdtsync.storage.table.encoding import LOOKED_UP, read_many, read_rows, rowkey_of
-from crdtsync.storage.table.kv import BYTES_AT_ONCE, Snapshot
+from crdtsync.storage.table.encoding import LOOKUP_BATCH, read_many, read_rows, rowkey_of
+from crdtsync.storage.table.kv import READ_BYTES_MAX, Snapshot
 
 T = TypeVar("T")
 SLICE = 1000  # rows per slice
@@ -31,7 +31,7 @@ def in_slices(items: Iterable[T]) -> Iterator[list[T]]:
 
 def in_pages(rows: Iterator[Row]) -> Iterator[list[Row]]:
     """Like `in_slices`, but also limit each list by the size of its rows."""
-    while some := pairs_take(rows, SLICE, BYTES_AT_ONCE)[0]:
+    while some := pairs_take(rows, SLICE, READ_BYTES_MAX)[0]:
         yield some
 
 
@@ -87,8 +87,10 @@ class View:
                 yield [r for r in rows if r[0] not in active and r[0] not in frozen and r[0] not in seen]
 
     def _look_up(self, keys: list[bytes]) -> Iterator[Row]:
-        for at in range(0, len(keys), LOOKED_UP):
-            yield from read_many(self._snapshot, self._bucket.number, keys[at : at + LOOKED_UP], self._on_corrupt_row)
+        for at in range(0, len(keys), LOOKUP_BATCH):
+            yield from read_many(
+                self._snapshot, self._bucket.number, keys[at : at + LOOKUP_BATCH], self._on_corrupt_row
+            )
 
     def _logged(self, clock: Clock) -> Iterator[bytes | None]:
         """Yield the row keys of the events beyond `clock` in the table's event log; None for a corrupt entry."""

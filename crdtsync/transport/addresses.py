@@ -7,7 +7,7 @@ from typing import Any
 
 from crdtsync.config import HOST_CHARACTERS, Config, check_address, milliseconds, split_address
 from crdtsync.errors import ConfigError, ListenFailed
-from crdtsync.transport.descriptors import connections
+from crdtsync.transport.descriptors import connection_limit
 
 CONNECTION_AGE_FACTOR = 1.2  # the server closes a connection that is this many times older than connection_age_max
 
@@ -16,7 +16,7 @@ CONNECTION_AGE_FACTOR = 1.2  # the server closes a connection that is this many 
 RECEIVE_LIMIT_FACTOR = 2
 
 
-def bindable(what: str, address: str, insecure: bool) -> str:
+def resolve_listen_address(what: str, address: str, insecure: bool) -> str:
     """Resolve a listen address to one "ip:port" and check that it can be bound.
 
     Given a host name, gRPC would report success after binding only some of its addresses. `what` is the name of the
@@ -80,7 +80,7 @@ def server_options(config: Config, encrypted: bool) -> list[tuple[str, Any]]:
         *_common_options(config),
         ("grpc.so_reuseport", 0),
         ("grpc.max_concurrent_streams", 8),
-        ("grpc.max_allowed_incoming_connections", connections("listen", config.connections_max)),
+        ("grpc.max_allowed_incoming_connections", connection_limit("listen", config.connections_max)),
         ("grpc.server_handshake_timeout_ms", milliseconds(config.connect_timeout)),
         ("grpc.max_connection_idle_ms", milliseconds(config.connect_timeout)),
         *(_age_options(config) if encrypted else ()),

@@ -104,7 +104,7 @@ class BaseTransport:
         with self._count_lock:
             self.counters[name] += amount
 
-    def frame_of(self, message: Message) -> bytes | None:
+    def encode_frame(self, message: Message) -> bytes | None:
         """Encode a message as a frame. If it is too large to send, log and count that, and return None."""
         frame = encode(message)
         if len(frame) <= self._config.message_bytes_max:
@@ -113,7 +113,7 @@ class BaseTransport:
         log.error("Cannot send a %s of %d bytes: it exceeds message_bytes_max.", type(message).__name__, len(frame))
         return None
 
-    def counted(self) -> dict[str, int]:
+    def copy_counters(self) -> dict[str, int]:
         """Return a copy of the counters."""
         with self._count_lock:
             return dict(self.counters)

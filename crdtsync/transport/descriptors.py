@@ -15,7 +15,7 @@ LISTENERS = 3  # a node's listeners (peers, clients, admin), which share the rem
 CONNECTIONS_MIN = 16  # per listener, however low the descriptor limit is
 
 
-def connections(what: str, configured: int) -> int:
+def connection_limit(what: str, configured: int) -> int:
     """Return a listener's connection limit: `configured`, or less if the open file limit requires it."""
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft == resource.RLIM_INFINITY:

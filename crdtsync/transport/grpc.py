@@ -27,7 +27,7 @@ from crdtsync.replication.messages import Hello, Message, Part
 from crdtsync.security.files import TlsFiles
 from crdtsync.security.identity import NAME_BYTES
 from crdtsync.transport import compression
-from crdtsync.transport.addresses import bindable, dial_target, server_options
+from crdtsync.transport.addresses import dial_target, resolve_listen_address, server_options
 from crdtsync.transport.base import BaseTransport, TransportEvents
 from crdtsync.transport.encryption import Encryption
 from crdtsync.transport.link import Link, Stream
@@ -70,7 +70,7 @@ class GrpcTransport(BaseTransport):
 
     def start(self, events: TransportEvents) -> None:
         self._check_thread()
-        target = bindable("listen", self._config.listen, self._config.anywhere)
+        target = resolve_listen_address("listen", self._config.listen, self._config.anywhere)
         with self._state_lock:
             if self._state != "new":
                 raise Closed("The transport has already been started.")
@@ -95,7 +95,7 @@ class GrpcTransport(BaseTransport):
             return False
         if isinstance(message, Hello):
             message = msgspec.structs.replace(message, zstd=self._zstd)
-        frame = self.frame_of(message)
+        frame = self.encode_frame(message)
         if frame is None:
             return False
         if self._zstd and active.accepts_zstd and isinstance(message, Part) and compression.should_compress(message):
@@ -128,7 +128,7 @@ class GrpcTransport(BaseTransport):
             for number, link in list(self._links.items())
         }  # fmt: skip
         return {
-            "address": self._address, "counters": self.counted(), "links": links, "encryption": self._tls.kind,
+            "address": self._address, "counters": self.copy_counters(), "links": links, "encryption": self._tls.kind,
             "unreachable": self._outages.status(),
         }  # fmt: skip
 

@@ -280,7 +280,7 @@ class MemoryTransport(BaseTransport):
         end = self._ends.get(link)
         if end is None:
             return False
-        frame = self.frame_of(message)
+        frame = self.encode_frame(message)
         return frame is not None and end.post(frame, self._config.send_queue_bytes_max)
 
     def pause(self, link: int) -> None:
@@ -306,7 +306,7 @@ class MemoryTransport(BaseTransport):
                          **msgspec.structs.asdict(end.traffic)}
             for end in self.ends()
         }  # fmt: skip
-        return {"address": self._address, "counters": self.counted(), "links": links}
+        return {"address": self._address, "counters": self.copy_counters(), "links": links}
 
     def stop(self) -> None:
         with self.network.lock:

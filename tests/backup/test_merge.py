@@ -276,7 +276,7 @@ def test_a_merge_that_stops_between_buckets_says_so(tmp_path: Path, monkeypatch:
 
         def then_leave(*arguments: Any) -> Any:
             done = merge_bucket(*arguments)
-            node.local.engine.core.state = "leaving"
+            node.local.engine.ctx.state = "leaving"
             return done
 
         monkeypatch.setattr(node.backups, "_merge_bucket", then_leave)

@@ -23,7 +23,7 @@ from crdtsync.cli.commands.status import show
 from crdtsync.cli.commands.stop import wait_for_end
 from crdtsync.cli.options import Remote
 from crdtsync.cli.status_report import duration, lines, size
-from crdtsync.client.admin import Operator
+from crdtsync.client.admin import AdminClient
 from crdtsync.client.core.failures import CallFailed
 from crdtsync.errors import BadFrame, Unreachable, WaitTimeout
 from crdtsync.transport.pb import admin_pb2 as admin
@@ -230,7 +230,7 @@ def test_a_status_that_is_none_is_refused(capsys: pytest.CaptureFixture[str]) ->
             run=lambda _, text=text: SimpleNamespace(answers=[admin.StatusResponse(json=text).SerializeToString()]),
         )
         with pytest.raises(BadFrame, match="JSON"):
-            Operator(SimpleNamespace(_line=line)).status()  # type: ignore[arg-type]
+            AdminClient(SimpleNamespace(_conn=line)).status()  # type: ignore[arg-type]
 
 
 def test_a_change_that_is_not_answered_in_time_may_go_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -270,9 +270,9 @@ def test_a_merge_that_is_cut_off_may_go_on(tmp_path: Path) -> None:
         raise CallFailed("UNAVAILABLE: Socket closed")
 
     with crdtsync.open(None) as node, crdtsync.serve(node) as server, crdtsync.connect(server.address) as client:
-        line = SimpleNamespace(answer=lost, caller=client._line.caller)
-        operator = Operator(client)
-        operator._line = line  # type: ignore[assignment]
+        line = SimpleNamespace(answer=lost, caller=client._conn.caller)
+        operator = AdminClient(client)
+        operator._conn = line  # type: ignore[assignment]
         with pytest.raises(Unreachable, match="may have received the request"):
             operator.merge([], lambda sent: None)
 

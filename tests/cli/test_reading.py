@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from crdtsync.client.objects import Found, objects
+from crdtsync.client.objects import ScanPage, objects
 from crdtsync.errors import BadFrame
 from crdtsync.files.dump.contents import Contents
 from crdtsync.transport.pb import data_pb2 as pb
@@ -29,7 +29,7 @@ def bucket(*responses: Sequence[pb.Result] | Exception) -> Any:
         return None, [pb.ReadResponse(results=results).SerializeToString()], True
 
     line = SimpleNamespace(caller=SimpleNamespace(make=lambda call: call), run=run)
-    return SimpleNamespace(name="default", _line=line)
+    return SimpleNamespace(name="default", _conn=line)
 
 
 def test_too_few_answers_and_too_many_are_refused() -> None:
@@ -38,17 +38,17 @@ def test_too_few_answers_and_too_many_are_refused() -> None:
         with pytest.raises(BadFrame, match="1 queries"):
             objects(bucket(results), "k", ())
         with pytest.raises(BadFrame, match="3 queries"):
-            list(Contents(bucket((NONE, THERE), results)).of(Found([LARGE], b"", deadlines=True)))
+            list(Contents(bucket((NONE, THERE), results)).of(ScanPage([LARGE], b"", deadlines=True)))
 
 
 def test_a_large_object_that_is_deleted_before_it_is_read_is_left_out() -> None:
     for results in ((GONE, NONE, GONE), (THERE, NONE, GONE), (GONE, NONE, THERE)):
-        assert list(Contents(bucket((NONE, THERE), results)).of(Found([LARGE], b"", deadlines=True))) == []
+        assert list(Contents(bucket((NONE, THERE), results)).of(ScanPage([LARGE], b"", deadlines=True))) == []
 
 
 def test_a_key_that_expires_after_it_is_listed_is_not_exported_as_permanent() -> None:
-    assert list(Contents(bucket((NONE, GONE))).of(Found([FLAG], b"", deadlines=True))) == []
+    assert list(Contents(bucket((NONE, GONE))).of(ScanPage([FLAG], b"", deadlines=True))) == []
 
 
 def test_a_bucket_without_deadlines_is_not_asked_for_them() -> None:
-    assert [one.value for one in Contents(bucket()).of(Found([FLAG], b""))] == [True]
+    assert [one.value for one in Contents(bucket()).of(ScanPage([FLAG], b""))] == [True]

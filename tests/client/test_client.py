@@ -261,7 +261,7 @@ def test_a_reader_that_is_too_slow_is_told_so(stack: ExitStack) -> None:
 def client_is_behind(node: crdtsync.Node) -> bool:
     """Whether its watcher is; the client may hear of it only once it reads, and there is room for that again."""
     told = node.status()["counters"].get("slow_consumer", 0) > 0
-    return told or any(watcher._behind for watcher in node.hub.watchers)
+    return told or any(watcher._behind for watcher in node.notifier.watchers)
 
 
 def test_streams_make_their_own_batches(served: Served) -> None:

@@ -38,7 +38,7 @@ def test_an_interrupted_step_leaves_nobody_waiting_for_what_never_comes(served: 
     with crdtsync.connect(served.address) as client:
         for _ in range(2 * IN_A_ROW):
             client.gcounter("k").increment()
-        [lane] = client._line._lanes.values()
+        [lane] = client._conn._lanes.values()
         flow = lane._stream
         assert isinstance(flow, CygrpcStream)
         flow._call = Interrupted(flow._call, step)

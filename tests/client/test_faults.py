@@ -443,7 +443,7 @@ def test_a_write_that_a_broken_journal_does_not_take_is_refused(dying: Served, m
     def refuse(*arguments: Any, **more: Any) -> None:
         raise JournalFailed("The disk is gone.")
 
-    monkeypatch.setattr(dying.node.local, "carry_out", refuse)
+    monkeypatch.setattr(dying.node.local, "apply_batch", refuse)
     with crdtsync.connect(dying.address) as client:
         with pytest.raises(JournalFailed):
             client.gcounter("k").increment()

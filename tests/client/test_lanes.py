@@ -52,7 +52,7 @@ def test_a_stream_is_dealt_with_directly(served: Served, kind: type[CygrpcStream
     with crdtsync.connect(served.address) as client:
         for _ in range(2 * IN_A_ROW):
             client.flag("f").enable()
-        [lane] = client._line._lanes.values()
+        [lane] = client._conn._lanes.values()
         assert type(lane._stream) is kind
 
 

@@ -31,9 +31,9 @@ def connect_again(client: Any) -> None:
     until(lambda: not node.connected(), "the end of the connection to be noticed")
     ask = UnaryCall(node, "Describe", b"", 10.0)
     if isinstance(client, AsyncClient):
-        asyncio.run(on_grpc_loop(client._line._take(ask)))
+        asyncio.run(on_grpc_loop(client._conn._take(ask)))
     else:
-        client._line._take(ask)
+        client._conn._take(ask)
     assert node.connected()
 
 
@@ -124,7 +124,7 @@ def test_a_stream_that_is_begun_elsewhere_is_begun_again(cluster: list[Served], 
     a, b = cluster
     with crdtsync.connect(a.address, timeout=30.0) as client:
         client.gcounter("k").increment()
-        begin, left = client._line.open, [1]
+        begin, left = client._conn.open, [1]
 
         def moving(node: Any, name: str, *arguments: Any) -> Any:
             if name == what and left:
@@ -132,7 +132,7 @@ def test_a_stream_that_is_begun_elsewhere_is_begun_again(cluster: list[Served], 
                 move(client, a, b)
             return begin(node, name, *arguments)
 
-        client._line.open = moving  # type: ignore[method-assign]
+        client._conn.open = moving  # type: ignore[method-assign]
         if what == "Watch":
             with client.watch(after=client.token()) as watcher:
                 b.node.gcounter("k").increment()

@@ -29,8 +29,8 @@ class Refusing:
         self.after = False  # refuse what has been carried out
         self.values: list[Any] = []  # that were written, in their order
         self.refused = 0
-        self._carry_out = node.local.carry_out
-        monkeypatch.setattr(node.local, "carry_out", self._decide)
+        self._carry_out = node.local.apply_batch
+        monkeypatch.setattr(node.local, "apply_batch", self._decide)
 
     def _decide(self, bucket: str, operations: Any, *rest: Any, **more: Any) -> Any:
         error = self.refusal()

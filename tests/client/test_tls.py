@@ -21,9 +21,10 @@ Secured = tuple[crdtsync.Node, crdtsync.Server]
 @pytest.fixture
 def secured(tmp_path: Path) -> Any:
     paths = write(tmp_path / "n1", node_pair("n1"))
-    with crdtsync.open(None, name="n1", tls_reload_interval=0.05, **settings(paths)) as node, crdtsync.serve(
-        node, stop_grace=0.1
-    ) as server:
+    with (
+        crdtsync.open(None, name="n1", tls_reload_interval=0.05, **settings(paths)) as node,
+        crdtsync.serve(node, stop_grace=0.1) as server,
+    ):
         yield node, server
 
 

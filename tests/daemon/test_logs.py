@@ -139,7 +139,7 @@ def test_what_replication_does_is_told_in_fields(node: Node) -> None:
     stream = io.StringIO()
     configure("json", "info", stream=stream)
     node._network._notify("rescued", {"bucket": "default", "rows": 3})
-    node._network._engine.core.count(crdtsync.errors.BadFrame("Nonsense."), "b")
+    node._network._engine.ctx.count(crdtsync.errors.BadFrame("Nonsense."), "b")
     rescued, fault = map(json.loads, stream.getvalue().splitlines())
     assert (rescued["level"], rescued["event"]) == ("error", "rescued")
     assert rescued["details"] == {"bucket": "default", "rows": 3}

@@ -10,7 +10,7 @@ import pytest
 from crdtsync import kernels
 from crdtsync.datatypes.registry import BY_NAME, TYPES
 from crdtsync.devtools.sim import run
-from crdtsync.devtools.sim.checkers import Change, Oracles
+from crdtsync.devtools.sim.checkers import Change, Checkers
 from crdtsync.devtools.sim.replica import SimReplica
 from crdtsync.rows import keys
 from tests.datatypes import test_laws
@@ -40,18 +40,20 @@ def test_every_type_is_compared_with_a_model() -> None:
 def test_every_type_is_in_the_convergence_laws() -> None:
     network = Network(random.Random(0), 1)
     random_history(network, 800, collect=False)
-    assert not ALL_TYPES - types_of(network.replicas[0].rows), "add the type to CHOICES in crdtsync/devtools/sim/extended.py"
+    assert not ALL_TYPES - types_of(network.replicas[0].rows), (
+        "add the type to CHOICES in crdtsync/devtools/sim/extended.py"
+    )
 
 
 def test_the_simulators_usual_seeds_write_every_type(monkeypatch: pytest.MonkeyPatch) -> None:
     rowkeys: set[bytes] = set()
-    written = Oracles.written
+    written = Checkers.written
 
-    def record(self: Oracles, node: SimReplica, bucket: str, changes: Sequence[Change]) -> None:
+    def record(self: Checkers, node: SimReplica, bucket: str, changes: Sequence[Change]) -> None:
         rowkeys.update(rowkey for rowkey, _, _ in changes)
         written(self, node, bucket, changes)
 
-    monkeypatch.setattr(Oracles, "written", record)
+    monkeypatch.setattr(Checkers, "written", record)
     for seed in range(10):
         verdict = run(seed)
         assert verdict.ok, verdict.summary()

@@ -54,12 +54,12 @@ def test_every_extension_type_needs_a_feature_that_is_advertised() -> None:
 def refusal_for(info: TypeInfo) -> str:
     rowkey = (b"\0" if info.system else b"k\0") + info.code + b"\0"
     with pytest.raises(UnsupportedByMember) as raised:
-        features.Gaps({"old": {info.feature}}).guard([rowkey], [PRESENT])
+        features.FeatureGaps({"old": {info.feature}}).guard([rowkey], [PRESENT])
     return raised.value.message
 
 
 def test_a_refusal_names_only_the_members_that_lack_the_feature() -> None:
-    gaps = features.Gaps({"other": {"value.set"}} | {name: {"value.date"} for name in "abcde"})
+    gaps = features.FeatureGaps({"other": {"value.set"}} | {name: {"value.date"} for name in "abcde"})
     gaps.guard([b"k\0l"], [register(encode(datetime.time(12)))])
     with pytest.raises(UnsupportedByMember, match="member 'a', 'b', 'c' and 2 more cannot read a date value"):
         gaps.guard([b"k\0l"], [register(DATE)])

@@ -43,10 +43,10 @@ def images(k: Any) -> dict[str, bytes]:
     cell = k.cell_add(k.cell_add(None, 1, 3, 40, 0), 1, 300, 0, 2)
     return {
         "added": presence,
-        "added twice": k.row_mend(presence, k.presence_add(None, 3, 2**40), IDS),
+        "added twice": k.row_repair(presence, k.presence_add(None, 3, 2**40), IDS),
         "removed": k.presence_remove(presence, 2, 128),
         "one value": values,
-        "two values": k.row_mend(values, k.values_set(None, 2, 5, b"\x00"), IDS),
+        "two values": k.row_repair(values, k.values_set(None, 2, 5, b"\x00"), IDS),
         "cleared": k.values_set(values, 1, 1, None),
         "written": k.latest_set(None, 0, 1, 112_000_000_000_000_000, b"\xa3abc"),
         "written at once": k.latest_set(None, 1, 9, 112_000_000_000_000_000, b"\xa3xyz"),
@@ -114,7 +114,7 @@ def cases(k: Any) -> list[Case]:
         for other in shapes.values():
             same_owner = k.row_kind(image) != 3 or k.row_live_dots(image)[0][0] == 1
             if k.row_kind(image) == k.row_kind(other) and same_owner and other is not shapes["full"]:
-                out += [("row_join", [image, other, {}, IDS]), ("row_mend", [image, other, IDS])]
+                out += [("row_join", [image, other, {}, IDS]), ("row_repair", [image, other, IDS])]
                 out.append(("row_conflict", [image, other]))
     out += [
         ("presence_add", [shapes["added twice"], 1, 4]),
@@ -160,7 +160,7 @@ def value_cases(k: Any) -> list[Case]:
     numbers = [0, *edges, *(-edge for edge in edges)]
     texts = ["", "abc", "\u00e9\u4e16", "x" * 31, "x" * 32, "x" * 255, "x" * 256, "\ud800"]
     blobs = [b"", b"\0\xff", b"x" * 255, b"x" * 256]
-    others = [None, True, False, 0.0, -0.0, 1.5, -2.0**-1074, 1e308, ["list"]]
+    others = [None, True, False, 0.0, -0.0, 1.5, -(2.0**-1074), 1e308, ["list"]]
     return [("value_pack", [value, 300]) for value in (*numbers, *texts, *blobs, *others)] + [
         ("value_pack", [value, most]) for value, most in (("abc", 4), ("abc", 3), (7, 0), (b"", 1), (b"", 2), (1.5, 8))
     ]
@@ -183,7 +183,7 @@ def token_cases(k: Any) -> list[Case]:
 
 def event_cases(k: Any) -> list[Case]:
     """Images columns in which each event leads to one row, and some in which one leads to two."""
-    register = k.row_mend(k.latest_set(None, 0, 1, 5, b"a"), k.latest_set(None, 1, 7, 6, b"b"), IDS)
+    register = k.row_repair(k.latest_set(None, 0, 1, 5, b"a"), k.latest_set(None, 1, 7, 6, b"b"), IDS)
     rows = [k.presence_add(None, 0, 2), register, k.cell_add(None, 1, 2, 1, 0), k.values_set(None, 0, 1, b"a")]
     both = [*rows, k.presence_add(None, 1, 7)]
     many = [k.presence_add(None, seq % 3, 2**40 - seq) for seq in range(300)]

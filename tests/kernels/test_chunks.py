@@ -81,7 +81,7 @@ def test_a_merge_is_the_join_of_every_row(kernels: Any, kind: int, steps: list[S
 def test_contradictions_are_seen(kernels: Any) -> None:
     def register(seq: int, stamp: int, value: bytes) -> bytes:
         image: bytes = kernels.latest_set(None, 0, seq, stamp, value)
-        return kernels.row_mend(image, kernels.latest_set(None, 1, seq, 0, b"x"), IDS) if seq == 2 else image
+        return kernels.row_repair(image, kernels.latest_set(None, 1, seq, 0, b"x"), IDS) if seq == 2 else image
 
     def cell(p: int, seq: int = 3) -> bytes:
         image: bytes = kernels.cell_add(kernels.cell_add(None, 0, 1, 1, 0), 0, seq, p, 0)
@@ -89,14 +89,14 @@ def test_contradictions_are_seen(kernels: Any) -> None:
 
     def multi(value: bytes, other: int) -> bytes:
         image, beside = kernels.values_set(None, 0, 1, value), kernels.values_set(None, other, 1, b"x")
-        both: bytes = kernels.row_mend(image, beside, IDS)
+        both: bytes = kernels.row_repair(image, beside, IDS)
         return both
 
     cleared = kernels.values_set(kernels.values_set(None, 2, 1, b"z"), 2, 2, None)
     pairs = [
         (register(1, 5, b"a"), register(2, 5, b"b")), (register(1, 5, b"a"), register(2, 6, b"b")),
         (cell(5), kernels.cell_add(cell(3, 2), 0, 4, 1, 0)), (cell(5), kernels.cell_add(cell(5), 0, 4, 1, 0)),
-        (multi(b"a", 1), kernels.row_mend(multi(b"b", 1), cleared, IDS)), (multi(b"a", 1), multi(b"b", 2)),
+        (multi(b"a", 1), kernels.row_repair(multi(b"b", 1), cleared, IDS)), (multi(b"a", 1), multi(b"b", 2)),
     ]  # fmt: skip
     mine, theirs = [one for one, _ in pairs], [other for _, other in pairs]
     assert kernels.rows_merge([b""] * len(pairs), mine, theirs, {}, IDS, 9)[5] == [0, 2, 4]

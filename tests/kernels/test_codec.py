@@ -96,7 +96,7 @@ def test_bad_images_are_refused_with_what_and_where(kernels: Any, message: str) 
         kernels.row_dead,
         kernels.row_log_dots,
         lambda image: kernels.row_join(None, image, {}, []),
-        lambda image: kernels.row_mend(None, image, []),
+        lambda image: kernels.row_repair(None, image, []),
         lambda image: kernels.rows_digest([(b"k\0f", image)]),
     ):
         with pytest.raises(ValueError) as caught:

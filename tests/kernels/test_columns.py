@@ -63,7 +63,7 @@ def test_an_actor_without_a_position_is_refused(kernels: Any) -> None:
 def test_large_contexts_are_sorted_anew(kernels: Any) -> None:
     image = None
     for actor in range(120):
-        image = kernels.row_mend(image, kernels.values_set(None, actor, actor + 1, bytes([actor])), IDS)
+        image = kernels.row_repair(image, kernels.values_set(None, actor, actor + 1, bytes([actor])), IDS)
     rows = [(row_key(VALUES), image)]
     positions = {actor: (actor * 77) % 120 for actor in range(120)}
     mapping = sorted(positions, key=lambda actor: positions[actor])
@@ -228,6 +228,6 @@ def test_the_digest_knows_meaning_alone(kernels: Any) -> None:
     assert kernels.rows_digest(one + dead) == kernels.rows_digest(one)
     assert kernels.rows_digest(one[:1]) != kernels.rows_digest([(b"K" + one[0][0][1:], one[0][1])])
     assert kernels.rows_digest(one[:1]) != kernels.rows_digest([(one[0][0], add(None, 0, 1, 0, 5))])
-    tied = kernels.row_mend(kernels.values_set(None, 0, 3, b"b"), kernels.values_set(None, 1, 3, b"a"), IDS)
-    swapped = kernels.row_mend(kernels.values_set(None, 0, 3, b"a"), kernels.values_set(None, 1, 3, b"b"), IDS)
+    tied = kernels.row_repair(kernels.values_set(None, 0, 3, b"b"), kernels.values_set(None, 1, 3, b"a"), IDS)
+    swapped = kernels.row_repair(kernels.values_set(None, 0, 3, b"a"), kernels.values_set(None, 1, 3, b"b"), IDS)
     assert tied != swapped and kernels.rows_digest([(b"k\0v", tied)]) == kernels.rows_digest([(b"k\0v", swapped)])

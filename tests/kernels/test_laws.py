@@ -46,7 +46,7 @@ def test_join_is_a_join(kernels: Any, kind: int, steps: list[Step], data: st.Dat
     history = History(kernels, kind).play(steps)
     for states in history.states.values():
         some = data.draw(st.lists(st.sampled_from(states), min_size=1, max_size=5))
-        check_join_laws(lambda x, y: kernels.row_mend(x, y, IDS), some)
+        check_join_laws(lambda x, y: kernels.row_repair(x, y, IDS), some)
 
 
 @kinds
@@ -60,7 +60,7 @@ def test_any_order_and_repetition_gives_equal_bytes(
         numbers = list(range(len(states)))
         again = st.permutations(numbers + data.draw(st.lists(st.sampled_from(numbers), max_size=5)))
         orders = data.draw(st.lists(again, min_size=2, max_size=3))
-        check_any_order(lambda x, y: kernels.row_mend(x, y, IDS), states, orders)
+        check_any_order(lambda x, y: kernels.row_repair(x, y, IDS), states, orders)
 
 
 @kinds
@@ -68,8 +68,8 @@ def test_any_order_and_repetition_gives_equal_bytes(
 @settings(max_examples=cases(60))
 def test_updates_inflate(kernels: Any, kind: int, steps: list[Step]) -> None:
     for before, after in History(kernels, kind).play(steps).updates:
-        assert kernels.row_mend(before, after, IDS) == after
-        assert kernels.row_mend(after, before, IDS) == after
+        assert kernels.row_repair(before, after, IDS) == after
+        assert kernels.row_repair(after, before, IDS) == after
         assert kernels.row_join(before, after, {}, IDS) == after
         assert kernels.row_join(after, before, {}, IDS) is None
 

@@ -8,14 +8,14 @@ from typing import Any
 
 import pytest
 
-from crdtsync.kernels.pure.memtable import layer_find, layer_note, layer_put, layer_rows
+from crdtsync.kernels.pure.memtable import layer_find, layer_log, layer_put, layer_rows
 from crdtsync.kernels.pure.state import LayerState
 from tests.kernels.golden import IDS, images
 from tests.laws import implementations, load
 
 WAYS: dict[str, Any] = {
     "pure": SimpleNamespace(
-        layer_put=layer_put, layer_find=layer_find, layer_note=layer_note, layer_rows=layer_rows, LayerState=LayerState
+        layer_put=layer_put, layer_find=layer_find, layer_log=layer_log, layer_rows=layer_rows, LayerState=LayerState
     )
 }
 if "native" in implementations():
@@ -41,12 +41,12 @@ def filled(way: Any, seed: int) -> Any:
             image = rng.choice(shapes)
             key = b"%d %d" % (rng.randrange(8), k.row_kind(image))
             old = held.get(key)
-            whole = k.row_mend(old, image, IDS) if old is not None and k.row_kind(image) != 3 else image
+            whole = k.row_repair(old, image, IDS) if old is not None and k.row_kind(image) != 3 else image
             chosen[key] = rng.choice((whole, whole, whole, None))
         columns = list(chosen), list(chosen.values()), [held.get(key) for key in chosen]
         way.layer_put(layer, *columns)
         if rng.random() < 0.7:
-            way.layer_note(layer, *columns)
+            way.layer_log(layer, *columns)
         held |= chosen
         if rng.random() < 0.3:
             layer.pending = {}  # as it is once the digest has been asked for
@@ -71,7 +71,6 @@ def test_both_find_the_same() -> None:
         def below_many(self, keys: list[bytes]) -> list[bytes | None]:
             return [b"below " + key for key in keys]
 
-
     for frozen, dirty in ((None, False), (None, True), (empty(_native), False)):
         bucket = Compiled()
         bucket.active, bucket.frozen, bucket.table_dirty = empty(_native), frozen, dirty
@@ -94,7 +93,7 @@ def test_rows_come_in_the_order_of_their_keys() -> None:
 def test_columns_of_unequal_length_are_refused() -> None:
     for way in WAYS.values():
         for columns in (([b"k"], [], []), ([b"k"], [None], []), ([], [None], [None])):
-            for call in (way.layer_put, way.layer_note):
+            for call in (way.layer_put, way.layer_log):
                 with pytest.raises(ValueError, match="lists differ in length"):
                     call(empty(way), *columns)
 

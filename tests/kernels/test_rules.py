@@ -28,11 +28,11 @@ def test_an_absent_cell_that_was_seen_stays_away(kernels: Any) -> None:
 
 
 def test_an_absent_element_keeps_only_dots_not_seen(kernels: Any) -> None:
-    both = kernels.row_mend(kernels.presence_add(None, 0, 4), kernels.presence_add(None, 1, 2), IDS)
+    both = kernels.row_repair(kernels.presence_add(None, 0, 4), kernels.presence_add(None, 1, 2), IDS)
     joined = kernels.row_join(None, both, {0: 4}, IDS)
     assert kernels.row_live_dots(joined) == [(1, 2)]
     assert kernels.row_context(joined) == [(0, 4), (1, 2)]
-    values = kernels.row_mend(kernels.values_set(None, 0, 4, b"a"), kernels.values_set(None, 1, 2, b"b"), IDS)
+    values = kernels.row_repair(kernels.values_set(None, 0, 4, b"a"), kernels.values_set(None, 1, 2, b"b"), IDS)
     assert kernels.row_payloads(kernels.row_join(None, values, {1: 2}, IDS)) == [b"a"]
 
 
@@ -52,7 +52,7 @@ def test_equal_stamps_go_to_the_greater_id_not_the_greater_index(kernels: Any) -
     for x, y in ((zero, one), (one, zero)):
         assert kernels.row_latest(kernels.row_join(x, y, {}, IDS))[3] == b"zero"
         assert kernels.row_latest(kernels.row_join(x, y, {}, [3, 8]))[3] == b"one"
-        assert kernels.row_latest(kernels.row_mend(x, y, [3, 8]))[3] == b"one"
+        assert kernels.row_latest(kernels.row_repair(x, y, [3, 8]))[3] == b"one"
 
 
 def test_ids_are_looked_at_for_ties_alone(kernels: Any) -> None:
@@ -90,8 +90,8 @@ def test_unequal_rows_under_one_dot_still_join_the_same_both_ways(kernels: Any) 
     """No correct node makes them; a hostile one must not keep replicas apart."""
     x = kernels.cell_add(kernels.cell_add(None, 0, 1, 5, 0), 0, 2, 0, 9)
     y = kernels.cell_reset(kernels.cell_add(kernels.cell_add(None, 0, 1, 7, 0), 0, 2, 0, 1), 1, 1)
-    joined = kernels.row_mend(x, y, IDS)
-    assert joined == kernels.row_mend(y, x, IDS)
+    joined = kernels.row_repair(x, y, IDS)
+    assert joined == kernels.row_repair(y, x, IDS)
     assert kernels.row_cell(joined) == (0, 1, 2, 7, 9, 2, 7, 1)
 
 
@@ -227,7 +227,7 @@ def test_wrong_types_are_type_errors(kernels: Any) -> None:
         lambda: kernels.latest_set(None, 0, 1, 1, "text"),
         lambda: kernels.row_join(image, None, {}, IDS),
         lambda: kernels.row_join(1, image, {}, IDS),
-        lambda: kernels.row_mend(image, None, IDS),
+        lambda: kernels.row_repair(image, None, IDS),
         lambda: kernels.row_conflict(image, None),
         lambda: kernels.rows_join([image], [None], {}, IDS),
         lambda: kernels.rows_unpack(0, "text", b"", 0),

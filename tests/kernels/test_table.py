@@ -29,7 +29,7 @@ def changed(rng: random.Random) -> tuple[dict[bytes, bytes | None], dict[bytes, 
         rows[key] = rng.choice((image, image, image, None))
         origin[key] = rng.choice((None, *others))
         if rng.random() < 0.3 and rows[key] is not None and k.row_kind(image) != 3:
-            origin[key] = k.row_mend(rng.choice(others), image, IDS)
+            origin[key] = k.row_repair(rng.choice(others), image, IDS)
     return rows, origin
 
 

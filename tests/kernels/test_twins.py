@@ -16,7 +16,9 @@ from tests.lengths import cases
 
 pytestmark = pytest.mark.skipif(implementations() == ["pure"], reason="built without a compiler: CRDTSYNC_PURE=1")
 PURE = load("pure")
-READERS = [name for name in KERNELS if name.startswith("row_") and name not in ("row_join", "row_mend", "row_conflict")]
+READERS = [
+    name for name in KERNELS if name.startswith("row_") and name not in ("row_join", "row_repair", "row_conflict")
+]
 CLOCKS = st.dictionaries(st.integers(0, 6), st.integers(1, 8) | st.just(2**64 - 1), max_size=5)
 
 
@@ -57,7 +59,7 @@ def check_all(native: Any, x: bytes, y: bytes, clock: dict[int, int]) -> None:
     same(native, "row_join", None, x, clock, IDS)
     same(native, "row_join", x, y, clock, IDS)
     same(native, "rows_join", [x, None, y], [y, y, x], clock, IDS)
-    same(native, "row_mend", x, y, IDS)
+    same(native, "row_repair", x, y, IDS)
     same(native, "row_conflict", x, y)
     same(native, "rows_merge", [b"1", b"2", b"3"], [x, None, y], [y, y, x], clock, IDS, 5)
     rows = [(b"k\0p\0\0\0\1", x), (b"k\0x", y)]

@@ -8,4 +8,4 @@ from crdtsync import Node
 def listener_count(node: Node) -> int:
     """Return the number of watchers and waiters that are registered for changes."""
     with node._store.lock:
-        return len(node.hub._listeners) + sum(map(len, node.hub._subscribers.values()))
+        return len(node.notifier._listeners) + sum(map(len, node.notifier._subscribers.values()))

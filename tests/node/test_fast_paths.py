@@ -21,13 +21,13 @@ from hypothesis import strategies as st
 import crdtsync
 from crdtsync import kernels
 from crdtsync.datatypes.record import single
-from crdtsync.datatypes.registry import TYPES, meanings_of
+from crdtsync.datatypes.registry import TYPES, values_by_type
 from crdtsync.errors import BatchTooLarge, Closed, CrdtsyncError, FieldTypeError, Forked, RowDamaged
 from crdtsync.handles import records
 from crdtsync.kernels.pure.drafts import Draft
 from crdtsync.kernels.pure.records import FastRecords
 from crdtsync.node.bucket import Bucket
-from crdtsync.node.local import Local
+from crdtsync.node.local import LocalReplica
 from crdtsync.storage import txn
 from crdtsync.storage.bucket import Bucket as Rows
 from crdtsync.storage.store import Store
@@ -77,7 +77,7 @@ STEP = st.one_of(
 
 def bucket_on(store: Store) -> Bucket:
     """The default bucket of a store that has no threads."""
-    return Bucket(Local(store, store.config), "default")
+    return Bucket(LocalReplica(store, store.config), "default")
 
 
 def outcome(call: Callable[[], Any]) -> str:
@@ -157,7 +157,7 @@ class Replica:
                 if kind == "orset":
                     assert (len(handle), bool(handle)) == (len(expected), bool(expected))
             live = [row for row in rows.scan(prefix[:-1], limit=10**6) if not kernels.row_dead(row[1])]
-            found = meanings_of(live, len(prefix) - 1)
+            found = values_by_type(live, len(prefix) - 1)
             expected = single(found, "absent")
             owner = handle_at(self.bucket, path[:-1], "map") if path[1:] else self.bucket
             assert repr(owner.get(path[-1], "absent")) == repr(expected)
@@ -213,7 +213,7 @@ def test_common_calls_need_no_scan_and_no_transaction(open_node: Callable[..., c
     node.map("old").update({"name": "Ada", "tags": ["x"], "address": {"city": "London"}})
     node.map("old").pncounter("visits").increment()
     node._store.checkpoint()
-    with mock.patch.object(Rows, "stretch") as scan, mock.patch.object(LocalWrites, "transact") as transact:
+    with mock.patch.object(Rows, "scan_page") as scan, mock.patch.object(LocalWrites, "transact") as transact:
         node.map("new").update({"name": "Alan", "born": datetime.date(1912, 6, 23), "address": {"city": "Wilmslow"}})
         node.map("old")["name"] = "Lovelace"
         node.map("old").pncounter("visits").increment()

@@ -15,8 +15,8 @@ import pytest
 import crdtsync
 from crdtsync import Change, Node, handles
 from crdtsync.errors import Closed, SignalMisuse
-from crdtsync.storage.memtable import Layer
-from crdtsync.storage.wal.journal import Cut
+from crdtsync.storage.memtable import Memtable
+from crdtsync.storage.wal.journal import SyncPoint
 from tests.node.test_cluster import until
 from tests.storage.interrupting import interrupted
 
@@ -210,10 +210,10 @@ def test_the_handler_of_a_signal_may_close_the_node_in_what_closing_waits_for(
     open_node: Any, tmp_path: Path, call: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """In a sync, or a backup, which it waited for in the middle of it: for ever."""
-    node, sync = open_node("a", flush_interval=10.0), Cut.sync
+    node, sync = open_node("a", flush_interval=10.0), SyncPoint.sync
     node.pncounter("c").increment()
     if call == "sync":
-        monkeypatch.setattr(Cut, "sync", lambda cut: (node.close(), sync(cut)))
+        monkeypatch.setattr(SyncPoint, "sync", lambda cut: (node.close(), sync(cut)))
         node._store.flush()  # as `sync` does while another one is under way
     else:
         with suppress(Closed):
@@ -245,16 +245,16 @@ app.node.pncounter("c").increment()
 
 def test_a_finalizer_in_a_checkpoint_waits_for_nobody(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     """It wrote there, while who asked for the digest had the store and waited for the checkpoint."""
-    refused, take_folded = list[bool](), Layer.take_folded
+    refused, take_folded = list[bool](), Memtable.take_folded
 
-    def finalize(layer: Layer, folded: int) -> None:
+    def finalize(layer: Memtable, folded: int) -> None:
         with pytest.raises(SignalMisuse):
             node.pncounter("late").increment()
         refused.append(True)
         take_folded(layer, folded)
 
     node.pncounter("c").increment()
-    monkeypatch.setattr(Layer, "take_folded", finalize)
+    monkeypatch.setattr(Memtable, "take_folded", finalize)
     node._store.checkpoint()
     assert refused
 

@@ -19,14 +19,14 @@ COUNT = SCAN_SLICE + 500
 @contextmanager
 def rows_scanned() -> Iterator[list[Any]]:
     found: list[Any] = []
-    stretch = Bucket.stretch
+    scan_page = Bucket.scan_page
 
     def counting(*arguments: Any) -> Any:
-        rows, rest = stretch(*arguments)
+        rows, rest = scan_page(*arguments)
         found.extend(rows)
         return rows, rest
 
-    with mock.patch.object(Bucket, "stretch", counting):
+    with mock.patch.object(Bucket, "scan_page", counting):
         yield found
 
 

@@ -39,10 +39,10 @@ class Holds:
 
 
 def watch(node: Node, monkeypatch: pytest.MonkeyPatch) -> Holds:
-    holds, stretch = Holds(node._store.lock), Bucket.stretch
+    holds, scan_page = Holds(node._store.lock), Bucket.scan_page
     for owner in (node._store, node._store.core, node._store.wal):
         monkeypatch.setattr(owner, "lock", holds)
-    monkeypatch.setattr(Bucket, "stretch", lambda *args: holds.read(*stretch(*args)))
+    monkeypatch.setattr(Bucket, "scan_page", lambda *args: holds.read(*scan_page(*args)))
     return holds
 
 
@@ -93,7 +93,7 @@ def test_a_hold_reads_few_large_values(
     node.increment_many(["a", "z"], [1, 2])
     for name in NAMES:
         node.lwwregister(name).set(b"x" * 10_000)
-    monkeypatch.setattr(bucket, "BYTES_AT_ONCE", 50_000)
+    monkeypatch.setattr(bucket, "READ_BYTES_MAX", 50_000)
     holds = watch(node, monkeypatch)
     assert ask(node) == answer
     assert 0 < holds.most_bytes < 80_000  # one value more than that, and the last one once again, as it may go on

@@ -33,7 +33,7 @@ def test_a_replay_is_a_write_and_waits_for_a_node_that_takes_them(open_node: Any
     """What a leaver wrote after it had asked to go would be nowhere else, and a joiner has no event of its own."""
     node = open_node()
     put_rescue(node, "rescued")
-    core = node.local.engine.core
+    core = node.local.engine.ctx
     core.state = state
     with pytest.raises(CrdtsyncError) as refused:
         node.rescue.replay(NAME)
@@ -49,7 +49,7 @@ def test_a_replay_is_a_write_and_waits_for_a_node_that_takes_them(open_node: Any
 
 def test_a_replay_that_stops_between_parts_says_so_and_goes_on(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     put_rescue(node, "first", "second")
-    core, replay_part = node.local.engine.core, node.rescue._replay_part
+    core, replay_part = node.local.engine.ctx, node.rescue._replay_part
 
     def then_leave(*arguments: Any) -> None:
         replay_part(*arguments)
@@ -70,7 +70,7 @@ def test_what_a_stopped_replay_has_written_is_not_written_again(
 ) -> None:
     node = open_node(**FORGETFUL)
     put_rescue(node, "first", "second")
-    core, replay_part = node.local.engine.core, node.rescue._replay_part
+    core, replay_part = node.local.engine.ctx, node.rescue._replay_part
 
     def then_leave(*arguments: Any) -> None:
         replay_part(*arguments)
@@ -228,7 +228,7 @@ def test_a_replay_that_stops_between_values_of_a_register_goes_on_with_the_rest(
     """What has been written and resolved since must not come back."""
     a = open_node("a", name="a", listen="127.0.0.1:0")
     b = start_over(open_node, a, lambda node: write_unseen(node, "r", "one", "two"))
-    core, replay_part = b.local.engine.core, b.rescue._replay_part
+    core, replay_part = b.local.engine.ctx, b.rescue._replay_part
 
     def then_leave(*arguments: Any) -> None:
         replay_part(*arguments)

@@ -12,7 +12,7 @@ import pytest
 from crdtsync import Node
 from crdtsync.clocks.tokens import make_token, read_token
 from crdtsync.errors import Closed, InvalidToken, TokenLost, WaitTimeout
-from crdtsync.node.aio import Wake
+from crdtsync.node.aio import WakeEvent
 from tests.node.listeners import listener_count
 
 
@@ -126,7 +126,7 @@ def test_a_cancellation_that_comes_with_a_change_counts() -> None:
     """wait_for of Python 3.11 swallowed it: time-outs were lost while the node was written to."""
 
     async def main() -> None:
-        wake = Wake(asyncio.get_running_loop())
+        wake = WakeEvent(asyncio.get_running_loop())
         waiting = asyncio.create_task(wake.next(30.0))
         await asyncio.sleep(0)
         wake._event.set()

@@ -270,7 +270,7 @@ def test_many_async_watchers_end_with_the_node(open_node: Any) -> None:
             await event.wait()
         node.flag("f").enable()
         await asyncio.sleep(0)
-        while any(watcher.pending for watcher in node.hub.watchers):
+        while any(watcher.pending for watcher in node.notifier.watchers):
             await asyncio.sleep(0.001)
         await node.aio.close()
         return await asyncio.gather(*tasks)
@@ -287,7 +287,7 @@ def test_no_watcher_no_listener(node: Node) -> None:
 
 def test_nobody_begins_to_watch_as_the_node_ends(node: Node) -> None:
     """Such a watcher would wait for ever."""
-    node.hub.close()
+    node.notifier.close()
     with pytest.raises(Closed):
         node.watch()
 

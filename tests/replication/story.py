@@ -198,7 +198,7 @@ class Story:
         return [", ".join(f"{peer} {peers[peer]['state']}" for peer in sorted(peers))]
 
     def do_count(self, name: str, *counters: str) -> list[str]:
-        held = self._node(name).engine.core.counters
+        held = self._node(name).engine.ctx.counters
         return [f"{name}: {', '.join(f'{counter} {held[counter]}' for counter in counters)}"]
 
     def do_told(self, name: str, event: str) -> list[str]:

@@ -24,7 +24,7 @@ def state(node: Node, name: str) -> str:
 
 
 def counts(node: Node, what: str) -> int:
-    return node.engine.core.counters[what]
+    return node.engine.ctx.counters[what]
 
 
 def policed(count: int) -> tuple[Cluster, list[Node]]:
@@ -118,9 +118,9 @@ def test_a_paused_voter_counts_from_when_it_runs_again() -> None:
     assert ballot is not None and not listener.agrees(ballot)  # by its own setting it is too early
     listener.after = AFTER - 10
     assert listener.agrees(ballot)
-    nodes[1].engine.core.now += listener.gap + 2.0  # messages come in before its own loop has noticed the pause
+    nodes[1].engine.ctx.now += listener.gap + 2.0  # messages come in before its own loop has noticed the pause
     assert not listener.agrees(ballot)
-    nodes[1].engine.tick(nodes[1].engine.core.now, cluster.wall_ms())
+    nodes[1].engine.tick(nodes[1].engine.ctx.now, cluster.wall_ms())
     assert listener.silent("n2") == 0.0
     assert counts(nodes[1], "absences_counted_anew") == 1
 

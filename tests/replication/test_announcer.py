@@ -19,7 +19,7 @@ from tests.replication.test_gossip import mesh, sent
 
 def told_anew(node: Node) -> list[m.Announce]:
     """What a node tells on a link that has become ready."""
-    link = node.engine.core.ready_links()[0]
+    link = node.engine.ctx.ready_links()[0]
     node.engine.take_effects()
     node.engine.heartbeats.on_link_ready(link)
     sends = [effect.message for effect in node.engine.take_effects() if isinstance(effect, Send)]
@@ -51,7 +51,7 @@ def test_clocks_that_outgrow_a_frame_go_in_several() -> None:
     cluster, nodes = mesh(3)
     frame = 4096
     for node in nodes:
-        node.engine.core.settings = msgspec.structs.replace(node.config, message_bytes_max=frame)
+        node.engine.ctx.settings = msgspec.structs.replace(node.config, message_bytes_max=frame)
         for number in range(60):
             fill(node, f"b{number:02}", 10)
     cluster.until(cluster.equal)
@@ -63,10 +63,10 @@ def test_clocks_that_outgrow_a_frame_go_in_several() -> None:
     announcements = [message for _, _, message in sent(cluster, m.Announce) if isinstance(message, m.Announce)]
     assert max(len(encode(message)) for message in announcements) <= frame
     for node in nodes:
-        others = [peer.node for peer in node.engine.core.ready_peers()]
+        others = [peer.node for peer in node.engine.ctx.ready_peers()]
         assert len(others) == 2
         for bucket in node.store.buckets.names():
-            assert node.engine.core.replica.stable(bucket) == node.store.buckets.clock(bucket), (
+            assert node.engine.ctx.replica.stable(bucket) == node.store.buckets.clock(bucket), (
                 "nothing would be collected"
             )
 
@@ -76,7 +76,7 @@ def test_only_the_last_message_of_an_announcement_answers() -> None:
     _cluster, nodes = mesh(2)
     for number in range(60):
         fill(nodes[0], f"b{number:02}", 10)
-    nodes[0].engine.core.settings = msgspec.structs.replace(nodes[0].config, message_bytes_max=2048)
+    nodes[0].engine.ctx.settings = msgspec.structs.replace(nodes[0].config, message_bytes_max=2048)
     announcements = told_anew(nodes[0])
     assert len(announcements) > 1
     assert [message.answers > 0 for message in announcements] == [False] * (len(announcements) - 1) + [True]

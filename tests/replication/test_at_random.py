@@ -14,7 +14,7 @@ from collections.abc import Callable
 import pytest
 
 from crdtsync.clocks.vector import Clock, covers
-from crdtsync.devtools.sim.disk import Gone, SimDisk
+from crdtsync.devtools.sim.disk import SimCrash, SimDisk
 from crdtsync.errors import DiskFull, RowDamaged
 from crdtsync.membership.records import MEMBER, MemberRecord
 from crdtsync.replication import replica as verdicts
@@ -46,7 +46,7 @@ class Machine:
             name=self.name, slice_rows=rng.choice([2, 5, 1000]), checkpoint_bytes=rng.choice([1, 1 << 20]),
             part_bytes=rng.choice([4096, 1 << 19]),
         )  # fmt: skip
-        self.disk.next_life()
+        self.disk.next_process()
         self.store = Store.open(
             None, settings, disk=self.disk, maps=lambda: self.disk.map, random=random.Random(rng.getrandbits(60)),
             now_ms=lambda: NOW,
@@ -90,13 +90,13 @@ class Machine:
             value = bytearray(rows[key])
             value[self.rng.randrange(len(value))] ^= 1 << self.rng.randrange(8)
             rows[key] = bytes(value)
-            for bucket in self.store.core.numbered.values():
+            for bucket in self.store.ctx.numbered.values():
                 bucket.cache.clear()
             self.read_all()
 
     def read_all(self) -> None:
         """Damage is set aside when it is read.  What a long transfer has staged is read once that is in place."""
-        for bucket in [bucket for bucket in self.store.core.numbered.values() if bucket.state != HIDDEN]:
+        for bucket in [bucket for bucket in self.store.ctx.numbered.values() if bucket.state != HIDDEN]:
             list(bucket.all_rows(skip_damaged=True))
 
 
@@ -312,7 +312,7 @@ class World:
                 action(self, one, other)
         except (DiskFull, RowDamaged) as fault:
             self.met[type(fault).__name__] += 1
-        except Gone as gone:
+        except SimCrash as gone:
             self.met["power cuts" if gone.power else "kills"] += 1
             one.dies(gone.power)
         finally:

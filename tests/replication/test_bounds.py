@@ -43,8 +43,8 @@ def test_pushes_are_refused_while_a_checkpoint_has_to_make_room() -> None:
         cluster.run(0.01)
     cluster.run(2.0)
     assert not reader.store.applier.has_room()
-    assert reader.store.core.dirty < 20_000 + 2_000, "no more than the bound and one push"
-    assert reader.engine.core.counters["overloaded"] > 0 and aborts(cluster, "busy") > 0
+    assert reader.store.ctx.dirty < 20_000 + 2_000, "no more than the bound and one push"
+    assert reader.engine.ctx.counters["overloaded"] > 0 and aborts(cluster, "busy") > 0
     while not cluster.equal():
         reader.store.checkpoint()
         cluster.run(1.0)
@@ -63,7 +63,7 @@ def test_nothing_is_pulled_while_a_checkpoint_has_to_make_room() -> None:
         number += 1
     cluster.sent.clear()
     cluster.heal()
-    cluster.until(lambda: reader.engine.core.counters["pulls_held_back"] > 3, 20.0)
+    cluster.until(lambda: reader.engine.ctx.counters["pulls_held_back"] > 3, 20.0)
     assert not [one for one, _, _ in sent(cluster, m.Pull) if one == "n1"]
     reader.store.checkpoint()
     cluster.until(cluster.equal, 20.0)
@@ -79,7 +79,7 @@ def test_long_transfers_go_on_where_room_ran_out() -> None:
     cluster.heal()
     cluster.until(lambda: not reader.store.applier.has_room(), 20.0)
     cluster.run(3.0)
-    assert reader.store.core.dirty < 30_000 + 10_000, "no more than the bound and one part"
+    assert reader.store.ctx.dirty < 30_000 + 10_000, "no more than the bound and one part"
     assert not cluster.equal()
     staging = reader.store.staging.progress(BUCKET)
     assert staging is not None
@@ -111,7 +111,7 @@ def test_transfers_under_way_are_bounded_together_and_one_always_goes_on() -> No
     cluster.until(
         lambda: all(reader.store.buckets.clock(name) == server.store.buckets.clock(name) for name in names), 60.0
     )
-    counters = reader.engine.core.counters
+    counters = reader.engine.ctx.counters
     assert counters["transfers_held_back"] + counters["pulls_held_back"] > 0
     assert 0 < most[0] <= 6_000
 
@@ -122,7 +122,7 @@ def test_a_transfer_larger_than_the_bound_goes_on_alone() -> None:
     fill(server, 80)
     cluster.heal()
     cluster.until(cluster.equal, 60.0)
-    assert reader.engine.core.counters["transfers_held_back"] == 0
+    assert reader.engine.ctx.counters["transfers_held_back"] == 0
 
 
 def parked(bucket: str, number: int, size: int) -> BufferedPush:
@@ -160,7 +160,7 @@ def test_a_push_too_large_to_wait_is_refused_and_its_events_are_pulled() -> None
     cluster.run(0.003)
     nodes[1].add("k", "on top".ljust(100))
     cluster.run(0.003)
-    counters = nodes[2].engine.core.counters
+    counters = nodes[2].engine.ctx.counters
     assert counters["pushes_parked_refused"] == 1 and aborts(cluster, verdicts.STALE_BASE) == 1
     assert nodes[2].engine.gossip.parked.bytes == 0
     cluster.until(cluster.equal, 5.0)
@@ -205,7 +205,7 @@ def test_what_many_lack_is_read_once() -> None:
         most = max(most, len(served(server)))
         assert unsent(server) < 1.5 * 100 * SERVED
     assert most == len(readers), "nobody waits"
-    assert server.engine.core.counters["pulls_put_off"] == 0
+    assert server.engine.ctx.counters["pulls_put_off"] == 0
 
 
 def test_who_lacks_something_else_waits_for_its_turn() -> None:
@@ -284,7 +284,7 @@ def test_who_has_taken_a_long_transfer_need_not_wait_for_the_end_of_it() -> None
     cluster.lose = write
     joiner.start(join=(server.address,))
     cluster.until(lambda: joiner.engine.state == "member", 5.0)
-    assert written and joiner.engine.core.counters["scans_followed_up"] > 0
+    assert written and joiner.engine.ctx.counters["scans_followed_up"] > 0
     assert unsent(server) > 0, "the other one is still served"
 
 
@@ -338,7 +338,7 @@ def test_nothing_is_shared_that_was_read_before_rows_were_collected() -> None:
     server.remove("k", "gone")
     rows, clock = len(server.rows()), {}
     cluster.until(cluster.equal)
-    reading = DeltaRead(server.engine.core.replica, BUCKET, clock, 1 << 20)
+    reading = DeltaRead(server.engine.ctx.replica, BUCKET, clock, 1 << 20)
     while not reading.done:
         reading.turn()
     before = server.store.buckets.clock(BUCKET)
@@ -361,7 +361,7 @@ def test_nothing_is_shared_that_was_read_before_a_register_was_collected() -> No
     delete(behind, 0)
     cluster.until(lambda: behind not in dict(server.rows()))
     assert ahead in dict(server.rows())
-    reading = DeltaRead(server.engine.core.replica, BUCKET, {}, 1 << 20)
+    reading = DeltaRead(server.engine.ctx.replica, BUCKET, {}, 1 << 20)
     while not reading.done:
         reading.turn()
     floor = server.store.buckets.floor(BUCKET)

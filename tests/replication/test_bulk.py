@@ -10,7 +10,7 @@ from crdtsync import kernels
 from crdtsync.config import KIB, MIB
 from crdtsync.errors import Overloaded
 from crdtsync.replication import messages as m
-from crdtsync.replication.store_protocol import Answer
+from crdtsync.replication.store_protocol import Delta
 from crdtsync.storage.txn import Txn
 from tests.replication.cluster import Cluster, Node, row_key
 from tests.replication.test_gossip import mesh, sent
@@ -54,7 +54,7 @@ def test_a_difference_over_many_buckets_goes_at_the_speed_of_the_link(size: int,
     parts = [part for _, _, part in sent(cluster, m.Part) if isinstance(part, m.Part)]
     assert sum(part.rows.size() for part in parts) < 1.5 * total
     for node in (writer, reader):
-        counters = node.engine.core.counters
+        counters = node.engine.ctx.counters
         assert (counters["links_ready"], counters["pushes_lost"], counters["transfer_timeouts"]) == (2, 0, 0)
 
 
@@ -125,8 +125,8 @@ def test_who_is_served_no_longer_hears_of_it() -> None:
     answering = writer.store.deltas.read_sliced
     failed: list[str] = []
 
-    def once(bucket: str, clock: dict[int, int], *more: int) -> Generator[None, None, Answer | None]:
-        if bucket != "big" or failed or more[-1] != writer.engine.core.settings.transfer_bytes_max:
+    def once(bucket: str, clock: dict[int, int], *more: int) -> Generator[None, None, Delta | None]:
+        if bucket != "big" or failed or more[-1] != writer.engine.ctx.settings.transfer_bytes_max:
             return (yield from answering(bucket, clock, *more))
         failed.append(bucket)
         raise Overloaded("The disk says no, once.")

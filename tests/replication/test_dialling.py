@@ -23,7 +23,7 @@ def parts(nodes: list[Node]) -> list[set[str]]:
     """Names of those that are linked to each other, directly or through others."""
     found: list[set[str]] = []
     for node in nodes:
-        near = {node.name} | {peer.node for peer in node.engine.core.ready_peers()}
+        near = {node.name} | {peer.node for peer in node.engine.ctx.ready_peers()}
         found = [part for part in found if not part & near] + [near.union(*(part for part in found if part & near))]
     return found
 
@@ -45,7 +45,7 @@ def test_who_has_left_is_dialled_seldom(evicted: bool) -> None:
     """Seeds 10006378 and 9996055: who had started over, or took a leaver for evicted, dialled it all the time."""
     cluster, nodes = mesh(3)
     cluster.cut("n0", "n2")
-    nodes[0].engine.entry.begin_resync("as after damage that nobody can mend")
+    nodes[0].engine.bootstrap.begin_resync("as after damage that nobody can mend")
     cluster.settle(nodes[0])
     cluster.until(lambda: nodes[0].engine.state == "member")
     assert nodes[2].address in nodes[0].engine.dialer.hints  # its sponsor has told it whom to try
@@ -115,8 +115,8 @@ def test_a_hinted_member_that_the_sponsor_does_not_know_is_found() -> None:
     cluster.cut("x", "j")
     cluster.lose = lambda one, two, message: isinstance(message, m.Part)
     j.start(join=(n0.address, n1.address))
-    j.engine.entry.through = "n0"
-    cluster.until(lambda: j.engine.entry.sponsor == "n0" and x.address in j.engine.dialer.hints)
+    j.engine.bootstrap.through = "n0"
+    cluster.until(lambda: j.engine.bootstrap.sponsor == "n0" and x.address in j.engine.dialer.hints)
     n1.kill()  # for good
     cluster.run(1.0)
     cluster.lose = lambda one, two, message: False
@@ -135,7 +135,7 @@ def test_two_that_find_the_same_fault_each_time_meet_ever_more_seldom() -> None:
     start_again(cluster, n0)
     n0.add("k", "under a second actor")
     cluster.run(10.0)
-    assert n1.engine.core.counters["refused_fault"] > 5
+    assert n1.engine.ctx.counters["refused_fault"] > 5
     for node in (n0, n1):
         node.dialled.clear()
     cluster.run(20.0)
@@ -233,14 +233,14 @@ def test_a_joiner_finds_its_sponsor_again_among_many() -> None:
     )
     joiner = cluster.node("j")
     joiner.start(join=(nodes[0].address,))
-    cluster.until(lambda: joiner.engine.entry.sponsor != "" and len(joiner.engine.core.ready_peers()) >= 4)
-    link = joiner.engine.core.peers[joiner.engine.entry.sponsor].link
+    cluster.until(lambda: joiner.engine.bootstrap.sponsor != "" and len(joiner.engine.ctx.ready_peers()) >= 4)
+    link = joiner.engine.ctx.peers[joiner.engine.bootstrap.sponsor].link
     assert link is not None
     cluster.close(link.number)
     cluster.run(1.0)
     cluster.lose = lambda one, two, message: False
     cluster.until(lambda: joiner.engine.state == "member")
-    assert joiner.engine.core.counters["sponsors_lost"] == 0
+    assert joiner.engine.ctx.counters["sponsors_lost"] == 0
 
 
 @pytest.mark.parametrize("how", ["sought", "alone"])
@@ -464,8 +464,8 @@ def test_nothing_ends_the_link_over_which_a_node_gets_in_however_long_that_takes
     cluster.cut("n0", "j")
     joiner.start(join=(n1.address,))
     cluster.run(20.0)
-    made = joiner.engine.core.counters["links_ready"]
+    made = joiner.engine.ctx.counters["links_ready"]
     cluster.run(65.0)
-    assert joiner.engine.core.counters["links_ready"] == made
+    assert joiner.engine.ctx.counters["links_ready"] == made
     assert joiner.engine.state == "joining"
     cluster.until(lambda: joiner.engine.state == "member", 60.0)

@@ -35,8 +35,8 @@ def test_members_vote_durably_before_they_tell_and_the_proposer_counts() -> None
     evict(nodes[0], nodes[2])
     assert nodes[0].store.identity.members()["n2"].state == MEMBER
     cluster.until(lambda: ends(nodes[0]) == [("n2", True)], 1.0)
-    assert nodes[1].engine.core.counters["ballots_cast"] == 1
-    assert nodes[2].engine.core.counters["ballots_cast"] == 0
+    assert nodes[1].engine.ctx.counters["ballots_cast"] == 1
+    assert nodes[2].engine.ctx.counters["ballots_cast"] == 0
     cluster.until(lambda: states(nodes) == ["member"] * 3 and nodes[0].store.identity.members()["n2"].epoch == 2)
     assert proposal(nodes[0].store.identity.members(), "n0") is None
     cluster.until(cluster.equal)
@@ -71,7 +71,7 @@ def test_a_proposal_without_votes_is_taken_back_and_binds_nobody_any_more() -> N
     cluster.until(lambda: ends(nodes[0]) == [("n3", False)], VOTES_TIMEOUT + 1.0)
     cluster.lose = lambda one, two, message: False
     cluster.until(lambda: all(binding(node.store.identity.members(), node.name) is None for node in nodes), 10.0)
-    assert nodes[0].engine.core.counters["evictions_refused"] == 1
+    assert nodes[0].engine.ctx.counters["evictions_refused"] == 1
     evict(nodes[1], nodes[2])
     cluster.until(lambda: ends(nodes[1]) == [("n2", True)], 5.0)
 
@@ -118,7 +118,7 @@ def test_a_replica_with_damage_does_not_vote() -> None:
     nodes[1].damage("k", "x")
     evict(nodes[0], nodes[2])
     cluster.until(lambda: ends(nodes[0]) == [("n2", False)], VOTES_TIMEOUT + 1.0)
-    assert nodes[1].engine.core.counters["ballots_cast"] == 0
+    assert nodes[1].engine.ctx.counters["ballots_cast"] == 0
 
 
 def test_who_is_counted_changes_under_a_proposal() -> None:
@@ -172,9 +172,9 @@ def test_two_that_put_out_each_other_by_force_are_one_cluster_again() -> None:
     cluster.heal()
     cluster.until(lambda: states(nodes) == ["member"] * 2 and cluster.equal(), 30.0)
     assert {name: r.epoch for name, r in nodes[0].store.identity.members().items()} == {"n0": 2, "n1": 2}
-    assert nodes[0].engine.core.counters["evictions_withstood"] == 1
+    assert nodes[0].engine.ctx.counters["evictions_withstood"] == 1
     assert "k/written at n0, alone" in nodes[1].live()
-    assert nodes[1].engine.core.counters["rows_rescued"] == 1
+    assert nodes[1].engine.ctx.counters["rows_rescued"] == 1
 
 
 def test_one_stays_where_force_has_put_out_all() -> None:
@@ -183,7 +183,7 @@ def test_one_stays_where_force_has_put_out_all() -> None:
         evict(node, victim, force=True)
     cluster.until(lambda: states(nodes) == ["starting_over"] * 3, 5.0)
     cluster.until(lambda: states(nodes) == ["member"] * 3, 60.0)
-    assert sum(node.engine.core.counters["evictions_withstood"] for node in nodes) == 1
+    assert sum(node.engine.ctx.counters["evictions_withstood"] for node in nodes) == 1
     assert {node.store.identity.members()["n0"].state for node in nodes} == {MEMBER}
     nodes[2].add("k", "afterwards")
     cluster.until(cluster.equal)
@@ -196,12 +196,12 @@ def test_of_two_below_each_others_floor_the_greater_name_starts_over() -> None:
     for node in nodes:
         node.add("k", f"gone at {node.name}")
         node.remove("k", f"gone at {node.name}")
-        node.engine.core.replica.stable = node.store.buckets.synced_clock  # type: ignore[method-assign]
+        node.engine.ctx.replica.stable = node.store.buckets.synced_clock  # type: ignore[method-assign]
     cluster.until(lambda: all(node.store.buckets.floor("default") for node in nodes), 10.0)
     cluster.heal()
-    cluster.until(lambda: nodes[1].engine.core.counters["started_over"] == 1, 30.0)
+    cluster.until(lambda: nodes[1].engine.ctx.counters["started_over"] == 1, 30.0)
     cluster.until(lambda: states(nodes) == ["member"] * 2 and cluster.equal())
-    assert nodes[0].engine.core.counters["started_over"] == 0
+    assert nodes[0].engine.ctx.counters["started_over"] == 0
 
 
 def test_misuse_of_evict() -> None:
@@ -221,7 +221,7 @@ def test_a_joiner_that_is_evicted_hears_of_it_in_the_end(lost: type[m.Message] |
     cluster.lose = lambda one, two, message: isinstance(message, m.Part)
     joiner = cluster.node("j")
     joiner.start(join=(nodes[1].address,))
-    cluster.until(lambda: joiner.engine.entry.sponsor == "n1")
+    cluster.until(lambda: joiner.engine.bootstrap.sponsor == "n1")
     kinds = (m.Part, m.Refuse, m.MembersUpdate)
     cluster.lose = lambda one, two, message: two == "j" and isinstance(message, kinds)
     evict(nodes[1], joiner, force=True)
@@ -234,7 +234,7 @@ def test_a_joiner_that_is_evicted_hears_of_it_in_the_end(lost: type[m.Message] |
 
 def late_request(cluster: Cluster, sponsor: Node, joiner: Node) -> None:
     """A request to join comes once more, over the link that it had come over."""
-    link = sponsor.engine.core.peers[joiner.name].link
+    link = sponsor.engine.ctx.peers[joiner.name].link
     assert link is not None
     request = m.JoinRequest(node=joiner.name, address=joiner.address)
     sponsor.engine.receive(link.number, request, cluster.now, cluster.wall_ms())
@@ -244,7 +244,7 @@ def test_a_late_request_to_join_throws_no_member_out() -> None:
     cluster, (first, joiner) = mesh(2)
     late_request(cluster, first, joiner)
     assert first.store.identity.members()["n1"].state == MEMBER
-    assert first.engine.core.counters["joins_outdated"] == 1
+    assert first.engine.ctx.counters["joins_outdated"] == 1
 
 
 def test_who_is_told_out_at_the_epoch_of_a_late_request_gets_in_again() -> None:
@@ -256,7 +256,7 @@ def test_who_is_told_out_at_the_epoch_of_a_late_request_gets_in_again() -> None:
     cluster.lose = lambda one, two, message: one == "n1" and isinstance(message, m.Announce)
     cluster.until(lambda: joiner.engine.state == "member")
     cluster.lose = lambda one, two, message: False
-    assert first.engine.core.peers["n1"].state == "joining"
+    assert first.engine.ctx.peers["n1"].state == "joining"
     late_request(cluster, first, joiner)
     assert first.store.identity.members()["n1"].epoch == 2
     cluster.until(lambda: joiner.engine.state == "starting_over")
@@ -268,8 +268,8 @@ def test_a_late_announcement_of_a_member_keeps_nobody_from_getting_in_again() ->
     cluster, nodes = mesh(2)
     cluster.lose = lambda one, two, message: isinstance(message, m.JoinRequest)
     evict(nodes[0], nodes[1], force=True)
-    cluster.until(lambda: nodes[0].engine.core.peers["n1"].state == "starting_over", 5.0)
-    peer = nodes[0].engine.core.peers["n1"]
+    cluster.until(lambda: nodes[0].engine.ctx.peers["n1"].state == "starting_over", 5.0)
+    peer = nodes[0].engine.ctx.peers["n1"]
     assert peer.link is not None
     record = nodes[0].store.identity.members()["n1"]
     late = m.Announce(
@@ -278,7 +278,7 @@ def test_a_late_announcement_of_a_member_keeps_nobody_from_getting_in_again() ->
     )  # fmt: skip
     nodes[0].engine.receive(peer.link.number, late, cluster.now, cluster.wall_ms())
     assert peer.state == "member"
-    nodes[1].engine.core.announce_seq += 1  # as if it had sent it
+    nodes[1].engine.ctx.announce_seq += 1  # as if it had sent it
     cluster.lose = lambda one, two, message: False
     cluster.until(lambda: nodes[1].engine.state == "member", 20.0)
     cluster.until(cluster.equal)
@@ -295,7 +295,7 @@ def test_a_start_that_has_been_overtaken_neither_evicts_nor_votes() -> None:
     assert not nodes[0].engine.eviction.busy()
     evict(nodes[1], nodes[4])
     cluster.until(lambda: ends(nodes[1]) == [("n4", True)], VOTES_TIMEOUT + 1.0)
-    assert nodes[0].engine.core.counters["ballots_cast"] == 0
+    assert nodes[0].engine.ctx.counters["ballots_cast"] == 0
 
 
 def test_a_proposal_ends_when_its_start_has_been_overtaken() -> None:
@@ -339,7 +339,7 @@ def test_who_is_left_alone_stays_once_there_is_room(monkeypatch: pytest.MonkeyPa
     evict(a, b, force=True)
     b.kill()
     no_room(monkeypatch, a, "put_members", telling(MEMBER), 1.0)
-    a.engine.entry.begin_resync("as after damage that nobody can mend")
+    a.engine.bootstrap.begin_resync("as after damage that nobody can mend")
     cluster.settle(a)
     cluster.until(lambda: a.engine.state == "member", 60.0)
     cluster.run(20.0)

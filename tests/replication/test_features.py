@@ -51,7 +51,7 @@ def upgrade(node: Node) -> None:
 
 def join_old(cluster: Cluster, sponsor: Node) -> Node:
     old = start_old(cluster.node("old"), join=(sponsor.address,))
-    cluster.until(lambda: all(node.engine.core.is_member("old") for node in cluster.up()))
+    cluster.until(lambda: all(node.engine.ctx.is_member("old") for node in cluster.up()))
     return old
 
 
@@ -68,7 +68,7 @@ def put(node: Node, key: str, value: object, bucket: str = BUCKET) -> None:
 
 
 def unguarded(*nodes: Node) -> bool:
-    return all(node.store.core.writer.guard is None for node in nodes)
+    return all(node.store.ctx.writer.guard is None for node in nodes)
 
 
 def refusals(node: Node) -> list[str]:
@@ -105,7 +105,7 @@ def test_features_are_no_part_of_the_digest_and_survive_a_relay_that_drops_them(
 def test_joins_and_restarts_of_new_nodes_never_refuse_a_write(
     settings: dict[str, int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("crdtsync.storage.identity.Gaps", lambda missing: pytest.fail(f"guarded for {missing}"))
+    monkeypatch.setattr("crdtsync.storage.identity.FeatureGaps", lambda missing: pytest.fail(f"guarded for {missing}"))
     cluster, nodes = mesh(8, **settings)
     for node in nodes[:3]:
         node.kill()
@@ -172,8 +172,8 @@ def test_writes_are_accepted_once_the_old_node_is_out(way: str) -> None:
 def test_features_that_an_old_relay_dropped_arrive_although_the_lists_have_one_digest() -> None:
     cluster, (node, other) = mesh(2)
     members = node.store.identity.members()
-    node.store.core.member_records = members | {"n1": msgspec.structs.replace(members["n1"], features=())}
-    assert node.engine.core.replica.roster().digest == other.engine.core.replica.roster().digest
+    node.store.ctx.member_records = members | {"n1": msgspec.structs.replace(members["n1"], features=())}
+    assert node.engine.ctx.replica.roster().digest == other.engine.ctx.replica.roster().digest
     cluster.until(lambda: node.store.identity.members()["n1"].features == SUPPORTED, 5.0)
     cluster.run(3.0)
     cluster.sent.clear()
@@ -299,6 +299,6 @@ def test_a_downgraded_member_is_sent_only_the_buckets_that_it_can_read(transfer_
     cluster.run(compatibility.WITHHOLD / 2)
     assert len(member.rows()) == 2 and b"own\0l" in dict(node.rows())
     assert member.store.buckets.clock("other") == node.store.buckets.clock("other")
-    assert node.engine.core.counters["unsupported_by_member"] == 1
+    assert node.engine.ctx.counters["unsupported_by_member"] == 1
     upgrade(member)
     cluster.until(cluster.equal)

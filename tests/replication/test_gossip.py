@@ -106,7 +106,7 @@ def test_a_push_that_overtakes_its_base_waits_for_it() -> None:
     cluster.run(0.003)
     nodes[1].add("k", "on top")
     cluster.run(0.003)
-    assert nodes[2].engine.core.counters["pushes_parked"] == 1
+    assert nodes[2].engine.ctx.counters["pushes_parked"] == 1
     assert nodes[2].live() == ["k/first"]
     cluster.until(cluster.equal, 1.0)  # pulled after the grace
 
@@ -198,17 +198,17 @@ def test_who_tells_no_digest_is_sent_every_list(monkeypatch: pytest.MonkeyPatch)
 
 def test_a_clock_whose_list_is_another_counts_only_with_that_list() -> None:
     cluster, nodes = mesh(2)
-    engine, peer = nodes[0].engine, nodes[0].engine.core.peers["n1"]
+    engine, peer = nodes[0].engine, nodes[0].engine.ctx.peers["n1"]
     assert peer.link is not None
-    counted = engine.core.replica.announced[BUCKET]
+    counted = engine.ctx.replica.announced[BUCKET]
     counted.clear()
     announce = m.Announce(
         node="n1", start=peer.start, actor=peer.actor, wall_ms=cluster.wall_ms(), seq=peer.announce_seq + 1,
         members_digest=99, buckets=(m.BucketClocks(BUCKET, dict(peer.clock[BUCKET]), dict(peer.synced[BUCKET])),),
     )  # fmt: skip
     engine.receive(peer.link.number, announce, cluster.now, cluster.wall_ms())
-    assert counted == {} and engine.core.counters["announcements_unlisted"] == 1
-    engine.core.clock_advanced(BUCKET)
+    assert counted == {} and engine.ctx.counters["announcements_unlisted"] == 1
+    engine.ctx.clock_advanced(BUCKET)
     assert counted == {}  # nor when the clock moves
     members = tuple(nodes[1].store.identity.members().values())
     listed = msgspec.structs.replace(announce, seq=announce.seq + 1, members=members, buckets=())
@@ -233,13 +233,13 @@ def test_losing_a_kind_of_message_for_a_while_delays_and_no_more(kind: type[m.Me
 def test_a_bucket_beyond_the_bound_is_not_made() -> None:
     cluster, nodes = mesh(2)
     engine = nodes[1].engine
-    engine.core.settings = engine.transfers.core.settings.__class__(name="n1", buckets_max=1)
+    engine.ctx.settings = engine.transfers.ctx.settings.__class__(name="n1", buckets_max=1)
     nodes[0].store.transact("more", lambda txn: txn.put(b"k\0f", _flag(txn)))
     nodes[0].engine.local(cluster.now, ["more"])
     cluster.wake(nodes[0])
     cluster.run(3.0)
     assert nodes[1].store.buckets.names() == [BUCKET]
-    assert engine.core.counters["too_many_buckets"] > 0
+    assert engine.ctx.counters["too_many_buckets"] > 0
 
 
 def _flag(txn):  # type: ignore[no-untyped-def]

@@ -153,22 +153,22 @@ def world() -> tuple[Cluster, Node]:
 @pytest.mark.parametrize("name", BAD)
 def test_nothing_changes(world: tuple[Cluster, Node], name: str) -> None:
     cluster, a = world
-    cluster.until(lambda: bool(a.engine.core.partners()) and a.engine.core.partners()[0].announced)
+    cluster.until(lambda: bool(a.engine.ctx.partners()) and a.engine.ctx.partners()[0].announced)
     message = BAD[name]
-    before, counted = state_of(a), sum(a.engine.core.counters.values())
-    link = a.engine.core.partners()[0].link
+    before, counted = state_of(a), sum(a.engine.ctx.counters.values())
+    link = a.engine.ctx.partners()[0].link
     assert link is not None
     if isinstance(message, m.Announce) and message.start == 0:
-        message = msgspec.structs.replace(message, start=a.engine.core.peers["b"].start)
+        message = msgspec.structs.replace(message, start=a.engine.ctx.peers["b"].start)
     a.engine.receive(link.number, message, cluster.now, cluster.wall_ms())
     assert state_of(a) == before
-    assert name in HARMLESS or sum(a.engine.core.counters.values()) > counted
+    assert name in HARMLESS or sum(a.engine.ctx.counters.values()) > counted
     cluster.settle(a)
 
 
 def test_the_cluster_is_as_well_as_before(world: tuple[Cluster, Node]) -> None:
     cluster, a = world
-    cluster.until(lambda: bool(a.engine.core.partners()))
+    cluster.until(lambda: bool(a.engine.ctx.partners()))
     a.add("k", "after")
     cluster.until(cluster.equal)
 
@@ -183,13 +183,13 @@ def test_a_stranger_on_a_fresh_link_gets_nothing() -> None:
         a.engine.receive(number, message, cluster.now, cluster.wall_ms())
         assert not any(isinstance(effect, Send) and isinstance(effect.message, m.Part) for effect in effects_of(a))
     assert state_of(a) == before
-    assert a.engine.core.counters["before_greeting"] > 0
+    assert a.engine.ctx.counters["before_greeting"] > 0
 
 
 def test_random_messages_of_a_member_never_raise() -> None:
     cluster, a, _ = pair()
     for message in BAD.values():
-        for number in list(a.engine.core.links):
+        for number in list(a.engine.ctx.links):
             a.engine.receive(number, message, cluster.now, cluster.wall_ms())
             a.engine.receive(number, message, cluster.now, cluster.wall_ms())
         cluster.run(0.5)
@@ -221,8 +221,8 @@ def test_a_greeting_that_does_not_fit_is_refused_by_name(code: str) -> None:
     a.engine.link_up(999, "127.0.0.1:1", False, cluster.now)
     a.engine.receive(999, hello_like(a, **REFUSALS[code]), cluster.now, cluster.wall_ms())
     assert state_of(a) == before
-    assert a.engine.core.counters["refused_" + code] == 1
-    assert 999 not in a.engine.core.links
+    assert a.engine.ctx.counters["refused_" + code] == 1
+    assert 999 not in a.engine.ctx.links
 
 
 @pytest.mark.parametrize(("state", "code"), [(EVICTED, "evicted"), (LEFT, "left")])
@@ -234,5 +234,5 @@ def test_who_is_out_is_refused(state: str, code: str) -> None:
     old = msgspec.structs.replace(record, state=MEMBER)
     hello = hello_like(a, node="c", instance=7, start=1, members=(old,))
     a.engine.receive(999, hello, cluster.now, cluster.wall_ms())
-    assert a.engine.core.counters["refused_" + code] == 1
+    assert a.engine.ctx.counters["refused_" + code] == 1
     assert a.store.identity.members()["c"] == record

@@ -100,7 +100,7 @@ def test_a_join_with_a_sponsor_is_not_given_up() -> None:
     cluster.lose = lambda one, two, message: isinstance(message, m.Part)
     node = lone(cluster)
     fresh = join(cluster, node, nodes[0].address)
-    cluster.until(lambda: node.engine.entry.sponsor != "")
+    cluster.until(lambda: node.engine.bootstrap.sponsor != "")
     assert not node.engine.give_up_joining(fresh, cluster.now)
     cluster.lose = lambda one, two, message: False
     cluster.until(lambda: node.engine.state == "member")

@@ -44,7 +44,7 @@ def test_all_values_of_a_contested_register_reach_everybody(transfer_bytes_max: 
     assert [values(node) for node in nodes] == [6] * 6
     parts = [part.rows for _, _, part in sent(cluster, m.Part) if isinstance(part, m.Part)]
     assert max(rows.size() for rows in parts) <= SMALL.part_bytes_max
-    assert not any(node.engine.core.counters["peer_faults"] for node in nodes)
+    assert not any(node.engine.ctx.counters["peer_faults"] for node in nodes)
 
 
 def test_a_joiner_takes_a_row_larger_than_a_part() -> None:
@@ -64,7 +64,7 @@ def test_a_push_is_never_in_pieces() -> None:
         key, value = b"%d\0v" % number, encode("x" * 1900)
         writer.write(lambda txn, key=key, value=value: txn.put(key, kernels.values_set(None, *txn.next_event(), value)))
     cluster.until(cluster.equal, 20.0)
-    assert not any(node.engine.core.counters["peer_faults"] for node in cluster.up())
+    assert not any(node.engine.ctx.counters["peer_faults"] for node in cluster.up())
     assert all(part.last for _, _, part in sent(cluster, m.Part) if isinstance(part, m.Part) and part.push)
 
 

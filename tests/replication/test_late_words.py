@@ -14,7 +14,7 @@ def test_late_hello_of_a_member_that_starts_over() -> None:
     cluster, nodes = mesh(2)
     copy = nodes[1].engine.handshake._hello()
     greet_by_a_copy(cluster, nodes[0], copy)
-    nodes[1].engine.entry.begin_resync("below a floor")
+    nodes[1].engine.bootstrap.begin_resync("below a floor")
     cluster.settle(nodes[1])
     cluster.until(lambda: nodes[1].engine.state == "member", 120.0)
 
@@ -43,7 +43,7 @@ def test_late_word_of_leaving() -> None:
     nodes[1].engine.leave(cluster.now)
     cluster.settle(nodes[1])
     cluster.run(0.5)
-    link = nodes[0].engine.core.peers["n1"].link
+    link = nodes[0].engine.ctx.peers["n1"].link
     assert link is not None
     nodes[0].engine.receive(link.number, bye, cluster.now, cluster.wall_ms())
     cluster.settle(nodes[0])
@@ -56,12 +56,12 @@ def test_late_word_of_leaving() -> None:
 def test_late_word_of_leaving_throws_no_member_out() -> None:
     cluster, nodes, bye = killed_while_leaving()
     cluster.run(3600.0)
-    link = nodes[0].engine.core.peers["n1"].link
+    link = nodes[0].engine.ctx.peers["n1"].link
     nodes[0].engine.receive(link.number, bye, cluster.now, cluster.wall_ms())
     cluster.settle(nodes[0])
     cluster.run(1.0)
     assert nodes[0].store.identity.members()["n1"].epoch == 1
-    assert nodes[1].engine.core.counters["told_out"] == 0
+    assert nodes[1].engine.ctx.counters["told_out"] == 0
 
 
 def test_an_answer_to_an_earlier_start_is_none() -> None:
@@ -80,10 +80,10 @@ def test_an_answer_to_an_earlier_start_is_none() -> None:
     token = dict(nodes[1].store.buckets.clock(BUCKET))
     nodes[0].kill()
     nodes[0].start()
-    cluster.until(lambda: "n1" in nodes[0].engine.core.peers and nodes[0].engine.core.peers["n1"].link is not None)
+    cluster.until(lambda: "n1" in nodes[0].engine.ctx.peers and nodes[0].engine.ctx.peers["n1"].link is not None)
     assert not nodes[0].engine.token_lost(BUCKET, token)
-    nodes[0].engine.core.announce_seq += late.answers  # as many as a busy minute has
-    peer = nodes[0].engine.core.peers["n1"]
+    nodes[0].engine.ctx.announce_seq += late.answers  # as many as a busy minute has
+    peer = nodes[0].engine.ctx.peers["n1"]
     nodes[0].engine.receive(peer.link.number, late, cluster.now, cluster.wall_ms())
     assert not nodes[0].engine.token_lost(BUCKET, token)
 
@@ -95,8 +95,8 @@ def test_late_join_done() -> None:
     cluster.lose = lambda one, two, message: isinstance(message, m.Part) and two == "j"
     joiner = cluster.node("j")
     joiner.start(join=(nodes[0].address,))
-    cluster.until(lambda: joiner.engine.entry.sponsor == "n0")
-    link = nodes[0].engine.core.peers["j"].link
+    cluster.until(lambda: joiner.engine.bootstrap.sponsor == "n0")
+    link = nodes[0].engine.ctx.peers["j"].link
     nodes[0].engine.receive(link.number, done, cluster.now, cluster.wall_ms())
     cluster.settle(nodes[0])
     cluster.run(1.0)
@@ -130,14 +130,14 @@ def test_sponsor_that_has_not_heard_of_the_last_attempt() -> None:
     cluster.lose = lose
     joiner = cluster.node("j")
     joiner.start(join=(nodes[0].address, nodes[1].address))
-    cluster.until(lambda: joiner.engine.entry.sponsor == "n1")
+    cluster.until(lambda: joiner.engine.bootstrap.sponsor == "n1")
     cluster.run(1.0)
     for attempt in (2, 3):
-        joiner.engine.entry._restart()  # as after an expiry or a lost sponsor
-        link = joiner.engine.core.peers["n1"].link
+        joiner.engine.bootstrap._restart()  # as after an expiry or a lost sponsor
+        link = joiner.engine.ctx.peers["n1"].link
         joiner.engine.handshake.drop(link, "link lost")
         cluster.settle(joiner)
-        cluster.until(lambda: joiner.engine.entry.sponsor == "n1")
+        cluster.until(lambda: joiner.engine.bootstrap.sponsor == "n1")
         assert joiner.store.identity.members()["j"].epoch == attempt
     nodes[1].kill()
     cluster.until(lambda: joiner.engine.state == "member", 120.0)

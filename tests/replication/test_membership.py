@@ -214,7 +214,7 @@ def test_late_word_of_having_left_puts_nobody_out_who_is_in_again(epoch: int) ->
     nodes[0].engine.link_up(999, "", False, cluster.now)
     nodes[0].engine.receive(999, late, cluster.now, cluster.wall_ms())
     cluster.settle(nodes[0])
-    assert 999 not in nodes[0].engine.core.links
+    assert 999 not in nodes[0].engine.ctx.links
     assert nodes[0].store.identity.members()["n2"] == before
 
 
@@ -228,7 +228,7 @@ def test_word_of_having_left_makes_nobody_known_and_is_for_its_own_cluster() -> 
         greeting = msgspec.structs.replace(said, node=record.node, cluster=cluster_id, members=(record,))
         nodes[0].engine.link_up(999, "", False, cluster.now)
         nodes[0].engine.receive(999, greeting, cluster.now, cluster.wall_ms())
-        assert 999 not in nodes[0].engine.core.links
+        assert 999 not in nodes[0].engine.ctx.links
         assert nodes[0].store.identity.members() == before
 
 
@@ -239,7 +239,7 @@ def test_a_leaver_lets_others_in_where_nobody_else_can() -> None:
     nodes[1].engine.leave(cluster.now)
     cluster.settle(nodes[1])
     cluster.run(1.0)
-    nodes[0].engine.entry.begin_resync("as after damage that nobody can mend")
+    nodes[0].engine.bootstrap.begin_resync("as after damage that nobody can mend")
     cluster.settle(nodes[0])
     joiner = cluster.node("j")
     joiner.start(join=(nodes[1].address,))
@@ -254,14 +254,14 @@ def test_a_leaver_lets_others_in_where_nobody_else_can() -> None:
 def test_one_stays_where_the_only_other_member_has_lost_its_disk() -> None:
     """Its record says member, and it says itself that it is joining: nobody else could let either of the two in."""
     cluster, nodes = mesh(2)
-    nodes[0].engine.entry.begin_resync("below a floor that is nowhere any more")
+    nodes[0].engine.bootstrap.begin_resync("below a floor that is nowhere any more")
     nodes[1].kill()
     cluster.settle(nodes[0])
     fresh = cluster.node("n1")
     fresh.start(join=(nodes[0].address,))
     cluster.until(lambda: [nodes[0].engine.state, fresh.engine.state] == ["member"] * 2, 30.0)
     assert "k/first" in fresh.live()
-    assert nodes[0].engine.core.counters["evictions_withstood"] == 1
+    assert nodes[0].engine.ctx.counters["evictions_withstood"] == 1
 
 
 def test_an_eviction_needs_more_than_half_of_the_members() -> None:
@@ -322,7 +322,7 @@ def test_what_a_node_held_can_be_read_until_the_sponsors_state_is_whole(crash: b
     nodes[0].engine.evict("n2", False, cluster.now)
     cluster.lose = lambda one, two, message: isinstance(message, m.Part) and two == "n2"
     cluster.heal()
-    cluster.until(lambda: lone.engine.core.counters["started_over"] == 1)
+    cluster.until(lambda: lone.engine.ctx.counters["started_over"] == 1)
     cluster.run(2.0)
     for _ in range(2 if crash else 1):
         assert lone.engine.state in ("starting_over", "joining") and not lone.engine.writable
@@ -337,7 +337,7 @@ def test_what_a_node_held_can_be_read_until_the_sponsors_state_is_whole(crash: b
     cluster.until(cluster.equal)
     assert lone.live() == nodes[0].live() != held
     assert not lone.store.resync.is_pending(BUCKET)
-    assert [name for name in lone.store.core.disk.list() if name.startswith("rescue-")]
+    assert [name for name in lone.store.ctx.disk.list() if name.startswith("rescue-")]
 
 
 def test_news_of_an_uninformed_node_brings_nobody_back() -> None:
@@ -348,7 +348,7 @@ def test_news_of_an_uninformed_node_brings_nobody_back() -> None:
     nodes[0].engine.evict("n2", False, cluster.now)
     cluster.settle(nodes[0])
     cluster.until(lambda: nodes[0].store.identity.members()["n2"].state == EVICTED)
-    link = nodes[0].engine.core.peers["n1"].link
+    link = nodes[0].engine.ctx.peers["n1"].link
     assert link is not None
     late = msgspec.structs.replace(record, start=record.start + 5)
     nodes[0].engine.receive(link.number, m.MembersUpdate(members=(late,)), cluster.now, cluster.wall_ms())
@@ -403,7 +403,7 @@ def test_an_empty_directory_takes_the_name_of_no_member_that_others_are_linked_t
     other.start(name=living.name, join=(asked.address,))
     cluster.run(5.0)
     assert (living.engine.state, other.engine.state) == ("member", "joining")
-    assert living.engine.core.counters["started_over"] == 0
+    assert living.engine.ctx.counters["started_over"] == 0
     living.kill()
     cluster.until(lambda: other.engine.state == "member")
 
@@ -417,7 +417,7 @@ def test_a_joiner_that_expired_is_not_counted() -> None:
     joiner.kill()
     cluster.lose = lambda one, two, message: False
     cluster.until(lambda: nodes[0].store.identity.members()["j"].state == EXPIRED)
-    assert nodes[0].engine.core.counters["joiners_expired"] == 1
+    assert nodes[0].engine.ctx.counters["joiners_expired"] == 1
     joiner.start()
     cluster.until(lambda: joiner.engine.state == "member")
     assert {node.store.identity.members()["j"].epoch for node in (nodes[0], joiner)} == {2}
@@ -429,16 +429,16 @@ def test_the_answer_to_an_earlier_start_lets_no_later_one_in() -> None:
     cluster.lose = lambda one, two, message: isinstance(message, m.JoinAccept)
     joiner = cluster.node("j")
     joiner.start(join=(nodes[0].address,))
-    cluster.until(lambda: nodes[0].engine.core.counters["joins_sponsored"] > 0)
+    cluster.until(lambda: nodes[0].engine.ctx.counters["joins_sponsored"] > 0)
     [answer] = [message for _, _, message in cluster.sent if isinstance(message, m.JoinAccept)]
     joiner.kill()
     cluster.lose = lambda one, two, message: isinstance(message, m.JoinRequest)
     joiner.start()
-    cluster.until(lambda: joiner.engine.entry.asked != "")
+    cluster.until(lambda: joiner.engine.bootstrap.asked != "")
     [link] = joiner.links
     joiner.engine.receive(link, answer, cluster.now, cluster.wall_ms())
     cluster.settle(joiner)
-    assert joiner.engine.core.counters["joins_unasked"] == 1
+    assert joiner.engine.ctx.counters["joins_unasked"] == 1
     cluster.lose = lambda one, two, message: False
     cluster.until(lambda: joiner.engine.state == "member")
 
@@ -449,7 +449,7 @@ def test_a_sponsor_that_hears_of_a_later_attempt_lets_its_joiner_in_anew() -> No
     cluster.lose = lambda one, two, message: isinstance(message, m.Part)
     joiner = cluster.node("j")
     joiner.start(join=(nodes[0].address,))
-    cluster.until(lambda: joiner.engine.entry.sponsor == "n0")
+    cluster.until(lambda: joiner.engine.bootstrap.sponsor == "n0")
     later = msgspec.structs.replace(nodes[0].store.identity.members()["j"], epoch=2, state=EXPIRED)
     nodes[0].engine.membership.merge((later,))
     cluster.settle(nodes[0])
@@ -478,7 +478,7 @@ def test_an_expiry_at_a_restored_sponsor_throws_no_member_out() -> None:
     cluster.dial(joiner, copy.address)
     cluster.until(lambda: cluster.equal("copy", "j"))
     assert {node.store.identity.members()["j"].state for node in (copy, joiner)} == {MEMBER}
-    assert not joiner.engine.core.counters["told_out"]
+    assert not joiner.engine.ctx.counters["told_out"]
     assert "k/written as a member" in copy.live()
 
 
@@ -499,7 +499,7 @@ def joining_through_n2(cluster: Cluster, nodes: list[Node]) -> Node:
     cluster.cut("n0", "j")
     cluster.cut("n1", "j")
     joiner.start(join=(nodes[2].address,))
-    cluster.until(lambda: joiner.engine.entry.sponsor == "n2")
+    cluster.until(lambda: joiner.engine.bootstrap.sponsor == "n2")
     cluster.heal()
     cluster.run(1.0)
     return joiner
@@ -533,8 +533,8 @@ def test_joiner_that_died_expires_where_its_sponsor_is_linked_to_a_few() -> None
     )  # n0 is linked to all: they have joined through it
     joiner = cluster.node("j")
     joiner.start(join=(nodes[0].address,))
-    cluster.until(lambda: joiner.engine.entry.sponsor != "")
-    sponsor = cluster.nodes[joiner.engine.entry.sponsor]
+    cluster.until(lambda: joiner.engine.bootstrap.sponsor != "")
+    sponsor = cluster.nodes[joiner.engine.bootstrap.sponsor]
     cluster.run(1.0)
     joiner.kill()
     assert 2 * (len(sponsor.engine.reachable()) + 1) < len(nodes)
@@ -549,15 +549,15 @@ def test_joiner_that_lives_does_not_expire_at_members_without_a_way_to_it(count:
     cluster.cut(back.name, nodes[-1].name)
     del cluster.listening[back.address]  # it can dial, and cannot be dialled
     cluster.lose = lambda one, two, message: isinstance(message, m.Part) and two == back.name
-    back.engine.entry.begin_resync("as after damage that nobody can mend")
+    back.engine.bootstrap.begin_resync("as after damage that nobody can mend")
     cluster.settle(back)
-    cluster.until(lambda: back.engine.entry.sponsor != "")
-    assert len(back.engine.core.ready_peers()) < len(nodes) - 1
+    cluster.until(lambda: back.engine.bootstrap.sponsor != "")
+    assert len(back.engine.ctx.ready_peers()) < len(nodes) - 1
     cluster.run(25.0)
     cluster.lose = lambda one, two, message: False
     cluster.until(lambda: back.engine.state == "member")
-    assert [node.engine.core.counters["joiners_expired"] for node in nodes] == [0] * len(nodes)
-    cluster.until(lambda: len({node.engine.core.replica.roster().digest for node in nodes}) == 1)
+    assert [node.engine.ctx.counters["joiners_expired"] for node in nodes] == [0] * len(nodes)
+    cluster.until(lambda: len({node.engine.ctx.replica.roster().digest for node in nodes}) == 1)
 
 
 def test_who_gives_up_joining_is_not_counted_for_ever() -> None:
@@ -568,7 +568,7 @@ def test_who_gives_up_joining_is_not_counted_for_ever() -> None:
     cluster.lose = lambda one, two, message: isinstance(message, m.JoinAccept)
     fresh = node.engine.join([nodes[0].address], cluster.now)
     cluster.settle(node)
-    cluster.until(lambda: nodes[0].engine.core.counters["joins_sponsored"] > 0)
+    cluster.until(lambda: nodes[0].engine.ctx.counters["joins_sponsored"] > 0)
     assert node.engine.give_up_joining(fresh, cluster.now)
     cluster.settle(node)
     cluster.lose = lambda one, two, message: False

@@ -42,7 +42,7 @@ def test_what_was_passed_on_of_earlier_starts_is_forgotten() -> None:
         cluster.until(lambda: len(nodes[1].engine.reachable()) == 2)
         nodes[2].add("k", f"{number}")
         cluster.run(10.0)
-    link = nodes[1].engine.core.peers["n0"].link
+    link = nodes[1].engine.ctx.peers["n0"].link
     assert link is not None
     assert len(link.relayed) == 1
 
@@ -90,8 +90,8 @@ def test_clocks_from_before_starting_over_do_not_count_without_a_list(digest: in
     cluster.lose = lose
     nodes[0].remove("k", "first")
     removed = nodes[0].store.buckets.clock(BUCKET)
-    cluster.until(lambda: nodes[0].engine.core.peers["n2"].synced[BUCKET] == removed)
-    nodes[2].engine.entry.begin_resync("as after damage that nobody can mend")
+    cluster.until(lambda: nodes[0].engine.ctx.peers["n2"].synced[BUCKET] == removed)
+    nodes[2].engine.bootstrap.begin_resync("as after damage that nobody can mend")
     cluster.settle(nodes[2])
     cluster.until(lambda: bool(relayed))
     # n2 gets in through n1, which has not heard of the removal, and is cut off at once.
@@ -104,7 +104,7 @@ def test_clocks_from_before_starting_over_do_not_count_without_a_list(digest: in
     cluster.cut("n0", "n2")
     cluster.cut("n1", "n2")
     assert nodes[2].live() == ["k/first"]
-    link = nodes[1].engine.core.peers["n0"].link
+    link = nodes[1].engine.ctx.peers["n0"].link
     assert link is not None
     late = msgspec.structs.replace(relayed[-1], members=(), members_digest=digest)
     nodes[1].engine.receive(link.number, late, cluster.now, cluster.wall_ms())
@@ -115,7 +115,7 @@ def test_clocks_from_before_starting_over_do_not_count_without_a_list(digest: in
     assert len(nodes[1].rows()) == 1, "n2 has not seen the removal"
     cluster.heal()
     cluster.run(20.0)
-    assert nodes[2].engine.core.counters["started_over"] == 1
+    assert nodes[2].engine.ctx.counters["started_over"] == 1
 
 
 def test_late_word_of_before_starting_over_does_not_count_at_a_sponsor_that_was_restarted() -> None:
@@ -132,13 +132,13 @@ def test_late_word_of_before_starting_over_does_not_count_at_a_sponsor_that_was_
         or (two == "n0" and isinstance(message, m.JoinRequest))
         or isinstance(message, m.JoinDone)
     )
-    nodes[2].engine.entry.begin_resync("as after damage that nobody can mend")
+    nodes[2].engine.bootstrap.begin_resync("as after damage that nobody can mend")
     cluster.settle(nodes[2])
     cluster.until(lambda: any(isinstance(x, m.JoinDone) for _, _, x in cluster.sent))
     cluster.cut("n0", "n2")
     nodes[1].kill()
     nodes[1].start()
-    greeted = lambda: (peer := nodes[1].engine.core.peers.get("n2")) is not None and peer.link is not None  # noqa: E731
+    greeted = lambda: (peer := nodes[1].engine.ctx.peers.get("n2")) is not None and peer.link is not None  # noqa: E731
     held: list[m.Message] = []
 
     def lose(one: str, two: str, message: m.Message) -> bool:
@@ -149,7 +149,7 @@ def test_late_word_of_before_starting_over_does_not_count_at_a_sponsor_that_was_
 
     cluster.lose = lose
     cluster.until(greeted)
-    link = nodes[1].engine.core.peers["n2"].link
+    link = nodes[1].engine.ctx.peers["n2"].link
     assert link is not None
     nodes[1].engine.receive(link.number, late, cluster.now, cluster.wall_ms())
     cluster.settle(nodes[1])
@@ -169,7 +169,7 @@ def test_what_a_member_had_announced_before_its_directory_went_back_is_waited_fo
     cluster.lose = lambda one, two, message: isinstance(message, m.Part)
     nodes[2].add("k", "lost")
     told = nodes[2].store.buckets.clock(BUCKET)
-    cluster.until(lambda: nodes[0].engine.core.peers["n2"].synced[BUCKET] == told)
+    cluster.until(lambda: nodes[0].engine.ctx.peers["n2"].synced[BUCKET] == told)
     cluster.cut("n0", "n2")
     nodes[2].kill()
     cluster.lose = lambda one, two, message: False
@@ -183,13 +183,13 @@ def test_what_a_member_had_announced_before_its_directory_went_back_is_waited_fo
 def test_what_others_tell_of_a_later_start_counts_though_the_old_link_is_not_known_to_be_dead(told: bool) -> None:
     """n2 loses its power and is back at once; n0 hears so from n1 alone, which tells it once."""
     cluster, nodes = mesh(3, **SPARSE)
-    dead = nodes[0].engine.core.peers["n2"].link
+    dead = nodes[0].engine.ctx.peers["n2"].link
     assert dead is not None
     del nodes[2].links[nodes[0].links[dead.number]]  # n0 is not told that it ends
     cluster.cuts.add(frozenset(("n0", "n2")))
     nodes[2].kill()
     nodes[2].start()
-    author = nodes[0].engine.core.peers["n2"]
+    author = nodes[0].engine.ctx.peers["n2"]
     cluster.until(lambda: any(announce.buckets for _, announce in author.later))
     if told:
         link, first = author.later[-1]
@@ -201,4 +201,4 @@ def test_what_others_tell_of_a_later_start_counts_though_the_old_link_is_not_kno
     cluster.run(nodes[0].config.heartbeat_interval)
     assert author.latest_heartbeat[0] == nodes[2].store.identity.start
     assert BUCKET in author.synced
-    assert nodes[0].engine.core.counters["announcements_outdated"] == 0
+    assert nodes[0].engine.ctx.counters["announcements_outdated"] == 0

@@ -52,7 +52,7 @@ def test_a_node_starts_over_when_its_damage_is_too_large_to_be_repaired(
     cluster.until(lambda: node.engine.state == "starting_over", 30.0)
     cluster.until(lambda: node.engine.state == "member" and cluster.equal(), 30.0)
     assert not node.store.buckets.damaged("default")
-    assert sum(one.engine.core.counters["repairs_too_large"] for one in nodes) >= 2, "each of the others was asked"
+    assert sum(one.engine.ctx.counters["repairs_too_large"] for one in nodes) >= 2, "each of the others was asked"
 
 
 def test_a_node_starts_over_when_nobody_that_it_is_linked_to_can_repair_it() -> None:
@@ -68,7 +68,7 @@ def test_damage_that_fits_into_a_message_is_repaired() -> None:
     cluster, nodes = mesh(3, cluster=LARGE)
     node = damaged(cluster, nodes, large_values(nodes[0])[:2])
     cluster.until(lambda: not node.store.buckets.damaged("default") and cluster.equal(), 10.0)
-    assert (node.engine.state, node.engine.core.counters["rows_repaired"]) == ("member", 2)
+    assert (node.engine.state, node.engine.ctx.counters["rows_repaired"]) == ("member", 2)
 
 
 def test_a_repair_whose_transfer_takes_long_comes_to_an_end() -> None:
@@ -81,7 +81,7 @@ def test_a_repair_whose_transfer_takes_long_comes_to_an_end() -> None:
     cluster.rate = 100_000.0  # 10 s for a difference of 1 MB
     heal(cluster)
     cluster.run(120.0)
-    counters = reader.engine.core.counters
+    counters = reader.engine.ctx.counters
     assert not reader.store.buckets.damaged("default"), (reader.engine.state, counters["repairs_asked"])
     assert cluster.equal()
 

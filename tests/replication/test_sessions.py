@@ -51,12 +51,12 @@ def test_a_stranger_that_dials_again_is_known_by_its_new_link() -> None:
     sponsor.start()
     cluster.lose = lambda one, two, message: isinstance(message, m.JoinRequest)
     joiner.start(join=(sponsor.address,))
-    cluster.until(lambda: "b" in sponsor.engine.core.peers, 10.0)
-    old = sponsor.engine.core.peers["b"].link
+    cluster.until(lambda: "b" in sponsor.engine.ctx.peers, 10.0)
+    old = sponsor.engine.ctx.peers["b"].link
     cluster.dial(joiner, sponsor.address)
     cluster.run(1.0)
-    assert "b" in sponsor.engine.core.peers
-    assert sponsor.engine.core.peers["b"].link not in (None, old)
+    assert "b" in sponsor.engine.ctx.peers
+    assert sponsor.engine.ctx.peers["b"].link not in (None, old)
     cluster.lose = lambda one, two, message: False
     cluster.until(lambda: joiner.engine.state == states.MEMBER, 60.0)
     assert linked(cluster) == {frozenset({"a", "b"})}
@@ -68,9 +68,9 @@ def test_a_node_does_not_keep_a_link_to_itself() -> None:
     node.start()
     cluster.dial(node, node.address)
     cluster.run(1.0)
-    assert node.engine.core.links == {}
-    assert node.engine.core.peers == {}
-    assert node.engine.core.counters["refused_myself"] > 0
+    assert node.engine.ctx.links == {}
+    assert node.engine.ctx.peers == {}
+    assert node.engine.ctx.counters["refused_myself"] > 0
 
 
 def test_dialling_backs_off_with_jitter_up_to_a_bound() -> None:
@@ -98,8 +98,8 @@ def test_who_does_not_greet_is_hung_up_on() -> None:
     nodes[0].engine.link_up(999, "127.0.0.1:1", False, cluster.now)
     cluster.settle(nodes[0])
     cluster.run(nodes[0].config.connect_timeout + 0.1)
-    assert 999 not in nodes[0].engine.core.links
-    assert nodes[0].engine.core.counters["handshake_timeouts"] == 1
+    assert 999 not in nodes[0].engine.ctx.links
+    assert nodes[0].engine.ctx.counters["handshake_timeouts"] == 1
 
 
 def test_a_silent_peer_is_suspected_and_dialled_anew() -> None:
@@ -107,7 +107,7 @@ def test_a_silent_peer_is_suspected_and_dialled_anew() -> None:
     cluster.lose = lambda one, two, message: one == "n1"
     cluster.until(lambda: nodes[0].engine.reachable() == [], 10.0)
     cluster.run(2.0)
-    assert nodes[0].engine.core.counters["peers_suspected"] == 1
+    assert nodes[0].engine.ctx.counters["peers_suspected"] == 1
     cluster.lose = lambda one, two, message: False
     cluster.until(lambda: nodes[0].engine.reachable() == ["n1"], 10.0)
     assert ("peer_down", {"node": "n1", "reason": "silent"}) in nodes[0].events
@@ -120,7 +120,7 @@ def test_a_peer_is_not_suspected_for_our_own_stall() -> None:
     assert due is not None
     late = due + 20.0  # the process stood still; what came meanwhile waits behind this tick
     node.engine.tick(late, cluster.wall_ms())
-    assert node.engine.core.counters["peers_suspected"] == 0
+    assert node.engine.ctx.counters["peers_suspected"] == 0
     assert node.engine.status()["lateness"] == pytest.approx(20.0)
 
 
@@ -153,7 +153,7 @@ def test_of_two_lives_with_one_start_one_goes_on() -> None:
     states_ = sorted(node.engine.state for node in (nodes[1], copy))
     assert states_ == ["member", "superseded"]
     loser = nodes[1] if nodes[1].engine.state == "superseded" else copy
-    assert loser.engine.core.links == {}
+    assert loser.engine.ctx.links == {}
     assert loser.engine.next_wakeup() is not None
 
 
@@ -175,11 +175,11 @@ def test_a_node_outlives_a_clone_of_a_later_start_that_some_have_met() -> None:
     clone.kill()
     cluster.run(5.0)
     cluster.heal()
-    cluster.until(lambda: nodes[2].engine.core.counters["refused_old_start"] > 0, 10.0)
+    cluster.until(lambda: nodes[2].engine.ctx.counters["refused_old_start"] > 0, 10.0)
     assert nodes[1].store.identity.start < clone.store.identity.start
     cluster.until(lambda: nodes[2].engine.reachable() == ["n0", "n1"], 60.0)
     assert nodes[1].store.identity.start == clone.store.identity.start + 1
-    assert nodes[1].engine.core.counters["start_raised"] == 1
+    assert nodes[1].engine.ctx.counters["start_raised"] == 1
     nodes[1].remove("k", "first")
     cluster.until(lambda: all(not node.rows() for node in nodes), 30.0)
 
@@ -189,11 +189,11 @@ def test_two_living_copies_do_not_outbid_each_other() -> None:
     cluster, nodes, clone = a_clone_under_a_later_start()
     cluster.cut("clone", "n2")
     cluster.cuts.discard(frozenset(("n1", "n2")))
-    cluster.until(lambda: nodes[2].engine.core.counters["refused_old_start"] >= 3, 10.0)
+    cluster.until(lambda: nodes[2].engine.ctx.counters["refused_old_start"] >= 3, 10.0)
     cluster.heal()
     cluster.until(lambda: nodes[1].engine.state == "superseded", 30.0)
     assert clone.engine.state == "member"
-    assert all(node.engine.core.counters["start_raised"] == 0 for node in (nodes[1], clone))
+    assert all(node.engine.ctx.counters["start_raised"] == 0 for node in (nodes[1], clone))
 
 
 def greet_by_a_copy(cluster: Cluster, node: Node, copy: m.Hello, own_comes: bool = True) -> None:
@@ -203,7 +203,7 @@ def greet_by_a_copy(cluster: Cluster, node: Node, copy: m.Hello, own_comes: bool
         if sender != "n1" or not isinstance(message, m.Hello):
             return False
         cluster.lose = lambda one, two, message: False
-        link = next(link for link in node.engine.core.links.values() if link.state == states.GREETING)
+        link = next(link for link in node.engine.ctx.links.values() if link.state == states.GREETING)
         node.engine.receive(link.number, copy, cluster.now, cluster.wall_ms())
         cluster.settle(node)
         return not own_comes
@@ -220,11 +220,11 @@ def test_a_link_greeted_by_a_late_copy_of_a_hello_is_ended(own_comes: bool) -> N
     cluster.run(1.0)
     greet_by_a_copy(cluster, nodes[0], copy, own_comes)
     nodes[1].start()
-    cluster.until(lambda: nodes[0].engine.core.counters["hellos_outdated"] == 1, 5.0)
+    cluster.until(lambda: nodes[0].engine.ctx.counters["hellos_outdated"] == 1, 5.0)
     cluster.until(lambda: nodes[0].engine.reachable() == ["n1"], 5.0)
     nodes[1].remove("k", "first")
     cluster.until(lambda: all(not node.rows() for node in nodes), 10.0)
-    assert nodes[0].engine.core.counters["hellos_outdated"] == 1
+    assert nodes[0].engine.ctx.counters["hellos_outdated"] == 1
 
 
 def test_a_node_that_is_superseded_on_its_way_in_rests() -> None:
@@ -243,7 +243,7 @@ def test_a_node_that_is_superseded_on_its_way_in_rests() -> None:
 
 def test_a_late_refusal_meant_for_an_earlier_life_is_not_ours() -> None:
     cluster, nodes = mesh(2)
-    link = nodes[0].engine.core.peers["n1"].link
+    link = nodes[0].engine.ctx.peers["n1"].link
     assert link is not None
     refusal = m.Refuse(code="superseded", text="a later start has come", hint=f"{nodes[0].store.identity.start - 1}:1")
     nodes[0].engine.receive(link.number, refusal, cluster.now, cluster.wall_ms())
@@ -264,7 +264,7 @@ def test_goodbye_ends_a_link_without_suspicion() -> None:
     nodes[1].up = False
     cluster.run(0.1)
     assert nodes[0].engine.reachable() == []
-    assert nodes[0].engine.core.counters["peers_suspected"] == 0
+    assert nodes[0].engine.ctx.counters["peers_suspected"] == 0
 
 
 def test_states_move_only_as_their_tables_say() -> None:
@@ -288,7 +288,7 @@ def test_skew_is_counted_told_once_and_shown() -> None:
     assert status["skew"] == pytest.approx(120.0, abs=0.1)
     assert status["skew_alarm"]
     assert [event for event, _ in nodes[0].events].count("skew") == 1
-    assert nodes[0].engine.core.counters["clock_skew_alarm"] >= 4
+    assert nodes[0].engine.ctx.counters["clock_skew_alarm"] >= 4
 
 
 def test_announcements_that_come_late_are_no_skew() -> None:
@@ -316,7 +316,7 @@ def test_a_members_address_with_a_later_start_wins() -> None:
     cluster, nodes = mesh(3)
     record = nodes[0].store.identity.members()["n1"]
     moved = msgspec.structs.replace(record, address="127.0.0.1:9", start=record.start + 1)
-    link = nodes[0].engine.core.peers["n2"].link
+    link = nodes[0].engine.ctx.peers["n2"].link
     assert link is not None
     nodes[0].engine.receive(link.number, m.MembersUpdate(members=(moved,)), cluster.now, cluster.wall_ms())
     nodes[0].engine.receive(link.number, m.MembersUpdate(members=(record,)), cluster.now, cluster.wall_ms())

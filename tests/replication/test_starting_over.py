@@ -18,7 +18,7 @@ NEW = "new"
 
 
 def counts(node: Node, other: str) -> dict[int, int]:
-    return node.engine.core.replica.announced.get(BUCKET, {}).get(other, {})
+    return node.engine.ctx.replica.announced.get(BUCKET, {}).get(other, {})
 
 
 def collected(cluster: Cluster, *nodes: Node) -> None:
@@ -63,9 +63,9 @@ def test_clocks_from_before_starting_over_do_not_count() -> None:
         (two in ("n0", "n2") and isinstance(message, m.Part)) or (two == "n0" and isinstance(message, m.JoinRequest))
     )
     z = dict(nodes[1].store.buckets.clock(BUCKET))
-    nodes[2].engine.entry.begin_resync("below a floor")
+    nodes[2].engine.bootstrap.begin_resync("below a floor")
     cluster.settle(nodes[2])
-    cluster.until(lambda: nodes[2].engine.entry.sponsor == "n1")
+    cluster.until(lambda: nodes[2].engine.bootstrap.sponsor == "n1")
     cluster.heal()
     cluster.until(lambda: nodes[0].store.identity.members()["n2"].epoch == 2)
     cluster.run(1.0)
@@ -98,14 +98,14 @@ def test_a_joiner_is_below_no_floor() -> None:
         return False
 
     cluster.lose = lose
-    nodes[2].engine.entry.begin_resync("as after damage that nobody can mend")
+    nodes[2].engine.bootstrap.begin_resync("as after damage that nobody can mend")
     cluster.settle(nodes[2])
     cluster.until(lambda: bool(held))
-    sponsor = nodes[2].engine.entry.sponsor
+    sponsor = nodes[2].engine.bootstrap.sponsor
     for other in ("n0", "n1"):
         cluster.cuts.discard(frozenset((other, "n3")))
     cluster.run(5.0)  # n3 brings the removal to n0 and n1: n2 has not got it
-    link = nodes[2].engine.core.peers[sponsor].link
+    link = nodes[2].engine.ctx.peers[sponsor].link
     cluster.lose = lambda one, two, message: False
     nodes[2].engine.receive(link.number, held[0], cluster.now, cluster.wall_ms())
     cluster.settle(nodes[2])
@@ -113,8 +113,8 @@ def test_a_joiner_is_below_no_floor() -> None:
     cluster.until(lambda: nodes[2].engine.state == "member")
     nodes[2].add("k", "written as a member")
     cluster.run(10.0)
-    assert nodes[2].engine.core.counters["below_floor"] == 0
-    assert nodes[2].engine.core.counters["started_over"] == 1
+    assert nodes[2].engine.ctx.counters["below_floor"] == 0
+    assert nodes[2].engine.ctx.counters["started_over"] == 1
 
 
 def test_what_was_lost_with_a_disk_is_not_waited_for() -> None:
@@ -146,7 +146,7 @@ def test_who_comes_back_with_the_same_is_passed_on_again() -> None:
     nodes[0].remove("k", "first")  # waits for n3
     cluster.run(20.0)
     assert counts(nodes[0], "n2") == nodes[0].store.buckets.clock(BUCKET)
-    nodes[2].engine.entry.begin_resync("as after damage that nobody can mend")
+    nodes[2].engine.bootstrap.begin_resync("as after damage that nobody can mend")
     cluster.settle(nodes[2])
     cluster.until(lambda: nodes[2].engine.state == "member")
     cluster.run(10.0)
@@ -204,7 +204,7 @@ def test_a_node_that_starts_over_holds_collection_back_whatever_it_had_announced
     cluster.lose = lambda one, two, message: False
     cluster.until(lambda: b.engine.state == "member" and cluster.equal(), 120.0)
     cluster.run(20.0)
-    assert b.engine.core.counters["starting_over"] == 1
+    assert b.engine.ctx.counters["starting_over"] == 1
 
 
 def test_starting_over_by_a_long_transfer_brings_nothing_back() -> None:
@@ -295,7 +295,7 @@ def test_a_node_that_meets_a_full_disk_as_it_starts_over_gets_in_all_the_same(mo
 
     monkeypatch.setattr(b.store.staging, "drop", full)
     with pytest.raises(DiskFull):  # which the engine catches and counts, whatever has led here
-        b.engine.entry.begin_resync("it is below a floor", through="n0")
+        b.engine.bootstrap.begin_resync("it is below a floor", through="n0")
     cluster.settle(b)
     cluster.lose = lambda one, two, message: False
     cluster.until(lambda: b.engine.state == "member" and cluster.equal(), 120.0)
@@ -350,7 +350,7 @@ def test_a_full_disk_as_somebody_gets_in_anew_does_not_hold_collection_up(
         raise DiskFull("no room")
 
     monkeypatch.setattr(nodes[0].store.identity, "put_members", full)
-    nodes[2].engine.entry.begin_resync("as after damage that nobody can mend")
+    nodes[2].engine.bootstrap.begin_resync("as after damage that nobody can mend")
     cluster.settle(nodes[2])
     cluster.until(lambda: nodes[2].engine.state == "member")
     cluster.run(6.0)
@@ -365,10 +365,10 @@ def test_what_was_told_while_getting_in_is_remembered() -> None:
     """n2 hears from n0 of an event that its sponsor lacks, and then that n0 is in at an epoch that was news to it."""
     cluster, nodes = mesh(3)
     cluster.lose = lambda one, two, message: one == "n2" and isinstance(message, m.JoinRequest)
-    nodes[2].engine.entry.begin_resync("as after damage that nobody can mend")
+    nodes[2].engine.bootstrap.begin_resync("as after damage that nobody can mend")
     cluster.settle(nodes[2])
     cluster.run(3.0)
-    nodes[0].engine.entry.begin_resync("as after damage that nobody can mend")
+    nodes[0].engine.bootstrap.begin_resync("as after damage that nobody can mend")
     cluster.settle(nodes[0])
     cluster.until(lambda: nodes[0].engine.state == "member")
     cluster.lose = lambda one, two, message: (
@@ -410,11 +410,11 @@ def test_late_word_of_a_clock_from_before_starting_over_does_not_hold_collection
     cluster.run(10.0)
     announced = [(two, one) for _, two, one in sent(cluster, m.Announce) if isinstance(one, m.Announce) and one.buckets]
     relayed = [one for two, one in announced if (one.node, two) == ("n2", "n0")]
-    nodes[2].engine.entry.begin_resync("as after damage that nobody can mend")
+    nodes[2].engine.bootstrap.begin_resync("as after damage that nobody can mend")
     cluster.settle(nodes[2])
     cluster.until(lambda: nodes[2].engine.state == "member")
     cluster.run(10.0)
-    link = nodes[0].engine.core.peers["n1"].link
+    link = nodes[0].engine.ctx.peers["n1"].link
     assert link is not None
     nodes[0].engine.receive(link.number, relayed[-1], cluster.now, cluster.wall_ms())
     cluster.settle(nodes[0])
@@ -433,13 +433,13 @@ def test_late_word_from_before_starting_over_does_not_hold_the_sponsor_up() -> N
     announced = [(one, two, word) for one, two, word in sent(cluster, m.Announce) if isinstance(word, m.Announce)]
     late = [word for one, two, word in announced if (one, word.node, two) == ("n0", "n2", "n1") and word.buckets][-1]
     cluster.lose = lambda one, two, message: two == "n0" and isinstance(message, m.JoinRequest)
-    nodes[2].engine.entry.begin_resync("as after damage that nobody can mend")
+    nodes[2].engine.bootstrap.begin_resync("as after damage that nobody can mend")
     cluster.settle(nodes[2])
     cluster.until(lambda: nodes[2].engine.state == "member")
     cluster.run(10.0)
     cluster.cut("n1", "n2")
     cluster.run(3.0)
-    link = nodes[1].engine.core.peers["n0"].link
+    link = nodes[1].engine.ctx.peers["n0"].link
     assert link is not None
     late = msgspec.structs.replace(late, members=(), members_digest=99)  # of a list that n1 does not remember
     nodes[1].engine.receive(link.number, late, cluster.now, cluster.wall_ms())

@@ -62,7 +62,7 @@ def test_what_was_announced_before_the_question_is_no_answer() -> None:
     cluster.lose = hold
     cluster.until(lambda: bool(delayed), 5.0)
     assert not nodes[0].engine.token_lost(BUCKET, {UNKNOWN: 1})
-    peer = nodes[0].engine.core.peers["n1"]
+    peer = nodes[0].engine.ctx.peers["n1"]
     assert peer.link is not None
     nodes[0].engine.receive(peer.link.number, delayed[0], cluster.now, cluster.wall_ms())
     assert peer.announce_seq == delayed[0].seq, "it was heard"
@@ -80,7 +80,7 @@ def test_everybody_is_asked_anew_once_a_member_has_begun_another_life() -> None:
     nodes[2].kill()
     nodes[2].start()
     silenced = True
-    peer = nodes[0].engine.core.peers["n2"]
+    peer = nodes[0].engine.ctx.peers["n2"]
     cluster.until(lambda: peer.link is not None and peer.start == nodes[2].store.identity.start, 20.0)
     for _ in range(20):
         assert not nodes[0].engine.token_lost(BUCKET, {UNKNOWN: 1})

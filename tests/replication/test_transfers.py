@@ -43,7 +43,7 @@ def test_a_transfer_that_does_not_move_is_given_up_and_asked_for_again() -> None
     cluster, _server, reader = behind()
     cluster.lose = lambda one, two, message: isinstance(message, m.Part)
     heal(cluster)
-    cluster.until(lambda: reader.engine.core.counters["transfer_timeouts"] > 0, 60.0)
+    cluster.until(lambda: reader.engine.ctx.counters["transfer_timeouts"] > 0, 60.0)
     cluster.lose = lambda one, two, message: False
     cluster.until(cluster.equal, 60.0)
 
@@ -64,7 +64,7 @@ def collect_parts(server: Node, link: int) -> list[m.Part]:
 
 def parts_after_turns(server: Node) -> list[m.Part]:
     """What it sends of what it is asked for, until it has done all that it may."""
-    effects, now = server.engine.take_effects(), server.engine.core.now
+    effects, now = server.engine.take_effects(), server.engine.ctx.now
     while any(served.has_work() for served in server.engine.transfers.served.values()):
         now += SLICE_PAUSE + SLICE_DELAY_MAX
         server.engine.tick(now, 0)
@@ -77,7 +77,7 @@ def asking() -> tuple[Cluster, Node, list[m.Part], int]:
     cluster, server, reader = behind(count=100)
     cluster.lose = lambda one, two, message: isinstance(message, m.Pull)
     heal(cluster)
-    link = server.engine.core.peers["n1"].link
+    link = server.engine.ctx.peers["n1"].link
     assert link is not None
     parts = collect_parts(server, link.number)
     cluster.until(lambda: BUCKET in reader.engine.transfers.asked, 5.0)
@@ -97,7 +97,7 @@ def test_pushes_leave_between_the_parts_of_a_transfer() -> None:
     for number in range(40):
         server.add("k", f"{number}".ljust(100))
     cluster.until(cluster.equal, 20.0)
-    link = server.engine.core.peers["n2"].link
+    link = server.engine.ctx.peers["n2"].link
     assert link is not None
     pull = m.Pull(transfer=link.pulled[BUCKET] + 1, bucket=BUCKET, clock={})
     server.engine.receive(link.number, pull, cluster.now, cluster.wall_ms())
@@ -125,13 +125,13 @@ def test_parts_may_overtake_each_other_within_the_window(order: str) -> None:
         if BUCKET not in reader.engine.transfers.asked:
             break
     assert len(reader.live()) == 101
-    assert reader.engine.core.counters["peer_faults"] == 0
+    assert reader.engine.ctx.counters["peer_faults"] == 0
 
 
 def test_a_part_far_ahead_ends_the_transfer() -> None:
     cluster, reader, parts, link = asking()
     reader.engine.receive(link, parts[-1], cluster.now, cluster.wall_ms())
-    assert reader.engine.core.counters["bad_transfer"] == 1
+    assert reader.engine.ctx.counters["bad_transfer"] == 1
     assert BUCKET not in reader.engine.transfers.asked
     assert reader.live() == ["k/first"]
 
@@ -140,7 +140,7 @@ def test_a_part_that_builds_on_another_clock_ends_the_transfer() -> None:
     cluster, reader, parts, link = asking()
     wrong = m.Part(**{**_fields(parts[0]), "base": {}})
     reader.engine.receive(link, wrong, cluster.now, cluster.wall_ms())
-    assert reader.engine.core.counters["bad_transfer"] == 1
+    assert reader.engine.ctx.counters["bad_transfer"] == 1
     assert BUCKET not in reader.engine.transfers.asked
 
 
@@ -159,7 +159,7 @@ def test_more_than_so_many_transfers_are_not_served_at_once() -> None:
     cluster, server, _reader = behind(transfers_out_max=1)
     cluster.lose = lambda one, two, message: isinstance(message, m.Part | m.Pull)
     heal(cluster)
-    link = server.engine.core.peers["n1"].link
+    link = server.engine.ctx.peers["n1"].link
     assert link is not None
     server.engine.take_effects()
     for transfer, bucket in ((1, BUCKET), (2, "other")):
@@ -173,7 +173,7 @@ def test_who_asks_anew_has_given_up_what_it_asked_for_before() -> None:
     cluster, server, _reader = behind()
     cluster.lose = lambda one, two, message: isinstance(message, m.Part | m.Pull)
     heal(cluster)
-    link = server.engine.core.peers["n1"].link
+    link = server.engine.ctx.peers["n1"].link
     assert link is not None
     for transfer in range(1, 20):
         pull = m.Pull(transfer=transfer, bucket=BUCKET, clock={})
@@ -185,7 +185,7 @@ def test_an_abort_of_the_reader_ends_the_service() -> None:
     cluster, server, _reader = behind()
     cluster.lose = lambda one, two, message: isinstance(message, m.Part | m.Pull)
     heal(cluster)
-    link = server.engine.core.peers["n1"].link
+    link = server.engine.ctx.peers["n1"].link
     assert link is not None
     server.engine.receive(link.number, m.Pull(transfer=1, bucket=BUCKET, clock={}), cluster.now, cluster.wall_ms())
     assert server.engine.transfers.served
@@ -200,7 +200,7 @@ def test_who_takes_less_at_once_than_others_send_catches_up() -> None:
     reader.start(transfer_bytes_max=2000, join=(server.address,))
     cluster.heal()
     cluster.until(cluster.equal, 30.0)
-    assert not reader.engine.core.counters["bad_transfer"]
+    assert not reader.engine.ctx.counters["bad_transfer"]
 
 
 def test_status_shows_a_long_transfer_under_way() -> None:
@@ -229,7 +229,7 @@ def test_damage_in_what_was_given_up_does_not_begin_a_long_transfer_anew() -> No
 
     cluster.lose = interrupted  # type: ignore[assignment]
     cluster.heal()
-    cluster.until(lambda: reader.engine.core.counters["transfer_timeouts"] > 0, 60.0)
+    cluster.until(lambda: reader.engine.ctx.counters["transfer_timeouts"] > 0, 60.0)
     cluster.run(3.0)
     staged = reader.store.staging.progress(BUCKET)
     assert staged is not None, "it goes on where it was"
@@ -244,7 +244,7 @@ def test_ids_grow_from_start_to_start() -> None:
     _cluster, _server, reader = behind(count=1)
     ids = []
     for _ in range(8):
-        ids += [reader.engine.core.next_transfer() for _ in range(3)]
+        ids += [reader.engine.ctx.next_transfer() for _ in range(3)]
         reader.kill()
         reader.start()
     assert ids == sorted(set(ids))
@@ -259,8 +259,8 @@ def test_word_of_one_transfer_does_not_end_another() -> None:
         for node in (a, b):
             node.add(node.name, str(number).ljust(1000))
     cluster.run(1.0)
-    top = max(a.engine.core.last_transfer_id, b.engine.core.last_transfer_id)
-    a.engine.core.last_transfer_id = b.engine.core.last_transfer_id = top  # as many pushes and pulls on both sides
+    top = max(a.engine.ctx.last_transfer_id, b.engine.ctx.last_transfer_id)
+    a.engine.ctx.last_transfer_id = b.engine.ctx.last_transfer_id = top  # as many pushes and pulls on both sides
     cluster.rate = 100_000.0
     cluster.heal()
     cluster.until(lambda: bool(a.engine.transfers.served and b.engine.transfers.served))
@@ -268,7 +268,7 @@ def test_word_of_one_transfer_does_not_end_another() -> None:
     b.engine.transfers._refuse(served, "busy")
     cluster.settle(b)
     cluster.until(cluster.equal, 60.0)
-    assert not a.engine.core.counters["transfer_timeouts"] + b.engine.core.counters["transfer_timeouts"]
+    assert not a.engine.ctx.counters["transfer_timeouts"] + b.engine.ctx.counters["transfer_timeouts"]
 
 
 def test_a_long_transfer_ends_while_others_write() -> None:

@@ -193,14 +193,14 @@ def test_a_changed_set_is_used(tmp_path: Path) -> None:
     files = TlsFiles(write(tmp_path, node_pair("n1")))
     told: list[int] = []
     files.on_change(lambda: told.append(1))
-    assert not files.look() and not told
+    assert not files.reload() and not told
     fresh = node_pair("n1")
     write(tmp_path, fresh)
-    assert files.look() and told == [1]
+    assert files.reload() and told == [1]
     assert files.material.cert == fresh.cert
     assert files.counters["tls_reloads"] == 1
     write(tmp_path, fresh)  # other files, the same in them
-    assert not files.look() and told == [1]
+    assert not files.reload() and told == [1]
     files.forget(told.clear)
     assert files.status()["last_error"] == ""
 
@@ -211,14 +211,14 @@ def test_a_broken_set_is_not_used(tmp_path: Path, caplog: pytest.LogCaptureFixtu
     second = node_pair("n1")
     (tmp_path / "cert.crt").write_bytes(second.cert)  # half of a change
     with caplog.at_level(logging.ERROR, "crdtsync.security"):
-        assert not files.look() and not caplog.records  # it may be no more than half a change
+        assert not files.reload() and not caplog.records  # it may be no more than half a change
         for _ in range(3):
-            assert not files.look()
+            assert not files.reload()
     assert files.material.cert == first.cert
     assert files.counters["tls_reloads_failed"] == 1 == len(caplog.records)
     assert "does not belong" in files.status()["last_error"] and "stay in use" in caplog.text
     (tmp_path / "cert.key").write_bytes(second.key)  # the other half
-    assert files.look()
+    assert files.reload()
     assert files.material.cert == second.cert
     assert files.status()["last_error"] == ""
 
@@ -230,7 +230,7 @@ def test_no_node_becomes_another(tmp_path: Path, pair: Pair) -> None:
     first = node_pair("n1")
     files = TlsFiles(write(tmp_path, first))
     write(tmp_path, pair)
-    assert not files.look()
+    assert not files.reload()
     assert files.material.cert == first.cert and files.identity == Identity(NODE, "n1")
     assert files.status()["last_error"]
 
@@ -239,7 +239,7 @@ def test_files_that_vanish_leave_what_is_in_use(tmp_path: Path) -> None:
     files = TlsFiles(write(tmp_path, node_pair("n1")))
     for path in tmp_path.iterdir():
         path.unlink()
-    assert not files.look()
+    assert not files.reload()
     assert "cannot be read" in files.status()["last_error"]
 
 
@@ -257,8 +257,8 @@ def test_it_looks_by_itself(tmp_path: Path) -> None:
 def test_the_end_is_announced(tmp_path: Path, days: int, level: int | None, caplog: pytest.LogCaptureFixture) -> None:
     files = TlsFiles(write(tmp_path, node_pair("n1", days=days)))
     with caplog.at_level(logging.WARNING, "crdtsync.security"):
-        files.look()
-        files.look()
+        files.reload()
+        files.reload()
     assert [record.levelno for record in caplog.records] == ([level] if level else [])
     assert files.counters["tls_expiry_warnings"] == (1 if level else 0)
     assert days - 1 < files.status()["days_left"] <= days
@@ -269,7 +269,7 @@ def test_each_threshold_is_told_once(tmp_path: Path, monkeypatch: pytest.MonkeyP
     told = []
     for left in (99.0, 31.0, 30.0, 8.0, 7.0, 0.5, 0.0, -3.0):
         monkeypatch.setattr(files, "days_left", lambda left=left: left)
-        files.look()
+        files.reload()
         told.append(files.counters["tls_expiry_warnings"])
     assert told == [0, 0, 1, 1, 2, 2, 3, 3]
 
@@ -293,7 +293,7 @@ def test_an_authority_that_is_being_replaced_is_not_what_counts(tmp_path: Path, 
     for both in (old.cert + new, new + old.cert):
         Path(paths.tls_ca).write_bytes(both)
         files = TlsFiles(paths)
-        files.look()
+        files.reload()
         assert files.days_left() > 99 and not files.counters["tls_expiry_warnings"]
         assert files.material.ca_not_after - time.time() > 364 * DAY
     pair = node_pair("n1")

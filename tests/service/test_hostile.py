@@ -270,9 +270,7 @@ def test_what_nobody_knows_is_passed_over(node: crdtsync.Node, caller: Caller) -
 
 
 def test_the_last_of_equal_names_in_a_dict_counts(node: crdtsync.Node, caller: Caller) -> None:
-    twice = b"".join(
-        field(1, field(1, b"k") + field(2, pb.Value(integer=n).SerializeToString())) for n in (1, 2)
-    )
+    twice = b"".join(field(1, field(1, b"k") + field(2, pb.Value(integer=n).SerializeToString())) for n in (1, 2))
     message = pb.Value.FromString(field(11, twice))
     caller.call("Apply", register(message))
     assert node.lwwregister("r").value == {"k": 2}

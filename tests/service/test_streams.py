@@ -13,7 +13,7 @@ import pytest
 
 import crdtsync
 from crdtsync.errors import ServerBusy
-from crdtsync.service.interceptor import CallerGone, Calls
+from crdtsync.service.interceptor import CallerGone, Interceptor
 from crdtsync.transport.pb import admin_pb2 as admin
 from crdtsync.transport.pb import data_pb2 as pb
 from tests.service.caller import Caller, Refused, add, operation
@@ -111,7 +111,7 @@ def test_a_watch_tells_changes_from_its_first_token_on(node: crdtsync.Node, call
     node.map("p2").clear()
     assert [c.deleted for c in next(watch).changes] == [True]
     watch.cancel()
-    until(lambda: not node.hub.watchers, 10)
+    until(lambda: not node.notifier.watchers, 10)
 
 
 def test_a_watch_goes_on_from_a_token(node: crdtsync.Node, caller: Caller) -> None:
@@ -162,7 +162,7 @@ def test_a_reader_that_falls_behind_gets_slow_consumer() -> None:
             watch = caller.start("Watch", pb.WatchRequest())
             responses = [next(watch)]
             value = "v" * 100_000
-            (watcher,) = node.hub.watchers
+            (watcher,) = node.notifier.watchers
             while not watcher._behind:
                 for number in range(100):
                     node.lwwregister(f"k{number}").set(value)
@@ -185,7 +185,7 @@ def test_a_reader_that_does_not_read_at_all_is_ended(node: crdtsync.Node) -> Non
         next(watch)
         while not node.local.store.counters["slow_consumer"]:
             node.lwwregister("k").set("v" * 500_000)
-        until(lambda: not node.hub.watchers, 10)
+        until(lambda: not node.notifier.watchers, 10)
         watch.cancel()
 
 
@@ -234,7 +234,7 @@ def test_a_caller_that_leaves_before_its_watch_has_begun_leaves_no_watcher(
     until(lambda: not node.status()["service"][0]["watches"], 10)
     gone.set()
     assert made.wait(20)
-    until(lambda: not node.hub.watchers, 10)
+    until(lambda: not node.notifier.watchers, 10)
 
 
 def test_watches_are_bounded(node: crdtsync.Node) -> None:
@@ -247,7 +247,7 @@ def test_watches_are_bounded(node: crdtsync.Node) -> None:
         assert (refused.value.name, refused.value.code) == ("ServerBusy", grpc.StatusCode.RESOURCE_EXHAUSTED)
         for watch in watches:
             watch.cancel()
-        until(lambda: not node.hub.watchers, 10)
+        until(lambda: not node.notifier.watchers, 10)
         again = caller.start("Watch", pb.WatchRequest())
         next(again)
         again.cancel()
@@ -278,14 +278,14 @@ def test_a_stream_takes_large_requests_and_broken_ones(node: crdtsync.Node, call
 def test_what_follows_a_batch_that_is_refused_for_now_is_not_carried_out_before_it(
     node: crdtsync.Node, caller: Caller, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    left, carry_out = [ServerBusy("Not now.")], node.local.carry_out
+    left, carry_out = [ServerBusy("Not now.")], node.local.apply_batch
 
     def once(bucket: str, operations: Any, *rest: Any, **more: Any) -> Any:
         if operations[0][1].name == "full" and left:
             raise left.pop()
         return carry_out(bucket, operations, *rest, **more)
 
-    monkeypatch.setattr(node.local, "carry_out", once)
+    monkeypatch.setattr(node.local, "apply_batch", once)
     names = ["before", "full", "after", "after"]
     responses = caller.call("ApplyStream", iter([pb.ApplyRequest(operations=[add(name)]) for name in names]))
     assert [response.error.name for response in responses] == ["", "ServerBusy", "ServerBusy", "ServerBusy"]
@@ -353,7 +353,7 @@ def test_what_does_not_end_within_the_grace_is_cut(node: crdtsync.Node, monkeypa
 
 def test_a_call_whose_caller_has_gone_ends_as_a_cancelled_one(node: crdtsync.Node) -> None:
     """Of any other exception grpc writes a traceback, which callers could have as many of as they like."""
-    calls = Calls(node.local, crdtsync.ServeConfig(), verified=False)
+    calls = Interceptor(node.local, crdtsync.ServeConfig(), verified=False)
 
     async def gone(*_: Any) -> Any:
         raise CallerGone

@@ -36,25 +36,25 @@ def test_writes_become_durable_and_reach_the_table(tmp_path: Path) -> None:
 
 
 def test_a_pause_of_writing_gives_memory_back(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(lmdb_kv, "SWOLLEN", 100)
+    monkeypatch.setattr(lmdb_kv, "LARGE_COMMIT", 100)
     store = open_store(tmp_path / "s", checkpoint_interval=0.05)
     store.transact("default", lambda txn: [add(txn, "s", number) for number in range(101)])
     rows = rows_of(store)
     store.checkpoint()
-    assert store.core.table.swollen() and rows_of(store) == rows  # which leaves a snapshot open
+    assert store.core.table.has_excess_memory() and rows_of(store) == rows  # which leaves a snapshot open
     background = Background(store)
     background.start()
-    wait_for(lambda: not store.core.table.swollen())
+    wait_for(lambda: not store.core.table.has_excess_memory())
     assert rows_of(store) == rows
     background.stop()
     store.close()
 
 
-@pytest.mark.parametrize("swollen", [10_000, 0])
+@pytest.mark.parametrize("large_commit", [10_000, 0])
 def test_many_threads_write_read_and_digest_while_checkpoints_run(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, swollen: int
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, large_commit: int
 ) -> None:
-    monkeypatch.setattr(lmdb_kv, "SWOLLEN", swollen)
+    monkeypatch.setattr(lmdb_kv, "LARGE_COMMIT", large_commit)
     store = open_store(tmp_path / "s", checkpoint_interval=0.01, segment_bytes=1 << 18, dirty_bytes_max=1 << 20)
     background, errors = Background(store), []
     background.start()
@@ -162,7 +162,7 @@ def test_a_failed_journal_ends_syncing_and_stop_still_works(tmp_path: Path) -> N
 def test_durability_os_syncs_with_checkpoints_only(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s", durability="os", checkpoint_interval=0.05)
     cuts = []
-    store.wal.journal.cut, cut = lambda: cuts.append(1) or cut(), store.wal.journal.cut  # type: ignore[method-assign,func-returns-value]
+    store.wal.journal.sync_point, cut = lambda: cuts.append(1) or cut(), store.wal.journal.sync_point  # type: ignore[method-assign,func-returns-value]
     background = Background(store)
     background.start()
     store.transact("default", lambda txn: add(txn, "s", 1))
@@ -219,7 +219,7 @@ def test_who_waits_for_a_record_goes_on_when_it_is_durable_whatever_sync_runs_th
     waiter.start()
     assert waiting.wait(20)
     with store.lock:
-        store.wal.journal.settle(store.wal.journal.cut())
+        store.wal.journal.settle(store.wal.journal.sync_point())
         store.core.changed.notify_all()
     waiter.join(20)
     assert not waiter.is_alive()
@@ -234,8 +234,8 @@ def test_a_checkpoint_waits_for_the_sync_under_way_and_for_no_later_one(
 ) -> None:
     """That one may be at the segments that go.  Among many who sync, a moment without any did not come for long."""
     store = open_store(tmp_path)
-    (first,) = store.wal.journal.cut().segments
-    while store.wal.journal.cut().segments == [first]:
+    (first,) = store.wal.journal.sync_point().segments
+    while store.wal.journal.sync_point().segments == [first]:
         store.transact("default", lambda txn: add(txn, "s", f"{store.wal.last_record:0400}"))
     store.flush()
     steps, wait = queue.SimpleQueue[str](), store.core.changed.wait

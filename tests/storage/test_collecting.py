@@ -39,7 +39,7 @@ def test_collects_exactly_what_a_full_scan_would(seed: int) -> None:
             stable = {actor: rng.randint(0, seq) for actor, seq in clock.items()} if rng.random() < 0.5 else clock
             now = (NOW << 16) + rng.choice([-1, 1 << 30])
             before, floor = rows_of(store), store.buckets.floor("default")
-            inward = store.core.actors.inward(stable)
+            inward = store.core.actors.to_indexes(stable)
             dead = {key: image for key, image in before.items() if row_dead(image)}
             ready = {key for key, image in dead.items() if row_covered(image, inward)}
             past = {key for key in ready if row_kind(dead[key]) != LATEST or row_latest(dead[key])[0] <= now}

@@ -23,8 +23,8 @@ from crdtsync.storage.integrity.salvage import salvage
 from crdtsync.transport.grpc import GrpcTransport
 
 root = pathlib.Path(sys.argv[1])
-frames, frame_of = [], GrpcTransport.frame_of
-GrpcTransport.frame_of = lambda self, message: frames.append(frame_of(self, message)) or frames[-1]
+frames, encode_frame = [], GrpcTransport.encode_frame
+GrpcTransport.encode_frame = lambda self, message: frames.append(encode_frame(self, message)) or frames[-1]
 with crdtsync.open(root / "a", listen="127.0.0.1:0") as a:
     for number in range(300):
         a.lwwregister(f"r{number}").set("v" * (number * 37))

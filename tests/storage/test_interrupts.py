@@ -21,7 +21,7 @@ from crdtsync import kernels
 from crdtsync.datatypes import orset
 from crdtsync.errors import JournalFailed, SignalMisuse
 from crdtsync.kernels import pure
-from crdtsync.node.notifier import Hub
+from crdtsync.node.notifier import ChangeNotifier
 from crdtsync.rows import values
 from crdtsync.rows.keys import top
 from crdtsync.storage import memtable
@@ -181,7 +181,10 @@ def test_an_interrupt_at_any_moment_leaves_memory_as_the_journal_is(
         assert sum(map(len, [state[1] for state in states])) == len(buckets)  # one actor a bucket
         store.abandon()
         again = on_seams(disk, table, segment_bytes=SMALL)
-        assert (again.buckets.names(), [state_of(again, name) for name in again.buckets.names()]) == (buckets, states), point
+        assert (again.buckets.names(), [state_of(again, name) for name in again.buckets.names()]) == (
+            buckets,
+            states,
+        ), point
         assert answered_write(again).repeated  # type: ignore[attr-defined]
         if not met:
             assert point > 10
@@ -218,7 +221,9 @@ def take_all_at_length(store: Store, server: Store) -> object:
 def take_in_its_place(store: Store, server: Store) -> object:
     store.resync.begin("default")
     staged = [store.applier.decode("default", part) for part in lacking(server, "default", {}, 1 << 20, 1 << 20)]
-    return store.installer.replace("default", staged, server.buckets.clock("default"), {}, 0, server.buckets.clock("default"))
+    return store.installer.replace(
+        "default", staged, server.buckets.clock("default"), {}, 0, server.buckets.clock("default")
+    )
 
 
 def merge_a_backup(store: Store, server: Store) -> object:
@@ -411,12 +416,12 @@ def test_listeners_hear_of_an_interrupted_write_which_ends(
         publish(store)
         store.transact("default", lambda txn: add(txn, "s", 0))
         store.checkpoint()
-        hub, told, ended = Hub(store), set[tuple[str, bytes]](), []
+        notifier, told, ended = ChangeNotifier(store), set[tuple[str, bytes]](), []
 
         def listen(bucket: str, keys: list[bytes], local: bool, told: set[tuple[str, bytes]] = told) -> None:
             told.update((bucket, key) for key in keys)
 
-        hub.listen(listen)
+        notifier.listen(listen)
 
         def run(store: Store = store, ended: list[object] = ended) -> None:
             ended.append(write(store))
@@ -507,14 +512,14 @@ def test_the_handler_of_a_signal_may_read_the_log_in_the_middle_of_a_reading(mon
     publish(store)
     server = with_much()
     pull(store, server)
-    bucket, enter = bucket_of(store), memtable.layer_note
+    bucket, enter = bucket_of(store), memtable.layer_log
 
     def enter_interrupted(*part: Any) -> None:
         enter(*part)
         monkeypatch.undo()
         assert len(bucket.changed_since({})) == 3
 
-    monkeypatch.setattr(memtable, "layer_note", enter_interrupted)
+    monkeypatch.setattr(memtable, "layer_log", enter_interrupted)
     assert len(bucket.changed_since({})) == 3
 
 

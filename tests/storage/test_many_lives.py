@@ -18,7 +18,7 @@ from typing import Any
 import pytest
 
 from crdtsync.datatypes import pncounter
-from crdtsync.devtools.sim.disk import Gone, SimDisk
+from crdtsync.devtools.sim.disk import SimCrash, SimDisk
 from crdtsync.errors import DiskFull, JournalFailed, TableFailed
 from crdtsync.handles import PNCounter
 from crdtsync.kernels import row_cell_value, row_dead, row_latest
@@ -138,7 +138,7 @@ class World:
                 if not self.store.identity.cluster():
                     publish(self.store)
                 break
-            except Gone as gone:
+            except SimCrash as gone:
                 self.met["ends at a start"] += 1
                 self.end(gone.power)
             except REFUSALS:
@@ -164,13 +164,13 @@ class World:
             self.disk.crash()
             self.past.known = self.past.durable
         else:
-            self.disk.next_life()
+            self.disk.next_process()
 
     def step(self) -> None:
         """Something happens; if the process ends in it, the next one starts."""
         try:
             self.act()
-        except Gone as gone:
+        except SimCrash as gone:
             self.met["power cuts" if gone.power else "kills"] += 1
             self.end(gone.power)
             self.start()
@@ -300,7 +300,7 @@ class World:
             self.die()
 
     def die(self) -> None:
-        raise Gone(power=self.rng.random() < 0.6)
+        raise SimCrash(power=self.rng.random() < 0.6)
 
     def doom(self) -> None:
         """The process is to end in one of the next operations of its disk, which may be half done then."""

@@ -8,7 +8,7 @@ import pytest
 
 from crdtsync.errors import BadTransfer, DiskFull, RowDamaged
 from crdtsync.kernels import row_context
-from crdtsync.rows.packed import Applied
+from crdtsync.rows.packed import ApplyResult
 from crdtsync.storage.bucket import DROPPED
 from crdtsync.storage.store import Store
 from crdtsync.storage.sync.rescue_file import decode_rescue
@@ -50,11 +50,13 @@ def again(disk: MemoryDisk, table: MemoryMap) -> Store:
     return on_seams(disk, table, seed=9, name="old", slice_rows=SLICE)
 
 
-def take(old: Store, member: Store, scan_clock: dict[int, int] | None = None) -> Applied:
+def take(old: Store, member: Store, scan_clock: dict[int, int] | None = None) -> ApplyResult:
     """The member's state takes the bucket's place."""
     parts = lacking(member, "default", scan_clock or {}, 200, NO_BOUND)
     staged = [old.applier.decode("default", part) for part in parts]
-    return old.installer.replace("default", staged, member.buckets.clock("default"), {}, 0, member.buckets.clock("default"))
+    return old.installer.replace(
+        "default", staged, member.buckets.clock("default"), {}, 0, member.buckets.clock("default")
+    )
 
 
 def rescued(disk: MemoryDisk) -> set[bytes]:

@@ -11,9 +11,9 @@ from typing import Any
 import lmdb
 import pytest
 
-from crdtsync.devtools.sim.disk import Gone, SimDisk
+from crdtsync.devtools.sim.disk import SimCrash, SimDisk
 from crdtsync.errors import BatchMisuse, BatchTooLarge, JournalFailed, Overloaded, StoreDamaged, TableFailed
-from crdtsync.storage.idempotency_table import DIGEST_BYTES, OVERHEAD, Answer, Request
+from crdtsync.storage.idempotency_table import DIGEST_BYTES, OVERHEAD, Request, WriteOutcome
 from crdtsync.storage.integrity.check import check
 from crdtsync.storage.store import Store
 from crdtsync.storage.table.encoding import REQUESTS, encode_meta
@@ -38,7 +38,9 @@ from tests.storage.helpers import (
 Ops = Callable[[Txn], object]
 
 
-def ask(store: Store, id: str, ops: Ops | None = None, bucket: str = "default", digest: bytes = b"same ops") -> Answer:
+def ask(
+    store: Store, id: str, ops: Ops | None = None, bucket: str = "default", digest: bytes = b"same ops"
+) -> WriteOutcome:
     return store.idempotency.transact_once(bucket, Request(id, digest), ops or (lambda txn: increment(txn, "c")))
 
 
@@ -81,11 +83,11 @@ def test_other_operations_under_a_known_id_are_refused() -> None:
 def test_a_write_that_changes_nothing_is_remembered_and_makes_no_bucket() -> None:
     disk, table = MemoryDisk(), MemoryMap()
     store = on_seams(disk, table)
-    assert ask(store, "a", lambda txn: remove(txn, "s", 1)) == Answer(0, 0)
+    assert ask(store, "a", lambda txn: remove(txn, "s", 1)) == WriteOutcome(0, 0)
     assert store.buckets.names() == []
     store.transact("default", lambda txn: add(txn, "s", 1))
     for _ in range(2):
-        assert ask(store, "a", lambda txn: remove(txn, "s", 1)) == Answer(0, 0, repeated=True)
+        assert ask(store, "a", lambda txn: remove(txn, "s", 1)) == WriteOutcome(0, 0, repeated=True)
         store.abandon()
         store = on_seams(disk, table)
         assert store.checkpoint() in (True, False) and len(rows_of(store)) == 1
@@ -316,11 +318,11 @@ def test_a_process_that_ends_at_any_step_of_the_disk_keeps_both_or_neither(power
                     store.flush()
                 if asked % 11 == 0:
                     store.checkpoint()
-        except Gone as gone:
+        except SimCrash as gone:
             ended += 1
-            disk.crash() if gone.power else disk.next_life()
+            disk.crash() if gone.power else disk.next_process()
         else:
-            disk.next_life()
+            disk.next_process()
         store = on_seams(disk, disk.map, segment_bytes=1 << 11, seed=2)
         known = requests_of(store)
         assert count(store) == sum(entry.seq > 0 for entry in known.values())

@@ -68,7 +68,7 @@ def test_both_tails_write_the_same_bytes(make: Any, tmp_path: Path) -> None:
     for which in implementations():
         tail_type = importlib.import_module(
             "crdtsync._native" if which == "native" else "crdtsync.kernels.pure.wal_tail"
-        ).Tail
+        ).WalTail
         kinds: dict[str, Callable[[Path], Any]] = {"plain": PlainDisk, "mapped": MappedDisk}
         disk = kinds[make](tmp_path / which) if isinstance(make, str) else make()
         tail, segment = tail_type(7, 123, 3), disk.create("s", 1 << 17)
@@ -86,7 +86,7 @@ def test_both_tails_write_the_same_bytes(make: Any, tmp_path: Path) -> None:
         tail.seal()
         with pytest.raises(ValueError, match="no run is open"):
             tail.step(1, 1, 1)
-        tail.let_go()
+        tail.release_segment()
         segment.close()
         contents.append((disk.read("s"), state))
     assert all(content == contents[0] for content in contents)
@@ -97,7 +97,7 @@ def test_the_crc_is_that_of_zlib() -> None:
     for which in implementations():
         tail_type = importlib.import_module(
             "crdtsync._native" if which == "native" else "crdtsync.kernels.pure.wal_tail"
-        ).Tail
+        ).WalTail
         seeds = []
         for size in range(1, 70):
             disk = MemoryDisk()

@@ -251,16 +251,16 @@ def test_what_takes_a_place_is_not_told_as_synced_before_it_has_it_on_the_disk()
 
 def by_sync(reader: Store, wait: Callable[[], None], patch: pytest.MonkeyPatch) -> Callable[[], object]:
     """A sync that waits in its middle."""
-    cut = reader.wal.journal.cut
+    cut = reader.wal.journal.sync_point
 
     def slow() -> object:
         found = cut()
         sync = found.sync
         patch.setattr(found, "sync", lambda: (wait(), sync()))
-        patch.setattr(reader.wal.journal, "cut", cut)
+        patch.setattr(reader.wal.journal, "sync_point", cut)
         return found
 
-    patch.setattr(reader.wal.journal, "cut", slow)
+    patch.setattr(reader.wal.journal, "sync_point", slow)
     return reader.flush
 
 

@@ -15,8 +15,8 @@ import pytest
 from crdtsync.devtools.bench.drivers.footprint import anonymous
 from crdtsync.errors import DiskFull, StoreDamaged
 from crdtsync.storage.table.kv import Changes, MemoryMap, OrderedMap, Snapshot
-from crdtsync.storage.table.lmdb_kv import SWOLLEN, LmdbMap
-from crdtsync.storage.util.malloc import give_back
+from crdtsync.storage.table.lmdb_kv import LARGE_COMMIT, LmdbMap
+from crdtsync.storage.util.malloc import malloc_trim
 from crdtsync.storage.wal.disk import Disk, MemoryDisk
 from crdtsync.storage.wal.mmap_disk import MappedDisk, PlainDisk, file_system, open_disk
 from tests.storage.helpers import open_store, rows_of, set_register
@@ -215,20 +215,20 @@ def test_who_interrupts_a_commit_in_memory_reads_whole_rows(held: int, ends: boo
 def test_an_lmdb_map_gives_back_what_a_large_commit_has_left(tmp_path: Path) -> None:
     table = LmdbMap(tmp_path / "m", 1 << 30)
     put(table, {b"few": b"1"})
-    assert not table.swollen()
-    expected = {b"%08d" % number: bytes(3000) for number in range(SWOLLEN + 1)}  # a page of 4 KiB each
+    assert not table.has_excess_memory()
+    expected = {b"%08d" % number: bytes(3000) for number in range(LARGE_COMMIT + 1)}  # a page of 4 KiB each
     put(table, expected)
     held = anonymous()
     snapshot = table.snapshot()
-    assert table.swollen()
-    table.slim()
-    assert table.swollen() and snapshot.get("rows", b"00000000") == bytes(3000)  # it is still open
+    assert table.has_excess_memory()
+    table.trim_memory()
+    assert table.has_excess_memory() and snapshot.get("rows", b"00000000") == bytes(3000)  # it is still open
     snapshot.close()
-    table.slim()
-    give_back()
-    assert not table.swollen()
+    table.trim_memory()
+    malloc_trim()
+    assert not table.has_excess_memory()
     if TRIMS:
-        assert anonymous() < held - 3000 * SWOLLEN
+        assert anonymous() < held - 3000 * LARGE_COMMIT
     put(table, {b"x": b"y"}, name="later")
     put(table, {b"few": b"2"}, [b"00000000"])
     snapshot = table.snapshot()
@@ -243,24 +243,24 @@ def test_an_lmdb_map_that_could_not_be_opened_again_is_by_the_next_call(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     table = LmdbMap(tmp_path / "m", 1 << 28)
-    put(table, {b"%08d" % number: b"1" for number in range(SWOLLEN + 1)})
+    put(table, {b"%08d" % number: b"1" for number in range(LARGE_COMMIT + 1)})
     opening = lmdb.open
 
     def refuse(*args: object, **settings: object) -> None:
         raise lmdb.DiskError("Too many open files")
 
     monkeypatch.setattr(lmdb, "open", refuse)
-    for call in (table.slim, table.snapshot, table.used, lambda: put(table, {b"x": b"1"})):
+    for call in (table.trim_memory, table.snapshot, table.used, lambda: put(table, {b"x": b"1"})):
         with pytest.raises(StoreDamaged, match="Too many open files"):
             call()
     monkeypatch.setattr(lmdb, "open", opening)
     put(table, {b"x": b"1"})
     snapshot = table.snapshot()
-    assert len(list(snapshot.range("rows", b""))) == SWOLLEN + 2
+    assert len(list(snapshot.range("rows", b""))) == LARGE_COMMIT + 2
     snapshot.close()
-    put(table, {b"%08d" % number: b"2" for number in range(SWOLLEN + 1)})
-    table.slim()
-    assert not table.swollen()  # no snapshot counts as open that could not be had
+    put(table, {b"%08d" % number: b"2" for number in range(LARGE_COMMIT + 1)})
+    table.trim_memory()
+    assert not table.has_excess_memory()  # no snapshot counts as open that could not be had
     table.close()
 
 

@@ -19,7 +19,7 @@ from crdtsync.storage.bucket import is_beyond
 from crdtsync.storage.store import Store
 from crdtsync.storage.table.encoding import ROWS, physical
 from crdtsync.storage.table.kv import MemoryMap
-from crdtsync.storage.util.timeslice import SORTED_AT_ONCE, in_order
+from crdtsync.storage.util.timeslice import SORT_SLICE, sort_by_key
 from crdtsync.storage.view import View
 from crdtsync.storage.wal.disk import MemoryDisk
 from tests.storage.helpers import (
@@ -104,7 +104,7 @@ def test_writers_get_in_between_the_slices_of_a_long_transfer(
     assert set(rows_of(reader)) == expected | own | cell | set(rows_of(server))
     assert covers(reader.buckets.clock("default"), join(before, server.buckets.clock("default")))
     assert told >= set(rows_of(server)) - expected, "listeners hear of all that is new"
-    assert bucket_of(reader).told is None
+    assert bucket_of(reader).notified_clock is None
     check_inner(reader)
     pull(server, reader)
     assert bucket_of(server).digest() == bucket_of(reader).digest() == live_meaning(server)
@@ -218,7 +218,7 @@ def test_what_is_beyond_a_clock_is_found_by_log_and_by_rows(tmp_path: Path, on_d
             server.checkpoint()
     bucket = bucket_of(server)
     for clock in clocks:
-        inward = server.core.actors.inward(clock)
+        inward = server.core.actors.to_indexes(clock)
         answer = server.deltas.read("default", clock, PART, NO_BOUND)
         assert answer is not None
         found = [
@@ -228,7 +228,7 @@ def test_what_is_beyond_a_clock_is_found_by_log_and_by_rows(tmp_path: Path, on_d
         ]
         assert found == [row for row in rows_of(server).items() if is_beyond(row[1], inward)] and len(found) > 20
     assert (
-        bucket.few_beyond(server.core.actors.inward(clocks[-1]), 8, NO_BOUND) is None
+        bucket.small_delta(server.core.actors.to_indexes(clocks[-1]), 8, NO_BOUND) is None
     )  # or the view is not what was asked
     server.close()
 
@@ -341,7 +341,7 @@ def test_of_large_rows_few_are_read_at_once(large: Store, read: Callable[[Store,
 
 
 def test_sorting_in_turns_sorts() -> None:
-    items = [b"%d" % ((n * 7919) % 50_021) for n in range(5 * SORTED_AT_ONCE)]
-    assert in_order(items) == sorted(items)
-    assert in_order([(item, None) for item in items]) == [(item, None) for item in sorted(items)]
-    assert in_order([]) == []
+    items = [b"%d" % ((n * 7919) % 50_021) for n in range(5 * SORT_SLICE)]
+    assert sort_by_key(items) == sorted(items)
+    assert sort_by_key([(item, None) for item in items]) == [(item, None) for item in sorted(items)]
+    assert sort_by_key([]) == []

@@ -91,7 +91,7 @@ def test_lacking_is_what_a_brute_force_scan_finds(seed: int, tmp_path: Path) -> 
         clock = {actor: rng.randint(0, seq) for actor, seq in store.buckets.clock("default").items()}
         parts = lacking(store, "default", clock, rng.choice([50, PART]), NO_BOUND)
         assert parts is not None
-        inward = store.core.actors.inward(clock)
+        inward = store.core.actors.to_indexes(clock)
         expected = sorted(row for row in rows_of(store).items() if beyond(row[1], inward))
         got = [row for part in parts for row in store.applier.decode("default", part).local(store.core.actors.index)]
         assert sorted(got) == expected

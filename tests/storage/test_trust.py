@@ -76,9 +76,9 @@ def test_a_table_that_changed_while_it_was_closed_is_verified(tmp_path: Path, ve
     assert opened(tmp_path, verified)
     assert not opened(tmp_path, verified)
     for garbled in (b'{"closed": true, "size": "', b'{"closed": true, "boot": "\xe1"}'):
-        (tmp_path / clean_shutdown.NOTE).write_bytes(garbled)
+        (tmp_path / clean_shutdown.STATE_FILE).write_bytes(garbled)
         assert opened(tmp_path, verified)
-    (tmp_path / clean_shutdown.NOTE).unlink()  # as a store of an earlier version
+    (tmp_path / clean_shutdown.STATE_FILE).unlink()  # as a store of an earlier version
     assert opened(tmp_path, verified)
     assert not opened(tmp_path, verified, verify_on_open="never")
 

@@ -122,12 +122,12 @@ def errors_with_file_name(file: Path) -> Iterator[None]:
 def run_import(remote: Remote, source: BinaryIO, input_file: InputFile, resume: Path | None, bucket: str) -> None:
     """Import `source`, starting at the saved position if there is one."""
     from crdtsync.cli.progress import Progress
-    from crdtsync.client.sync.connection import line_of
+    from crdtsync.client.sync.connection import connection_of
     from crdtsync.files.dump.checkpoint import save
     from crdtsync.files.dump.importer import Importer
 
     with remote.one_client() as client:
-        position = start_position(resume, client.name, bucket, line_of(client).batch_bytes_max)
+        position = start_position(resume, client.name, bucket, connection_of(client).batch_bytes_max)
         if resume is not None:
             save(resume, position)
             if position.line:

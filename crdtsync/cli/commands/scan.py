@@ -25,13 +25,13 @@ def command(
     Prints the objects whose key starts with PREFIX, sorted by key and then by type. If there are more than --limit, the
     --cursor for the next page is printed on standard error.
     """
-    from crdtsync.client.objects import cursor_of, listed, scan, text_of
+    from crdtsync.client.objects import format_cursor, listed, parse_cursor, scan
 
     with remote.client() as client:
-        found = scan(remote.bucket(client, bucket, after), prefix, cursor_of(cursor), limit, kind)
+        found = scan(remote.bucket(client, bucket, after), prefix, parse_cursor(cursor), limit, kind)
     rows = [{**row(*listed(item)[:4]), **({"omitted": True} if item.omitted else {})} for item in found.items]
     remote.printer.rows(for_table(rows) if remote.output == "table" else rows, ("key", "type", "value"))
     if any(item.omitted for item in found.items):
         say("Values that are too large for a listing were omitted; use `crdtsync export` to read them.")
     if found.cursor:
-        say(f"Next page: --cursor {text_of(found.cursor)}")
+        say(f"Next page: --cursor {format_cursor(found.cursor)}")

@@ -31,11 +31,11 @@ T = TypeVar("T")
 class AsyncBucket(AsyncObjects, AsyncBulkCalls):
     """A named group of keys, with handles for all types. The first write creates it."""
 
-    __slots__ = ("_line", "depth_max", "key_bytes_max", "name", "value_bytes_max")
+    __slots__ = ("_conn", "depth_max", "key_bytes_max", "name", "value_bytes_max")
 
     def __init__(self, conn: AsyncConnection, name: str) -> None:
         self.name = name
-        self._line = conn
+        self._conn = conn
         described = conn.caller.described
         self.depth_max: int = described.depth_max
         self.key_bytes_max: int = described.key_bytes_max
@@ -52,16 +52,16 @@ class AsyncBucket(AsyncObjects, AsyncBulkCalls):
 
     def refused(self, error: CrdtsyncError) -> CrdtsyncError:
         """Count an error and return it for the caller to raise."""
-        return self._line.refused(error)
+        return self._conn.refused(error)
 
     async def rpc(self, verb: Callable[Concatenate[Caller, str, P], Steps[T]], *args: P.args, **kwargs: P.kwargs) -> T:
         """Run one of the generators of `core.rpcs` on this bucket."""
-        return await self._line.run(verb(self._line.caller, self.name, *args, **kwargs))
+        return await self._conn.run(verb(self._conn.caller, self.name, *args, **kwargs))
 
     async def write(self, operation: Operation) -> None:
         """Send an operation now, or add it to the open batch."""
         batch = CURRENT.get()
-        if batch is not None and (batch := batch.of(self._line)) is not None:
+        if batch is not None and (batch := batch.of(self._conn)) is not None:
             self._checked(batch.add, self.name, *operation)
         else:
             try:
@@ -74,7 +74,7 @@ class AsyncBucket(AsyncObjects, AsyncBulkCalls):
 
     async def call(self, verb: Verb, place: Place, argument: Any) -> Any:
         """Run an operation and return its result. See Backend.call."""
-        if is_batched(self._line, verb):
+        if is_batched(self._conn, verb):
             await self.write((verb, place, argument))
             return None
         return (await self.rpc(rpcs.write, [(verb, place, argument)], None, False)).result
@@ -91,8 +91,8 @@ class AsyncBucket(AsyncObjects, AsyncBulkCalls):
 
     def batch(self, *, sync: bool = False, request_id: str | None = None) -> AsyncBatch:
         """Return an async context manager whose writes are applied atomically when it exits. See Client.batch."""
-        self._line.caller.check()
-        return AsyncBatch(self._line, self.name, sync, request_id)
+        self._conn.caller.check()
+        return AsyncBatch(self._conn, self.name, sync, request_id)
 
     async def delete(self, key: str, type: str | None = None) -> None:
         """Delete the objects that the node has under a key, or only the one of `type`. A missing key is ignored."""
@@ -128,17 +128,17 @@ class AsyncBucket(AsyncObjects, AsyncBulkCalls):
 
     async def token(self) -> str:
         """Return a token for the node's current state of this bucket, for `wait_for` and `watch` on any node."""
-        return (await self._line.run(rpcs.position(self._line.caller, [self.name]))).token
+        return (await self._conn.run(rpcs.position(self._conn.caller, [self.name]))).token
 
     def watch(
         self, prefix: str = "", *, after: str | None = None, values: bool = True, records: bool = False
     ) -> AsyncWatcher:
         """Watch changes in this bucket. See Client.watch."""
-        return AsyncWatcher(self._line, self.name, prefix, after, values, records)
+        return AsyncWatcher(self._conn, self.name, prefix, after, values, records)
 
     def consumer(self, name: str, prefix: str = "", **options: Any) -> AsyncConsumer:
         """Return a durable cursor over this bucket's changes. See Client.consumer."""
-        return AsyncConsumer(self._line, self, ConsumerOptions(self.name, name, prefix, **options))
+        return AsyncConsumer(self._conn, self, ConsumerOptions(self.name, name, prefix, **options))
 
     def __repr__(self) -> str:
-        return f"<async bucket {self.name!r} of {self._line.caller.nodes.current}>"
+        return f"<async bucket {self.name!r} of {self._conn.caller.nodes.current}>"

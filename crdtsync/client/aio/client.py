@@ -49,14 +49,14 @@ class AsyncClient(AsyncObjects, AsyncBulkCalls):
         rng = random.Random()
         self.config = config
         self._caller = Caller(Nodes(addresses, config, rng), config, rng)
-        self._line = AsyncConnection(self._caller)
+        self._conn = AsyncConnection(self._caller)
         self._buckets: dict[str, AsyncBucket] = {}
 
     async def _connect(self) -> AsyncClient:
         try:
-            await self._line.run(self._caller.connect())
+            await self._conn.run(self._caller.connect())
         except BaseException:
-            await self._line.close()
+            await self._conn.close()
             raise
         return self
 
@@ -83,9 +83,9 @@ class AsyncClient(AsyncObjects, AsyncBulkCalls):
         bucket = self._buckets.get(name)
         if bucket is None:
             try:
-                bucket = AsyncBucket(self._line, keys.check_bucket(name))
+                bucket = AsyncBucket(self._conn, keys.check_bucket(name))
             except CrdtsyncError as error:
-                raise self._line.refused(error) from None
+                raise self._conn.refused(error) from None
             self._buckets[name] = bucket
         return bucket
 
@@ -99,7 +99,7 @@ class AsyncClient(AsyncObjects, AsyncBulkCalls):
 
     async def buckets(self) -> list[str]:
         """Return the sorted names of the buckets that have been written to."""
-        return await self._line.run(rpcs.buckets(self._caller))
+        return await self._conn.run(rpcs.buckets(self._caller))
 
     def _at(self, name: str, code: bytes) -> tuple[AsyncBucket, Place]:
         return self._default._at(name, code)
@@ -119,12 +119,12 @@ class AsyncClient(AsyncObjects, AsyncBulkCalls):
     def batch(self, *, sync: bool = False, request_id: str | None = None) -> AsyncBatch:
         """As Client.batch, for `async with`; it belongs to the task that opened it."""
         self._caller.check()
-        return AsyncBatch(self._line, None, sync, request_id)
+        return AsyncBatch(self._conn, None, sync, request_id)
 
     def stream(self, bucket: str = DEFAULT_BUCKET) -> AsyncWriteStream:
         """As Client.stream, for `async with` and one task."""
         self._caller.check()
-        return AsyncWriteStream(self._line, self.bucket(bucket).name)
+        return AsyncWriteStream(self._conn, self.bucket(bucket).name)
 
     def deadline(self, seconds: float) -> AbstractContextManager[None]:
         """As Client.deadline, with a plain `with`."""
@@ -136,19 +136,19 @@ class AsyncClient(AsyncObjects, AsyncBulkCalls):
 
     async def digest(self) -> str:
         """As Client.digest."""
-        return (await self._line.run(rpcs.position(self._caller))).digest.hex().rjust(32, "0")
+        return (await self._conn.run(rpcs.position(self._caller))).digest.hex().rjust(32, "0")
 
     async def sync(self) -> None:
         """As Client.sync."""
-        await self._line.run(rpcs.position(self._caller, sync=True))
+        await self._conn.run(rpcs.position(self._caller, sync=True))
 
     async def token(self) -> str:
         """As Client.token."""
-        return (await self._line.run(rpcs.position(self._caller))).token
+        return (await self._conn.run(rpcs.position(self._caller))).token
 
     async def wait_for(self, token: str, timeout: float | None = None) -> None:
         """As Client.wait_for."""
-        await self._line.run(rpcs.wait_for(self._caller, token, timeout))
+        await self._conn.run(rpcs.wait_for(self._caller, token, timeout))
 
     def watch(
         self,
@@ -160,7 +160,7 @@ class AsyncClient(AsyncObjects, AsyncBulkCalls):
         records: bool = False,
     ) -> AsyncWatcher:
         """As Client.watch, for `async for`. The watch starts at `async with` or at the first read."""
-        return AsyncWatcher(self._line, bucket, prefix, after, values, records)
+        return AsyncWatcher(self._conn, bucket, prefix, after, values, records)
 
     def consumer(
         self,
@@ -175,11 +175,11 @@ class AsyncClient(AsyncObjects, AsyncBulkCalls):
     ) -> AsyncConsumer:
         """As Client.consumer, for `async with` and `async for`."""
         options = ConsumerOptions(bucket, name, prefix, records, values, snapshot, batch_size)
-        return AsyncConsumer(self._line, self.bucket(bucket), options)
+        return AsyncConsumer(self._conn, self.bucket(bucket), options)
 
     async def consumers(self, *, bucket: str | None = None) -> list[ConsumerInfo]:
         """As Client.consumers."""
-        return await self._line.run(feed.consumers(self._caller, None if bucket is None else self.bucket(bucket).name))
+        return await self._conn.run(feed.consumers(self._caller, None if bucket is None else self.bucket(bucket).name))
 
     async def delete_consumer(self, name: str, *, bucket: str = DEFAULT_BUCKET) -> None:
         """As Client.delete_consumer."""
@@ -199,7 +199,7 @@ class AsyncClient(AsyncObjects, AsyncBulkCalls):
 
     async def close(self) -> None:
         """As Client.close."""
-        await self._line.close()
+        await self._conn.close()
 
     async def __aenter__(self) -> AsyncClient:
         self._caller.check()

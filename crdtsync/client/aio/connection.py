@@ -7,7 +7,7 @@ from typing import Any
 
 from crdtsync.client.aio.driver import AsyncDriver
 from crdtsync.client.core import rpcs
-from crdtsync.handles.backoff import patiently_async
+from crdtsync.handles.backoff import retry_insufficient_async
 from crdtsync.handles.batches import DEFAULT_BUCKET, BatchScope, Operation
 
 
@@ -19,7 +19,7 @@ class AsyncConnection(AsyncDriver):
         """The node's `ClusterSettings.batch_bytes_max`."""
         return int(self.caller.described.batch_bytes_max)
 
-    def carry_out(self, bucket: str, operations: list[Operation], request_id: str | None, *, sync: bool) -> Any:
+    def apply_batch(self, bucket: str, operations: list[Operation], request_id: str | None, *, sync: bool) -> Any:
         raise NotImplementedError  # AsyncBatch sends the batch itself, since it has to await it
 
     def token_after(self, bucket: str, answer: Any) -> str:
@@ -34,7 +34,7 @@ class AsyncBatch:
     """The async context manager behind `batch()`. After it exits, `repeated` and `token` give the outcome."""
 
     def __init__(self, conn: AsyncConnection, bucket: str | None, sync: bool, request_id: str | None) -> None:
-        self._line = conn
+        self._conn = conn
         self._scope = BatchScope(conn, bucket, sync, request_id)
 
     async def __aenter__(self) -> BatchScope:
@@ -47,7 +47,7 @@ class AsyncBatch:
         if batch is None:
             return
         if not batch.empty:
-            write = self._line.caller, batch.bucket or DEFAULT_BUCKET, batch.operations, batch.request_id, batch.sync
-            batch.answer = await patiently_async(lambda: self._line.run(rpcs.write(*write)), batch.timeout)
-            self._line.caller.unsettled.settle(batch.request_id)
+            write = self._conn.caller, batch.bucket or DEFAULT_BUCKET, batch.operations, batch.request_id, batch.sync
+            batch.answer = await retry_insufficient_async(lambda: self._conn.run(rpcs.write(*write)), batch.timeout)
+            self._conn.caller.unsettled.settle(batch.request_id)
         batch.ended = True

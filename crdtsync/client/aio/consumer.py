@@ -12,7 +12,7 @@ class AsyncConsumer:
     """The asyncio variant of `RemoteConsumer`. It opens at `async with` or at the first call."""
 
     def __init__(self, conn: AsyncConnection, bucket: AsyncBackend, options: ConsumerOptions) -> None:
-        self._line, self._bucket, self._feed = conn, bucket, RemoteFeed(conn.caller, options)
+        self._conn, self._bucket, self._feed = conn, bucket, RemoteFeed(conn.caller, options)
         self.bucket, self.name, self.prefix = options[:3]
 
     async def _opened(self) -> RemoteFeed:
@@ -22,7 +22,7 @@ class AsyncConsumer:
 
     async def next(self, timeout: float | None = None) -> ChangeBatch | None:
         """As RemoteConsumer.next. Cancelling it loses no change."""
-        return None if self.closed else await self._line.run((await self._opened()).next(timeout))
+        return None if self.closed else await self._conn.run((await self._opened()).next(timeout))
 
     async def commit(self, batch: ChangeBatch | None = None) -> None:
         """As RemoteConsumer.commit."""
@@ -30,11 +30,11 @@ class AsyncConsumer:
 
     async def rewind(self) -> None:
         """As RemoteConsumer.rewind."""
-        await self._line.run(self._feed.open())
+        await self._conn.run(self._feed.open())
 
     async def lag(self) -> int:
         """As RemoteConsumer.lag."""
-        return await self._line.run((await self._opened()).lag())
+        return await self._conn.run((await self._opened()).lag())
 
     @property
     def closed(self) -> bool:

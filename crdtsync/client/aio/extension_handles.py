@@ -8,7 +8,7 @@ from typing import Any, Generic
 
 from crdtsync.client.aio.handle_base import AsyncHandle, awaited, documented_as
 from crdtsync.handles import FWWRegister, Ledger, MaxRegister, MinRegister, RankedRegister
-from crdtsync.handles.backoff import patiently_async
+from crdtsync.handles.backoff import retry_insufficient_async
 from crdtsync.handles.base import T
 from crdtsync.handles.bounded import RESERVATION_TTL, BoundedCounter, new_id, seconds_to_wait
 from crdtsync.rows.times import Duration, Instant
@@ -123,7 +123,9 @@ class AsyncBoundedCounter(AsyncHandle):
         return AsyncReservation(self, id)
 
     async def _take(self, timeout: Duration | None, verb: Callable[..., None], *arguments: Any) -> None:
-        await patiently_async(lambda: self._run(verb, *arguments), self._bucket._checked(seconds_to_wait, timeout))
+        await retry_insufficient_async(
+            lambda: self._run(verb, *arguments), self._bucket._checked(seconds_to_wait, timeout)
+        )
 
     async def value(self) -> int:
         """Return the amount left across all nodes, excluding reservations."""

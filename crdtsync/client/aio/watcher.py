@@ -27,7 +27,7 @@ class AsyncWatcher:
         records: bool = False,
     ) -> None:
         self.bucket = bucket  # None: all buckets
-        self._line = conn
+        self._conn = conn
         self._state = WatchState(conn.caller, bucket, prefix, after, values, records)
         self._queue: asyncio.Queue[tuple[list[Change], str] | None] = asyncio.Queue(conn.caller.config.watch_ahead)
         self._current: deque[Change] = deque()  # the rest of the response that is being returned
@@ -41,7 +41,7 @@ class AsyncWatcher:
         """Wait until the node has started the watch; no later change is missed. Raises what prevents the start."""
         if self._task is not None or self._closed:
             return
-        time_left = self._line.caller.time_left()
+        time_left = self._conn.caller.time_left()
         # A fresh context, because the watch outlives any deadline() that it was started in.
         self._task = asyncio.create_task(self._receive(), context=Context())
         try:
@@ -51,17 +51,17 @@ class AsyncWatcher:
             self.close()
             raise self._state.start_timeout() from None
         if first is None and self._error is None:
-            self._line.caller.check()
+            self._conn.caller.check()
         self._load(first)
 
     # -- background task
 
     async def _receive(self) -> None:
         try:
-            while not self._line.caller.closed:
+            while not self._conn.caller.closed:
                 await asyncio.sleep(await self._follow())
         except Exception as error:
-            if not self._line.caller.closed:  # otherwise closing the client caused the error
+            if not self._conn.caller.closed:  # otherwise closing the client caused the error
                 self._error = error
         finally:  # closing a channel cancels the tasks that wait on it
             self._stop_reading()
@@ -74,12 +74,12 @@ class AsyncWatcher:
 
     async def _follow(self) -> float:
         """Read one stream until it ends. Return the seconds to wait before reconnecting."""
-        caller = self._line.caller
+        caller = self._conn.caller
         try:
-            instance, _, _ = await self._line.run(caller.make(Call("Describe", b"")))
+            instance, _, _ = await self._conn.run(caller.make(Call("Describe", b"")))
         except CrdtsyncError as error:
             return self._state.delay_after_error(error)
-        stream = await self._line.open(instance.node, "Watch", "unary_stream", self._state.request(instance))
+        stream = await self._conn.open(instance.node, "Watch", "unary_stream", self._state.request(instance))
         try:
             while (response := await stream.read()) is not None:
                 changes = self._state.decode(response, instance)

@@ -77,7 +77,7 @@ class AsyncWriteStream(AsyncBucket):
 
     async def _begin(self) -> None:
         """Open a stream to the current node and send the pending batches."""
-        conn = self._line
+        conn = self._conn
         await conn.run(self._state.resume())
         instance, _, _ = await conn.run(conn.caller.make(Call("Describe", b"")))
         self._bidi = AsyncBidiStream(instance, await conn.open(instance.node, "ApplyStream", "stream_stream", None))
@@ -90,12 +90,12 @@ class AsyncWriteStream(AsyncBucket):
             await self._begin()
             return
         try:
-            answer = await bidi.next(self._line.caller.response_timeout())
-            await self._line.run(self._state.take(bidi.instance, answer))
+            answer = await bidi.next(self._conn.caller.response_timeout())
+            await self._conn.run(self._state.take(bidi.instance, answer))
         except CallFailed as failure:
             self._state.lost(bidi.instance, failure)
             await self._end()
-            await self._line.run(self._state.settle())
+            await self._conn.run(self._state.settle())
 
     async def close(self) -> None:
         """Flush and close the stream."""

@@ -10,14 +10,22 @@ from crdtsync.client.core.effects import Steps
 from crdtsync.client.core.failures import CallFailed, refused
 from crdtsync.client.core.nodes import Instance
 from crdtsync.client.core.retry import Call, Caller
-from crdtsync.errors import PASSING, CrdtsyncError, DeadlineExceeded, Denied, OutcomeUnknown, Unreachable, WaitTimeout
+from crdtsync.errors import (
+    TRANSIENT_ERRORS,
+    CrdtsyncError,
+    DeadlineExceeded,
+    Denied,
+    OutcomeUnknown,
+    Unreachable,
+    WaitTimeout,
+)
 from crdtsync.rows.keys import Place
 from crdtsync.rows.txn import Verb
 from crdtsync.transport.pb import data_pb2 as pb
 
 REFUSED_KEPT = 1000  # rejected batches that a stream remembers
 # Errors of the node rather than of the batch. The batch is kept, and the next flush retries it.
-NODE_ERRORS = (*PASSING, Denied, DeadlineExceeded, OutcomeUnknown, Unreachable)
+NODE_ERRORS = (*TRANSIENT_ERRORS, Denied, DeadlineExceeded, OutcomeUnknown, Unreachable)
 
 
 class Batch(NamedTuple):

@@ -32,7 +32,7 @@ class ChannelFactory:
 
     def renewed(self) -> bool:
         """Return whether the TLS files have been replaced, in which case the channels must be recreated."""
-        return self._files is not None and self._files.look()
+        return self._files is not None and self._files.reload()
 
     def channel(self, grpc: Any, node: Node) -> Any:
         """Create a channel with `grpc`, which is that module or grpc.aio. Unix sockets never use TLS."""

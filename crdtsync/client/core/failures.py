@@ -15,7 +15,7 @@ from google.protobuf.message import DecodeError
 from crdtsync import errors
 from crdtsync.client.core.decode import plain
 from crdtsync.errors import (
-    PASSING,
+    TRANSIENT_ERRORS,
     Closed,
     CrdtsyncError,
     Denied,
@@ -75,7 +75,10 @@ def refused(message: pb.Error, text: str = "") -> CallFailed:
     # A node that is closed while waiting for the disk raises Closed after it has applied the write.
     maybe_applied = isinstance(error, Closed | NotDurable)
     return CallFailed(
-        text or str(error), error, final=not isinstance(error, (*PASSING, NotDurable)), maybe_applied=maybe_applied
+        text or str(error),
+        error,
+        final=not isinstance(error, (*TRANSIENT_ERRORS, NotDurable)),
+        maybe_applied=maybe_applied,
     )
 
 

@@ -11,7 +11,7 @@ from crdtsync.client.sync.consumer import RemoteConsumer
 from crdtsync.client.sync.watcher import RemoteWatcher
 from crdtsync.datatypes.registry import DELETE, everything_under
 from crdtsync.errors import BatchTooLarge, CrdtsyncError, InvalidKey
-from crdtsync.handles import Item, Objects
+from crdtsync.handles import Item, TypedAccessors
 from crdtsync.handles.batches import CURRENT, BatchScope, Operation, is_batched
 from crdtsync.handles.bulk import BulkCalls, column_of, operations_of, scan_items, write_each
 from crdtsync.handles.feed import ConsumerOptions
@@ -25,15 +25,15 @@ if TYPE_CHECKING:
     from crdtsync.rows.columns import Arguments, Array, Columns, Texts
 
 
-class RemoteBucket(Objects, BulkCalls):
+class RemoteBucket(TypedAccessors, BulkCalls):
     """A named group of keys, with handles for all types. The first write creates it."""
 
-    __slots__ = ("_line", "depth_max", "key_bytes_max", "name", "value_bytes_max")
+    __slots__ = ("_conn", "depth_max", "key_bytes_max", "name", "value_bytes_max")
     writer = None
 
     def __init__(self, conn: Connection, name: str) -> None:
         self.name = name
-        self._line = conn
+        self._conn = conn
         described = conn.caller.described
         self.depth_max: int = described.depth_max
         self.key_bytes_max: int = described.key_bytes_max
@@ -47,13 +47,13 @@ class RemoteBucket(Objects, BulkCalls):
 
     def refused(self, error: CrdtsyncError) -> CrdtsyncError:
         """Count an error and return it for the caller to raise."""
-        return self._line.refused(error)
+        return self._conn.refused(error)
 
     # -- writing
 
     def write(self, verb: Verb, place: Place, argument: Any) -> None:
         """Send an operation now, or add it to the open batch."""
-        conn = self._line
+        conn = self._conn
         batch = CURRENT.get()
         if batch is not None and (batch := batch.of(conn)) is not None:
             try:
@@ -72,10 +72,10 @@ class RemoteBucket(Objects, BulkCalls):
 
     def call(self, verb: Verb, place: Place, argument: Any) -> Any:
         """Run an operation and return its result. See Backend.call."""
-        if is_batched(self._line, verb):
+        if is_batched(self._conn, verb):
             self.write(verb, place, argument)
             return None
-        return self._line.carry_out(self.name, [(verb, place, argument)]).result
+        return self._conn.apply_batch(self.name, [(verb, place, argument)]).result
 
     @property
     def _bulk(self) -> RemoteBucket:
@@ -87,8 +87,8 @@ class RemoteBucket(Objects, BulkCalls):
 
     def batch(self, *, sync: bool = False, request_id: str | None = None) -> BatchScope:
         """Return a context manager whose writes are applied atomically when it exits. See Client.batch."""
-        self._line.caller.check()
-        return BatchScope(self._line, self.name, sync, request_id)
+        self._conn.caller.check()
+        return BatchScope(self._conn, self.name, sync, request_id)
 
     def delete(self, key: str, type: str | None = None) -> None:
         """Delete the objects that the node has under a key, or only the one of `type`. A missing key is ignored.
@@ -106,35 +106,35 @@ class RemoteBucket(Objects, BulkCalls):
 
     def value(self, place: Place) -> Any:
         """Return a consistent read of the object's value."""
-        return self._line.run(rpcs.value(self._line.caller, self.name, place))
+        return self._conn.run(rpcs.value(self._conn.caller, self.name, place))
 
     def lookup(self, places: list[Place]) -> list[dict[str, Any]]:
         """Return {type name: value} for each of these untyped places."""
-        return self._line.run(rpcs.values(self._line.caller, self.name, places)) if places else []
+        return self._conn.run(rpcs.values(self._conn.caller, self.name, places)) if places else []
 
     def view(self, place: Place, name: str) -> Any:
         """Return a named view of the object, or its "ttl"."""
-        return self._line.run(rpcs.view(self._line.caller, self.name, place, name))
+        return self._conn.run(rpcs.view(self._conn.caller, self.name, place, name))
 
     def exists(self, place: Place) -> bool:
         """Return whether the object is stored."""
-        return self._line.run(rpcs.exists(self._line.caller, self.name, place))
+        return self._conn.run(rpcs.exists(self._conn.caller, self.name, place))
 
     def contains(self, place: Place, element: bytes) -> bool:
         """Return whether a set contains an element."""
-        return self._line.run(rpcs.contains(self._line.caller, self.name, place, element))
+        return self._conn.run(rpcs.contains(self._conn.caller, self.name, place, element))
 
     def count(self, place: Place) -> int:
         """Return the number of elements of a set."""
-        return self._line.run(rpcs.count(self._line.caller, self.name, place))
+        return self._conn.run(rpcs.count(self._conn.caller, self.name, place))
 
     def elements(self, place: Place, after: bytes, limit: int) -> list[bytes]:
         """Return up to `limit` elements after `after`, in byte order. Fewer means the end."""
-        return self._line.run(rpcs.elements(self._line.caller, self.name, place, after, limit))
+        return self._conn.run(rpcs.elements(self._conn.caller, self.name, place, after, limit))
 
     def fields(self, place: Place) -> list[str]:
         """Return the names of a map's visible fields, in byte order."""
-        return self._line.run(rpcs.fields(self._line.caller, self.name, place))
+        return self._conn.run(rpcs.fields(self._conn.caller, self.name, place))
 
     # -- reading many
 
@@ -168,7 +168,7 @@ class RemoteBucket(Objects, BulkCalls):
     def _pages(self, prefix: str, keys_only: bool) -> Iterator[Any]:
         cursor = b""
         while True:
-            items, cursor = self._line.run(rpcs.page(self._line.caller, self.name, prefix, cursor, keys_only))
+            items, cursor = self._conn.run(rpcs.page(self._conn.caller, self.name, prefix, cursor, keys_only))
             yield from items
             if not cursor:
                 return
@@ -184,26 +184,26 @@ class RemoteBucket(Objects, BulkCalls):
 
     def clock(self) -> dict[int, int]:
         """Return the node's version vector for this bucket: {actor id: number of events}."""
-        found = self._line.run(rpcs.bucket_position(self._line.caller, self.name))
+        found = self._conn.run(rpcs.bucket_position(self._conn.caller, self.name))
         return dict(zip(found.actors, found.seqs, strict=True))
 
     def digest(self) -> str:
         """Return a hash of the contents as 32 hex digits. It does not depend on who wrote them, or in what order."""
-        return self._line.run(rpcs.bucket_position(self._line.caller, self.name)).digest.hex().rjust(32, "0")
+        return self._conn.run(rpcs.bucket_position(self._conn.caller, self.name)).digest.hex().rjust(32, "0")
 
     def token(self) -> str:
         """Return a token for the node's current state of this bucket, for `wait_for` and `watch` on any node."""
-        return self._line.run(rpcs.position(self._line.caller, [self.name])).token
+        return self._conn.run(rpcs.position(self._conn.caller, [self.name])).token
 
     def watch(
         self, prefix: str = "", *, after: str | None = None, values: bool = True, records: bool = False
     ) -> RemoteWatcher:
         """Watch changes in this bucket. See Client.watch."""
-        return RemoteWatcher(self._line, self.name, prefix, after, values, records)
+        return RemoteWatcher(self._conn, self.name, prefix, after, values, records)
 
     def consumer(self, name: str, prefix: str = "", **options: Any) -> RemoteConsumer:
         """Return a durable cursor over this bucket's changes. See Client.consumer."""
-        return RemoteConsumer(self._line, self, ConsumerOptions(self.name, name, prefix, **options))
+        return RemoteConsumer(self._conn, self, ConsumerOptions(self.name, name, prefix, **options))
 
     def __repr__(self) -> str:
-        return f"<bucket {self.name!r} of {self._line.caller.nodes.current}>"
+        return f"<bucket {self.name!r} of {self._conn.caller.nodes.current}>"

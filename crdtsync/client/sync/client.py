@@ -17,7 +17,7 @@ from crdtsync.client.sync.watcher import RemoteWatcher
 from crdtsync.client.sync.write_stream import WriteStream
 from crdtsync.config import ConnectConfig, make_connect_config
 from crdtsync.errors import CrdtsyncError
-from crdtsync.handles import Item, Objects
+from crdtsync.handles import Item, TypedAccessors
 from crdtsync.handles.batches import DEFAULT_BUCKET, BatchScope
 from crdtsync.handles.bulk import BulkCalls
 from crdtsync.handles.feed import BATCH_SIZE, ConsumerInfo, ConsumerOptions
@@ -35,7 +35,7 @@ def connect(addresses: str | Iterable[str], **settings: Unpack[ConnectSettings])
     return Client(addresses, make_connect_config(settings))
 
 
-class Client(Objects, BulkCalls):
+class Client(TypedAccessors, BulkCalls):
     """A thread-safe connection to one of several nodes. As a context manager, it closes on exit.
 
     Its handles and listings use the default bucket; `bucket(name)` offers the same methods for another bucket.
@@ -45,11 +45,11 @@ class Client(Objects, BulkCalls):
         rng = random.Random()
         self.config = config
         self._caller = Caller(Nodes(addresses, config, rng), config, rng)
-        self._line = Connection(self._caller)
+        self._conn = Connection(self._caller)
         try:
-            self._line.run(self._caller.connect())
+            self._conn.run(self._caller.connect())
         except BaseException:
-            self._line.close()
+            self._conn.close()
             raise
         self._buckets: dict[str, RemoteBucket] = {}
         self._default = self.bucket(DEFAULT_BUCKET)
@@ -81,15 +81,15 @@ class Client(Objects, BulkCalls):
         bucket = self._buckets.get(name)
         if bucket is None:
             try:
-                bucket = RemoteBucket(self._line, keys.check_bucket(name))
+                bucket = RemoteBucket(self._conn, keys.check_bucket(name))
             except CrdtsyncError as error:
-                raise self._line.refused(error) from None
+                raise self._conn.refused(error) from None
             bucket = self._buckets.setdefault(name, bucket)
         return bucket
 
     def buckets(self) -> list[str]:
         """Return the sorted names of the buckets that have been written to."""
-        return self._line.run(rpcs.buckets(self._caller))
+        return self._conn.run(rpcs.buckets(self._caller))
 
     def _object(self, kind: type[H], name: str, /) -> H:
         return self._default._object(kind, name)
@@ -124,7 +124,7 @@ class Client(Objects, BulkCalls):
         the client generates one.
         """
         self._caller.check()
-        return BatchScope(self._line, None, sync, request_id)
+        return BatchScope(self._conn, None, sync, request_id)
 
     def stream(self, bucket: str = DEFAULT_BUCKET) -> WriteStream:
         """Return a context manager for bulk writes. Its handles batch operations and do not wait for each response.
@@ -132,7 +132,7 @@ class Client(Objects, BulkCalls):
         See `WriteStream` and docs/guide/client.md.
         """
         self._caller.check()
-        return WriteStream(self._line, self.bucket(bucket).name)
+        return WriteStream(self._conn, self.bucket(bucket).name)
 
     def deadline(self, seconds: float) -> AbstractContextManager[None]:
         """Return a context manager that limits the total time of the calls inside it to `seconds`.
@@ -150,15 +150,15 @@ class Client(Objects, BulkCalls):
 
     def digest(self) -> str:
         """Return a hash of all of the node's buckets as 32 hex digits. Equal replicas have equal digests."""
-        return self._line.run(rpcs.position(self._caller)).digest.hex().rjust(32, "0")
+        return self._conn.run(rpcs.position(self._caller)).digest.hex().rjust(32, "0")
 
     def sync(self) -> None:
         """Wait until all writes that the node has accepted are on its disk. Raises JournalFailed."""
-        self._line.run(rpcs.position(self._caller, sync=True))
+        self._conn.run(rpcs.position(self._caller, sync=True))
 
     def token(self) -> str:
         """Return a token for the node's current state of all buckets, for `wait_for` and `watch` on any member."""
-        return self._line.run(rpcs.position(self._caller)).token
+        return self._conn.run(rpcs.position(self._caller)).token
 
     def wait_for(self, token: str, timeout: float | None = None) -> None:
         """Wait until the node has everything that `token` covers. `timeout` is in seconds; None waits forever.
@@ -166,7 +166,7 @@ class Client(Objects, BulkCalls):
         The token joins the session, so after a failover the client waits for it again. Raises WaitTimeout,
         InvalidToken, or TokenLost if it is known that no node has those writes any more.
         """
-        self._line.run(rpcs.wait_for(self._caller, token, timeout))
+        self._conn.run(rpcs.wait_for(self._caller, token, timeout))
 
     def watch(
         self,
@@ -183,7 +183,7 @@ class Client(Objects, BulkCalls):
         token, so delivery is at least once. Raises TokenTooOld or InvalidToken; a reader that falls too far behind gets
         SlowConsumer.
         """
-        return RemoteWatcher(self._line, bucket, prefix, after, values, records)
+        return RemoteWatcher(self._conn, bucket, prefix, after, values, records)
 
     def consumer(
         self,
@@ -198,11 +198,11 @@ class Client(Objects, BulkCalls):
     ) -> RemoteConsumer:
         """As Node.consumer. If the node fails, the consumer resumes at the next node from its current position."""
         options = ConsumerOptions(bucket, name, prefix, records, values, snapshot, batch_size)
-        return RemoteConsumer(self._line, self.bucket(bucket), options)
+        return RemoteConsumer(self._conn, self.bucket(bucket), options)
 
     def consumers(self, *, bucket: str | None = None) -> list[ConsumerInfo]:
         """List the consumers of one bucket or of all buckets, with their lag on the current node."""
-        return self._line.run(feed.consumers(self._caller, None if bucket is None else self.bucket(bucket).name))
+        return self._conn.run(feed.consumers(self._caller, None if bucket is None else self.bucket(bucket).name))
 
     def delete_consumer(self, name: str, *, bucket: str = DEFAULT_BUCKET) -> None:
         """As Node.delete_consumer."""
@@ -224,7 +224,7 @@ class Client(Objects, BulkCalls):
 
     def close(self) -> None:
         """Close all connections, ending pending calls and watchers. Later calls raise Closed."""
-        self._line.close()
+        self._conn.close()
 
     def __enter__(self) -> Client:
         self._caller.check()

@@ -1,6 +1,6 @@
 """The connection that the buckets and handles of a blocking client share.
 
-Programs only need handles. The command line uses `line_of` to make calls that handles do not offer, such as paged scans
+Programs only need handles. The command line uses `connection_of` to make calls that handles do not offer, such as paged scans
 and Admin calls.
 """
 
@@ -18,12 +18,12 @@ from crdtsync.handles.batches import Operation
 class HasConnection(Protocol):
     """A `Client` or a `RemoteBucket`."""
 
-    _line: Connection
+    _conn: Connection
 
 
-def line_of(owner: HasConnection) -> Connection:
+def connection_of(owner: HasConnection) -> Connection:
     """Return the connection of a client or of one of its buckets. It closes with the client."""
-    return owner._line
+    return owner._conn
 
 
 class Connection(SyncDriver):
@@ -38,7 +38,7 @@ class Connection(SyncDriver):
         """Count an error and return it for the caller to raise."""
         return self.caller.counters.refused(error)
 
-    def carry_out(
+    def apply_batch(
         self, bucket: str, operations: list[Operation], request_id: str | None = None, *, sync: bool = False
     ) -> WriteResult:
         """Apply the operations of a batch atomically."""
@@ -51,4 +51,4 @@ class Connection(SyncDriver):
         return answer.token or self.run(rpcs.position(self.caller, [bucket])).token
 
     def wait_durable(self) -> None:
-        """Do nothing: `carry_out` has already made the node sync."""
+        """Do nothing: `apply_batch` has already made the node sync."""

@@ -12,13 +12,13 @@ class RemoteConsumer:
     """An iterator over batches of changes, with the methods of crdtsync.Consumer. Created by `consumer`."""
 
     def __init__(self, conn: Connection, bucket: Backend, options: ConsumerOptions) -> None:
-        self._line, self._bucket, self._feed = conn, bucket, RemoteFeed(conn.caller, options)
+        self._conn, self._bucket, self._feed = conn, bucket, RemoteFeed(conn.caller, options)
         self.bucket, self.name, self.prefix = options[:3]
         self.rewind()
 
     def next(self, timeout: float | None = None) -> ChangeBatch | None:
         """Return the next batch, or None after `timeout` seconds or at the end. An error loses no change."""
-        return None if self.closed else self._line.run(self._feed.next(timeout))
+        return None if self.closed else self._conn.run(self._feed.next(timeout))
 
     def commit(self, batch: ChangeBatch | None = None) -> None:
         """As Consumer.commit; inside `client.batch()` it is part of that batch."""
@@ -26,11 +26,11 @@ class RemoteConsumer:
 
     def rewind(self) -> None:
         """Go back to the last commit: the changes since are returned again."""
-        self._line.run(self._feed.open())
+        self._conn.run(self._feed.open())
 
     def lag(self) -> int:
         """Return the number of objects that changed after the last commit."""
-        return self._line.run(self._feed.lag())
+        return self._conn.run(self._feed.lag())
 
     @property
     def closed(self) -> bool:

@@ -42,7 +42,7 @@ class RemoteWatcher:
         self, conn: Connection, bucket: str | None, prefix: str, after: str | None, values: bool, records: bool = False
     ) -> None:
         self.bucket = bucket  # None: all buckets
-        self._line = conn
+        self._conn = conn
         self._state = WatchState(conn.caller, bucket, prefix, after, values, records)
         # None only wakes the reader
         self._queue: queue.Queue[Received | None] = queue.Queue(conn.caller.config.watch_ahead)
@@ -69,17 +69,17 @@ class RemoteWatcher:
             raise self._state.start_timeout()
         first = self._queue.get()
         if first is None:
-            raise self._error or self._line.refused(Closed("The client has been closed.", hint="Connect again."))
+            raise self._error or self._conn.refused(Closed("The client has been closed.", hint="Connect again."))
         self._load(first)
 
     # -- background thread
 
     def _receive(self) -> None:
         try:
-            while not (self._closed or self._line.caller.closed):
+            while not (self._closed or self._conn.caller.closed):
                 self._pause(self._follow())
         except Exception as error:
-            if not self._line.caller.closed:  # otherwise closing the client caused the error
+            if not self._conn.caller.closed:  # otherwise closing the client caused the error
                 self._error = error
         self._finished = True
         self._wake()
@@ -93,13 +93,13 @@ class RemoteWatcher:
 
     def _follow(self) -> float:
         """Read one stream until it ends. Return the seconds to wait before reconnecting."""
-        caller = self._line.caller
+        caller = self._conn.caller
         try:
-            instance, _, _ = self._line.run(caller.make(Call("Describe", b"")))
+            instance, _, _ = self._conn.run(caller.make(Call("Describe", b"")))
         except CrdtsyncError as error:
             return self._state.delay_after_error(error)
         try:
-            self._stream = self._line.open(instance.node, "Watch", "unary_stream", self._state.request(instance))
+            self._stream = self._conn.open(instance.node, "Watch", "unary_stream", self._state.request(instance))
             if self._closed:
                 self._stream.cancel()
             for response in self._stream:
@@ -120,7 +120,7 @@ class RemoteWatcher:
     def _put(self, received: Received) -> None:
         if not received.changes and self._started.is_set() and not self._queue.empty():
             return  # drop a heartbeat if the reader is behind
-        while not (self._closed or self._line.caller.closed):
+        while not (self._closed or self._conn.caller.closed):
             try:
                 self._queue.put(received, timeout=PUT_INTERVAL)
                 break
@@ -134,7 +134,7 @@ class RemoteWatcher:
         """Return the next change, or None after `timeout` seconds or at the end. Raises SlowConsumer or Forked."""
         if os.getpid() != self._process and not self._closed:
             text = "This process was forked after the watcher was made; only the parent may use it."
-            raise self._line.refused(Forked(text))
+            raise self._conn.refused(Forked(text))
         deadline = None if timeout is None else time.monotonic() + timeout
         while not self._current:
             if self._closed or (self._finished and self._queue.empty()):
@@ -189,7 +189,7 @@ class RemoteWatcher:
             cancel(self._stream)
         self._wake()
         if threading.current_thread() is not self._thread:
-            self._thread.join(self._line.caller.config.attempt_timeout)
+            self._thread.join(self._conn.caller.config.attempt_timeout)
 
     def __iter__(self) -> RemoteWatcher:
         return self

@@ -122,7 +122,7 @@ class WriteStream(RemoteBucket):
 
     def _begin(self) -> None:
         """Open a stream to the current node and send the pending batches."""
-        conn = self._line
+        conn = self._conn
         conn.run(self._state.resume())
         self._instance, _, _ = conn.run(conn.caller.make(Call("Describe", b"")))
         self._bidi = BidiStream(partial(conn.open, self._instance.node, "ApplyStream", "stream_stream"))
@@ -137,13 +137,13 @@ class WriteStream(RemoteBucket):
             return
         try:
             self._mid_transfer = True
-            answer = bidi.next(self._line.caller.response_timeout())
-            self._line.run(self._state.take(self._instance, answer))
+            answer = bidi.next(self._conn.caller.response_timeout())
+            self._conn.run(self._state.take(self._instance, answer))
             self._mid_transfer = False
         except CallFailed as failure:
             self._state.lost(self._instance, failure)
             self._end()
-            self._line.run(self._state.settle())
+            self._conn.run(self._state.settle())
 
     def close(self) -> None:
         """Flush and close the stream."""

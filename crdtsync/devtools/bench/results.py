@@ -9,7 +9,7 @@ import msgspec
 
 from crdtsync.devtools.bench.workload import Params, Workload
 from crdtsync.errors import ConfigError
-from crdtsync.storage.util.atomic_file import write_whole
+from crdtsync.storage.util.atomic_file import write_atomically
 
 FORMAT = 1
 FAILED = "it failed: "  # prefix of the skip reason of a system whose sample failed
@@ -132,7 +132,7 @@ def save(run: Run, path: Path) -> None:
     """Write a run as indented JSON."""
     path.parent.mkdir(parents=True, exist_ok=True)
     text = msgspec.json.format(msgspec.json.encode(run), indent=1) + b"\n"
-    write_whole(path, True, lambda file: file.write(text), rights=0o644)
+    write_atomically(path, True, lambda file: file.write(text), rights=0o644)
 
 
 def load(path: Path) -> Run:

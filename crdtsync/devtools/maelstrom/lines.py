@@ -120,7 +120,7 @@ class LineTransport(BaseTransport):
             self._send_packet(line, "open")
 
     def send(self, link: int, message: Message) -> bool:
-        frame = self.frame_of(message)
+        frame = self.encode_frame(message)
         with self._lock:
             line = self._by_number.get(link)
             if line is None or frame is None:
@@ -166,7 +166,7 @@ class LineTransport(BaseTransport):
                               **msgspec.structs.asdict(line.traffic)}
                 for line in self._by_number.values()
             }  # fmt: skip
-        return {"address": self.address, "counters": self.counted(), "links": links}
+        return {"address": self.address, "counters": self.copy_counters(), "links": links}
 
     def stop(self) -> None:
         self._stopping.set()

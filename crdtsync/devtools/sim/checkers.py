@@ -27,7 +27,7 @@ from crdtsync.rows.txn import rows_below
 NOTHING: Mapping[int, int] = MappingProxyType({})
 
 
-class Oracles:
+class Checkers:
     """The checkers of one run, with each bucket's history and each replica's last verified version vector."""
 
     def __init__(self, world: World) -> None:

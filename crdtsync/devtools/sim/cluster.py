@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 
 from crdtsync.config import Config
-from crdtsync.devtools.sim.checkers import Oracles
+from crdtsync.devtools.sim.checkers import Checkers
 from crdtsync.devtools.sim.disk import SimDisk
 from crdtsync.devtools.sim.extended import LAST_EXTENDED, ExtendedWorkload
 from crdtsync.devtools.sim.network import Network
@@ -33,7 +33,7 @@ class Cluster:
     def __init__(self, world: World, plan: Plan) -> None:
         self.world, self.plan = world, plan
         self.network = Network(world, plan.weather.without_faults())
-        self.checkers = Oracles(world)
+        self.checkers = Checkers(world)
         self.sessions = Sessions(world, self)
         self.extended = ExtendedWorkload(self)
         self.totals: Counter[str] = Counter()  # totals of the nodes' own counters
@@ -390,7 +390,7 @@ class Cluster:
                 node.boot()
             if not node.writable():
                 return f"{node.name} is {node.state()}"
-            if node.engine.eviction.victim_sought():
+            if node.engine.eviction.proposed_victim():
                 return f"{node.name} has proposed an eviction"
         return self.checkers.agreed([node.replica for node in members], collected)
 

@@ -25,7 +25,7 @@ KEY_SHARE = 0.3  # share of the bit flips in rows that hit the key
 FLIP_WEIGHTS = {ROWS: 30, LOG: 5, META: 1, ACTORS: 1, BUCKETS: 1, REQUESTS: 2}  # weight of each database for flips
 
 
-class Gone(BaseException):
+class SimCrash(BaseException):
     """The process crashed during a disk operation. It is not an Exception, so the code under test cannot catch it."""
 
     def __init__(self, power: bool) -> None:
@@ -148,7 +148,7 @@ class SimDisk:
 
     # -- faults
     def end_after(self, steps: int, power: bool) -> None:
-        """Raise `Gone` within the `steps`-th operation from now. 0 cancels the crash."""
+        """Raise `SimCrash` within the `steps`-th operation from now. 0 cancels the crash."""
         self._steps_left, self._power = steps, power
 
     def step(self, written: SimFile | None = None) -> None:
@@ -160,11 +160,11 @@ class SimDisk:
                     written.tear(self.rng)
                 self.gone = True
                 self.ending()
-                raise Gone(self._power)
+                raise SimCrash(self._power)
 
     def crash(self) -> None:
         """Simulate a power cut: unsynced writes and removals may or may not take effect."""
-        self.next_life()
+        self.next_process()
         for name, file in self._unsynced_removals.items():
             if name not in self.files and self.rng.random() < 0.5:
                 self.files[name] = file
@@ -172,7 +172,7 @@ class SimDisk:
         for name in sorted(self.files):
             self.files[name].crash(self.rng)
 
-    def next_life(self) -> None:
+    def next_process(self) -> None:
         """End the current process and invalidate its open segments."""
         self.life += 1
         self._steps_left, self.gone, self.refused = 0, False, False

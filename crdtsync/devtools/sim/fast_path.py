@@ -10,15 +10,15 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from crdtsync.devtools.sim.checkers import Oracles
-from crdtsync.devtools.sim.disk import Gone
+from crdtsync.devtools.sim.checkers import Checkers
+from crdtsync.devtools.sim.disk import SimCrash
 from crdtsync.devtools.sim.history import Change
 from crdtsync.devtools.sim.replica import SimReplica
 from crdtsync.devtools.sim.workload import Operation
 from crdtsync.devtools.sim.world import Violation, World
 from crdtsync.handles import PNCounter
 from crdtsync.handles.batches import CURRENT
-from crdtsync.kernels import BY_STEP, IMPLEMENTATION, LONG_WAY, cell_add
+from crdtsync.kernels import BY_STEP, IMPLEMENTATION, SLOW_PATH, cell_add
 from crdtsync.rows.keys import Place
 from crdtsync.rows.txn import Verb
 from crdtsync.storage.txn import Txn
@@ -27,10 +27,10 @@ SHARE = 0.6  # share of the eligible operations that take the fast path
 STEPS = (1, 1, 2, 4, 9)  # number of consecutive updates of one counter
 
 
-class ShortWay:
+class FastPath:
     """The fast path of one simulated node. It implements as much of a bucket as a counter handle needs."""
 
-    def __init__(self, node: SimReplica, world: World, checkers: Oracles) -> None:
+    def __init__(self, node: SimReplica, world: World, checkers: Checkers) -> None:
         self.node, self.world, self.checkers = node, world, checkers
         self._rng = random.Random(f"{world.seed} {node.name}")  # separate, so that other draws are unaffected
         self.name = ""  # name of the bucket being written
@@ -43,7 +43,13 @@ class ShortWay:
     def takes(self, bucket: str, operations: list[Operation]) -> bool:
         """Decide whether these operations take the fast path."""
         verb, place = operations[0].plain, operations[0].place
-        if IMPLEMENTATION == "pure" or len(operations) > 1 or verb is None or verb.way == LONG_WAY or place.levels:
+        if (
+            IMPLEMENTATION == "pure"
+            or len(operations) > 1
+            or verb is None
+            or verb.fast_path == SLOW_PATH
+            or place.levels
+        ):
             return False
         known = self.node.up and self.node.own_index() is not None and bucket in self.node.store.core.named
         return known and self._rng.random() < SHARE
@@ -55,7 +61,7 @@ class ShortWay:
         self.name = bucket
         change = self._expected_change(bucket, verb, place, argument)
         self._write_and_record(bucket, change, verb, place, argument)
-        if verb.way <= BY_STEP:
+        if verb.fast_path <= BY_STEP:
             change = self._repeat(bucket, change, place, argument)
         rowkey, _, after = change
         found = self.node.image(bucket, rowkey)
@@ -82,7 +88,7 @@ class ShortWay:
     def _write_and_record(self, bucket: str, change: Change, verb: Verb, place: Place, argument: Any) -> None:
         try:
             self.write(verb, place, argument)
-        except Gone:
+        except SimCrash:
             self.checkers.in_doubt(self.node, bucket, [change])
             raise
         self.checkers.written(self.node, bucket, [change])
@@ -99,7 +105,7 @@ class ShortWay:
             change = rowkey, before, cell_add(before, own, seq, max(step, 0), max(-step, 0))
             try:
                 handle.increment(step) if step > 0 else handle.decrement(-step)
-            except Gone:
+            except SimCrash:
                 self.checkers.in_doubt(self.node, bucket, [change])
                 raise
             self.checkers.written(self.node, bucket, [change])

@@ -8,9 +8,9 @@ from collections.abc import Callable
 from typing import Any, NamedTuple, Protocol
 
 from crdtsync.config import Config
-from crdtsync.devtools.sim.checkers import Oracles
-from crdtsync.devtools.sim.disk import Gone, SimDisk
-from crdtsync.devtools.sim.fast_path import ShortWay
+from crdtsync.devtools.sim.checkers import Checkers
+from crdtsync.devtools.sim.disk import SimCrash, SimDisk
+from crdtsync.devtools.sim.fast_path import FastPath
 from crdtsync.devtools.sim.history import Change
 from crdtsync.devtools.sim.network import Network, SimTransport
 from crdtsync.devtools.sim.replica import SimReplica
@@ -21,7 +21,7 @@ from crdtsync.replication import peers as states
 from crdtsync.replication.driver import Driver
 from crdtsync.replication.engine import Engine
 from crdtsync.replication.messages import Message
-from crdtsync.storage.idempotency_table import Answer, Request
+from crdtsync.storage.idempotency_table import Request, WriteOutcome
 from crdtsync.storage.store import Store
 from crdtsync.storage.txn import Txn
 
@@ -37,7 +37,7 @@ class Written(NamedTuple):
     """The result of a write: the number of rows changed, and the answer to its request id if it had one."""
 
     rows: int
-    answer: Answer | None
+    answer: WriteOutcome | None
 
 
 class SessionListener(Protocol):
@@ -55,7 +55,7 @@ class Host(Protocol):
     """What a node needs from its surroundings. `cluster.Cluster` implements and documents it."""
 
     world: World
-    checkers: Oracles
+    checkers: Checkers
     totals: Counter[str]
     state_losses: int
     ahead: float
@@ -107,7 +107,7 @@ class SimNode:
         self.transport: SimTransport
         self._membership_reported = False  # whether this process has reported that it is a member
         self._last_sponsor = ""  # the last process's sponsor, if that process ended before reporting membership
-        self._fast_path = ShortWay(self.replica, self.world, cluster.checkers)
+        self._fast_path = FastPath(self.replica, self.world, cluster.checkers)
         self._wake: Event | None = None
         self._due: float | None = None  # the next wakeup, in local time
         self._timers: list[Event] = []
@@ -136,7 +136,7 @@ class SimNode:
         if self.replica.up or self.retired or self.disk.unrecoverable:
             return
         self.replica.boots += 1
-        self.disk.next_life()
+        self.disk.next_process()
         self.disk.meanwhile, self.disk.ending = self._write_during_io, self.replica.note_crash
         if self.replica.boots > 1 and not self.fixed_address and self.world.rng.random() < 0.3:
             self.address = self.cluster.fresh_address()
@@ -191,7 +191,7 @@ class SimNode:
             self.world.note(self.name, "killed")
             self._record_promises(power=False)
             self._stop(silent=False)
-            self.disk.next_life()
+            self.disk.next_process()
 
     def drop(self) -> None:
         """Stop the process without any checks, at the end of a run."""
@@ -200,7 +200,7 @@ class SimNode:
 
     def _stop(self, silent: bool) -> None:
         self.replica.up = False
-        for counters in (self.engine.core.counters, self.store.counters):
+        for counters in (self.engine.ctx.counters, self.store.counters):
             self.cluster.totals.update(counters)
         self._paused_until = 0.0
         for timer in self._timers:
@@ -214,7 +214,7 @@ class SimNode:
     def _record_promises(self, power: bool) -> None:
         """Record what the next incarnation must recover, and excuse the loss of the rest."""
         self.replica.stopping(power)
-        self._last_sponsor = "" if self._membership_reported else self.engine.entry.sponsor
+        self._last_sponsor = "" if self._membership_reported else self.engine.bootstrap.sponsor
         if power:
             self.cluster.sessions.power_lost(self)
             for bucket, synced in self.replica.promised.items():
@@ -233,7 +233,7 @@ class SimNode:
         """Run a step of the process, handling crashes and disk faults."""
         try:
             action(*arguments)
-        except Gone as gone:
+        except SimCrash as gone:
             self.world.count("ended within a write")
             self._on_crash(gone.power)
         except StoreDamaged as damage:
@@ -399,7 +399,7 @@ class SimNode:
                     done = Written(len(changes), None)
                 else:
                     done = Written(len(changes), self.store.idempotency.transact_once(bucket, request, ops))
-            except Gone:
+            except SimCrash:
                 self.cluster.checkers.in_doubt(self.replica, bucket, changes)
                 if request is not None and changes:
                     self.cluster.sessions.in_doubt(self, bucket, request)
@@ -476,7 +476,7 @@ class SimNode:
             self.cluster.check_behind_horizon(self, details["node"])
         elif event == "state" and details["state"] == states.MEMBER:
             self._membership_reported = True
-            self.cluster.admitted(self, self.engine.entry.sponsor)
+            self.cluster.admitted(self, self.engine.bootstrap.sponsor)
         elif event == "eviction" and not details["refused"]:
             self.cluster.evicts(self, details["node"])
         elif event == "state" and details["state"] == states.STARTING_OVER:

@@ -91,7 +91,7 @@ class SimReplica:
 
     def knows_later(self, other: SimReplica) -> bool:
         """Return whether this node has seen a later incarnation with the name of `other`."""
-        peer = self.engine.core.peers.get(other.identity)
+        peer = self.engine.ctx.peers.get(other.identity)
         return peer is not None and (peer.start, peer.instance) > (
             other.store.identity.start,
             other.store.identity.instance,
@@ -123,16 +123,16 @@ class SimReplica:
 
     def queues(self) -> dict[str, tuple[int, int]]:
         """Return the size and the limit of each of the engine's queues, by name."""
-        engine, settings = self.engine, self.engine.core.settings
+        engine, settings = self.engine, self.engine.ctx.settings
         parked = engine.gossip.parked
-        flights = [flight for peer in engine.core.peers.values() for flight in peer.flight.values()]
+        flights = [flight for peer in engine.ctx.peers.values() for flight in peer.in_flight.values()]
         return {
-            "effects": (len(engine.core.effects), 0),
-            "links": (len(engine.core.links), settings.links_max),
+            "effects": (len(engine.ctx.effects), 0),
+            "links": (len(engine.ctx.links), settings.links_max),
             "pushes parked": (parked.most(), PARKED_MAX),
             "bytes parked": (parked.bytes, settings.parked_bytes_max),
             "pushes in flight": (max(map(len, flights), default=0), settings.credit_parts),
-            "transfers served": (len(engine.transfers.served), settings.transfers_out_max + len(engine.core.peers)),
+            "transfers served": (len(engine.transfers.served), settings.transfers_out_max + len(engine.ctx.peers)),
             "conflicts kept": (len(self.store.applier.conflicts), settings.conflicts_kept),
         }
 

@@ -14,7 +14,7 @@ import msgspec
 from crdtsync.clocks.vector import join
 from crdtsync.config import KIB, Config
 from crdtsync.datatypes import lwwregister, orset, pncounter
-from crdtsync.devtools.sim.checkers import Oracles
+from crdtsync.devtools.sim.checkers import Checkers
 from crdtsync.devtools.sim.cluster import Cluster
 from crdtsync.devtools.sim.disk import SimDisk
 from crdtsync.devtools.sim.history import Change, Clock
@@ -42,7 +42,7 @@ SCALE_CONFIG = msgspec.structs.replace(
 ).validate()  # fmt: skip
 
 
-class NoCheckers(Oracles):
+class NoCheckers(Checkers):
     """Checkers that do nothing. The study checks convergence at the end, by version vectors and digests."""
 
     def step(self, node: SimReplica) -> None:
@@ -160,4 +160,4 @@ class ScaleCluster(Cluster):
 
     def counted(self, name: str) -> int:
         """Return the sum of an engine counter over all nodes."""
-        return sum(node.engine.core.counters[name] for node in self.nodes.values())
+        return sum(node.engine.ctx.counters[name] for node in self.nodes.values())

@@ -19,7 +19,7 @@ from crdtsync.devtools.sim.target import Target
 from crdtsync.devtools.sim.workload import Operation
 from crdtsync.devtools.sim.world import Violation, World
 from crdtsync.storage.actors import PRIVATE
-from crdtsync.storage.idempotency_table import Answer, Request
+from crdtsync.storage.idempotency_table import Request, WriteOutcome
 
 TOKENS_KEPT = 40  # most tokens per run
 TOKEN_SHARE = 0.1  # share of writes after which a token is kept
@@ -31,7 +31,7 @@ RETENTION = 80_000  # seconds of wall time for which a node must remember a requ
 class Answered(msgspec.Struct):
     """A request that a node has answered."""
 
-    answer: Answer
+    answer: WriteOutcome
     wall_ms: int
     required: bool = True  # whether the node must still remember it
 
@@ -94,7 +94,7 @@ class Sessions:
             raise Violation(f"request: {node.name} applied {request.id} twice, first answer: {known}")
         self._note(node, bucket, request, done.answer)
 
-    def _note(self, node: SimNode, bucket: str, request: Request, answer: Answer) -> None:
+    def _note(self, node: SimNode, bucket: str, request: Request, answer: WriteOutcome) -> None:
         self.known.setdefault(node.name, {})[bucket, request.id] = Answered(answer, node.wall_ms())
 
     def in_doubt(self, node: SimNode, bucket: str, request: Request) -> None:

@@ -168,12 +168,12 @@ def interning() -> Iterator[None]:
 def _arrivals(world: World, cluster: ScaleCluster) -> list[Arrival]:
     """Advance time until every node has caught up. Nodes that have not within `WAIT_MAX` seconds are omitted."""
     started, written = world.now, cluster.written()
-    behind = {node: node.engine.core.counters.copy() for node in cluster.nodes.values()}
+    behind = {node: node.engine.ctx.counters.copy() for node in cluster.nodes.values()}
     found = []
 
     def all_there() -> bool:
         for node in [node for node in behind if node.replica.clock(BUCKET) == written]:
-            counted = node.engine.core.counters - behind.pop(node)
+            counted = node.engine.ctx.counters - behind.pop(node)
             rounds = (world.now - started) / SCALE_CONFIG.pull_interval
             found.append(Arrival(rounds, counted["pulls"], counted["pulls_failed"]))
         return not behind

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from crdtsync.devtools.sim.checkers import Oracles
+from crdtsync.devtools.sim.checkers import Checkers
 from crdtsync.devtools.sim.node import SimNode, Written
 from crdtsync.devtools.sim.plan import Plan
 from crdtsync.devtools.sim.workload import Operation
@@ -17,7 +17,7 @@ class Target(Protocol):
 
     world: World
     plan: Plan
-    checkers: Oracles
+    checkers: Checkers
     operations: int
 
     def writable(self) -> list[SimNode]: ...

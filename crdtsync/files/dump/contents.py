@@ -11,7 +11,7 @@ from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.client.core.decode import plain
-from crdtsync.client.objects import DEADLINE, SETS, Found, Object, ask, handle, has_dump, objects
+from crdtsync.client.objects import DEADLINE, SETS, Object, ScanPage, handle, has_dump, objects, run_queries
 from crdtsync.datatypes.registry import BY_NAME
 from crdtsync.errors import InvalidValue, ValueTooLarge
 from crdtsync.transport.pb import data_pb2 as pb
@@ -32,7 +32,7 @@ class Contents:
         self._bucket = bucket
         self._has_deadlines = False  # whether the current page may have deadlines
 
-    def of(self, page: Found) -> Iterator[Object]:
+    def of(self, page: ScanPage) -> Iterator[Object]:
         """Return the objects of one page of a listing.
 
         Raises ValueTooLarge for an MV-Register or a dump that exceeds the maximum response size.
@@ -83,7 +83,9 @@ class Contents:
 
     def _holds(self, key: str, path: Path, kind: str) -> bool:
         try:
-            return ask(self._bucket, [pb.Query(place=pb.Place(key=key, path=path, type=kind), exists=True)])[0].truth
+            return run_queries(self._bucket, [pb.Query(place=pb.Place(key=key, path=path, type=kind), exists=True)])[
+                0
+            ].truth
         except InvalidValue:  # the node's version does not have this type
             return False
 
@@ -96,7 +98,7 @@ class Contents:
             return [(True, None)] * len(places)
         queries = [pb.Query(place=place, view="own_ttl") for place in places]
         queries += [pb.Query(place=place, exists=True) for place in places]
-        now, results = datetime.now(UTC), ask(self._bucket, queries)
+        now, results = datetime.now(UTC), run_queries(self._bucket, queries)
         ttls = (plain(result.value) for result in results[: len(places)])
         return [
             (exists.truth, None if ttl is None else now + timedelta(seconds=ttl))
@@ -106,7 +108,7 @@ class Contents:
     def _results(self, queries: list[pb.Query]) -> Iterator[pb.Result | None]:
         """Yield the query results, splitting the call as needed. A result too large for any response is None."""
         try:
-            results = ask(self._bucket, queries) if queries else ()
+            results = run_queries(self._bucket, queries) if queries else ()
         except ValueTooLarge:
             if len(queries) == 1:
                 yield None

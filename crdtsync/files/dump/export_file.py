@@ -10,7 +10,7 @@ from typing import BinaryIO
 
 from crdtsync.errors import FileThere, InvalidValue
 from crdtsync.files.dump.checkpoint import ExportPosition
-from crdtsync.storage.util.atomic_file import Write, give_name, opened, write_whole
+from crdtsync.storage.util.atomic_file import Write, opened, rename_into_place, write_atomically
 from crdtsync.storage.wal.mmap_disk import sync_directory
 
 MODE = 0o666  # the usual file mode, before the umask
@@ -31,7 +31,7 @@ def write_export(target: Path, force: bool, write: Write) -> None:
 
     Raises FileThere if `target` exists and `force` is not set, DiskFull or OSError.
     """
-    write_whole(target, force, preserving_mode(target, write), rights=MODE)
+    write_atomically(target, force, preserving_mode(target, write), rights=MODE)
 
 
 def resume_export(
@@ -61,7 +61,7 @@ def resume_export(
         if target.exists() and target.samefile(partial):
             partial.unlink()
         else:
-            give_name(partial, target, force)
+            rename_into_place(partial, target, force)
             with contextlib.suppress(FileNotFoundError):
                 partial.unlink()
     sync_directory(target.parent)

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, BinaryIO
 
-from crdtsync.client.objects import cursor_of, pages, text_of
+from crdtsync.client.objects import format_cursor, pages, parse_cursor
 from crdtsync.files.dump.checkpoint import ExportPosition
 from crdtsync.files.dump.contents import Contents
 from crdtsync.files.dump.formats import COLUMNS, to_csv, to_ndjson
@@ -33,12 +33,12 @@ def export(
         position.end += file.write(",".join(COLUMNS).encode() + b"\r\n")
     saved_at, beside = time.monotonic(), 0
     contents = Contents(bucket)
-    for found in pages(bucket, position.prefix, cursor_of(position.cursor), PAGE_OBJECTS):
+    for found in pages(bucket, position.prefix, parse_cursor(position.cursor), PAGE_OBJECTS):
         for one in contents.of(found):
             position.end += file.write(line(one).encode())
             position.objects += 1
             beside += bool(one.beside)
-        position.cursor = text_of(found.cursor)
+        position.cursor = format_cursor(found.cursor)
         on_progress(position.objects)
         if save is not None and found.cursor and time.monotonic() - saved_at > SAVE_INTERVAL:
             file.flush()

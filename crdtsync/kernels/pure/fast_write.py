@@ -21,11 +21,11 @@ from typing import Any
 
 from crdtsync.kernels.pure.feed import PrefixFilter
 from crdtsync.kernels.pure.state import HandleState, PlaceState
-from crdtsync.kernels.pure.wal_tail import Tail
+from crdtsync.kernels.pure.wal_tail import WalTail
 
 # How an operation writes its single row: not on the fast path; a counter's cell (increments only, or both directions);
 # a set element; or the object's only row (a presence row, an LWW value, a multi-value row).
-LONG_WAY, BY_GROWTH, BY_STEP, BY_ELEMENT, BY_PRESENCE, BY_VALUE, BY_VALUES = range(7)
+SLOW_PATH, BY_GROWTH, BY_STEP, BY_ELEMENT, BY_PRESENCE, BY_VALUE, BY_VALUES = range(7)
 
 
 def wall_ms() -> int:
@@ -72,14 +72,14 @@ class Writer:
         self.batches: Any = None  # context variable: the open batch
         self.batch_owner: Any = None  # the `writer` of the batches that belong to this store
         self.seek: Any = None  # looks up a value in the row table's current snapshot; None until first needed
-        self.told: Any = None  # optional callback that runs after a write
+        self.after_write: Any = None  # optional callback that runs after a write
         self.load: Any = None  # decodes the payloads that the read fast path cannot
         self.guard: Any = None  # `guard(row keys, images)` raises to refuse a write; None: every write is allowed
         # The rows that the change feed wants, set while it listens. If it is the only listener, the fast path skips
         # the notification of other rows.
         self.interest: PrefixFilter | None = None
-        self.shut = False  # writes are refused; the slow path raises the reason
-        self.tail: Tail | None = None
+        self.refuses_writes = False  # writes are refused; the slow path raises the reason
+        self.tail: WalTail | None = None
         self.own = -1  # this incarnation's actor index; -1 before its first write
         self.dirty = 0  # approximate bytes waiting for a checkpoint
         self.syncing = False  # the WAL is being synced, outside the lock
@@ -102,7 +102,7 @@ class Writer:
         return False
 
 
-class Growing(HandleState):
+class GCounterBase(HandleState):
     """Base class of counter handles whose increments can take the fast path."""
 
     __slots__ = ()
@@ -120,7 +120,7 @@ class Growing(HandleState):
         raise NotImplementedError
 
 
-class Stepping(Growing):
+class PNCounterBase(GCounterBase):
     """Base class of counter handles whose increments and decrements can take the fast path."""
 
     __slots__ = ()

@@ -47,7 +47,7 @@ def rows_join(
     return [row_join(mine, theirs, clock, ids) for mine, theirs in zip(current, incoming, strict=True)]
 
 
-def row_mend(current: bytes | None, incoming: bytes, ids: Sequence[int]) -> bytes:
+def row_repair(current: bytes | None, incoming: bytes, ids: Sequence[int]) -> bytes:
     """Join two rows without consulting a version vector, for repair. Always returns a row."""
     inc = decode(incoming)
     cur = Image(inc.kind, {}) if current is None else decode(current)

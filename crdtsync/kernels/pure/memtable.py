@@ -59,7 +59,7 @@ def layer_put(
             size.live = live
 
 
-def layer_note(layer: LayerState, keys: list[bytes], images: Images, before: Images) -> None:
+def layer_log(layer: LayerState, keys: list[bytes], images: Images, before: Images) -> None:
     """Add the rows' maximal events to the memtable's log, except those that the previous versions had."""
     if not len(keys) == len(images) == len(before):
         raise ValueError("lists differ in length")

@@ -11,7 +11,7 @@ from crdtsync.kernels.pure.objects import ObjectCache
 
 
 class LayerState:
-    """The dirty rows of a bucket; see crdtsync.storage.memtable.Layer."""
+    """The dirty rows of a bucket; see crdtsync.storage.memtable.Memtable."""
 
     __slots__ = (
         "_folded", "_fresh", "_order", "_ragged", "_sorted", "arrived", "log", "origin", "pending", "rows", "runs",

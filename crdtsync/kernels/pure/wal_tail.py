@@ -53,7 +53,7 @@ def _crc_of(slot: bytes) -> int:
     return int.from_bytes(slot[-4:], "little")
 
 
-class Tail:
+class WalTail:
     """The end of the current WAL segment. Its owner checks for space and handles failures."""
 
     __slots__ = ("_at", "_crc", "_turn", "next", "offset", "seed", "segment", "synced", "synced_offset")
@@ -73,7 +73,7 @@ class Tail:
         self.seal()
         self.segment, self.offset, self.synced_offset = segment, offset, 0
 
-    def let_go(self) -> None:
+    def release_segment(self) -> None:
         """Release the segment before it is closed."""
         self.seal()
         self.segment = None

@@ -39,12 +39,12 @@ class Silence:
 class AutoEviction:
     """Measures the silence of members, proposes evictions and checks the proposals of other nodes."""
 
-    def __init__(self, core: Context, eviction: Eviction, heartbeats: Heartbeats) -> None:
-        self.core, self.eviction, self.heartbeats = core, eviction, heartbeats
-        self.after = core.settings.cluster.evict_after  # seconds; 0 disables automatic eviction
+    def __init__(self, ctx: Context, eviction: Eviction, heartbeats: Heartbeats) -> None:
+        self.ctx, self.eviction, self.heartbeats = ctx, eviction, heartbeats
+        self.after = ctx.settings.cluster.evict_after  # seconds; 0 disables automatic eviction
         self.gap = min(GAP_MAX, self.after / 5) if self.after else GAP_MAX
-        self.interval = min(core.settings.heartbeat_interval, self.gap / 4)  # seconds between checks
-        self.check_at = self.checked_at = core.now
+        self.interval = min(ctx.settings.heartbeat_interval, self.gap / 4)  # seconds between checks
+        self.check_at = self.checked_at = ctx.now
         self.listened = self.isolated = 0.0  # total seconds of listening; consecutive seconds without a majority
         self.silences: dict[str, Silence] = {}
         self.retry_at: dict[str, float] = {}  # member -> earliest time of the next proposal
@@ -53,8 +53,8 @@ class AutoEviction:
     # -- measuring silence
     def _listen(self) -> None:
         """Add the time since the last check to every silence, or restart the count."""
-        core = self.core
-        passed, self.checked_at = core.now - self.checked_at, core.now
+        ctx = self.ctx
+        passed, self.checked_at = ctx.now - self.checked_at, ctx.now
         if passed > self.gap:
             self._restart_count(f"did not run for {passed:.1f} s", first=True)
         elif self._has_majority():
@@ -64,34 +64,32 @@ class AutoEviction:
             self.isolated += passed
             if self.isolated > self.gap:
                 self._restart_count("cannot reach a majority of the members", first=self.isolated - passed <= self.gap)
-        members = core.store.identity.members()
-        others = [r for r in members.values() if r.state == MEMBER and r.node != core.store.node]
+        members = ctx.store.identity.members()
+        others = [r for r in members.values() if r.state == MEMBER and r.node != ctx.store.node]
         self.silences = {record.node: self._silence(record) for record in others}
         self.retry_at = {node: at for node, at in self.retry_at.items() if node in self.silences}
 
     def _has_majority(self) -> bool:
-        core = self.core
-        return core.is_active() and 2 * (len(core.reachable()) + 1) > len(counted(core.store.identity.members()))
+        ctx = self.ctx
+        return ctx.is_active() and 2 * (len(ctx.reachable()) + 1) > len(counted(ctx.store.identity.members()))
 
     def _restart_count(self, why: str, first: bool) -> None:
         if self.after and first:  # log once per partition
-            self.core.counters["absences_counted_anew"] += 1
-            log.info("%s: restarting the evict_after timers because this node %s", self.core.store.node, why)
+            self.ctx.counters["absences_counted_anew"] += 1
+            log.info("%s: restarting the evict_after timers because this node %s", self.ctx.store.node, why)
         self.silences.clear()
 
     def _silence(self, record: MemberRecord) -> Silence:
-        peer, known = self.core.peers.get(record.node), self.silences.get(record.node)
+        peer, known = self.ctx.peers.get(record.node), self.silences.get(record.node)
         direct, relayed = (peer.detector.last, peer.relayed_at) if peer is not None else (0.0, 0.0)
         heard = (record.epoch, direct, relayed)
         linked = peer is not None and peer.link is not None
-        return (
-            Silence(heard, self.listened, self.core.now) if known is None or known.heard != heard or linked else known
-        )
+        return Silence(heard, self.listened, self.ctx.now) if known is None or known.heard != heard or linked else known
 
     def silent(self, node: str) -> float:
         """Return the seconds of listening since a member was last heard."""
         silence = self.silences.get(node)
-        peer = self.core.peers.get(node)
+        peer = self.ctx.peers.get(node)
         if silence is None or (peer is not None and peer.link is not None):
             return 0.0
         fresh = peer is not None and silence.heard[1:] != (peer.detector.last, peer.relayed_at)
@@ -102,54 +100,54 @@ class AutoEviction:
         """Return whether to vote for a proposal. An operator's proposal needs no silence."""
         if not ballot.absent:
             return True
-        if self.core.now - self.checked_at > self.gap:
+        if self.ctx.now - self.checked_at > self.gap:
             return False  # just resumed from a pause, which `_listen` has not seen yet
         return bool(self.after) and self.silent(ballot.victim) >= max(self.after, ballot.absent)
 
     def _review_proposals(self) -> None:
         """Vote for proposals that arrived early and are now due, and dispute the others."""
-        core = self.core
-        proposals = absences(core.store.identity.members(), core.store.node)
+        ctx = self.ctx
+        proposals = absences(ctx.store.identity.members(), ctx.store.node)
         if any(self.agrees(ballot) for ballot in proposals):
             self.eviction.on_members_changed()
         self.disputed = {
             ballot: latest_heartbeat for ballot, latest_heartbeat in self.disputed.items() if ballot in proposals
         }
         for ballot in proposals:
-            if ballot.victim != core.store.node and not self.agrees(ballot):
+            if ballot.victim != ctx.store.node and not self.agrees(ballot):
                 self._dispute(ballot)
 
     def _dispute(self, ballot: Ballot) -> None:
         """Relay the victim's latest heartbeat. If it is new to the proposer, the proposer withdraws."""
-        core, author = self.core, self.core.peers.get(ballot.victim)
+        ctx, author = self.ctx, self.ctx.peers.get(ballot.victim)
         if ballot not in self.disputed:
-            core.counters["absences_disputed"] += 1
+            ctx.counters["absences_disputed"] += 1
             silent = self.silent(ballot.victim)
             log.warning(
                 "%s: not voting to evict %s (proposed by %s): silent here for %.1f s of the required %d s",
-                core.store.node, ballot.victim, ballot.proposer, silent, ballot.absent,
+                ctx.store.node, ballot.victim, ballot.proposer, silent, ballot.absent,
             )  # fmt: skip
         latest_heartbeat = author.latest_heartbeat if author is not None else (0, 0)
         if author is not None and latest_heartbeat > self.disputed.get(ballot, (0, 0)):
-            for link in core.ready_links():
+            for link in ctx.ready_links():
                 if link.peer is not author:
                     self.heartbeats.relay_liveness(link, author)
         self.disputed[ballot] = latest_heartbeat
 
     # -- proposing
     def _propose(self) -> None:
-        core = self.core
-        if not self.after or core.state != states.MEMBER or not self._has_majority() or self.eviction.busy():
+        ctx = self.ctx
+        if not self.after or ctx.state != states.MEMBER or not self._has_majority() or self.eviction.busy():
             return
-        if binding(core.store.identity.members(), core.store.node) is not None:
+        if binding(ctx.store.identity.members(), ctx.store.node) is not None:
             return
-        rank = sum(name < core.store.node for name in core.reachable())
+        rank = sum(name < ctx.store.node for name in ctx.reachable())
         for node in sorted(self.silences):
             due = self.silent(node) >= self.after + rank * PROPOSAL_STAGGER
-            if due and core.now >= self.retry_at.get(node, 0.0):
-                self.retry_at[node] = core.now + core.jitter(max(2 * PROPOSAL_STAGGER, min(self.after / 10, RETRY_MAX)))
-                core.counters["absences_proposed"] += 1
-                log.warning("%s: proposing to evict %s, silent for %d s", core.store.node, node, self.after)
+            if due and ctx.now >= self.retry_at.get(node, 0.0):
+                self.retry_at[node] = ctx.now + ctx.jitter(max(2 * PROPOSAL_STAGGER, min(self.after / 10, RETRY_MAX)))
+                ctx.counters["absences_proposed"] += 1
+                log.warning("%s: proposing to evict %s, silent for %d s", ctx.store.node, node, self.after)
                 self.eviction.propose_absent(node, self.after)
                 return
 
@@ -157,7 +155,7 @@ class AutoEviction:
         """RULE: a member that is heard before the vote completes is not evicted."""
         victim = self.eviction.absent_victim()
         if victim and self.silent(victim) < self.after:
-            self.core.counters["absences_withdrawn"] += 1
+            self.ctx.counters["absences_withdrawn"] += 1
             self.eviction.withdraw(f"{victim} has been heard")
 
     # -- status
@@ -168,23 +166,23 @@ class AutoEviction:
         None for this node and for linked peers. `evicted_in` is also None while this node is not listening.
         """
         silence = self.silences.get(node)
-        peer = self.core.peers.get(node)
+        peer = self.ctx.peers.get(node)
         if silence is None or (peer is not None and peer.link is not None):
             return {"absent": None, "evicted_in": None}
         due = max(self.after - self.silent(node), 0.0) if self.after and self._has_majority() else None
         last = max(silence.heard[1:]) or silence.now
-        return {"absent": self.core.now - last, "evicted_in": due}
+        return {"absent": self.ctx.now - last, "evicted_in": due}
 
     # -- timers
     def due(self) -> float:
         return self.check_at if self.after else NEVER  # if disabled, other timers' ticks are enough for `status`
 
     def tick(self) -> None:
-        if self.core.now < self.check_at:
+        if self.ctx.now < self.check_at:
             return
-        self.check_at = self.core.now + self.interval
+        self.check_at = self.ctx.now + self.interval
         self._listen()
-        if self.core.state == states.MEMBER and self.core.is_active():
+        if self.ctx.state == states.MEMBER and self.ctx.is_active():
             self._withdraw()
             self._review_proposals()
             self._propose()

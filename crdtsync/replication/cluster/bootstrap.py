@@ -50,7 +50,7 @@ class Bootstrap:
 
     def __init__(
         self,
-        core: Context,
+        ctx: Context,
         handshake: Handshake,
         dialer: Dialer,
         compatibility: Compatibility,
@@ -61,11 +61,11 @@ class Bootstrap:
         on_joined: Callable[[], None],
     ) -> None:
         """`on_resync` is called when a full resync begins, and `on_joined` when this node has become a member."""
-        self.core, self.handshake, self.dialer, self.transfers = core, handshake, dialer, transfers
+        self.ctx, self.handshake, self.dialer, self.transfers = ctx, handshake, dialer, transfers
         self.compatibility, self.membership = compatibility, membership
         self.on_resync, self.on_joined = on_resync, on_joined
         self.sponsor = ""  # the member that recorded this node as joining
-        self.sponsor_seen = core.now
+        self.sponsor_seen = ctx.now
         self.through = ""  # the member to ask first
         self.asked, self.asked_at = "", NEVER
         self.pending: set[str] = set()  # buckets not yet received completely
@@ -79,12 +79,12 @@ class Bootstrap:
     # -- starting and cancelling
     def begin(self, state: str, reason: str) -> None:
         """Enter `state`, which is JOINING or STARTING_OVER."""
-        core = self.core
-        core.state = state
+        ctx = self.ctx
+        ctx.state = state
         self.transfers.begin_bootstrap()
-        self.step_at = core.now
-        core.counters[state] += 1
-        core.notify("state", state=state, reason=reason)
+        self.step_at = ctx.now
+        ctx.counters[state] += 1
+        ctx.notify("state", state=state, reason=reason)
         self._restart()  # last, because it can fail on a full disk
 
     def begin_resync(self, reason: str, through: str = "") -> None:
@@ -92,47 +92,47 @@ class Bootstrap:
 
         `through` is the member to ask first, normally the one whose GC horizon this node is behind.
         """
-        core, mine = self.core, self.core.me()
-        if core.state not in (states.MEMBER, states.LEAVING) or mine is None:
+        ctx, mine = self.ctx, self.ctx.me()
+        if ctx.state not in (states.MEMBER, states.LEAVING) or mine is None:
             return
-        log.error("%s: starting a full resync: %s", core.store.node, reason)
+        log.error("%s: starting a full resync: %s", ctx.store.node, reason)
         try:
-            with core.store.lock:  # writers check the state under this lock
-                states.step(states.NODE_STATES, core.state, states.STARTING_OVER)
-                core.store.identity.put_members([msgspec.structs.replace(mine, state=EVICTED)])
+            with ctx.store.lock:  # writers check the state under this lock
+                states.step(states.NODE_STATES, ctx.state, states.STARTING_OVER)
+                ctx.store.identity.put_members([msgspec.structs.replace(mine, state=EVICTED)])
                 self.begin(states.STARTING_OVER, reason)
         finally:
-            if core.state == states.STARTING_OVER:  # peers on existing links see a member and would not sponsor it
+            if ctx.state == states.STARTING_OVER:  # peers on existing links see a member and would not sponsor it
                 self.through = through
-                core.persist()
+                ctx.persist()
                 self.on_resync()
-                for link in list(core.links.values()):
+                for link in list(ctx.links.values()):
                     self.handshake.drop(link, "starting over")
 
     def behind_horizon(self, bucket: str, peer: Peer) -> None:
         """Begin a full resync from `peer`, which has collected tombstones that this node never saw."""
-        self.core.counters["below_floor"] += 1
-        self.core.notify("below_floor", bucket=bucket, node=peer.node)
+        self.ctx.counters["below_floor"] += 1
+        self.ctx.notify("below_floor", bucket=bucket, node=peer.node)
         self.begin_resync(f"behind the GC horizon of {peer.node} in bucket {bucket!r}", through=peer.node)
 
     def cancel_join(self) -> bool:
         """Cancel a join that has no sponsor yet and restore the previous state. Return whether it was cancelled."""
-        core, mine = self.core, self.core.me()
-        if core.state != states.JOINING or self.sponsor or (mine is not None and mine.state == JOINING):
+        ctx, mine = self.ctx, self.ctx.me()
+        if ctx.state != states.JOINING or self.sponsor or (mine is not None and mine.state == JOINING):
             return False
-        with core.store.lock:
-            core.state = states.LEFT if mine is not None and mine.state == LEFT else states.MEMBER
+        with ctx.store.lock:
+            ctx.state = states.LEFT if mine is not None and mine.state == LEFT else states.MEMBER
         self.transfers.end_bootstrap()
         self.step_at = NEVER
         self.asked, self.asked_at = "", NEVER  # a late JoinAccept is ignored
-        for link in list(core.links.values()):  # a member that recorded this node anyway will expire it
+        for link in list(ctx.links.values()):  # a member that recorded this node anyway will expire it
             self.handshake.drop(link, "join cancelled")
-        core.notify("state", state=core.state, reason="no member accepted the join")
+        ctx.notify("state", state=ctx.state, reason="no member accepted the join")
         return True
 
     def _restart(self) -> None:
         """Forget the sponsor, and discard the transfers and staged snapshots of this attempt."""
-        store = self.core.store
+        store = self.ctx.store
         self.sponsor, self.asked, self.asked_at, self.done_at = "", "", NEVER, NEVER
         self.pending = set()
         for asked in list(self.transfers.asked.values()):
@@ -145,95 +145,95 @@ class Bootstrap:
         if hello.state == states.MEMBER:
             self.dialer.hint(hello.members)
             self.check_sponsor_list(hello.node, hello.members)
-        elif hello.cluster == self.core.store.identity.cluster() and hello.cluster:
+        elif hello.cluster == self.ctx.store.identity.cluster() and hello.cluster:
             self.lists[hello.node] = hello.members
 
     # -- finding a sponsor
     def _request_sponsor(self) -> None:
-        core = self.core
-        if self.asked and core.now < self.asked_at + ANSWER_TIMEOUT:
+        ctx = self.ctx
+        if self.asked and ctx.now < self.asked_at + ANSWER_TIMEOUT:
             return
         if self.asked:
-            self.refused[self.asked] = core.now + ANSWER_TIMEOUT
+            self.refused[self.asked] = ctx.now + ANSWER_TIMEOUT
         eligible = [
-            peer for peer in core.ready_peers()
-            if peer.state == states.MEMBER and peer.announced and self.refused.get(peer.node, 0.0) <= core.now
-            and not core.is_out(peer.node, peer.epoch)  # two nodes may have evicted each other
+            peer for peer in ctx.ready_peers()
+            if peer.state == states.MEMBER and peer.announced and self.refused.get(peer.node, 0.0) <= ctx.now
+            and not ctx.is_out(peer.node, peer.epoch)  # two nodes may have evicted each other
         ]  # fmt: skip
         self.asked, self.asked_at = "", NEVER
-        for peer in [peer for peer in eligible if peer.node == self.through] or core.sample(eligible, 1):
+        for peer in [peer for peer in eligible if peer.node == self.through] or ctx.sample(eligible, 1):
             if peer.link is not None and (not self._keeps_rows() or self.compatibility.may_bring_rows(peer.link, peer)):
-                self.asked, self.asked_at = peer.node, core.now
-                core.send(peer.link, JoinRequest(node=core.store.node, address=core.address))
+                self.asked, self.asked_at = peer.node, ctx.now
+                ctx.send(peer.link, JoinRequest(node=ctx.store.node, address=ctx.address))
         self._last_resort(bool(eligible))
 
     def _keeps_rows(self) -> bool:
         """Return whether this node brings its rows into the cluster, instead of replacing them with the sponsor's."""
-        mine = self.core.me()
-        return not self.core.store.identity.cluster() or (mine is not None and mine.state == JOINING)
+        mine = self.ctx.me()
+        return not self.ctx.store.identity.cluster() or (mine is not None and mine.state == JOINING)
 
     def _last_resort(self, eligible: bool) -> None:
         """RULE: if all nodes are evicted, the eligible node with the lowest name among those linked reinstates itself.
 
         Votes always leave a member, but forced evictions may not.
         """
-        core, intact = self.core, [] if eligible else self._reinstatement_candidates()
+        ctx, intact = self.ctx, [] if eligible else self._reinstatement_candidates()
         if intact != self.intact:  # also changes when the reinstated node disconnects to handshake again
-            self.intact, self.alone_since = intact, core.now
-        if intact and core.now >= self.alone_since + REINSTATE_AFTER * (1 + intact.index(core.store.node)):
+            self.intact, self.alone_since = intact, ctx.now
+        if intact and ctx.now >= self.alone_since + REINSTATE_AFTER * (1 + intact.index(ctx.store.node)):
             self._reinstate()
 
     def _reinstatement_candidates(self) -> list[str]:
         """Return the sorted linked, evicted nodes with intact state, or [] if any node may still be a member."""
-        core = self.core
-        mine = core.me()
-        damaged = any(core.store.buckets.damaged(bucket) for bucket in core.store.buckets.names())
-        if core.state != states.STARTING_OVER or mine is None or mine.state != EVICTED or damaged:
+        ctx = self.ctx
+        mine = ctx.me()
+        damaged = any(ctx.store.buckets.damaged(bucket) for bucket in ctx.store.buckets.names())
+        if ctx.state != states.STARTING_OVER or mine is None or mine.state != EVICTED or damaged:
             return []
-        others = [peer.node for peer in core.ready_peers() if peer.state == states.STARTING_OVER]
+        others = [peer.node for peer in ctx.ready_peers() if peer.state == states.STARTING_OVER]
         reported = {node: self.lists.get(node, ()) for node in others}
-        members = core.store.identity.members()
+        members = ctx.store.identity.members()
         for records in reported.values():
             members = join_members(members, records)
         # A bootstrapping node cannot sponsor. If its record says MEMBER, it has lost its disk or runs from an old copy.
-        entering = {peer.node for peer in core.ready_peers() if peer.state in (states.JOINING, states.STARTING_OVER)}
-        entering.add(core.store.node)
+        entering = {peer.node for peer in ctx.ready_peers() if peer.state in (states.JOINING, states.STARTING_OVER)}
+        entering.add(ctx.store.node)
         if any(record.state == MEMBER and record.node not in entering for record in members.values()):
             return []
         eligible = [
             node for node, records in reported.items() if any((r.node, r.state) == (node, EVICTED) for r in records)
         ]
-        return sorted([core.store.node, *eligible])
+        return sorted([ctx.store.node, *eligible])
 
     def _reinstate(self) -> None:
-        core = self.core
-        top = max((r.epoch for records in self.lists.values() for r in records if r.node == core.store.node), default=0)
+        ctx = self.ctx
+        top = max((r.epoch for records in self.lists.values() for r in records if r.node == ctx.store.node), default=0)
         # First, because it can fail on a full disk.
         self.membership.reassert_membership(top, "all members were evicted, and this node is the first eligible one")
-        with core.store.lock:
-            core.state = states.step(states.NODE_STATES, core.state, states.MEMBER)
+        with ctx.store.lock:
+            ctx.state = states.step(states.NODE_STATES, ctx.state, states.MEMBER)
         self.transfers.end_bootstrap()
         self.step_at, self.intact = NEVER, []
-        core.notify("state", state=core.state, reason="no member was left to resync from")
+        ctx.notify("state", state=ctx.state, reason="no member was left to resync from")
         self.on_joined()
 
     def on_join_accept(self, link: Link, peer: Peer, accept: JoinAccept) -> None:
         """Handle JoinAccept: the sponsor has recorded this node, so start pulling its state."""
-        core, store = self.core, self.core.store
+        ctx, store = self.ctx, self.ctx.store
         if not self._in_progress() or self.sponsor or peer.node != self.asked:
-            core.counters["joins_unasked"] += 1
+            ctx.counters["joins_unasked"] += 1
             return
         mine = next((record for record in accept.members if record.node == store.node), None)
         if mine is None or mine.state != JOINING or (store.identity.cluster() not in (0, accept.cluster)):
             raise BadRecord("JoinAccept does not list this node as joining, or is from another cluster.")
         if mine.start != store.identity.start:  # this answers the request of an earlier incarnation
-            core.counters["joins_unasked"] += 1
+            ctx.counters["joins_unasked"] += 1
             return
-        before = core.me()
+        before = ctx.me()
         if before is not None and (before.epoch, RANK[before.state]) > (mine.epoch, RANK[JOINING]):
             # The sponsor does not know this node's latest epoch and would assign the same stale one again. Reconnecting
             # sends it a new Hello with the current record.
-            core.counters["joins_outdated"] += 1
+            ctx.counters["joins_outdated"] += 1
             self.asked, self.asked_at = "", NEVER
             self.handshake.drop(link, "admitted at a stale epoch")
             return
@@ -242,99 +242,101 @@ class Bootstrap:
         store.identity.publish(accept.cluster)
         if before is None or before.version() < mine.version():
             store.identity.put_members([mine])
-        core.replica.merge_members(record for record in accept.members if record.node != store.node)
-        core.persist()
-        self.sponsor, self.sponsor_seen, self.asked = peer.node, core.now, ""
+        ctx.replica.merge_members(record for record in accept.members if record.node != store.node)
+        ctx.persist()
+        self.sponsor, self.sponsor_seen, self.asked = peer.node, ctx.now, ""
         peer.epoch = max(peer.epoch, next((r.epoch for r in accept.members if r.node == peer.node), 0))
         self.pending = set(accept.buckets)
-        self.done_at = NEVER if self.pending else core.now
+        self.done_at = NEVER if self.pending else ctx.now
         self.dialer.changed()
-        self.step_at = core.now
+        self.step_at = ctx.now
 
     def _discard_state(self) -> None:
         """Mark every bucket for replacement. Each stays readable until the sponsor's copy is complete."""
-        for bucket in self.core.store.buckets.names():
+        for bucket in self.ctx.store.buckets.names():
             self._discard_bucket(bucket)
-        self.core.store.identity.new_actor()
-        self.core.counters["started_over"] += 1
+        self.ctx.store.identity.new_actor()
+        self.ctx.counters["started_over"] += 1
 
     def _discard_bucket(self, bucket: str) -> None:
-        self.core.store.staging.drop(bucket)
-        self.core.store.resync.begin(bucket)
-        self.core.replica.announced.pop(bucket, None)
+        self.ctx.store.staging.drop(bucket)
+        self.ctx.store.resync.begin(bucket)
+        self.ctx.replica.announced.pop(bucket, None)
 
     def _clear_missing_buckets(self) -> None:
         """Empty the marked buckets that the sponsor does not have."""
-        store = self.core.store
+        store = self.ctx.store
         for bucket in store.buckets.names():
             if store.resync.is_pending(bucket):
                 self._replaced(bucket, store.installer.replace(bucket, [], {}, {}, 0, {}).rescued)
 
     def _replaced(self, bucket: str, rows: int) -> None:
         """Report the number of rows that were rescued when a bucket was replaced."""
-        core = self.core
-        core.counters["rows_rescued"] += rows
+        ctx = self.ctx
+        ctx.counters["rows_rescued"] += rows
         if rows:
-            log.warning("%s: %d rows of bucket %r are in the rescue file", core.store.node, rows, bucket)
-            core.notify("rescued", bucket=bucket, rows=rows)
+            log.warning("%s: %d rows of bucket %r are in the rescue file", ctx.store.node, rows, bucket)
+            ctx.notify("rescued", bucket=bucket, rows=rows)
 
     # -- pulling the sponsor's state
     def step(self) -> None:
         """Advance the bootstrap by one step."""
-        core = self.core
+        ctx = self.ctx
         if not self.sponsor:
             self._request_sponsor()
             return
-        peer = core.peer(self.sponsor)
-        mine = core.me()
+        peer = ctx.peer(self.sponsor)
+        mine = ctx.me()
         if mine is None or mine.state not in (JOINING, MEMBER):
             self._restart()
         elif peer.link is not None and peer.state == states.MEMBER:  # a sponsor that was itself removed serves nothing
-            self.sponsor_seen = core.now
+            self.sponsor_seen = ctx.now
             self._pull_pending(peer, mine.epoch)
-        elif core.now - self.sponsor_seen > SPONSOR_TIMEOUT:
-            log.warning("%s: sponsor %s is unreachable; restarting the join", core.store.node, self.sponsor)
-            core.counters["sponsors_lost"] += 1
-            self.refused[self.sponsor] = core.now + SPONSOR_TIMEOUT
+        elif ctx.now - self.sponsor_seen > SPONSOR_TIMEOUT:
+            log.warning("%s: sponsor %s is unreachable; restarting the join", ctx.store.node, self.sponsor)
+            ctx.counters["sponsors_lost"] += 1
+            self.refused[self.sponsor] = ctx.now + SPONSOR_TIMEOUT
             self._restart()
         else:
             self.dialer.seek(self.sponsor)
 
     def _pull_pending(self, sponsor: Peer, epoch: int) -> None:
-        core = self.core
+        ctx = self.ctx
         free = PULLS_AT_ONCE - len(self.transfers.asked)
         for bucket in sorted(self.pending - set(self.transfers.asked))[: max(free, 0)]:
-            if core.store.buckets.damaged(bucket) and not core.store.resync.is_pending(bucket):  # marking twice drops staged data
+            if ctx.store.buckets.damaged(bucket) and not ctx.store.resync.is_pending(
+                bucket
+            ):  # marking twice drops staged data
                 self._discard_bucket(bucket)
             self.transfers.pull(bucket, sponsor)
-        if not self.pending and sponsor.link is not None and core.now >= self.done_at:
+        if not self.pending and sponsor.link is not None and ctx.now >= self.done_at:
             self._clear_missing_buckets()
-            self.done_at = core.now + ANSWER_TIMEOUT
-            core.persist()
-            core.send(sponsor.link, JoinDone(node=core.store.node, epoch=epoch))
+            self.done_at = ctx.now + ANSWER_TIMEOUT
+            ctx.persist()
+            ctx.send(sponsor.link, JoinDone(node=ctx.store.node, epoch=epoch))
 
     def on_pull_applied(self, asked: RequestedPull, part: Part) -> None:
         """Handle the completed pull of a bucket."""
-        bucket, store = part.bucket, self.core.store
-        self._replaced(bucket, self.core.replica.last_applied.rescued)
+        bucket, store = part.bucket, self.ctx.store
+        self._replaced(bucket, self.ctx.replica.last_applied.rescued)
         alone = [actor for actor in asked.pull.clock if actor not in part.target]
         if alone and part.stamp_floor:
             store.rebase.restamp(bucket, alone, part.stamp_floor)
         self.pending.discard(bucket)
         if not self.pending:
-            self.done_at = self.core.now
-        self.step_at = self.core.now
+            self.done_at = self.ctx.now
+        self.step_at = self.ctx.now
 
     def on_pull_failed(self, asked: RequestedPull, code: str) -> None:
         """Handle a failed pull. A bucket behind the sponsor's GC horizon is marked for replacement."""
-        if code == verdicts.BELOW_FLOOR and self.core.store.buckets.clock(asked.pull.bucket):
+        if code == verdicts.BELOW_FLOOR and self.ctx.store.buckets.clock(asked.pull.bucket):
             self._discard_bucket(asked.pull.bucket)
 
     def on_members_update(self, link: Link, peer: Peer, records: tuple[MemberRecord, ...]) -> None:
         """Handle member records during bootstrap. Only the sponsor's record of this node matters."""
-        core = self.core
-        mine = core.me()
-        listed = next((record for record in records if record.node == core.store.node), None)
+        ctx = self.ctx
+        mine = ctx.me()
+        listed = next((record for record in records if record.node == ctx.store.node), None)
         if mine is None or listed is None or peer.node != self.sponsor:
             return
         if listed.epoch != mine.epoch:
@@ -343,14 +345,14 @@ class Bootstrap:
                 # rolled back) or never knew it (another sponsor replied late). Without a restart, JoinDone would repeat
                 # forever.
                 log.warning(
-                    "%s: the sponsor has this node at epoch %d; restarting the join", core.store.node, listed.epoch
+                    "%s: the sponsor has this node at epoch %d; restarting the join", ctx.store.node, listed.epoch
                 )
                 self._restart()
             return
         if listed.state == MEMBER and not self.pending and self.done_at != NEVER:
             self._become_member(listed, records)
         elif listed.state in (EXPIRED, LEFT, EVICTED):
-            log.warning("%s: the sponsor has expired this join; restarting it", core.store.node)
+            log.warning("%s: the sponsor has expired this join; restarting it", ctx.store.node)
             self._restart()
 
     def check_sponsor_list(self, author: str, records: Iterable[MemberRecord]) -> None:
@@ -358,7 +360,7 @@ class Bootstrap:
 
         The update that ended the attempt may have been lost, and the sponsor would then refuse every pull forever.
         """
-        mine, name = self.core.me(), self.core.store.node
+        mine, name = self.ctx.me(), self.ctx.store.node
         listed = next((record for record in records if record.node == name), None)
         if mine is None or mine.state != JOINING or author != self.sponsor or not records:
             return
@@ -369,30 +371,32 @@ class Bootstrap:
 
     def _become_member(self, listed: MemberRecord, records: tuple[MemberRecord, ...]) -> None:
         """Become a member, now that the sponsor has recorded this node as one."""
-        core, store = self.core, self.core.store
-        mine = MemberRecord(store.node, listed.epoch, MEMBER, core.address, store.identity.start, features=store.identity.features)
+        ctx, store = self.ctx, self.ctx.store
+        mine = MemberRecord(
+            store.node, listed.epoch, MEMBER, ctx.address, store.identity.start, features=store.identity.features
+        )
         with store.lock:
             store.identity.put_members([mine])
-            core.state = states.step(states.NODE_STATES, core.state, states.MEMBER)
-        core.persist()
-        core.broadcast_members([mine])
+            ctx.state = states.step(states.NODE_STATES, ctx.state, states.MEMBER)
+        ctx.persist()
+        ctx.broadcast_members([mine])
         self.transfers.end_bootstrap()
         self.step_at = NEVER
         log.info("%s: joined cluster %016x", store.node, store.identity.cluster())
-        core.counters["joined"] += 1
-        core.notify("state", state=core.state, reason=f"admitted by {self.sponsor}")
+        ctx.counters["joined"] += 1
+        ctx.notify("state", state=ctx.state, reason=f"admitted by {self.sponsor}")
         self.dialer.changed()
         self.on_joined()
 
     def _in_progress(self) -> bool:
-        return self.core.state in (states.JOINING, states.STARTING_OVER)
+        return self.ctx.state in (states.JOINING, states.STARTING_OVER)
 
     # -- timers
     def due(self) -> float:
         return self.step_at if self._in_progress() else NEVER  # a node superseded during bootstrap takes no more steps
 
     def tick(self) -> None:
-        if self._in_progress() and self.core.now >= self.step_at:
-            self.step_at = self.core.now + ANSWER_TIMEOUT  # the retry time if this step fails on a full disk
+        if self._in_progress() and self.ctx.now >= self.step_at:
+            self.step_at = self.ctx.now + ANSWER_TIMEOUT  # the retry time if this step fails on a full disk
             self.step()
-            self.step_at = self.asked_at + ANSWER_TIMEOUT if self.asked else self.core.now + STEP
+            self.step_at = self.asked_at + ANSWER_TIMEOUT if self.asked else self.ctx.now + STEP

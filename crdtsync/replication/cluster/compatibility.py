@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from crdtsync.datatypes.features import Gaps, Need, first_packed_need
+from crdtsync.datatypes.features import FeatureGaps, FeatureNeed, first_packed_need
 from crdtsync.errors import UnsupportedByMember
 from crdtsync.membership.records import JOINING, MemberRecord, missing_features
 from crdtsync.replication import peers as states
@@ -42,7 +42,7 @@ class Search:
     def __init__(self, store: ReplicaStore, features: frozenset[str], now: float) -> None:
         self._store, self._features, self._began = store, features, now
         self._buckets, self._after = store.buckets.names(), b""
-        self.need: Need | None = None
+        self.need: FeatureNeed | None = None
         self.expires = NEVER
 
     @property
@@ -67,13 +67,13 @@ class Search:
 class Compatibility:
     """Decides which joins are allowed, and what may be sent to a peer with fewer features."""
 
-    def __init__(self, core: Context, handshake: Handshake, expire: Callable[[MemberRecord], None]) -> None:
+    def __init__(self, ctx: Context, handshake: Handshake, expire: Callable[[MemberRecord], None]) -> None:
         """`expire` marks a joiner as expired in the member list."""
-        self.core, self.handshake, self._expire = core, handshake, expire
+        self.ctx, self.handshake, self._expire = ctx, handshake, expire
         self.searches: dict[frozenset[str], Search] = {}
         self.steps = 0  # total over all searches; shows progress to a caller that is waiting to join
         self._waiting: dict[Link, tuple[float, Callable[[], None]]] = {}  # join requests: deadline, continuation
-        self._step_at = core.now
+        self._step_at = ctx.now
 
     def admits(self, link: Link, peer: Peer, resume: Callable[[], None]) -> bool:
         """Return whether a joiner can read all local rows, and refuse it if not.
@@ -84,7 +84,7 @@ class Compatibility:
             return True
         search = self._search(peer.lacks)
         if search is None:
-            self._waiting[link] = self.core.now + ANSWER_WITHIN, resume
+            self._waiting[link] = self.ctx.now + ANSWER_WITHIN, resume
         elif search.need is not None:
             self._refuse_joiner(link, peer, search.need)
         return search is not None and search.need is None
@@ -94,10 +94,12 @@ class Compatibility:
 
         Also return False while the search is running.
         """
-        store = self.core.store
+        store = self.ctx.store
         listed = sponsor.last_announce.members if sponsor.last_announce is not None else ()
         # The sponsor comes first: if it is an older version, it lists no features for the others either.
-        gaps = Gaps({sponsor.node: sponsor.lacks} | missing_features(listed, store.identity.features, store.node))
+        gaps = FeatureGaps(
+            {sponsor.node: sponsor.lacks} | missing_features(listed, store.identity.features, store.node)
+        )
         if not gaps.features:
             return True
         search = self._search(gaps.features)
@@ -108,44 +110,44 @@ class Compatibility:
 
     def withholds(self, link: Link, peer: Peer, bucket: str, rows: PackedRows) -> bool:
         """Return whether these rows of a bucket must not be sent to a peer. May close the link."""
-        core = self.core
-        if link.withheld.get(bucket, core.now) > core.now:
+        ctx = self.ctx
+        if link.withheld.get(bucket, ctx.now) > ctx.now:
             return True
         need = first_packed_need(rows, peer.lacks)
         if need is None:
             return False
-        if peer.state != states.MEMBER and not core.is_member(peer.node):
+        if peer.state != states.MEMBER and not ctx.is_member(peer.node):
             self.searches.pop(peer.lacks, None)  # the cached search missed this row
             self._refuse_joiner(link, peer, need)
         else:
-            link.withheld[bucket] = core.now + WITHHOLD
+            link.withheld[bucket] = ctx.now + WITHHOLD
             text = f"The member {peer.node!r} cannot read {need.describe()}, so bucket {bucket!r} is not sent to it."
-            core.count(UnsupportedByMember(text, changed="", hint="Upgrade crdtsync on that member, or evict it."))
+            ctx.count(UnsupportedByMember(text, changed="", hint="Upgrade crdtsync on that member, or evict it."))
         return True
 
-    def _refuse_joiner(self, link: Link, peer: Peer, need: Need) -> None:
+    def _refuse_joiner(self, link: Link, peer: Peer, need: FeatureNeed) -> None:
         # The advice is in the text: the first release shows no hint in its JoinError.
         text = f"the cluster holds {need.describe()}, which {peer.node!r} cannot read: upgrade crdtsync on it"
         self.handshake.refuse(link, CODE, text)
-        record = self.core.record(peer.node)
+        record = self.ctx.record(peer.node)
         if record is not None and record.state == JOINING:  # a joiner blocks such writes, and GC, until it expires
             self._expire(record)
 
     def _search(self, features: frozenset[str]) -> Search | None:
         """Return the finished search for these features, or None while it is running or waiting for a slot."""
-        self.searches = {key: search for key, search in self.searches.items() if search.expires > self.core.now}
+        self.searches = {key: search for key, search in self.searches.items() if search.expires > self.ctx.now}
         if features not in self.searches and len(self.searches) < SEARCHES_MAX:
-            self.searches[features] = Search(self.core.store, features, self.core.now)
+            self.searches[features] = Search(self.ctx.store, features, self.ctx.now)
             self._step(features)
         search = self.searches.get(features)
         return search if search is not None and search.done else None
 
     def _step(self, features: frozenset[str]) -> None:
         search = self.searches.pop(features)  # a search that raises is dropped; the next request restarts it
-        search.step(self.core.now)
+        search.step(self.ctx.now)
         self.searches[features] = search
         self.steps += 1
-        self._step_at = self.core.now + STEP_PAUSE
+        self._step_at = self.ctx.now + STEP_PAUSE
 
     def on_link_lost(self, link: Link) -> None:
         """Drop the join request of a closed link."""
@@ -159,11 +161,11 @@ class Compatibility:
 
     def tick(self) -> None:
         features = self._running() if self.searches else None
-        if features is None or self.core.now < self._step_at:
+        if features is None or self.ctx.now < self._step_at:
             return
         self._step(features)
         if self.searches[features].done:
             waiting, self._waiting = self._waiting, {}
             for link, (deadline, resume) in waiting.items():
-                if self.core.now < deadline and link.state == states.READY:
+                if self.ctx.now < deadline and link.state == states.READY:
                     resume()

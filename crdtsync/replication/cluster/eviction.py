@@ -36,9 +36,9 @@ VOTES_TIMEOUT = 5.0  # seconds until a proposal is withdrawn; a vote takes one r
 class Eviction:
     """Proposes evictions, votes on them and counts the votes."""
 
-    def __init__(self, core: Context, membership: Membership, agrees: Callable[[Ballot], bool]) -> None:
+    def __init__(self, ctx: Context, membership: Membership, agrees: Callable[[Ballot], bool]) -> None:
         """`agrees` returns whether this node is willing to vote for a proposal."""
-        self.core, self.membership, self.agrees = core, membership, agrees
+        self.ctx, self.membership, self.agrees = ctx, membership, agrees
         self.victim, self.epoch, self.until = "", 0, NEVER  # of this node's open proposal
         self.absent = 0  # the victim's silence in seconds for an automatic eviction; 0 if an operator asked
 
@@ -48,34 +48,34 @@ class Eviction:
 
         The "eviction" notification reports the outcome. Raises MembershipMisuse or QuorumMissing.
         """
-        core = self.core
-        record = core.record(node)
-        if node == core.store.node or record is None or record.state not in (JOINING, MEMBER):
+        ctx = self.ctx
+        record = ctx.record(node)
+        if node == ctx.store.node or record is None or record.state not in (JOINING, MEMBER):
             raise MembershipMisuse(f"{node[:NAME_BYTES_MAX]!r} is not another member of this cluster.")
-        if core.state != states.MEMBER:
-            raise MembershipMisuse(f"{core.store.node} is {core.state} and cannot evict.")
+        if ctx.state != states.MEMBER:
+            raise MembershipMisuse(f"{ctx.store.node} is {ctx.state} and cannot evict.")
         if self._outdated():
-            raise MembershipMisuse(f"{core.store.node} has a newer incarnation elsewhere, so this one cannot evict.")
+            raise MembershipMisuse(f"{ctx.store.node} has a newer incarnation elsewhere, so this one cannot evict.")
         if force:
             self._evict_now(record)
             return
         self._check_unbound()
-        reached = {name for name in core.reachable() if name != node} | {core.store.node}
-        total = len(counted(core.store.identity.members()))
+        reached = {name for name in ctx.reachable() if name != node} | {ctx.store.node}
+        total = len(counted(ctx.store.identity.members()))
         if 2 * len(reached) <= total:
             raise QuorumMissing(f"{len(reached)} of {total} members are reachable; an eviction needs more than half.")
         self._begin(record, 0)
 
     def _begin(self, record: MemberRecord, absent: int) -> None:
         self.victim, self.epoch, self.absent = record.node, record.epoch, absent
-        self.until = self.core.now + VOTES_TIMEOUT
-        self.core.counters["evictions_proposed"] += 1
+        self.until = self.ctx.now + VOTES_TIMEOUT
+        self.ctx.counters["evictions_proposed"] += 1
         self._propose()
 
     # -- automatic eviction
     def propose_absent(self, node: str, absent: int) -> None:
         """Propose to evict a member that has been silent for `absent` seconds. Each voter checks this itself."""
-        record = self.core.record(node)
+        record = self.ctx.record(node)
         if record is not None and not self.busy() and not self._outdated():
             self._begin(record, absent)
 
@@ -92,54 +92,54 @@ class Eviction:
         self._withdraw(text)
 
     def _check_unbound(self) -> None:
-        bound = binding(self.core.store.identity.members(), self.core.store.node)
+        bound = binding(self.ctx.store.identity.members(), self.ctx.store.node)
         if bound is not None:
-            text = f"{self.core.store.node} has voted to evict {bound.victim}, as {bound.proposer} proposed"
+            text = f"{self.ctx.store.node} has voted to evict {bound.victim}, as {bound.proposer} proposed"
             raise QuorumMissing(f"{text}; the outcome is not known yet.")
 
     def _outdated(self) -> bool:
         """Return whether the list has a later incarnation of this node, whose record would override this one's."""
-        mine = self.core.me()
-        return mine is not None and mine.start > self.core.store.identity.start
+        mine = self.ctx.me()
+        return mine is not None and mine.start > self.ctx.store.identity.start
 
     def _propose(self) -> None:
-        members = self.core.store.identity.members()
+        members = self.ctx.store.identity.members()
         self.membership.put(propose(members, self._own_record(members), self.victim, self.absent))
 
     def _own_record(self, members: Members) -> MemberRecord:
         """Return this node's record with the current incarnation and address."""
-        core = self.core
-        return msgspec.structs.replace(members[core.store.node], start=core.store.identity.start, address=core.address)
+        ctx = self.ctx
+        return msgspec.structs.replace(members[ctx.store.node], start=ctx.store.identity.start, address=ctx.address)
 
-    def victim_sought(self) -> str:
+    def proposed_victim(self) -> str:
         """Return the victim of this node's open proposal, or "" if there is none."""
         return self.victim if self.until != NEVER else ""
 
     # -- reacting to the member list
     def on_members_changed(self) -> None:
         """Vote, or count the votes, after the member list has changed."""
-        core = self.core
-        members = core.store.identity.members()
-        mine = members.get(core.store.node)
-        if not core.is_active() or mine is None or mine.state != MEMBER:
+        ctx = self.ctx
+        members = ctx.store.identity.members()
+        mine = members.get(ctx.store.node)
+        if not ctx.is_active() or mine is None or mine.state != MEMBER:
             self._abandon("this node is no longer a member")
         elif self._outdated():
             self._abandon(f"{mine.node} has a newer incarnation")
         elif self.until != NEVER:
             self._count(members, proposal(members, mine.node))
-        elif core.state == states.MEMBER:
+        elif ctx.state == states.MEMBER:
             self._vote(members)
 
     def _vote(self, members: Members) -> None:
-        core = self.core
-        if not core.replica.roster().bound:
+        ctx = self.ctx
+        if not ctx.replica.roster().bound:
             return
-        ballot = electable(members, core.store.node, self.agrees)
+        ballot = electable(members, ctx.store.node, self.agrees)
         # RULE: only a node that could sponsor may vote, so a majority of the remaining nodes can serve a resync.
-        if ballot is None or not all(core.replica.serves(bucket) for bucket in core.store.buckets.names()):
+        if ballot is None or not all(ctx.replica.serves(bucket) for bucket in ctx.store.buckets.names()):
             return
-        log.info("%s: voting to evict %s (proposed by %s)", core.store.node, ballot.victim, ballot.proposer)
-        core.counters["ballots_cast"] += 1
+        log.info("%s: voting to evict %s (proposed by %s)", ctx.store.node, ballot.victim, ballot.proposer)
+        ctx.counters["ballots_cast"] += 1
         self.membership.put(with_ballot(self._own_record(members), ballot))
 
     def _count(self, members: Members, ballot: Ballot | None) -> None:
@@ -157,10 +157,10 @@ class Eviction:
 
     def _outranked(self, members: Members) -> bool:
         """Return whether a node with a lower name also has a proposal. In a conflict the lower name goes first."""
-        return any(proposal(members, name) is not None for name in members if name < self.core.store.node)
+        return any(proposal(members, name) is not None for name in members if name < self.ctx.store.node)
 
     def _tally(self, members: Members) -> str:
-        ballot = proposal(members, self.core.store.node)
+        ballot = proposal(members, self.ctx.store.node)
         count = len(voters(members, ballot)) if ballot is not None else 0
         bound = [(name, binding(members, name)) for name in sorted(members)]
         others = [f"{name} for {other.victim}" for name, other in bound if other is not None and other != ballot]
@@ -169,8 +169,8 @@ class Eviction:
 
     def on_member_list(self, author: str, records: Iterable[MemberRecord]) -> None:
         """Release this node's vote if the complete member list of its proposer, `author`, shows the proposal closed."""
-        members = self.core.store.identity.members()
-        mine = members.get(self.core.store.node)
+        members = self.ctx.store.identity.members()
+        mine = members.get(self.ctx.store.node)
         if mine is None or mine.ballot is None or mine.ballot.proposer != author or author == mine.node:
             return
         own = next((record for record in records if record.node == author), None)
@@ -179,14 +179,14 @@ class Eviction:
 
     # -- outcomes
     def _evict_now(self, record: MemberRecord) -> None:
-        core = self.core
-        core.counters["evictions"] += 1
+        ctx = self.ctx
+        ctx.counters["evictions"] += 1
         if record.node == self.absent_victim():
-            core.counters["absences_evicted"] += 1
-            log.warning("%s: %s is evicted: silent for %d s", core.store.node, record.node, self.absent)
-        core.replica.forget(record.node)
-        own, out = core.me(), msgspec.structs.replace(record, state=EVICTED)
-        if own is not None and record.node == self.victim_sought():
+            ctx.counters["absences_evicted"] += 1
+            log.warning("%s: %s is evicted: silent for %d s", ctx.store.node, record.node, self.absent)
+        ctx.replica.forget(record.node)
+        own, out = ctx.me(), msgspec.structs.replace(record, state=EVICTED)
+        if own is not None and record.node == self.proposed_victim():
             self._end(out, with_ballot(own, None))
         else:  # this changes the configuration, so an open proposal is renewed
             self.membership.put(out)
@@ -198,11 +198,11 @@ class Eviction:
         try:
             self.membership.put(*records)
         except EnvironmentFault:
-            self.until = self.core.now + VOTES_TIMEOUT
+            self.until = self.ctx.now + VOTES_TIMEOUT
             raise
 
     def _withdraw(self, text: str) -> None:
-        self._end(with_ballot(self._own_record(self.core.store.identity.members()), None))
+        self._end(with_ballot(self._own_record(self.ctx.store.identity.members()), None))
         self._report(self.victim, text)
 
     def _abandon(self, text: str) -> None:
@@ -211,19 +211,19 @@ class Eviction:
             self._report(self.victim, text)
 
     def _report(self, victim: str, text: str) -> None:
-        core = self.core
+        ctx = self.ctx
         if text:
-            core.counters["evictions_refused"] += 1
-            log.warning("%s: %s is not evicted: %s", core.store.node, victim, text)
-        core.notify("eviction", node=victim, refused=text)
+            ctx.counters["evictions_refused"] += 1
+            log.warning("%s: %s is not evicted: %s", ctx.store.node, victim, text)
+        ctx.notify("eviction", node=victim, refused=text)
 
     # -- timers
     def due(self) -> float:
         return self.until
 
     def tick(self) -> None:
-        if self.until <= self.core.now:
-            if self.core.is_active():
-                self._withdraw(self._tally(self.core.store.identity.members()))
+        if self.until <= self.ctx.now:
+            if self.ctx.is_active():
+                self._withdraw(self._tally(self.ctx.store.identity.members()))
             else:
                 self._abandon("this node is no longer a member")

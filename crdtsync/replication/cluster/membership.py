@@ -35,25 +35,25 @@ class Membership:
 
     def __init__(
         self,
-        core: Context,
+        ctx: Context,
         handshake: Handshake,
         dialer: Dialer,
         compatibility: Compatibility,
         *,
-        told_out: Callable[[str], None],
+        on_removed: Callable[[str], None],
         on_change: Callable[[], None],
         on_list: Callable[[str, Iterable[MemberRecord]], None],
     ) -> None:
         """Each callback reports one event.
 
-        - `told_out`: peers no longer count this node as a member; the argument is the reason.
+        - `on_removed`: peers no longer count this node as a member; the argument is the reason.
         - `on_change`: the member list may have changed.
         - `on_list`: the complete member list of the named node has been merged.
         """
-        self.core, self.handshake, self.dialer, self.compatibility = core, handshake, dialer, compatibility
-        self.told_out, self.on_change, self.on_list = told_out, on_change, on_list
+        self.ctx, self.handshake, self.dialer, self.compatibility = ctx, handshake, dialer, compatibility
+        self.on_removed, self.on_change, self.on_list = on_removed, on_change, on_list
         self.sponsoring: dict[str, tuple[int, float]] = {}  # joiner -> its epoch, time of its last update
-        self.expiry_check_at = core.now  # when to check for expired joiners
+        self.expiry_check_at = ctx.now  # when to check for expired joiners
         self.leavers: dict[str, tuple[int, int]] = {}  # node that asked to leave -> its epoch and incarnation
         self.ask_at = NEVER  # while leaving: when to send the next leave request
         self.paused, self.pause, self.toggle_at = (
@@ -65,10 +65,10 @@ class Membership:
 
     def _track_joiners(self) -> None:
         """Start the expiry timer of every known joiner, because its sponsor may be gone."""
-        for record in self.core.store.identity.members().values():
+        for record in self.ctx.store.identity.members().values():
             seen = self.sponsoring.get(record.node, (0, 0.0))[0] == record.epoch
-            if record.state == JOINING and record.node != self.core.store.node and not seen:
-                self.sponsoring[record.node] = (record.epoch, self.core.now)
+            if record.state == JOINING and record.node != self.ctx.store.node and not seen:
+                self.sponsoring[record.node] = (record.epoch, self.ctx.now)
 
     # -- records
     def merge(self, records: Iterable[MemberRecord], link: Link | None = None, author: str = "") -> None:
@@ -76,45 +76,45 @@ class Membership:
 
         `author` names the node whose complete list this is. It is empty for a partial update.
         """
-        core = self.core
-        if not core.is_active():
+        ctx = self.ctx
+        if not ctx.is_active():
             return
-        mine, before = core.me(), core.store.identity.members()
-        if records is core.replica.roster().records:  # identical to the local list
+        mine, before = ctx.me(), ctx.store.identity.members()
+        if records is ctx.replica.roster().records:  # identical to the local list
             if author:
                 self.on_list(author, records)
                 self.on_change()
             return
         names = {record.node for record in records} | set(before)
-        if len(names) > core.settings.records_max:
+        if len(names) > ctx.settings.records_max:
             raise BadRecord(f"A member list would raise the number of records to {len(names)}, above the limit.")
-        own = [record for record in records if record.node == core.store.node]
-        news = core.replica.merge_members(record for record in records if record.node != core.store.node)
+        own = [record for record in records if record.node == ctx.store.node]
+        news = ctx.replica.merge_members(record for record in records if record.node != ctx.store.node)
         if news:
-            core.broadcast_members(news, besides=link)
+            ctx.broadcast_members(news, besides=link)
             for record in news:
                 self._on_record(record, before.get(record.node))
             self.dialer.changed()
         if mine is not None and own:
             self._on_own_record(mine, own[0])
-        if author and core.is_active():
+        if author and ctx.is_active():
             self.on_list(author, records)
         if news or author:
             self.on_change()
 
     def _on_record(self, record: MemberRecord, before: MemberRecord | None) -> None:
         """Act on a changed record of another node."""
-        core = self.core
+        ctx = self.ctx
         if before is None or (before.epoch, before.state) != (record.epoch, record.state):
-            log.info("%s: %s is %s (epoch %d)", core.store.node, record.node, record.state, record.epoch)
-            core.notify("member", node=record.node, state=record.state)
+            log.info("%s: %s is %s (epoch %d)", ctx.store.node, record.node, record.state, record.epoch)
+            ctx.notify("member", node=record.node, state=record.state)
         if before is None or before.start != record.start:
             self.dialer.member_restarted(record)
-        peer = core.peers.get(record.node)
+        peer = ctx.peers.get(record.node)
         if record.state != JOINING:
             self.sponsoring.pop(record.node, None)
         elif record.node in self.sponsoring:
-            self.sponsoring[record.node] = (record.epoch, core.now)
+            self.sponsoring[record.node] = (record.epoch, ctx.now)
         if before is not None and (record.state in (LEFT, EVICTED) or before.epoch < record.epoch):
             self._track_joiners()  # the node may have been sponsoring them
         if peer is None or peer.link is None:
@@ -129,57 +129,57 @@ class Membership:
         if theirs.epoch == mine.epoch and theirs.state == MEMBER:
             return  # written by a later incarnation; the handshake decides which of the two continues
         # RULE: a LEFT record applies to one incarnation. A later one that lost the record may have written since.
-        if self.core.state == states.LEAVING and (theirs.epoch, theirs.state, theirs.start) == (
-            mine.epoch, LEFT, self.core.store.identity.start,
+        if self.ctx.state == states.LEAVING and (theirs.epoch, theirs.state, theirs.start) == (
+            mine.epoch, LEFT, self.ctx.store.identity.start,
         ):  # fmt: skip
-            self.core.store.identity.put_members([theirs])
-            self.core.persist()
+            self.ctx.store.identity.put_members([theirs])
+            self.ctx.persist()
             self._left()
         else:
-            self.core.counters["told_out"] += 1
+            self.ctx.counters["told_out"] += 1
             # Store it as EVICTED, the only state from which a restart resumes the full resync.
-            self.core.store.identity.put_members([msgspec.structs.replace(theirs, state=EVICTED)])
-            self.told_out(f"other nodes say {theirs.state} at epoch {theirs.epoch}")
+            self.ctx.store.identity.put_members([msgspec.structs.replace(theirs, state=EVICTED)])
+            self.on_removed(f"other nodes say {theirs.state} at epoch {theirs.epoch}")
 
     def put(self, *records: MemberRecord) -> None:
         """Store records durably, then send them to every peer in one message."""
-        core, before = self.core, self.core.store.identity.members()
-        core.store.identity.put_members(records)
+        ctx, before = self.ctx, self.ctx.store.identity.members()
+        ctx.store.identity.put_members(records)
         for record in records:
             known = before.get(record.node)
             if known is not None and known.epoch < record.epoch:
-                core.replica.forget(record.node, record.epoch)
-        core.persist()
-        core.broadcast_members(
-            core.store.identity.members()[record.node] for record in records
+                ctx.replica.forget(record.node, record.epoch)
+        ctx.persist()
+        ctx.broadcast_members(
+            ctx.store.identity.members()[record.node] for record in records
         )  # as stored, with their features
         for record in records:
-            if record.node != core.store.node:
+            if record.node != ctx.store.node:
                 self._on_record(record, before.get(record.node))
         self.dialer.changed()
         self.on_change()
 
     def advertise(self) -> None:
         """Write the current incarnation, address and features into this node's record."""
-        core, mine = self.core, self.core.me()
+        ctx, mine = self.ctx, self.ctx.me()
         if mine is None or mine.state != MEMBER:
             return
-        record = msgspec.structs.replace(mine, address=core.address, start=core.store.identity.start)
-        if mine.start != core.store.identity.start and mine.ballot is not None and mine.ballot.proposer == mine.node:
+        record = msgspec.structs.replace(mine, address=ctx.address, start=ctx.store.identity.start)
+        if mine.start != ctx.store.identity.start and mine.ballot is not None and mine.ballot.proposer == mine.node:
             record = with_ballot(record, None)  # RULE: a proposal does not outlive its incarnation
-        record = msgspec.structs.replace(record, features=core.store.identity.features)
+        record = msgspec.structs.replace(record, features=ctx.store.identity.features)
         if record != mine and record.version() > mine.version():
-            core.store.identity.put_members([record])
-            core.broadcast_members([record])
+            ctx.store.identity.put_members([record])
+            ctx.broadcast_members([record])
 
     def on_evicted_hello(self, hello: Hello) -> None:
         """Handle a Hello from an evicted node. If the two nodes have evicted each other, the lower name stays.
 
         Votes cannot conflict in this way, but forced evictions can, and so can votes that were lost with a disk.
         """
-        mine = self.core.me()
-        theirs = next((record for record in hello.members if record.node == self.core.store.node), None)
-        if mine is None or theirs is None or self.core.state != states.MEMBER or mine.node > hello.node:
+        mine = self.ctx.me()
+        theirs = next((record for record in hello.members if record.node == self.ctx.store.node), None)
+        if mine is None or theirs is None or self.ctx.state != states.MEMBER or mine.node > hello.node:
             return
         if theirs.epoch > mine.epoch or (theirs.epoch == mine.epoch and theirs.state == EVICTED):
             self.reassert_membership(theirs.epoch, f"{hello.node}, which was evicted, says that {mine.node} was")
@@ -189,25 +189,25 @@ class Membership:
 
         This is safe. Whatever the records say, a node behind a GC horizon detects that from deltas and resyncs.
         """
-        core, mine = self.core, self.core.me()
+        ctx, mine = self.ctx, self.ctx.me()
         if mine is None or max(epoch, mine.epoch) >= SEQ_MAX:
             return
-        log.error("%s: stays a member although it was evicted: %s", core.store.node, reason)
-        core.counters["evictions_withstood"] += 1
+        log.error("%s: stays a member although it was evicted: %s", ctx.store.node, reason)
+        ctx.counters["evictions_withstood"] += 1
         record = MemberRecord(
-            node=mine.node, epoch=max(epoch, mine.epoch) + 1, state=MEMBER, address=core.address,
-            start=core.store.identity.start, revision=mine.revision + 1, features=core.store.identity.features,
+            node=mine.node, epoch=max(epoch, mine.epoch) + 1, state=MEMBER, address=ctx.address,
+            start=ctx.store.identity.start, revision=mine.revision + 1, features=ctx.store.identity.features,
         )  # fmt: skip
-        core.store.identity.put_members([record])
-        core.persist()
-        core.notify("withstood", reason=reason)
+        ctx.store.identity.put_members([record])
+        ctx.persist()
+        ctx.notify("withstood", reason=reason)
         self.dialer.changed()
-        for link in list(core.links.values()):  # a new handshake makes every peer see the new epoch
+        for link in list(ctx.links.values()):  # a new handshake makes every peer see the new epoch
             self.handshake.drop(link, "reinstated at a new epoch")
 
     def on_hello(self, link: Link, hello: Hello) -> None:
         """Merge the member list in a Hello, if its sender is a member of this cluster."""
-        if hello.state == states.MEMBER and hello.cluster and hello.cluster == self.core.store.identity.cluster():
+        if hello.state == states.MEMBER and hello.cluster and hello.cluster == self.ctx.store.identity.cluster():
             self.merge(hello.members, link, author=hello.node)
 
     def on_left_hello(self, hello: Hello, record: MemberRecord) -> None:
@@ -219,27 +219,27 @@ class Membership:
         """
         if (
             hello.cluster
-            and hello.cluster == self.core.store.identity.cluster()
-            and self.core.record(record.node) is not None
+            and hello.cluster == self.ctx.store.identity.cluster()
+            and self.ctx.record(record.node) is not None
         ):
             self.merge((record,))
 
     # -- sponsoring
     def on_join_request(self, link: Link, peer: Peer, request: JoinRequest) -> None:
         """Handle JoinRequest. The joiner is recorded durably before it can pull its initial snapshot."""
-        core, store = self.core, self.core.store
+        ctx, store = self.ctx, self.ctx.store
         if request.node != peer.node:
             raise BadRecord(f"{peer.node} sent a JoinRequest for another node, {request.node}.")
         if peer.state == states.MEMBER:
-            core.counters["joins_outdated"] += 1  # a delayed request: a real rejoin starts with a new Hello
+            ctx.counters["joins_outdated"] += 1  # a delayed request: a real rejoin starts with a new Hello
             return
-        known = core.record(peer.node)
-        if not self._may_sponsor() or any(not core.replica.serves(bucket) for bucket in store.buckets.names()):
-            why = "has corrupt rows" if self._may_sponsor() else f"is {core.state}"
+        known = ctx.record(peer.node)
+        if not self._may_sponsor() or any(not ctx.replica.serves(bucket) for bucket in store.buckets.names()):
+            why = "has corrupt rows" if self._may_sponsor() else f"is {ctx.state}"
             self.handshake.refuse(link, "busy", f"{store.node} {why}", "Ask another member.")
             return
-        if known is None and len(store.identity.members()) >= core.settings.members_max:
-            text = f"the cluster has had {len(store.identity.members())} members, and members_max is {core.settings.members_max}"
+        if known is None and len(store.identity.members()) >= ctx.settings.members_max:
+            text = f"the cluster has had {len(store.identity.members())} members, and members_max is {ctx.settings.members_max}"
             self.handshake.refuse(link, "busy", text, "Raise members_max on every member.")
             return
         if not self.compatibility.admits(link, peer, lambda: self.on_join_request(link, peer, request)):
@@ -255,71 +255,71 @@ class Membership:
             epoch = known.epoch
         record = MemberRecord(peer.node, epoch, JOINING, request.address, peer.start, features=peer.features)
         self.put(record)
-        self.sponsoring[peer.node] = (epoch, core.now)
+        self.sponsoring[peer.node] = (epoch, ctx.now)
         peer.epoch = link.sponsored = epoch
-        core.counters["joins_sponsored"] += 1
+        ctx.counters["joins_sponsored"] += 1
         accept = JoinAccept(
             cluster=store.identity.cluster(),
             members=tuple(store.identity.members().values()),
             buckets=tuple(store.buckets.names()),
         )
-        core.send(link, accept)
+        ctx.send(link, accept)
 
     def _may_sponsor(self) -> bool:
         """Return whether this node may sponsor. A leaving node does so only if no other member can.
 
         Otherwise it would wait for a member to record its departure while all other nodes wait for a sponsor.
         """
-        core = self.core
-        if core.state != states.LEAVING:
-            return core.state == states.MEMBER
-        entering = {peer.node for peer in core.ready_peers() if peer.state in (states.JOINING, states.STARTING_OVER)}
-        members = {record.node for record in core.store.identity.members().values() if record.state == MEMBER}
-        return members <= entering | {core.store.node}
+        ctx = self.ctx
+        if ctx.state != states.LEAVING:
+            return ctx.state == states.MEMBER
+        entering = {peer.node for peer in ctx.ready_peers() if peer.state in (states.JOINING, states.STARTING_OVER)}
+        members = {record.node for record in ctx.store.identity.members().values() if record.state == MEMBER}
+        return members <= entering | {ctx.store.node}
 
     def found(self) -> None:
         """Create a cluster with this node as its first member, unless it already belongs to one."""
-        core, store = self.core, self.core.store
+        ctx, store = self.ctx, self.ctx.store
         if store.identity.cluster() == 0:
-            store.identity.publish(core.rng.getrandbits(64) | 1)
-        if core.me() is None:
+            store.identity.publish(ctx.rng.getrandbits(64) | 1)
+        if ctx.me() is None:
             store.identity.put_members(
                 [
                     MemberRecord(
-                        store.node, 1, MEMBER, core.address, store.identity.start, features=store.identity.features
+                        store.node, 1, MEMBER, ctx.address, store.identity.start, features=store.identity.features
                     )
                 ]
             )
 
     def on_join_done(self, link: Link, peer: Peer, done: JoinDone) -> None:
         """Handle JoinDone by recording the joiner as a member. Until then the joiner can still expire."""
-        core = self.core
-        record = core.record(peer.node)
+        ctx = self.ctx
+        record = ctx.record(peer.node)
         if done.node != peer.node or record is None:
             raise BadRecord(f"{peer.node} sent an unexpected JoinDone for {done.node}.")
         if record.state == JOINING and record.epoch == done.epoch:  # otherwise it is from an earlier attempt
             # the member owns `revision` from now on
             self.put(msgspec.structs.replace(record, state=MEMBER, revision=0))
         else:
-            core.send(link, MembersUpdate(members=(record,)))
+            ctx.send(link, MembersUpdate(members=(record,)))
 
     def _expire(self) -> None:
         """Expire joiners that never finished, because they block garbage collection."""
-        core = self.core
+        ctx = self.ctx
         for node, (epoch, seen) in list(self.sponsoring.items()):
-            peer, record = core.peers.get(node), core.record(node)
+            peer, record = ctx.peers.get(node), ctx.record(node)
             if record is None or record.state != JOINING or record.epoch != epoch:
                 del self.sponsoring[node]
             elif peer is not None and peer.link is not None:
                 # RULE: a node linked to the joiner renews its record, since other nodes may be unable to reach it.
-                if core.now - seen > core.settings.joining_expiry / RENEWALS:
+                if ctx.now - seen > ctx.settings.joining_expiry / RENEWALS:
                     self.put(msgspec.structs.replace(record, revision=record.revision + 1))
-            elif core.now - seen > core.settings.joining_expiry and self._has_majority():
+            elif ctx.now - seen > ctx.settings.joining_expiry and self._has_majority():
                 self.expire(record)
 
     def expire(self, joiner: MemberRecord) -> None:
         """Mark a joiner as expired, so that it is no longer counted."""
-        self.core.counters["joiners_expired"] += 1
+        self.ctx.counters["joiners_expired"] += 1
         self.put(msgspec.structs.replace(joiner, state=EXPIRED))
 
     def _has_majority(self) -> bool:
@@ -327,24 +327,24 @@ class Membership:
 
         In a partial mesh, the number of links that a node aims for is enough.
         """
-        core = self.core
-        members = [record for record in core.store.identity.members().values() if record.state == MEMBER]
-        reached = len(core.reachable())
-        return 2 * (reached + 1) > len(members) or 0 < core.links_wanted() <= reached
+        ctx = self.ctx
+        members = [record for record in ctx.store.identity.members().values() if record.state == MEMBER]
+        reached = len(ctx.reachable())
+        return 2 * (reached + 1) > len(members) or 0 < ctx.links_wanted() <= reached
 
     # -- leaving
     def leave(self) -> None:
         """Begin to leave: stop writes, push until a member has everything on disk, then ask to be removed."""
-        core = self.core
-        if core.state == states.MEMBER and core.store.identity.cluster() == 0:
+        ctx = self.ctx
+        if ctx.state == states.MEMBER and ctx.store.identity.cluster() == 0:
             raise MembershipMisuse("There is no cluster to leave: no peer has been met yet.")
-        if core.state != states.MEMBER:
-            raise MembershipMisuse(f"{core.store.node} is {core.state} and cannot leave.")
-        if len([name for name in counted(core.store.identity.members()) if core.is_member(name)]) < 2:
+        if ctx.state != states.MEMBER:
+            raise MembershipMisuse(f"{ctx.store.node} is {ctx.state} and cannot leave.")
+        if len([name for name in counted(ctx.store.identity.members()) if ctx.is_member(name)]) < 2:
             raise MembershipMisuse("The last member cannot leave.", hint="Close the node instead.")
-        core.state = states.step(states.NODE_STATES, core.state, states.LEAVING)
-        core.notify("state", state=core.state, reason="leave() was called")
-        self.ask_at = self.toggle_at = core.now
+        ctx.state = states.step(states.NODE_STATES, ctx.state, states.LEAVING)
+        ctx.notify("state", state=ctx.state, reason="leave() was called")
+        self.ask_at = self.toggle_at = ctx.now
         self.paused, self.pause = False, PAUSE / 2
 
     def accepts_remote_writes(self) -> bool:
@@ -353,30 +353,30 @@ class Membership:
         Under steady writes, no member would otherwise ever cover this node's version vector. The pause is not
         permanent, because if all members are leaving, one of them must receive the data of the others.
         """
-        return not (self.paused and self.core.state == states.LEAVING)
+        return not (self.paused and self.ctx.state == states.LEAVING)
 
     def _toggle_intake(self) -> None:
         """Pause or resume the intake of remote writes."""
         self.paused = not self.paused
         if self.paused:
             self.pause = min(2 * self.pause, PAUSE_MAX)
-        self.toggle_at = self.core.now + self.pause * self.core.settings.heartbeat_interval
+        self.toggle_at = self.ctx.now + self.pause * self.ctx.settings.heartbeat_interval
 
     def _ask_to_leave(self) -> None:
         """Ask a member that has all local events on disk to record this node's departure."""
-        core, store = self.core, self.core.store
-        self.ask_at = core.now + ASK_AGAIN / 10
-        mine = core.me()
+        ctx, store = self.ctx, self.ctx.store
+        self.ask_at = ctx.now + ASK_AGAIN / 10
+        mine = ctx.me()
         if mine is None or binding(store.identity.members(), store.node) is not None:
             return  # RULE: a node bound by a vote does not leave before it knows the outcome
         able = [
-            peer for peer in core.partners()
+            peer for peer in ctx.partners()
             if all(covers(peer.synced.get(bucket, {}), store.buckets.clock(bucket)) for bucket in store.buckets.names())
         ]  # fmt: skip
-        for peer in core.sample(able, 1):
+        for peer in ctx.sample(able, 1):
             if peer.link is not None:
-                self.ask_at = core.now + ASK_AGAIN
-                core.send(peer.link, Bye(reason="leaving", epoch=mine.epoch, start=store.identity.start))
+                self.ask_at = ctx.now + ASK_AGAIN
+                ctx.send(peer.link, Bye(reason="leaving", epoch=mine.epoch, start=store.identity.start))
 
     def on_leave_request(self, link: Link, peer: Peer, bye: Bye) -> None:
         """Handle a member's request to leave.
@@ -387,52 +387,52 @@ class Membership:
         RULE: a request is valid for one incarnation in one epoch. A delayed copy could otherwise remove a node that has
         stayed, or complete a later leave before any member has the node's last writes.
         """
-        core = self.core
-        record = core.record(peer.node)
-        if core.state not in states.ACTIVE_STATES or record is None or record.epoch != peer.epoch:
+        ctx = self.ctx
+        record = ctx.record(peer.node)
+        if ctx.state not in states.ACTIVE_STATES or record is None or record.epoch != peer.epoch:
             return
         if (bye.epoch, bye.start) != (record.epoch, peer.start):
-            core.counters["leaves_outdated"] += 1
+            ctx.counters["leaves_outdated"] += 1
             return
         self.leavers[peer.node] = bye.epoch, bye.start
-        if core.state == states.LEAVING and not self._is_last():
+        if ctx.state == states.LEAVING and not self._is_last():
             return
         if record.state == MEMBER:
             self.put(msgspec.structs.replace(record, state=LEFT, start=peer.start))
         else:
-            core.send(link, MembersUpdate(members=(record,)))
+            ctx.send(link, MembersUpdate(members=(record,)))
 
     def _is_last(self) -> bool:
         """Return whether all members are leaving and this node has the lowest name, so the others leave through it."""
-        core = self.core
-        others = [r for r in core.store.identity.members().values() if r.state == MEMBER and r.node != core.store.node]
+        ctx = self.ctx
+        others = [r for r in ctx.store.identity.members().values() if r.state == MEMBER and r.node != ctx.store.node]
         # RULE: a node that has rejoined since its request is not leaving. It may have recorded this node's departure,
         # and the data that the others hand to this node would then be lost.
-        starts = {node: peer.start for node, peer in core.peers.items()}
+        starts = {node: peer.start for node, peer in ctx.peers.items()}
         leaving = all(self.leavers.get(r.node) == (r.epoch, starts.get(r.node)) for r in others)
-        return leaving and all(core.store.node < r.node for r in others)
+        return leaving and all(ctx.store.node < r.node for r in others)
 
     def _left(self) -> None:
-        core = self.core
-        core.state = states.step(states.NODE_STATES, core.state, states.LEFT)
+        ctx = self.ctx
+        ctx.state = states.step(states.NODE_STATES, ctx.state, states.LEFT)
         self.ask_at = NEVER
-        log.info("%s: has left the cluster", core.store.node)
-        core.notify("state", state=core.state, reason="a member has recorded it")
-        for link in list(core.links.values()):
-            core.send(link, Bye(reason="left"))
+        log.info("%s: has left the cluster", ctx.store.node)
+        ctx.notify("state", state=ctx.state, reason="a member has recorded it")
+        for link in list(ctx.links.values()):
+            ctx.send(link, Bye(reason="left"))
             self.handshake.drop(link, "left")
 
     # -- timers
     def due(self) -> float:
         # a node evicted while leaving resyncs instead
-        asking = self.ask_at if self.core.state == states.LEAVING else NEVER
+        asking = self.ask_at if self.ctx.state == states.LEAVING else NEVER
         return min(asking, self.expiry_check_at if self.sponsoring else NEVER)
 
     def tick(self) -> None:
-        if self.expiry_check_at <= self.core.now:
-            self.expiry_check_at = self.core.now + EXPIRY_CHECK
+        if self.expiry_check_at <= self.ctx.now:
+            self.expiry_check_at = self.ctx.now + EXPIRY_CHECK
             self._expire()
-        if self.core.state == states.LEAVING and self.ask_at <= self.core.now:
-            if self.toggle_at <= self.core.now:
+        if self.ctx.state == states.LEAVING and self.ask_at <= self.ctx.now:
+            if self.toggle_at <= self.ctx.now:
                 self._toggle_intake()
             self._ask_to_leave()

@@ -46,11 +46,11 @@ class Target:
 class Dialer:
     """Keeps a link, or an attempt to make one, to every node that should be linked."""
 
-    def __init__(self, core: Context) -> None:
-        self.core = core
-        self.seeds: dict[str, str] = dict.fromkeys(core.settings.join, "")  # address -> node found there
+    def __init__(self, ctx: Context) -> None:
+        self.ctx = ctx
+        self.seeds: dict[str, str] = dict.fromkeys(ctx.settings.join, "")  # address -> node found there
         self.hints: dict[str, str] = {}  # address -> node, from member lists received during bootstrap
-        mine = core.me()
+        mine = ctx.me()
         self.previous_address = (
             mine.address if mine is not None else ""
         )  # this node's previous address; another may have it now
@@ -71,8 +71,8 @@ class Dialer:
     def hint(self, members: Iterable[MemberRecord]) -> None:
         """Add members that a joiner may dial in addition to its seeds."""
         for record in members:
-            useful = record.state == MEMBER and record.address and record.node != self.core.store.node
-            if useful and len(self.hints) < self.core.settings.members_max:
+            useful = record.state == MEMBER and record.address and record.node != self.ctx.store.node
+            if useful and len(self.hints) < self.ctx.settings.members_max:
                 self.hints[record.address] = record.node
         self._stale = True
 
@@ -83,7 +83,7 @@ class Dialer:
         for address in addresses:  # an explicit request overrides any backoff
             self.answered_by.pop(address, None)
             if address in self.targets:
-                self.targets[address].next_at = self.core.now
+                self.targets[address].next_at = self.ctx.now
         self._stale = True
         return fresh
 
@@ -93,10 +93,10 @@ class Dialer:
 
     def seek(self, node: str) -> bool:
         """Dial a member for a while, even if there are enough links. Return whether its address is unreachable."""
-        core, record = self.core, self.core.record(node)
+        ctx, record = self.ctx, self.ctx.record(node)
         before = self.sought.get(node, 0.0)
-        self.sought[node] = core.now + SEEK_DURATION * core.settings.connect_timeout
-        if before <= core.now:
+        self.sought[node] = ctx.now + SEEK_DURATION * ctx.settings.connect_timeout
+        if before <= ctx.now:
             if record is not None:
                 self.answered_by.pop(record.address, None)  # the member may be back at this address
             self._refresh()
@@ -116,22 +116,22 @@ class Dialer:
         target = self.targets.get(address)
         if target is not None:
             target.dialling_since = None
-            target.next_at = self.core.now + self.core.settings.connect_timeout  # the handshake has ended by then
+            target.next_at = self.ctx.now + self.ctx.settings.connect_timeout  # the handshake has ended by then
 
     def met(self, link: Link, node: str) -> None:
         """Note that a link has completed its handshake with `node`, which may be this node itself."""
-        if node == self.core.store.node and link.address in self.seeds:
+        if node == self.ctx.store.node and link.address in self.seeds:
             self.seeds[link.address] = node  # this completes `join`; see `Engine.met`
         if link.outgoing and not self._redial_soon(node):
             before, alone, _ = self.answered_by.get(link.address, ("", 0.0, 0.0))
             # A load-balanced seed leads to a different node each time, so that does not reset the delay.
             alone = min(2 * alone, AVOID_MAX) if before and (before == node or link.address in self.seeds) else AVOID
-            self.answered_by[link.address] = node, alone, self.core.now + alone
+            self.answered_by[link.address] = node, alone, self.ctx.now + alone
             if link.address in self.seeds:
                 self.seeds[link.address] = node
             target = self.targets.get(link.address)
             if target is not None:
-                target.tries, target.left, target.next_at = 0, False, self.core.now + FIRST_DELAY
+                target.tries, target.left, target.next_at = 0, False, self.ctx.now + FIRST_DELAY
         self._stale = True
 
     def _redial_soon(self, node: str) -> bool:
@@ -139,22 +139,26 @@ class Dialer:
 
         A member redials if it reached itself and has no links. A bootstrapping node redials until it finds a member.
         """
-        if self.core.is_active():
-            return node == self.core.store.node and not self.core.ready_peers()
+        if self.ctx.is_active():
+            return node == self.ctx.store.node and not self.ctx.ready_peers()
         return not self._linked_to_member()
 
     def _linked_to_member(self) -> bool:
         """Return whether there is a link to a member, which could sponsor this node."""
-        return any(peer.state == states.MEMBER for peer in self.core.ready_peers())
+        return any(peer.state == states.MEMBER for peer in self.ctx.ready_peers())
 
     def ended(self, link: Link, node: str) -> None:
         """Note that a ready link has closed, and back off after several short-lived links in a row.
 
         The two nodes may hit the same error on every link, whichever of them dials.
         """
-        known = {*self.core.store.identity.members(), *self.seeds.values(), *self.hints.values()}  # anyone can invent a name
+        known = {
+            *self.ctx.store.identity.members(),
+            *self.seeds.values(),
+            *self.hints.values(),
+        }  # anyone can invent a name
         self.short_lived = {name: count for name, count in self.short_lived.items() if name in known}
-        if self.core.now >= link.opened + self.core.settings.reconnect_max:
+        if self.ctx.now >= link.opened + self.ctx.settings.reconnect_max:
             self.short_lived.pop(node, None)
         elif node in known:
             self.short_lived[node] = min(self.short_lived.get(node, 0) + 1, TRIES_MAX)
@@ -169,23 +173,23 @@ class Dialer:
         """Back off after a dial or its handshake has failed."""
         target = self.targets.get(address)
         if target is not None:
-            departed = self._departed(target) and self.core.is_active() and self.core.ready_peers()
-            target.next_at = self.core.now + self._backoff(target.tries, DEPARTED_DELAY if departed else 0.0)
+            departed = self._departed(target) and self.ctx.is_active() and self.ctx.ready_peers()
+            target.next_at = self.ctx.now + self._backoff(target.tries, DEPARTED_DELAY if departed else 0.0)
             target.tries = min(target.tries + 1, TRIES_MAX)
             target.dialling_since, target.failed_last = None, True
             self._stale = True  # the target may have been kept only because the dial was pending
 
     def _backoff(self, tries: int, least: float = 0.0) -> float:
         """Return the seconds to wait after `tries` failed dials."""
-        delay = min(FIRST_DELAY * 2**tries, self.core.settings.reconnect_max)
-        return max(delay, least) * self.core.rng.uniform(0.5, 1.0)
+        delay = min(FIRST_DELAY * 2**tries, self.ctx.settings.reconnect_max)
+        return max(delay, least) * self.ctx.rng.uniform(0.5, 1.0)
 
     def _departed(self, target: Target) -> bool:
         """Return whether the node at a target has left, by its own report or the member list, or is only a hint."""
-        if target.address not in self.seeds and not self.core.is_counted(target.node):
+        if target.address not in self.seeds and not self.ctx.is_counted(target.node):
             return True
         there = {
-            record.state for record in self.core.store.identity.members().values() if record.address == target.address
+            record.state for record in self.ctx.store.identity.members().values() if record.address == target.address
         }
         return target.left or there == {LEFT}
 
@@ -197,33 +201,33 @@ class Dialer:
 
     def tick(self) -> None:
         """Dial the targets that are due."""
-        if self._stale or self.refresh_at <= self.core.now:
+        if self._stale or self.refresh_at <= self.ctx.now:
             self._refresh()
         for target in list(self.targets.values()):
-            if self._due_at(target) > self.core.now:
+            if self._due_at(target) > self.ctx.now:
                 continue
             if target.dialling_since is not None:
                 self.failed(target.address)
             elif not self._pending(target.address):
-                target.dialling_since = self.core.now
+                target.dialling_since = self.ctx.now
                 self.dialled.pop(target.address, None)
-                self.dialled[target.address] = self.core.now
-                if len(self.dialled) > self.core.settings.members_max:
+                self.dialled[target.address] = self.ctx.now
+                if len(self.dialled) > self.ctx.settings.members_max:
                     del self.dialled[next(iter(self.dialled))]
-                self.core.connect(target.address)
+                self.ctx.connect(target.address)
             else:
-                target.next_at = self.core.now + FIRST_DELAY
+                target.next_at = self.ctx.now + FIRST_DELAY
 
     def _due_at(self, target: Target) -> float:
         if target.dialling_since is not None:
-            return target.dialling_since + DIAL_TIMEOUT * self.core.settings.connect_timeout
+            return target.dialling_since + DIAL_TIMEOUT * self.ctx.settings.connect_timeout
         return target.next_at
 
     def _pending(self, address: str) -> bool:
         """Return whether an outgoing link to the address is still in its handshake."""
         return any(
             link.outgoing and link.address == address and link.state == states.GREETING
-            for link in self.core.links.values()
+            for link in self.ctx.links.values()
         )
 
     def _refresh(self) -> None:
@@ -237,36 +241,36 @@ class Dialer:
         for address, node in wanted.items():
             if address not in self.targets:
                 tries = max(self.short_lived.get(node, 0) - SHORT_LIVED_MAX, 0)
-                wait = self.core.jitter(YIELD_DELAY if node and node < self.core.store.node else 0.0)
+                wait = self.ctx.jitter(YIELD_DELAY if node and node < self.ctx.store.node else 0.0)
                 wait = self._backoff(tries) if tries else wait
-                next_at = self.core.now + wait
+                next_at = self.ctx.now + wait
                 if failed_last:  # inherit a failed target's backoff, or many dead nodes would be dialed in a tight loop
                     next_at, tries = max(next_at, failed_last[-1].next_at), max(tries, failed_last.pop().tries)
                 self.targets[address] = Target(address, node, next_at, tries)
         # A departed node may have rejoined, or be the only node still at its old address.
-        alone, soon = not self.core.ready_peers(), self.core.now + self.core.settings.reconnect_max
+        alone, soon = not self.ctx.ready_peers(), self.ctx.now + self.ctx.settings.reconnect_max
         for address, target in self.targets.items():
-            if alone or self.core.is_counted(wanted.get(address, "")):
+            if alone or self.ctx.is_counted(wanted.get(address, "")):
                 target.next_at = min(target.next_at, soon)
 
     def _wanted(self) -> dict[str, str]:
-        core = self.core
-        if core.state in (states.LEFT, states.SUPERSEDED):
+        ctx = self.ctx
+        if ctx.state in (states.LEFT, states.SUPERSEDED):
             return {}
-        linked = {peer.node for peer in core.ready_peers()}
-        if core.is_active():  # once linked, a node is known through the member list
+        linked = {peer.node for peer in ctx.ready_peers()}
+        if ctx.is_active():  # once linked, a node is known through the member list
             self.hints = {address: node for address, node in self.hints.items() if node not in linked}
         others = dict(self.hints)
-        if core.state not in (states.JOINING, states.STARTING_OVER) or core.store.identity.cluster():
-            out = core.state == states.STARTING_OVER  # every remaining node may be evicted too
+        if ctx.state not in (states.JOINING, states.STARTING_OVER) or ctx.store.identity.cluster():
+            out = ctx.state == states.STARTING_OVER  # every remaining node may be evicted too
             wanted = (JOINING, MEMBER, EVICTED) if out else (JOINING, MEMBER)
             members = [
-                r for r in core.store.identity.members().values() if r.state in wanted and r.node != core.store.node
+                r for r in ctx.store.identity.members().values() if r.state in wanted and r.node != ctx.store.node
             ]
             others |= {record.address: record.node for record in members if record.address}
             # A vanished node may share its address with a linked one. Never dial the address of a linked node.
             others |= {record.address: record.node for record in members if record.address and record.node in linked}
-        counted = set(core.replica.roster().counted) - {core.store.node}
+        counted = set(ctx.replica.roster().counted) - {ctx.store.node}
         if (
             self.previous_address and counted and not linked
         ):  # with no other members, only the original of a copy can be there
@@ -275,12 +279,12 @@ class Dialer:
         addresses = self._select({address: node for address, node in others.items() if address not in alone}, linked)
         # RULE: keep dialing a load-balanced seed, which may lead to other nodes than before. Otherwise partitions of a
         # cluster whose members have all changed address would never reconnect.
-        apart = core.is_active() and not (self._neighbours() if self.partial_mesh else counted) <= linked
+        apart = ctx.is_active() and not (self._neighbours() if self.partial_mesh else counted) <= linked
         for address, node in self.seeds.items():
             # The node found at a seed may since have been evicted, moved or rejoined. A bootstrapping node knows no
             # members yet, and a node without links may know only stale addresses. Two nodes that have evicted each
             # other would never dial each other except through a seed.
-            missed = core.is_counted(node) or core.is_evicted(node) or not core.is_active() or not linked
+            missed = ctx.is_counted(node) or ctx.is_evicted(node) or not ctx.is_active() or not linked
             if not node or (missed and (node not in linked or (apart and address not in others))):
                 addresses.setdefault(address, node)
         return {address: node for address, node in addresses.items() if address not in alone}
@@ -290,16 +294,16 @@ class Dialer:
 
         RULE: the exclusion expires. The node that belongs at the address may be back and know no other address.
         """
-        core = self.core
+        ctx = self.ctx
         self.answered_by = {
             at: answered_by
             for at, answered_by in self.answered_by.items()
-            if answered_by[0] in linked or answered_by[0] == core.store.node
+            if answered_by[0] in linked or answered_by[0] == ctx.store.node
         }
-        until = {at: answered_by[2] for at, answered_by in self.answered_by.items() if answered_by[2] > core.now}
+        until = {at: answered_by[2] for at, answered_by in self.answered_by.items() if answered_by[2] > ctx.now}
         self.refresh_at = min(until.values(), default=NEVER)
-        entering = not core.is_active() and self._linked_to_member()  # a new link would abort the bootstrap's transfers
-        return {core.address, *(self.answered_by if entering else until)}
+        entering = not ctx.is_active() and self._linked_to_member()  # a new link would abort the bootstrap's transfers
+        return {ctx.address, *(self.answered_by if entering else until)}
 
     def _select(self, others: dict[str, str], linked: set[str]) -> dict[str, str]:
         """Choose unlinked nodes to dial: all of them in a small cluster, otherwise enough to reach the link target.
@@ -308,15 +312,15 @@ class Dialer:
         linked one. Otherwise partitions in which every node has enough links would never reconnect.
         """
         addresses = {address: node for address, node in others.items() if node not in linked}
-        self.partial_mesh = len(others) >= ALL_LINKED * self.core.settings.full_mesh_max
+        self.partial_mesh = len(others) >= ALL_LINKED * self.ctx.settings.full_mesh_max
         if not self.partial_mesh:
             return addresses
-        self.sought = {node: until for node, until in self.sought.items() if until > self.core.now}
+        self.sought = {node: until for node, until in self.sought.items() if until > self.ctx.now}
         few = [address for address, node in addresses.items() if node in self.sought]
         for way in self._ring_paths({node: address for address, node in addresses.items()}, linked):
             few += self._least_recent([address for address in way if address not in few], 1)
-        want = LINKS * self.core.settings.fan_out - len(linked) - len(few)
-        few += self._least_recent([address for address in addresses if address not in few], want, self.core.rng.random)
+        want = LINKS * self.ctx.settings.fan_out - len(linked) - len(few)
+        few += self._least_recent([address for address in addresses if address not in few], want, self.ctx.rng.random)
         return {address: addresses[address] for address in few}
 
     def _ring_paths(self, missed: dict[str, str], linked: set[str]) -> tuple[list[str], list[str]]:
@@ -335,9 +339,9 @@ class Dialer:
 
     def _ring(self) -> list[str]:
         """Return the other counted nodes in name order, starting after this node and wrapping around."""
-        names = self.core.replica.roster().counted
-        own = bisect_right(names, self.core.store.node)
-        return [name for name in names[own:] + names[:own] if name != self.core.store.node]
+        names = self.ctx.replica.roster().counted
+        own = bisect_right(names, self.ctx.store.node)
+        return [name for name in names[own:] + names[:own] if name != self.ctx.store.node]
 
     def _least_recent(self, addresses: list[str], count: int, tiebreak: Callable[[], float] = lambda: 0.0) -> list[str]:
         """Choose up to `count` addresses: first those being tried, then those least recently dialed."""

@@ -52,7 +52,7 @@ class Handshake:
 
     def __init__(
         self,
-        core: Context,
+        ctx: Context,
         dialer: Dialer,
         *,
         on_ready: Callable[[Link, Hello], None],
@@ -67,7 +67,7 @@ class Handshake:
         - `on_evicted`: an evicted node greeted as a member, and is about to be refused.
         - `on_left`: a node reported, with its own record, that it has left the cluster.
         """
-        self.core, self.dialer = core, dialer
+        self.ctx, self.dialer = ctx, dialer
         self.on_ready, self.on_lost, self.on_evicted, self.on_left = on_ready, on_lost, on_evicted, on_left
         self.greeting: dict[int, Link] = {}  # links that are not ready yet, oldest first
         self.accepted = False  # whether any peer has accepted this incarnation
@@ -76,42 +76,42 @@ class Handshake:
 
     # -- opening
     def link_up(self, number: int, address: str, outgoing: bool, node: str = "") -> None:
-        core = self.core
-        link = core.links[number] = self.greeting[number] = Link(number, address, outgoing, core.now, node)
+        ctx = self.ctx
+        link = ctx.links[number] = self.greeting[number] = Link(number, address, outgoing, ctx.now, node)
         if outgoing:
             self.dialer.connected(address)
-        if core.state != states.SUPERSEDED:
-            core.send(link, self._hello())
-        if core.state in (states.LEFT, states.SUPERSEDED):
-            self.drop(link, core.state)
+        if ctx.state != states.SUPERSEDED:
+            ctx.send(link, self._hello())
+        if ctx.state in (states.LEFT, states.SUPERSEDED):
+            self.drop(link, ctx.state)
 
     def _hello(self) -> Hello:
-        core, store = self.core, self.core.store
-        out = core.state in (states.JOINING, states.STARTING_OVER)
-        members, left = core.list_to_send().records, core.state == states.LEFT
+        ctx, store = self.ctx, self.ctx.store
+        out = ctx.state in (states.JOINING, states.STARTING_OVER)
+        members, left = ctx.list_to_send().records, ctx.state == states.LEFT
         if left:  # send only its own LEFT record; every node that knew of the departure may have lost its disk
             members = tuple(record for record in members if record.node == store.node)
         return Hello(
             node=store.node, cluster=store.identity.cluster(), start=store.identity.start, instance=store.identity.instance, actor=store.identity.actor(),
-            address=core.address, state=core.state if out else states.MEMBER, kinds=KINDS,
-            settings=msgspec.structs.asdict(core.settings.cluster) | {LOCAL_SETTING: core.settings.transfer_bytes_max},
-            wall_ms=core.wall_ms, features=store.identity.features,
-            members=members, members_digest=0 if out or left else core.replica.roster().digest,
+            address=ctx.address, state=ctx.state if out else states.MEMBER, kinds=KINDS,
+            settings=msgspec.structs.asdict(ctx.settings.cluster) | {LOCAL_SETTING: ctx.settings.transfer_bytes_max},
+            wall_ms=ctx.wall_ms, features=store.identity.features,
+            members=members, members_digest=0 if out or left else ctx.replica.roster().digest,
         )  # fmt: skip
 
     def on_hello(self, link: Link, hello: Hello) -> None:
         """Handle the peer's Hello. Of two on one link, the one from the earlier incarnation is a delayed copy."""
         if link.state != states.GREETING:
-            self.core.counters["hellos_repeated"] += 1
+            self.ctx.counters["hellos_repeated"] += 1
             self.drop_if_stale_hello(link, hello.node, hello.start)
             return
         mismatch = self._check_identity(link, hello)
         if mismatch is not None:  # first, before trusting anything in the Hello
             self.refuse(link, *mismatch)
             return
-        store = self.core.store
+        store = self.ctx.store
         if hello.node == store.node and hello.instance == store.identity.instance:
-            self.core.counters["refused_myself"] += 1
+            self.ctx.counters["refused_myself"] += 1
             self.dialer.met(link, store.node)
             self.drop(link, "myself")
             return
@@ -130,15 +130,15 @@ class Handshake:
         """
         peer = link.peer
         if peer is not None and peer.node == node and start > peer.start:
-            self.core.counters["hellos_outdated"] += 1
+            self.ctx.counters["hellos_outdated"] += 1
             log.warning(
-                "%s: %s sent the Hello of incarnation %d but is now %d", self.core.store.node, node, peer.start, start
+                "%s: %s sent the Hello of incarnation %d but is now %d", self.ctx.store.node, node, peer.start, start
             )
             self.drop(link, "Hello from an earlier incarnation")
 
     def _note_my_start(self, hello: Hello) -> None:
         """Note the incarnation that peers have on record for this node. It is higher after a restore or a wipe."""
-        mine = [record.start for record in hello.members if record.node == self.core.store.node]
+        mine = [record.start for record in hello.members if record.node == self.ctx.store.node]
         self.heard_start = max([self.heard_start, *mine])
 
     def on_accepted(self) -> None:
@@ -149,17 +149,19 @@ class Handshake:
         """
         if not self.accepted:
             self.accepted = True
-            if self.heard_start > self.core.store.identity.start:
+            if self.heard_start > self.ctx.store.identity.start:
                 self._raise_start(self.heard_start)
 
     def _raise_start(self, start: int) -> None:
-        store = self.core.store
-        log.warning("%s: raising incarnation %d above %d, which peers have seen", store.node, store.identity.start, start)
+        store = self.ctx.store
+        log.warning(
+            "%s: raising incarnation %d above %d, which peers have seen", store.node, store.identity.start, start
+        )
         store.identity.raise_start(start)
         self.called_old = None
-        self.core.counters["start_raised"] += 1
-        self.core.persist()
-        for link in list(self.core.links.values()):
+        self.ctx.counters["start_raised"] += 1
+        self.ctx.persist()
+        for link in list(self.ctx.links.values()):
             self.drop(link, "incarnation raised")
 
     # -- checks; each returns a Refusal or None
@@ -177,7 +179,7 @@ class Handshake:
         if set(hello.kinds) != set(KINDS):
             text = f"this node holds rows of the kinds {KINDS}"
             return Refusal("kinds", text, "Run one version of crdtsync on both.")
-        mine = msgspec.structs.asdict(self.core.settings.cluster)
+        mine = msgspec.structs.asdict(self.ctx.settings.cluster)
         for name in sorted(mine):
             if hello.settings.get(name) != mine[name]:
                 text = f"cluster.{name} is {mine[name]} here and {hello.settings.get(name)} there"
@@ -185,8 +187,8 @@ class Handshake:
         return None
 
     def _check_cluster(self, link: Link, hello: Hello) -> Refusal | None:
-        mine, theirs = self.core.store.identity.cluster(), hello.cluster
-        joining = states.JOINING in (hello.state, self.core.state)
+        mine, theirs = self.ctx.store.identity.cluster(), hello.cluster
+        joining = states.JOINING in (hello.state, self.ctx.state)
         if (mine and theirs and mine != theirs) or ((not mine or not theirs) and not joining):
             hint = "Start one of them from an empty directory with join=."
             return Refusal("cluster", f"cluster {mine:016x} here, {theirs:016x} there", hint)
@@ -194,10 +196,10 @@ class Handshake:
 
     def _check_incarnation(self, link: Link, hello: Hello) -> Refusal | None:
         """Fence old incarnations: the later of two wins, and the earlier is refused if it is still running."""
-        core = self.core
-        alive = core.peers.get(hello.node)
-        same_name = hello.node == core.store.node
-        if (same_name and 0 in (hello.cluster, core.store.identity.cluster())) or (
+        ctx = self.ctx
+        alive = ctx.peers.get(hello.node)
+        same_name = hello.node == ctx.store.node
+        if (same_name and 0 in (hello.cluster, ctx.store.identity.cluster())) or (
             hello.cluster == 0
             and alive is not None
             and alive.link is not None
@@ -207,23 +209,23 @@ class Handshake:
         if hello.cluster == 0 and not self._is_gone(link, hello.node):
             return Refusal("busy", f"still checking whether the member {hello.node} is gone")
         if same_name:
-            if (hello.start, hello.instance) > (core.store.identity.start, core.store.identity.instance):
+            if (hello.start, hello.instance) > (ctx.store.identity.start, ctx.store.identity.instance):
                 self.superseded()
                 return Refusal("old_start", "")
             return Refusal("superseded", "this node is the later incarnation", f"{hello.start}:{hello.instance}")
-        peer = core.peers.get(hello.node)
+        peer = ctx.peers.get(hello.node)
         if peer is None:
             return None
         mine, known = (hello.start, hello.instance), (peer.start, peer.instance)
         if mine == known:
             return None
-        if mine > known and hello.start >= core.replica.heard.get(hello.node, 0):
+        if mine > known and hello.start >= ctx.replica.heard.get(hello.node, 0):
             if peer.link is not None:
                 self.refuse(peer.link, "superseded", "a later incarnation has connected", f"{known[0]}:{known[1]}")
             return None
-        if peer.link is not None and core.phi(peer) < core.settings.suspect_phi:
+        if peer.link is not None and ctx.phi(peer) < ctx.settings.suspect_phi:
             return Refusal("superseded", "a later incarnation is alive", f"{hello.start}:{hello.instance}")
-        heard = max(core.replica.heard.get(hello.node, 0), peer.start)
+        heard = max(ctx.replica.heard.get(hello.node, 0), peer.start)
         text = f"incarnation {heard} of this node has already been seen"
         return Refusal("old_start", text, f"{hello.start}:{hello.instance}", heard)
 
@@ -232,8 +234,8 @@ class Handshake:
 
         RULE: a member without a link to this node is dialed first. In a large cluster it may be linked only to others.
         """
-        core, peer, record = self.core, self.core.peers.get(node), self.core.record(node)
-        if record is None or not core.is_active() or not core.is_counted(node):
+        ctx, peer, record = self.ctx, self.ctx.peers.get(node), self.ctx.record(node)
+        if record is None or not ctx.is_active() or not ctx.is_counted(node):
             return True
         if peer is not None and peer.link is not None:  # the linked peer is the sender, redialing
             return True
@@ -241,10 +243,8 @@ class Handshake:
 
     def _check_actor(self, link: Link, hello: Hello) -> Refusal | None:
         """Refuse a peer that writes under another node's actor. One of the two is a clone of a running process."""
-        core = self.core
-        writers = {peer.actor: peer.node for peer in core.ready_peers()} | {
-            core.store.identity.actor(): core.store.node
-        }
+        ctx = self.ctx
+        writers = {peer.actor: peer.node for peer in ctx.ready_peers()} | {ctx.store.identity.actor(): ctx.store.node}
         if hello.actor and writers.get(hello.actor, hello.node) != hello.node:
             text = f"{writers[hello.actor]} writes under the same actor"
             return Refusal("actor", text, "Restart one of the two nodes.")
@@ -256,11 +256,11 @@ class Handshake:
             self.on_left(hello, own)
             self.dialer.met_left(link.address)
             return Refusal("left", f"{hello.node} says that it has left", "It must join again.")
-        if hello.state != states.MEMBER or self.core.state in (states.JOINING, states.STARTING_OVER):
+        if hello.state != states.MEMBER or self.ctx.state in (states.JOINING, states.STARTING_OVER):
             return None
         epoch = own.epoch if own is not None else 0
-        record = self.core.record(hello.node)
-        if self.core.is_out(hello.node, epoch):
+        record = self.ctx.record(hello.node)
+        if self.ctx.is_out(hello.node, epoch):
             self.on_evicted(hello)
             text = f"{hello.node} was evicted, or is a copy from before it rejoined"
             return Refusal("evicted", text, "It must do a full resync.")
@@ -270,8 +270,8 @@ class Handshake:
 
     # -- accepting and refusing
     def _accept(self, link: Link, hello: Hello) -> None:
-        core = self.core
-        peer = core.peer(hello.node)
+        ctx = self.ctx
+        peer = ctx.peer(hello.node)
         if peer.link is not None:
             loser = self._link_to_close(peer.link, link, hello.node)
             if loser is link:  # first, or the address would be redialed until the winning link is replaced
@@ -279,8 +279,8 @@ class Handshake:
             self.drop(loser, "two links to one peer")
             if loser is link:
                 return
-            core.peers[hello.node] = peer  # closing the old link forgot the peer if it is not a member
-        core.replica.later_start(hello.node, hello.start)
+            ctx.peers[hello.node] = peer  # closing the old link forgot the peer if it is not a member
+        ctx.replica.later_start(hello.node, hello.start)
         own = next((record for record in hello.members if record.node == hello.node), None)
         epoch = own.epoch if own is not None else 0
         if (peer.start, peer.instance) != (hello.start, hello.instance):
@@ -290,21 +290,21 @@ class Handshake:
             # of a joiner whose link was replaced, or the sponsor would not recognize its JoinDone.
             epoch = max(epoch, peer.epoch)
         if (peer.start, peer.instance, peer.epoch) != (hello.start, hello.instance, epoch):
-            core.incarnations_seen += 1
-            core.replica.forget(hello.node)
-            peer.forget(core.now)
+            ctx.incarnations_seen += 1
+            ctx.replica.forget(hello.node)
+            peer.forget(ctx.now)
             peer.start, peer.instance, peer.epoch = hello.start, hello.instance, epoch
         peer.actor, peer.state, link.greeted = hello.actor, hello.state, hello.state
         peer.transfer_bytes_max = hello.settings.get(LOCAL_SETTING, 0)
-        peer.features, peer.lacks = hello.features, frozenset(core.store.identity.features).difference(hello.features)
+        peer.features, peer.lacks = hello.features, frozenset(ctx.store.identity.features).difference(hello.features)
         link.members_digest = hello.members_digest
         link.become(states.READY)
         del self.greeting[link.number]
         link.peer, peer.link = peer, link
-        peer.new_session(core.now)
+        peer.new_session(ctx.now)
         self.dialer.met(link, hello.node)
-        core.counters["links_ready"] += 1
-        core.notify("peer_up", node=hello.node)
+        ctx.counters["links_ready"] += 1
+        ctx.notify("peer_up", node=hello.node)
         self.on_ready(link, hello)
 
     def _link_to_close(self, old: Link, new: Link, node: str) -> Link:
@@ -316,25 +316,27 @@ class Handshake:
         if old.outgoing == new.outgoing or abs(new.opened - old.opened) > SIMULTANEOUS_DIAL:
             return old
         ours, theirs = (old, new) if old.outgoing else (new, old)
-        return theirs if self.core.store.node < node else ours
+        return theirs if self.ctx.store.node < node else ours
 
     def refuse(self, link: Link, code: str, text: str, hint: str = "", start: int = 0) -> None:
         """Send Refuse and close the link. If `text` is empty, only count the refusal and close."""
-        self.core.counters["refused_" + code] += 1
+        self.ctx.counters["refused_" + code] += 1
         if text:
-            log.info("%s: link %d refused: %s: %s", self.core.store.node, link.number, code, text)
-            self.core.notify("refused", address=link.address, code=code, text=text, hint=hint)
-            if link.number in self.core.links:
-                self.core.send(link, Refuse(code=code, text=text, hint=hint, start=start))
+            log.info("%s: link %d refused: %s: %s", self.ctx.store.node, link.number, code, text)
+            self.ctx.notify("refused", address=link.address, code=code, text=text, hint=hint)
+            if link.number in self.ctx.links:
+                self.ctx.send(link, Refuse(code=code, text=text, hint=hint, start=start))
         self.drop(link, code)
 
     def on_refuse(self, link: Link, message: Refuse) -> None:
         """Handle a Refuse from the peer."""
-        core, store = self.core, self.core.store
-        core.counters["refused_by_peer_" + (message.code if message.code in CODES else "other")] += 1
+        ctx, store = self.ctx, self.ctx.store
+        ctx.counters["refused_by_peer_" + (message.code if message.code in CODES else "other")] += 1
         log.warning("%s: refused at %s: %s: %s", store.node, link.address, message.code, message.text)
-        core.notify("refused", address=link.address, code=message.code, text=message.text, hint=message.hint)
-        about_me = message.hint == f"{store.identity.start}:{store.identity.instance}"  # otherwise it is for an earlier incarnation
+        ctx.notify("refused", address=link.address, code=message.code, text=message.text, hint=message.hint)
+        about_me = (
+            message.hint == f"{store.identity.start}:{store.identity.instance}"
+        )  # otherwise it is for an earlier incarnation
         if message.code == "superseded" and about_me:
             self.superseded()
         elif message.code == "old_start" and about_me and (not self.accepted or self._outlived()):
@@ -349,42 +351,42 @@ class Handshake:
         than a live incarnation would need to reconnect. Peers would then say "superseded" instead. Without this wait,
         two live copies would outbid each other.
         """
-        core, config = self.core, self.core.settings
+        ctx, config = self.ctx, self.ctx.settings
         patience = PATIENCE * (config.connect_timeout + config.reconnect_max)
-        since, last = self.called_old or (core.now, core.now)
-        if core.now - last > patience:
-            since = core.now
-        self.called_old = (since, core.now)
-        return core.now - since > patience
+        since, last = self.called_old or (ctx.now, ctx.now)
+        if ctx.now - last > patience:
+            since = ctx.now
+        self.called_old = (since, ctx.now)
+        return ctx.now - since > patience
 
     def superseded(self) -> None:
         """Stop replicating, because a later incarnation of this node is alive. Local reads and writes continue."""
-        core = self.core
-        if core.state in (states.SUPERSEDED, states.LEFT):
+        ctx = self.ctx
+        if ctx.state in (states.SUPERSEDED, states.LEFT):
             return
-        core.state = states.step(states.NODE_STATES, core.state, states.SUPERSEDED)
-        log.error("%s: a later incarnation of this node is alive; this one stops replicating", core.store.node)
-        core.counters["superseded"] += 1
-        core.notify("state", state=core.state, reason="a later incarnation of this node is alive")
-        for link in list(core.links.values()):
+        ctx.state = states.step(states.NODE_STATES, ctx.state, states.SUPERSEDED)
+        log.error("%s: a later incarnation of this node is alive; this one stops replicating", ctx.store.node)
+        ctx.counters["superseded"] += 1
+        ctx.notify("state", state=ctx.state, reason="a later incarnation of this node is alive")
+        for link in list(ctx.links.values()):
             self.drop(link, "superseded")
 
     # -- closing
     def drop(self, link: Link, reason: str) -> None:
         """Close a link from this side."""
-        if self.core.links.get(link.number) is link:
-            self.core.disconnect(link, reason)
+        if self.ctx.links.get(link.number) is link:
+            self.ctx.disconnect(link, reason)
             self._closed(link, reason)
 
     def link_down(self, number: int) -> None:
-        link = self.core.links.get(number)
+        link = self.ctx.links.get(number)
         if link is not None:
             self._closed(link, "down")
 
     def _closed(self, link: Link, reason: str) -> None:
         """Clean up after a link has closed, whichever side closed it."""
-        core = self.core
-        del core.links[link.number]
+        ctx = self.ctx
+        del ctx.links[link.number]
         greeted, peer = link.state == states.READY, link.peer
         link.become(states.CLOSED)
         self.greeting.pop(link.number, None)
@@ -394,23 +396,23 @@ class Handshake:
         if peer is not None and peer.link is link:
             self.dialer.ended(link, peer.node)
             peer.link = None
-            peer.new_session(core.now)
-            core.notify("peer_down", node=peer.node, reason=reason)
+            peer.new_session(ctx.now)
+            ctx.notify("peer_down", node=peer.node, reason=reason)
             self.on_lost(link, peer)
-            if core.record(peer.node) is None:
-                core.forget(peer)
+            if ctx.record(peer.node) is None:
+                ctx.forget(peer)
 
     # -- timers
     def due(self) -> float:
         oldest = next(iter(self.greeting.values()), None)
-        return NEVER if oldest is None else oldest.opened + self.core.settings.connect_timeout
+        return NEVER if oldest is None else oldest.opened + self.ctx.settings.connect_timeout
 
     def tick(self) -> None:
         """Close links whose handshake has timed out."""
         for link in list(self.greeting.values()):
-            limit = link.opened + self.core.settings.connect_timeout  # same sum as in `due`, so it rounds the same
-            if self.core.now >= limit:
-                self.core.counters["handshake_timeouts"] += 1
+            limit = link.opened + self.ctx.settings.connect_timeout  # same sum as in `due`, so it rounds the same
+            if self.ctx.now >= limit:
+                self.ctx.counters["handshake_timeouts"] += 1
                 self.drop(link, "handshake timed out")
 
 

@@ -43,16 +43,16 @@ class Heartbeats:
 
     def __init__(
         self,
-        core: Context,
+        ctx: Context,
         handshake: Handshake,
         dialer: Dialer,
         membership: Membership,
         bootstrap: Bootstrap,
         gossip: Gossip,
     ) -> None:
-        self.core, self.handshake, self.dialer = core, handshake, dialer
+        self.ctx, self.handshake, self.dialer = ctx, handshake, dialer
         self.membership, self.bootstrap, self.gossip = membership, bootstrap, gossip
-        self.beat_at = core.now + core.jitter(core.settings.heartbeat_interval)
+        self.beat_at = ctx.now + ctx.jitter(ctx.settings.heartbeat_interval)
         self.beats = 0
 
     # -- sending
@@ -62,11 +62,11 @@ class Heartbeats:
 
     def _clocks(self) -> Clocks:
         """Return the vectors of all buckets: empty ones for corrupt buckets, and no buckets during bootstrap."""
-        core, store = self.core, self.core.store
-        if not core.is_active():
+        ctx, store = self.ctx, self.ctx.store
+        if not ctx.is_active():
             return {}
         return {
-            bucket: self._pair(bucket) if core.replica.serves(bucket) else ({}, {}) for bucket in store.buckets.names()
+            bucket: self._pair(bucket) if ctx.replica.serves(bucket) else ({}, {}) for bucket in store.buckets.names()
         }
 
     def _pair(self, bucket: str) -> tuple[Clock, Clock]:
@@ -75,8 +75,8 @@ class Heartbeats:
         The durable one is read first. Writers and the flusher keep running, and peers reject a heartbeat whose durable
         vector is ahead of the other.
         """
-        synced = self.core.store.buckets.synced_clock(bucket)
-        return self.core.store.buckets.clock(bucket), synced
+        synced = self.ctx.store.buckets.synced_clock(bucket)
+        return self.ctx.store.buckets.clock(bucket), synced
 
     def _announce(self, link: Link, clocks: Clocks, whole: bool) -> None:
         """Send one heartbeat, with the vectors that changed or, if `whole`, all of them."""
@@ -89,7 +89,7 @@ class Heartbeats:
 
     def _split(self, changes: Iterable[BucketClocks]) -> list[list[BucketClocks]]:
         """Split vectors into one or more groups that each fit a frame, leaving half of it for the member list."""
-        most = self.core.settings.message_bytes_max // 2 // ENTRY_BYTES
+        most = self.ctx.settings.message_bytes_max // 2 // ENTRY_BYTES
         portions: list[list[BucketClocks]] = [[]]
         entries = 0
         for clocks in changes:
@@ -102,20 +102,20 @@ class Heartbeats:
 
     def _send(self, link: Link, changes: Iterable[BucketClocks], last: bool) -> None:
         """Send one message of a heartbeat. Only the last acknowledges, since the peer then has all the vectors."""
-        core, store = self.core, self.core.store
-        core.announce_seq += 1
-        out, roster = core.state in (states.JOINING, states.STARTING_OVER), core.list_to_send()
+        ctx, store = self.ctx, self.ctx.store
+        ctx.announce_seq += 1
+        out, roster = ctx.state in (states.JOINING, states.STARTING_OVER), ctx.list_to_send()
         # Only the complete list brings the features that were dropped on their way through an older version.
         same = link.features_digest in (0, roster.features_digest)
-        members = core.list_for_link(link, roster.records, roster.digest) if same else roster.records
+        members = ctx.list_for_link(link, roster.records, roster.digest) if same else roster.records
         announce = Announce(
-            node=store.node, start=store.identity.start, actor=store.identity.actor(), wall_ms=core.wall_ms, seq=core.announce_seq,
+            node=store.node, start=store.identity.start, actor=store.identity.actor(), wall_ms=ctx.wall_ms, seq=ctx.announce_seq,
             answers=link.peer.announce_seq if link.peer is not None and last else 0,
             members=() if out else members, members_digest=0 if out else roster.digest, buckets=tuple(changes),
             features_digest=0 if out else roster.features_digest,
         )  # fmt: skip
-        core.counters["announcements"] += 1
-        core.send(link, announce)
+        ctx.counters["announcements"] += 1
+        ctx.send(link, announce)
 
     def _change(self, link: Link, bucket: str, clock: Clock, synced: Clock, whole: bool) -> BucketClocks:
         if not clock:  # still list the bucket, or a peer could declare lost an event that may be here
@@ -133,41 +133,41 @@ class Heartbeats:
         self.gossip.advertise_to.clear()
         clocks = self._clocks() if wanted else {}
         for number, buckets in wanted.items():
-            link = self.core.links.get(number)
+            link = self.ctx.links.get(number)
             if link is not None and link.state == states.READY:
                 self._announce(link, {b: pair for b, pair in clocks.items() if b in buckets}, whole=False)
 
     # -- receiving
     def on_heartbeat(self, link: Link, peer: Peer, announce: Announce) -> None:
         """Handle a heartbeat, either from its author or relayed."""
-        core, direct = self.core, announce.node == peer.node
-        author = core.peers.get(announce.node)
+        ctx, direct = self.ctx, announce.node == peer.node
+        author = ctx.peers.get(announce.node)
         if author is not None:
             self._process_deferred(author)  # first, because this heartbeat would make them stale
         fault = self._implausible(announce, author)
-        records = core.resolve_list(announce.members, announce.members_digest)
+        records = ctx.resolve_list(announce.members, announce.members_digest)
         if records:
             announce = msgspec.structs.replace(announce, members=records)
-        if announce.node == core.store.node:
-            core.counters["self_addressed"] += 1
+        if announce.node == ctx.store.node:
+            ctx.counters["self_addressed"] += 1
         elif fault and direct:
             raise BadRecord(fault)
         elif fault:  # the relaying peer could not have known
-            core.counters["announcements_impossible"] += 1
+            ctx.counters["announcements_impossible"] += 1
         elif direct:
             self._on_direct(link, peer, announce)
-        elif core.is_active() and core.is_counted(announce.node):
-            self._on_relayed(core.peer(announce.node), link, announce)
+        elif ctx.is_active() and ctx.is_counted(announce.node):
+            self._on_relayed(ctx.peer(announce.node), link, announce)
         else:
-            core.counters["announcements_unknown"] += 1
+            ctx.counters["announcements_unknown"] += 1
 
     def _implausible(self, announce: Announce, author: Peer | None) -> str:
         """Return why no correct node could send this heartbeat, or "" if it is plausible. Also bounds memory use."""
-        store, settings = self.core.store, self.core.settings
+        store, settings = self.ctx.store, self.ctx.settings
         own, known = store.identity.actor(), author.clock if author is not None else {}
         if own and announce.actor == own:
             return f"{announce.node} writes under the actor of {store.node}."
-        if announce.answers > self.core.announce_seq:
+        if announce.answers > self.ctx.announce_seq:
             return f"{announce.node} acknowledges heartbeat {announce.answers}, which {store.node} has not sent."
         for clocks in announce.buckets:
             sent = max(clocks.clock.get(own, 0), clocks.synced.get(own, 0)) if own else 0
@@ -180,14 +180,14 @@ class Heartbeats:
         return ""
 
     def _on_direct(self, link: Link, peer: Peer, announce: Announce) -> None:
-        core = self.core
+        ctx = self.ctx
         if announce.start != peer.start or announce.seq <= peer.announce_seq:
-            core.counters["announcements_outdated"] += 1
+            ctx.counters["announcements_outdated"] += 1
             self.handshake.drop_if_stale_hello(link, announce.node, announce.start)
             return
         peer.announce_seq, peer.actor, peer.answered = announce.seq, announce.actor, announce.answers
         peer.latest_heartbeat = max(peer.latest_heartbeat, (announce.start, announce.seq))
-        peer.detector.heartbeat(core.now)
+        peer.detector.heartbeat(ctx.now)
         self._skew(peer, announce.wall_ms)
         link.members_digest, link.features_digest = announce.members_digest, announce.features_digest
         own = self._author_in(announce)
@@ -196,13 +196,13 @@ class Heartbeats:
         if own is not None and own.state == MEMBER:
             peer.state = states.MEMBER  # it was bootstrapping when the link opened
         elif not announce.members and not announce.members_digest:
-            if link.greeted == states.MEMBER and core.record(peer.node) is not None:
+            if link.greeted == states.MEMBER and ctx.record(peer.node) is not None:
                 # The Hello was a delayed copy from before the peer's removal. On this link it could never rejoin.
-                core.counters["hellos_outdated"] += 1
+                ctx.counters["hellos_outdated"] += 1
                 self.handshake.drop(link, "stale Hello: no longer a member")
                 return
             peer.state = link.greeted  # still bootstrapping; a heartbeat from before its removal came late
-        if not core.is_active():
+        if not ctx.is_active():
             self._note_during_bootstrap(peer, announce)
             return
         first, peer.announced = not peer.announced, True
@@ -226,7 +226,7 @@ class Heartbeats:
 
     def on_joined(self) -> None:
         """After bootstrap, count the recorded heartbeats and send a complete one on every link."""
-        for peer in self.core.ready_peers():
+        for peer in self.ctx.ready_peers():
             link, noted = peer.link, peer.last_announce
             if link is None:
                 continue
@@ -241,24 +241,24 @@ class Heartbeats:
 
     def _on_relayed(self, author: Peer, link: Link, announce: Announce) -> None:
         """Handle a relayed heartbeat."""
-        core = self.core
+        ctx = self.ctx
         if author.link is not None and announce.start > author.start:
             author.later.append((link, announce))
-        elif author.link is None and core.replica.later_start(announce.node, announce.start):
+        elif author.link is None and ctx.replica.later_start(announce.node, announce.start):
             if (
                 announce.start > author.latest_heartbeat[0]
             ):  # a restarted node may have lost events that it had reported
-                core.replica.forget(author.node)
+                ctx.replica.forget(author.node)
                 author.reset_clocks()
             if (announce.start, announce.seq) > author.latest_heartbeat:
-                author.latest_heartbeat, author.relayed_at = (announce.start, announce.seq), core.now
+                author.latest_heartbeat, author.relayed_at = (announce.start, announce.seq), ctx.now
             author.actor = announce.actor
             if (announce.start, announce.seq) < author.since:
-                core.counters["announcements_outdated"] += 1
+                ctx.counters["announcements_outdated"] += 1
             elif announce.buckets and self._author_in(announce) is None:
                 # RULE: relayed vectors count only with a member list that shows their author's epoch, because they may
                 # predate a rejoin. Vectors dropped here are relayed again later.
-                core.counters["announcements_unlisted"] += 1
+                ctx.counters["announcements_unlisted"] += 1
             elif announce.buckets:
                 self._count(author, link, announce)
             else:  # only a sign of life (`relay_liveness`), with a member list that may be old
@@ -269,12 +269,12 @@ class Heartbeats:
 
         A machine that lost power may be back before that link is known to be dead, and relays do not repeat soon.
         """
-        while author.later and author.link is None and self.core.is_active():
+        while author.later and author.link is None and self.ctx.is_active():
             link, announce = author.later.popleft()
             try:
                 self._on_relayed(author, link, announce)
             except (PeerFault, EnvironmentFault) as fault:
-                self.core.count(fault, author.node)
+                self.ctx.count(fault, author.node)
 
     def _count(self, author: Peer, link: Link, announce: Announce) -> None:
         """Merge the author's member list, then its version vectors.
@@ -282,7 +282,7 @@ class Heartbeats:
         RULE: if the list came as a digest that is no longer known here, the vectors do not count until a later
         heartbeat brings the list.
         """
-        core, listed = self.core, _listed(announce)
+        ctx, listed = self.ctx, _listed(announce)
         own = self._author_in(announce)
         if own is not None:
             author.note_epoch(own.epoch, (announce.start, announce.seq))
@@ -293,20 +293,20 @@ class Heartbeats:
                 self._note(author, announce)
                 raise
         elif announce.members_digest:
-            core.counters["announcements_unlisted"] += 1
-        if core.is_out(author.node, own.epoch if own is not None else author.epoch):
+            ctx.counters["announcements_unlisted"] += 1
+        if ctx.is_out(author.node, own.epoch if own is not None else author.epoch):
             return
-        if announce.actor and core.is_counted(author.node):  # the only source for versions without `Part.writers`
-            core.store.identity.name_actors({announce.actor: author.node})
+        if announce.actor and ctx.is_counted(author.node):  # the only source for versions without `Part.writers`
+            ctx.store.identity.name_actors({announce.actor: author.node})
         if listed and (announce.start, announce.seq) >= author.list_as_of:
             author.last_announce, author.list_as_of = announce, (announce.start, announce.seq)
         self._note(author, announce)
         for bucket in list(author.uncounted):
-            core.count_synced(author, bucket)
+            ctx.count_synced(author, bucket)
 
     def _author_in(self, announce: Announce) -> MemberRecord | None:
         """Return the author's own record from the heartbeat's member list."""
-        roster = self.core.replica.roster()
+        roster = self.ctx.replica.roster()
         if announce.members is roster.records:
             return roster.members.get(announce.node)
         return next((record for record in announce.members if record.node == announce.node), None)
@@ -319,16 +319,16 @@ class Heartbeats:
             author.note_clocks(clocks)
 
     def _skew(self, peer: Peer, wall_ms: int) -> None:
-        core, settings = self.core, self.core.settings
-        peer.skews.append(wall_ms - core.wall_ms)
+        ctx, settings = self.ctx, self.ctx.settings
+        peer.skews.append(wall_ms - ctx.wall_ms)
         # Delay only makes the author's clock look slow, so the greatest sample is the most accurate.
         before, peer.skew_ms = abs(peer.skew_ms), max(peer.skews)
         for name, limit in (("alarm", settings.max_clock_skew_alarm), ("warn", settings.max_clock_skew_warn)):
             if abs(peer.skew_ms) > limit * 1000:
-                core.counters["clock_skew_" + name] += 1
+                ctx.counters["clock_skew_" + name] += 1
                 if before <= limit * 1000:
-                    log.warning("%s: the clock of %s differs by %d ms", core.store.node, peer.node, peer.skew_ms)
-                    core.notify("skew", node=peer.node, seconds=peer.skew_ms / 1000)
+                    log.warning("%s: the clock of %s differs by %d ms", ctx.store.node, peer.node, peer.skew_ms)
+                    ctx.notify("skew", node=peer.node, seconds=peer.skew_ms / 1000)
                 return
 
     # -- relaying
@@ -337,19 +337,19 @@ class Heartbeats:
 
         Occasionally one author is resent in full, because the peer may have dropped or forgotten its vectors.
         """
-        core = self.core
-        names = core.replica.roster().counted
-        partners = core.partners()
-        if not core.full_mesh():
-            partners = core.sample(partners, core.settings.fan_out)
-        known = (core.peers[name] for name in names if name in core.peers)
+        ctx = self.ctx
+        names = ctx.replica.roster().counted
+        partners = ctx.partners()
+        if not ctx.full_mesh():
+            partners = ctx.sample(partners, ctx.settings.fan_out)
+        known = (ctx.peers[name] for name in names if name in ctx.peers)
         authors = [author for author in known if author.last_announce is not None and author.list_is_current()]
         for peer in partners:
             if peer.link is not None:
                 entries, others = 0, [author for author in authors if author is not peer]
-                for author in core.sample(others, 1) if self.beats % FULL_EVERY == 0 else ():
+                for author in ctx.sample(others, 1) if self.beats % FULL_EVERY == 0 else ():
                     peer.link.relayed.pop(author.node, None)
-                for author in core.sample(others, AUTHORS_MAX):
+                for author in ctx.sample(others, AUTHORS_MAX):
                     entries += self._relay_to(peer.link, author)
                     if entries >= ENTRIES_MAX:
                         break
@@ -358,10 +358,10 @@ class Heartbeats:
         """Relay an author's latest heartbeat without vectors, as a sign of life."""
         last = author.last_announce
         if last is not None:
-            self.core.counters["announcements_passed_on"] += 1
+            self.ctx.counters["announcements_passed_on"] += 1
             seq = author.latest_heartbeat[1] if author.latest_heartbeat[0] == last.start else last.seq
-            members = self.core.list_for_link(link, last.members, last.members_digest)
-            self.core.send(link, msgspec.structs.replace(last, seq=seq, answers=0, members=members, buckets=()))
+            members = self.ctx.list_for_link(link, last.members, last.members_digest)
+            self.ctx.send(link, msgspec.structs.replace(last, seq=seq, answers=0, members=members, buckets=()))
 
     def _relay_to(self, link: Link, author: Peer) -> int:
         """Relay an author's vector entries that are new on this link, and return their number."""
@@ -376,37 +376,37 @@ class Heartbeats:
             return 0
         for clocks in changes:
             sent[clocks.bucket] = merged(sent.get(clocks.bucket, {}), author.synced[clocks.bucket])
-        members = self.core.list_for_link(link, last.members, last.members_digest)
+        members = self.ctx.list_for_link(link, last.members, last.members_digest)
         for portion in self._split(changes):
-            self.core.counters["announcements_passed_on"] += 1
-            self.core.send(link, msgspec.structs.replace(last, answers=0, members=members, buckets=tuple(portion)))
+            self.ctx.counters["announcements_passed_on"] += 1
+            self.ctx.send(link, msgspec.structs.replace(last, answers=0, members=members, buckets=tuple(portion)))
         return sum(len(clocks.synced) for clocks in changes)
 
     # -- timers
     def due(self) -> float:
-        return self.core.now if self.gossip.advertise_to else self.beat_at
+        return self.ctx.now if self.gossip.advertise_to else self.beat_at
 
     def tick(self) -> None:
-        core = self.core
+        ctx = self.ctx
         self._send_advertisements()
-        if core.now < self.beat_at:
+        if ctx.now < self.beat_at:
             return
-        self.beat_at = core.now + core.settings.heartbeat_interval
+        self.beat_at = ctx.now + ctx.settings.heartbeat_interval
         self.beats += 1
         self._suspect()
         clocks = self._clocks()
-        for link in core.ready_links():
+        for link in ctx.ready_links():
             self._announce(link, clocks, whole=link.announcements % FULL_EVERY == 0)
-        if core.is_active() and (self.beats % RELAY_EVERY == 0 or not core.full_mesh()):
+        if ctx.is_active() and (self.beats % RELAY_EVERY == 0 or not ctx.full_mesh()):
             self._relay()
-        for author in list(core.peers.values()):
+        for author in list(ctx.peers.values()):
             self._process_deferred(author)
 
     def _suspect(self) -> None:
         """Close the links to peers whose phi has reached `suspect_phi`. The dialer reconnects."""
-        for peer in self.core.ready_peers():
-            if self.core.phi(peer) >= self.core.settings.suspect_phi and peer.link is not None:
-                self.core.counters["peers_suspected"] += 1
+        for peer in self.ctx.ready_peers():
+            if self.ctx.phi(peer) >= self.ctx.settings.suspect_phi and peer.link is not None:
+                self.ctx.counters["peers_suspected"] += 1
                 self.handshake.drop(peer.link, "silent")
 
 

@@ -6,7 +6,7 @@ from collections.abc import Generator
 
 from crdtsync.replication.messages import Clock
 from crdtsync.replication.replica import Replica
-from crdtsync.rows.packed import Answer
+from crdtsync.rows.packed import Delta
 
 
 class DeltaRead:
@@ -15,11 +15,11 @@ class DeltaRead:
     def __init__(self, replica: Replica, bucket: str, clock: Clock, bytes_max: int) -> None:
         """A delta larger than `bytes_max` bytes is discarded."""
         self._replica, self.bucket, self.clock, self._bytes_max = replica, bucket, clock, bytes_max
-        self._slices: Generator[None, None, Answer | None] | None = None
+        self._slices: Generator[None, None, Delta | None] | None = None
         self._as_of: tuple[Clock, Clock, int] = {}, {}, 0  # the bucket's state when the read began
         self.large = False  # one time slice was not enough
         self.done = False
-        self.answer: Answer | None = None  # stays None if the delta is too large or the bucket is corrupt
+        self.answer: Delta | None = None  # stays None if the delta is too large or the bucket is corrupt
         self.bytes = 0  # of its rows
 
     @property

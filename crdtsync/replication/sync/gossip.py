@@ -49,60 +49,60 @@ class Gossip:
 
     def __init__(
         self,
-        core: Context,
+        ctx: Context,
         compatibility: Compatibility,
         membership: Membership,
         transfers: Transfers,
         bootstrap: Bootstrap,
     ) -> None:
-        self.core, self.compatibility, self.membership = core, compatibility, membership
+        self.ctx, self.compatibility, self.membership = ctx, compatibility, membership
         self.transfers, self.bootstrap = transfers, bootstrap
         self.dirty: set[str] = set()  # buckets with something to push
         self.push_at, self.last_push = NEVER, float("-inf")
         self.behind: dict[str, tuple[float, str]] = {}  # bucket -> when to pull, from whom
-        self.parked = ReorderBuffer(core.settings.parked_bytes_max)
+        self.parked = ReorderBuffer(ctx.settings.parked_bytes_max)
         self.news: dict[str, str] = {}  # bucket with a vector to advertise -> node that the change came from
         self.advertise_at, self.last_advertised = NEVER, float("-inf")
         self.pulled_at: dict[str, float] = {}  # bucket -> when it was last pulled
-        self.pull_at = core.now + core.jitter(core.settings.pull_interval)
+        self.pull_at = ctx.now + ctx.jitter(ctx.settings.pull_interval)
         self.advertise_to: list[tuple[Link, str]] = []  # (link, bucket) that `Heartbeats` must advertise now
 
     # -- pushing
     def local(self, buckets: Iterable[str]) -> None:
         """Schedule a push of these buckets."""
         self.dirty.update(buckets)
-        if self.dirty and self.push_at == NEVER and self.core.links:  # a peer that connects later gets everything
-            self.push_at = max(self.core.now, self.last_push + self.core.settings.push_delay)
+        if self.dirty and self.push_at == NEVER and self.ctx.links:  # a peer that connects later gets everything
+            self.push_at = max(self.ctx.now, self.last_push + self.ctx.settings.push_delay)
 
     def push_all(self) -> None:
         """Schedule a push of all buckets."""
-        self.local(self.core.store.buckets.names())
+        self.local(self.ctx.store.buckets.names())
 
     def _flush(self) -> None:
-        self.push_at, self.last_push = NEVER, self.core.now
+        self.push_at, self.last_push = NEVER, self.ctx.now
         dirty, self.dirty = self.dirty, set()
-        if not self.core.is_active():
+        if not self.ctx.is_active():
             return
         for bucket in sorted(dirty):
             self._push(bucket)
-        for peer in self.core.partners():
+        for peer in self.ctx.partners():
             self.resume_deferred(peer)
 
     def _push(self, bucket: str) -> None:
-        core = self.core
-        clock = core.store.buckets.clock(bucket)
+        ctx = self.ctx
+        clock = ctx.store.buckets.clock(bucket)
         made: list[tuple[Clock, int, Part | None]] = []  # peers with the same assumed vector share one chunk
         for peer in self._targets():
             believed = peer.believed.get(bucket, {})
             if covers(believed, clock) or not self._may_push(peer, bucket):
                 continue
-            if not core.full_mesh() and self._more_than_own(believed, clock):
-                self._advertise_later(bucket, core.store.node)
+            if not ctx.full_mesh() and self._more_than_own(believed, clock):
+                self._advertise_later(bucket, ctx.store.node)
                 continue
             limit = self._push_limit(peer)
             part = next((part for base, bound, part in made if base == believed and bound == limit), NO_PART)
             if part is NO_PART:
-                part = core.replica.push(bucket, believed, core.next_transfer(), limit)
+                part = ctx.replica.push(bucket, believed, ctx.next_transfer(), limit)
                 if part is not None:  # keep pushes small; heartbeats carry these fields
                     part = msgspec.structs.replace(part, members=(), members_digest=0, synced={})
                 made.append((believed, limit, part))
@@ -118,41 +118,41 @@ class Gossip:
 
     def _more_than_own(self, believed: Clock, clock: Clock) -> bool:
         """Return whether a peer also lacks events that other nodes wrote."""
-        own = self.core.store.identity.actor()
+        own = self.ctx.store.identity.actor()
         return any(actor != own for actor in missing(believed, clock))
 
     def _targets(self) -> list[Peer]:
-        ready = [peer for peer in self.core.partners() if peer.announced]
-        return ready if self.core.full_mesh() else self.core.sample(ready, self.core.settings.fan_out)
+        ready = [peer for peer in self.ctx.partners() if peer.announced]
+        return ready if self.ctx.full_mesh() else self.ctx.sample(ready, self.ctx.settings.fan_out)
 
     def _may_push(self, peer: Peer, bucket: str) -> bool:
-        if len(peer.flight.get(bucket, ())) >= self.core.settings.credit_parts:
+        if len(peer.in_flight.get(bucket, ())) >= self.ctx.settings.credit_parts:
             peer.waiting.add(bucket)
             return False
         if bucket in peer.held:
             return False
-        return peer.paused.get(bucket, 0.0) <= self.core.now and not self.transfers.serving(peer, bucket)
+        return peer.paused.get(bucket, 0.0) <= self.ctx.now and not self.transfers.serving(peer, bucket)
 
     def _push_to(self, peer: Peer, bucket: str, part: Part | None) -> None:
-        core = self.core
+        ctx = self.ctx
         assert peer.link is not None
         if part is not None and peer.lacks and self.compatibility.withholds(peer.link, peer, bucket, part.rows):
             part = None
         if part is None:  # too large for a push, or the bucket is corrupt: let the peer pull
-            peer.paused[bucket] = core.now + BULK_PAUSE
+            peer.paused[bucket] = ctx.now + BULK_PAUSE
             self.advertise_to.append((peer.link, bucket))
             return
-        peer.pushed(bucket, part.transfer, Push(part.target, core.now, part.rows.size()))
-        core.counters["pushes"] += 1
-        core.counters["rows_sent"] += part.rows.count
-        core.counters["row_bytes_sent"] += part.rows.size()  # "bytes_sent" is the transport's total
-        core.send(peer.link, part)
+        peer.pushed(bucket, part.transfer, Push(part.target, ctx.now, part.rows.size()))
+        ctx.counters["pushes"] += 1
+        ctx.counters["rows_sent"] += part.rows.count
+        ctx.counters["row_bytes_sent"] += part.rows.size()  # "bytes_sent" is the transport's total
+        ctx.send(peer.link, part)
 
     def on_credit(self, peer: Peer, credit: Credit) -> None:
         """Handle the acknowledgement of a push."""
         self.transfers.note_link_progress(peer)
-        for bucket, flight in peer.flight.items():
-            if credit.transfer in flight:
+        for bucket, in_flight in peer.in_flight.items():
+            if credit.transfer in in_flight:
                 peer.acknowledged(bucket, credit.transfer)
                 if bucket in peer.waiting:
                     peer.waiting.discard(bucket)
@@ -161,12 +161,12 @@ class Gossip:
 
     def on_abort(self, peer: Peer, abort: Abort) -> None:
         """Handle the rejection of a push."""
-        for bucket, flight in peer.flight.items():
-            if abort.transfer in flight:
-                self.core.counters["pushes_refused"] += 1
+        for bucket, in_flight in peer.in_flight.items():
+            if abort.transfer in in_flight:
+                self.ctx.counters["pushes_refused"] += 1
                 peer.disbelieve(bucket)
-                peer.paused[bucket] = self.core.now + self.core.jitter(BULK_PAUSE)
-                peer.unsure_until = self.core.now + UNSURE
+                peer.paused[bucket] = self.ctx.now + self.ctx.jitter(BULK_PAUSE)
+                peer.unsure_until = self.ctx.now + UNSURE
                 if abort.code == verdicts.BELOW_FLOOR:
                     self.schedule_pull(bucket, peer, 0.0)
                 return
@@ -181,49 +181,49 @@ class Gossip:
     # -- receiving pushes
     def on_push(self, link: Link, peer: Peer, part: Part) -> None:
         """Handle a peer's push, which is one chunk: apply it, buffer it or reject it."""
-        core, bucket = self.core, part.bucket
+        ctx, bucket = self.ctx, part.bucket
         too_many = (
-            bucket not in core.store.buckets.names() and len(core.store.buckets.names()) >= core.settings.buckets_max
+            bucket not in ctx.store.buckets.names() and len(ctx.store.buckets.names()) >= ctx.settings.buckets_max
         )
         asked = self.transfers.asked.get(bucket)
         if (
-            not core.is_active()
-            or not core.is_member(peer.node)
+            not ctx.is_active()
+            or not ctx.is_member(peer.node)
             or too_many
             or not self.membership.accepts_remote_writes()
         ):
-            core.counters["too_many_buckets"] += too_many
+            ctx.counters["too_many_buckets"] += too_many
             self._refuse(link, part, "busy")
         elif asked is not None and asked.scan:
             self._refuse(link, part, "catching_up")
         else:
             staged = Incoming()
-            self._handle_verdict(link, peer, part, staged, core.replica.receive(part, staged))
+            self._handle_verdict(link, peer, part, staged, ctx.replica.receive(part, staged))
 
     def _refuse(self, link: Link, part: Part, code: str) -> None:
-        if link.number in self.core.links:
-            self.core.send(link, Abort(transfer=part.transfer, push=True, code=code))
+        if link.number in self.ctx.links:
+            self.ctx.send(link, Abort(transfer=part.transfer, push=True, code=code))
 
     def _handle_verdict(self, link: Link, peer: Peer, part: Part, staged: Incoming, verdict: str) -> None:
-        core = self.core
+        ctx = self.ctx
         if verdict == verdicts.APPLIED:
-            core.counters["rows_received"] += core.replica.last_applied.rows
-            core.counters["conflicts"] += core.replica.last_applied.conflicts
-            if link.number in core.links:
-                core.send(link, Credit(transfer=part.transfer, push=True, number=0, window=core.settings.credit_parts))
+            ctx.counters["rows_received"] += ctx.replica.last_applied.rows
+            ctx.counters["conflicts"] += ctx.replica.last_applied.conflicts
+            if link.number in ctx.links:
+                ctx.send(link, Credit(transfer=part.transfer, push=True, number=0, window=ctx.settings.credit_parts))
             self._advanced(part, peer, by_push=True)
         elif verdict == verdicts.STALE_BASE:
             self._park(link, peer, part, staged)
         else:
-            core.counters["pushes_" + verdict] += 1
+            ctx.counters["pushes_" + verdict] += 1
             self._refuse(link, part, verdict if verdict != verdicts.OLD_NEWS else verdicts.BELOW_FLOOR)
             if verdict == verdicts.BELOW_FLOOR:
                 self.bootstrap.behind_horizon(part.bucket, peer)
 
     def _park(self, link: Link, peer: Peer, part: Part, staged: Incoming) -> None:
-        self.core.counters["pushes_parked"] += 1
+        self.ctx.counters["pushes_parked"] += 1
         for gone in self.parked.add(BufferedPush(link, peer, part, staged)):
-            self.core.counters["pushes_parked_refused"] += 1
+            self.ctx.counters["pushes_parked_refused"] += 1
             self._refuse(gone.link, gone.part, verdicts.STALE_BASE)
         self.schedule_pull(part.bucket, peer, self._grace())
 
@@ -231,7 +231,7 @@ class Gossip:
         """Retry the buffered pushes of a bucket whose version vector has advanced."""
         waiting = self.parked.take(bucket)
         for number, (link, peer, part, staged) in enumerate(waiting):
-            verdict = self.core.replica.apply(part, staged)
+            verdict = self.ctx.replica.apply(part, staged)
             if verdict != verdicts.STALE_BASE:
                 self.parked.put_back(bucket, waiting[:number] + waiting[number + 1 :])
                 self._handle_verdict(link, peer, part, staged, verdict)  # calls back here if the push was applied
@@ -246,58 +246,58 @@ class Gossip:
     # -- after applying a delta
     def _advanced(self, part: Part, source: Peer, by_push: bool) -> None:
         """Record the sender's version vector after applying its delta, and spread the change if necessary."""
-        core, bucket = self.core, part.bucket
+        ctx, bucket = self.ctx, part.bucket
         source.holds(bucket, part.target)
-        mesh = core.full_mesh()
-        for peer in core.partners():
+        mesh = ctx.full_mesh()
+        for peer in ctx.partners():
             if peer is source:
                 continue
             if not (by_push and mesh):
                 self._advertise_later(bucket, source.node)
-            elif peer.unsure_until > core.now:
+            elif peer.unsure_until > ctx.now:
                 self.local([bucket])
             else:
                 peer.believe(bucket, part.target)
-        core.clock_advanced(bucket)
+        ctx.clock_advanced(bucket)
         self._unpark(bucket)
         self._pull_if_behind(bucket)
 
     def _advertise_later(self, bucket: str, source: str) -> None:
         self.news.setdefault(bucket, source)
         if self.advertise_at == NEVER:
-            self.advertise_at = max(self.core.now + self.core.settings.push_delay, self.last_advertised + self._pace())
+            self.advertise_at = max(self.ctx.now + self.ctx.settings.push_delay, self.last_advertised + self._pace())
 
     def _advertise(self) -> None:
-        self.advertise_at, self.last_advertised = NEVER, self.core.now
+        self.advertise_at, self.last_advertised = NEVER, self.ctx.now
         news, self.news = self.news, {}
         for bucket, source in news.items():
-            clock = self.core.store.buckets.clock(bucket)
+            clock = self.ctx.store.buckets.clock(bucket)
             unaware = [
-                peer for peer in self.core.partners()
+                peer for peer in self.ctx.partners()
                 if peer.node != source and not covers(peer.clock.get(bucket, {}), clock)
             ]  # fmt: skip
-            for peer in self.core.sample(unaware, self.core.settings.fan_out):
+            for peer in self.ctx.sample(unaware, self.ctx.settings.fan_out):
                 if peer.link is not None:
                     self.advertise_to.append((peer.link, bucket))
 
     # -- pulling
     def _pace(self) -> float:
-        core = self.core
-        return 0.0 if core.full_mesh() else PACE * core.settings.pull_interval * min(1, core.members_counted() / PACED)
+        ctx = self.ctx
+        return 0.0 if ctx.full_mesh() else PACE * ctx.settings.pull_interval * min(1, ctx.members_counted() / PACED)
 
     def _grace(self) -> float:
-        return self.core.jitter(GRACE_MESH if self.core.full_mesh() else GRACE_FAN_OUT)
+        return self.ctx.jitter(GRACE_MESH if self.ctx.full_mesh() else GRACE_FAN_OUT)
 
     def on_peer_clock(self, peer: Peer, bucket: str) -> None:
         """Schedule a pull if a peer's heartbeat shows it ahead, after a grace period for pushes in flight."""
-        if not covers(self.core.store.buckets.clock(bucket), peer.clock.get(bucket, {})):
+        if not covers(self.ctx.store.buckets.clock(bucket), peer.clock.get(bucket, {})):
             self.schedule_pull(bucket, peer, self._grace())
 
     def schedule_pull(self, bucket: str, peer: Peer, delay: float) -> None:
         """Schedule a pull from `peer` in `delay` seconds. It is skipped if the events arrive before then."""
         if bucket in self.transfers.asked:
             return  # the bucket is checked again when that transfer ends
-        due = max(self.core.now + delay, self.pulled_at.get(bucket, float("-inf")) + self._pace())
+        due = max(self.ctx.now + delay, self.pulled_at.get(bucket, float("-inf")) + self._pace())
         before, node = self.behind.get(bucket, (NEVER, ""))
         if due < before or self._should_switch(node, peer.node):
             self.behind[bucket] = (due, peer.node)
@@ -309,8 +309,8 @@ class Gossip:
 
     def _pull_if_behind(self, bucket: str) -> None:
         """Schedule another pull after a transfer, if some peer is still ahead."""
-        clock = self.core.store.buckets.clock(bucket)
-        ahead = [peer for peer in self.core.partners() if not covers(clock, peer.clock.get(bucket, {}))]
+        clock = self.ctx.store.buckets.clock(bucket)
+        ahead = [peer for peer in self.ctx.partners() if not covers(clock, peer.clock.get(bucket, {}))]
         for peer in ahead:
             self.schedule_pull(bucket, peer, self._grace())
         if not ahead and not self.parked.of(bucket):
@@ -319,7 +319,7 @@ class Gossip:
     def _pull_due(self) -> None:
         full = self.transfers.saturated_peers()
         for bucket, (due, node) in list(self.behind.items()):
-            if due > self.core.now or node in full:
+            if due > self.ctx.now or node in full:
                 continue
             del self.behind[bucket]
             self._pull(bucket, node)
@@ -327,27 +327,27 @@ class Gossip:
 
     def _pull(self, bucket: str, node: str) -> None:
         """Pull from `node`, or from any other peer that is ahead."""
-        core = self.core
+        ctx = self.ctx
         # A pull skipped here is scheduled again by the next heartbeat.
-        wanted = core.is_active() and self.membership.accepts_remote_writes()
-        if not wanted or bucket in self.transfers.asked or not core.replica.serves(bucket):
+        wanted = ctx.is_active() and self.membership.accepts_remote_writes()
+        if not wanted or bucket in self.transfers.asked or not ctx.replica.serves(bucket):
             return
-        clock = core.store.buckets.clock(bucket)
-        ahead = [peer for peer in core.partners() if not covers(clock, peer.clock.get(bucket, {}))]
+        clock = ctx.store.buckets.clock(bucket)
+        ahead = [peer for peer in ctx.partners() if not covers(clock, peer.clock.get(bucket, {}))]
         parked = [one.peer for one in self.parked.of(bucket) if not covers(clock, one.part.target)]
         peers = [peer for peer in [*ahead, *parked] if peer.link is not None]
         full = self.transfers.saturated_peers()
         for peer in sorted(peers, key=lambda peer: peer.node != node):
             if peer.node not in full and self.transfers.pull(bucket, peer):
-                self.pulled_at[bucket] = core.now
+                self.pulled_at[bucket] = ctx.now
                 return
         busy = next((peer.node for peer in peers if peer.node in full), "")
         if busy:
-            self.behind[bucket] = core.now, busy
+            self.behind[bucket] = ctx.now, busy
             return
         held = [peer.hold[bucket] for peer in peers if bucket in peer.hold]
         if held:
-            self.schedule_pull(bucket, peers[0], max(min(held) - core.now, 0.0) + GRACE_MESH)
+            self.schedule_pull(bucket, peers[0], max(min(held) - ctx.now, 0.0) + GRACE_MESH)
         self.refuse_parked(bucket)
 
     def on_pull_applied(self, asked: RequestedPull, part: Part) -> None:
@@ -361,8 +361,8 @@ class Gossip:
         self.refuse_parked(bucket)
         if code == verdicts.BELOW_FLOOR:
             self.bootstrap.behind_horizon(bucket, asked.peer)
-        elif self.core.is_active():
-            self.schedule_pull(bucket, asked.peer, self.core.jitter(self.core.settings.heartbeat_interval / 4))
+        elif self.ctx.is_active():
+            self.schedule_pull(bucket, asked.peer, self.ctx.jitter(self.ctx.settings.heartbeat_interval / 4))
 
     def reset(self) -> None:
         """Discard all pending work, because this node is beginning a bootstrap."""
@@ -382,9 +382,9 @@ class Gossip:
         return min((due for due, node in self.behind.values() if node not in full), default=NEVER)
 
     def tick(self) -> None:
-        now = self.core.now
+        now = self.ctx.now
         if self.pull_at <= now:
-            self.pull_at = now + self.core.jitter(self.core.settings.pull_interval)
+            self.pull_at = now + self.ctx.jitter(self.ctx.settings.pull_interval)
             self._anti_entropy()  # first, so that what it finds is pushed and pulled in this tick
         if self.push_at <= now:
             self._flush()
@@ -394,24 +394,24 @@ class Gossip:
 
     def _anti_entropy(self) -> None:
         """Run a periodic anti-entropy round: detect lost pushes, and pull from one random peer if it is ahead."""
-        core = self.core
-        for peer in core.partners():
+        ctx = self.ctx
+        for peer in ctx.partners():
             self._expire_pushes(peer)
             self.resume_deferred(peer)
-        if core.is_active() and core.full_mesh():
+        if ctx.is_active() and ctx.full_mesh():
             self.push_all()
-        for peer in core.sample(core.partners(), 1):
+        for peer in ctx.sample(ctx.partners(), 1):
             for bucket, clock in peer.clock.items():
-                if not covers(core.store.buckets.clock(bucket), clock):
+                if not covers(ctx.store.buckets.clock(bucket), clock):
                     self.schedule_pull(bucket, peer, 0.0)
 
     def _expire_pushes(self, peer: Peer) -> None:
         """Treat long-unacknowledged pushes as lost. The timeout is longer while bulk data is in flight."""
         patience = PUSH_TIMEOUT if self.transfers.bytes_in_flight(peer) < BULK else self.transfers.patience()
         moved_at = peer.link.moved_at if peer.link is not None else NEVER
-        for bucket, flight in list(peer.flight.items()):
-            if any(max(push.sent_at, moved_at) < self.core.now - patience for push in flight.values()):
-                self.core.counters["pushes_lost"] += 1
+        for bucket, in_flight in list(peer.in_flight.items()):
+            if any(max(push.sent_at, moved_at) < self.ctx.now - patience for push in in_flight.values()):
+                self.ctx.counters["pushes_lost"] += 1
                 peer.disbelieve(bucket)
 
 

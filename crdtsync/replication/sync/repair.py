@@ -35,9 +35,9 @@ class Attempt:
 class Repair:
     """Repairs this node's corrupt rows, and answers the repair requests of peers."""
 
-    def __init__(self, core: Context, transfers: Transfers, bootstrap: Bootstrap) -> None:
-        self.core, self.transfers, self.bootstrap = core, transfers, bootstrap
-        self.check_at = core.now
+    def __init__(self, ctx: Context, transfers: Transfers, bootstrap: Bootstrap) -> None:
+        self.ctx, self.transfers, self.bootstrap = ctx, transfers, bootstrap
+        self.check_at = ctx.now
         self.attempts: dict[str, Attempt] = {}
         self.unable: dict[str, dict[str, float]] = {}  # bucket -> member -> when it first could not help
 
@@ -46,44 +46,44 @@ class Repair:
         return self.check_at if self.unable else NEVER  # other timers' ticks are enough to notice new corruption
 
     def tick(self) -> None:
-        core = self.core
-        if core.now < self.check_at:
+        ctx = self.ctx
+        if ctx.now < self.check_at:
             return
-        self.check_at = core.now + CHECK_EVERY
-        if not core.is_active():
+        self.check_at = ctx.now + CHECK_EVERY
+        if not ctx.is_active():
             return
-        for bucket in core.store.buckets.names():
-            if core.store.buckets.damaged(bucket):
+        for bucket in ctx.store.buckets.names():
+            if ctx.store.buckets.damaged(bucket):
                 self._request(bucket)
             elif bucket in self.attempts or bucket in self.unable:
                 self.attempts.pop(bucket, None)
                 self.unable.pop(bucket, None)
 
     def _request(self, bucket: str) -> None:
-        core = self.core
+        ctx = self.ctx
         attempt = self.attempts.get(bucket)
         if attempt is not None:
             # A pull may take long, and `Transfers` aborts one that stalls.
-            waits = core.now < attempt.began + ANSWER_TIMEOUT or self._pull_in_progress(bucket, attempt)
+            waits = ctx.now < attempt.began + ANSWER_TIMEOUT or self._pull_in_progress(bucket, attempt)
             if waits and attempt.peer.link is attempt.link:
                 return
             del self.attempts[bucket]
         for asked in [asked for asked in self.transfers.asked.values() if asked.pull.bucket == bucket]:
             self.transfers.abort_pull(asked, verdicts.DAMAGED)
         unable = self.unable.setdefault(bucket, {})
-        partners = [peer for peer in core.ready_peers() if peer.announced and core.is_counted(peer.node)]
+        partners = [peer for peer in ctx.ready_peers() if peer.announced and ctx.is_counted(peer.node)]
         candidates = [peer for peer in partners if peer.node not in unable] or partners
-        for peer in core.sample(candidates, 1):
+        for peer in ctx.sample(candidates, 1):
             if peer.link is not None:
-                clock = core.store.repair.damaged_clock(bucket)
-                request = RepairRequest(bucket=bucket, clock=clock, keys=core.store.repair.damaged_keys(bucket))
-                if request.keys.size() > core.settings.cluster.part_bytes_max:
+                clock = ctx.store.repair.damaged_clock(bucket)
+                request = RepairRequest(bucket=bucket, clock=clock, keys=ctx.store.repair.damaged_keys(bucket))
+                if request.keys.size() > ctx.settings.cluster.part_bytes_max:
                     self._too_large(bucket)
-                    unable.setdefault(peer.node, core.now)
+                    unable.setdefault(peer.node, ctx.now)
                     continue
-                self.attempts[bucket] = Attempt(peer.link, peer, request, core.now)
-                core.counters["repairs_asked"] += 1
-                core.send(peer.link, request)
+                self.attempts[bucket] = Attempt(peer.link, peer, request, ctx.now)
+                ctx.counters["repairs_asked"] += 1
+                ctx.send(peer.link, request)
         self._resync_if_hopeless(bucket, unable)
 
     def _pull_in_progress(self, bucket: str, attempt: Attempt) -> bool:
@@ -96,22 +96,22 @@ class Repair:
 
         In a partial mesh the linked members are enough, because they receive whatever any other member has.
         """
-        core = self.core
-        others = [name for name in core.store.identity.members() if core.is_member(name) and name != core.store.node]
-        linked = [peer.node for peer in core.partners()]
-        if 0 < core.links_wanted() <= len(linked):
+        ctx = self.ctx
+        others = [name for name in ctx.store.identity.members() if ctx.is_member(name) and name != ctx.store.node]
+        linked = [peer.node for peer in ctx.partners()]
+        if 0 < ctx.links_wanted() <= len(linked):
             others = linked
-        if others and all(core.now - unable.get(name, core.now) > RESYNC_AFTER for name in others):
+        if others and all(ctx.now - unable.get(name, ctx.now) > RESYNC_AFTER for name in others):
             self.bootstrap.begin_resync(f"no member can repair the corrupt rows of bucket {bucket!r}")
 
     # -- answering
     def on_request(self, link: Link, peer: Peer, request: RepairRequest) -> None:
         """Reply with the rows if their events are covered here and they fit one chunk, and with no keys otherwise."""
-        core, store = self.core, self.core.store
+        ctx, store = self.ctx, self.ctx.store
         with store.lock:
             clock: Clock = store.buckets.clock(request.bucket)
             able = covers(clock, request.clock)
-            room = core.settings.cluster.part_bytes_max - request.keys.size()
+            room = ctx.settings.cluster.part_bytes_max - request.keys.size()
             try:  # even if other rows are corrupt or this node is resyncing, as this may be the only copy
                 rows = store.repair.rows_at(request.bucket, request.keys, room) if able else None
             except RowDamaged:
@@ -119,36 +119,36 @@ class Repair:
         if able and rows is None:
             self._too_large(request.bucket)
         keys = NO_ROWS if rows is None else request.keys
-        core.counters["repairs_answered"] += rows is not None
-        core.send(link, RepairReply(bucket=request.bucket, clock=clock, keys=keys, rows=rows or NO_ROWS))
+        ctx.counters["repairs_answered"] += rows is not None
+        ctx.send(link, RepairReply(bucket=request.bucket, clock=clock, keys=keys, rows=rows or NO_ROWS))
 
     def _too_large(self, bucket: str) -> None:
-        self.core.counters["repairs_too_large"] += 1
-        log.warning("%s: bucket %r has too many corrupt rows for a repair", self.core.store.node, bucket)
+        self.ctx.counters["repairs_too_large"] += 1
+        log.warning("%s: bucket %r has too many corrupt rows for a repair", self.ctx.store.node, bucket)
 
     # -- applying
     def on_reply(self, link: Link, peer: Peer, reply: RepairReply) -> None:
         """Handle a RepairReply, which has the rows or says that the member cannot help."""
         attempt = self.attempts.get(reply.bucket)
         if attempt is None or attempt.link is not link or attempt.reply is not None:
-            self.core.counters["unknown_repair"] += 1
+            self.ctx.counters["unknown_repair"] += 1
             return
         unable = self.unable.setdefault(reply.bucket, {})
         if reply.keys.count == 0:
-            unable.setdefault(attempt.peer.node, self.core.now)
+            unable.setdefault(attempt.peer.node, self.ctx.now)
             del self.attempts[reply.bucket]
             return
         if reply.keys != attempt.request.keys or not covers(reply.clock, attempt.request.clock):
             del self.attempts[reply.bucket]
             raise BadTransfer("A repair reply does not match its request.")
         if reply.rows.count == reply.keys.count:  # a row that the member collected needs the delta to confirm it
-            self.core.store.repair.apply(reply.bucket, reply.keys, reply.rows)
-            if not self.core.store.buckets.damaged(reply.bucket):
+            self.ctx.store.repair.apply(reply.bucket, reply.keys, reply.rows)
+            if not self.ctx.store.buckets.damaged(reply.bucket):
                 del self.attempts[reply.bucket]
                 self._repaired(reply)
                 return
         if reply.bucket in attempt.peer.silent or attempt.peer.state != states.MEMBER:  # it cannot serve a delta
-            unable.setdefault(attempt.peer.node, self.core.now)
+            unable.setdefault(attempt.peer.node, self.ctx.now)
             del self.attempts[reply.bucket]
             return
         attempt.reply = reply
@@ -157,7 +157,7 @@ class Repair:
 
     def install(self, part: Part, asked: RequestedPull) -> str:
         """Stage or apply a chunk of a pull. The last chunk of a repair's pull also repairs the rows."""
-        replica, attempt = self.core.replica, self.attempts.get(part.bucket)
+        replica, attempt = self.ctx.replica, self.attempts.get(part.bucket)
         if attempt is None or attempt.reply is None or attempt.link is not asked.link:
             return replica.receive(part, asked.incoming)
         if not part.last:
@@ -165,27 +165,27 @@ class Repair:
         return self._repair_with(part, asked, attempt.reply)
 
     def _repair_with(self, part: Part, asked: RequestedPull, reply: RepairReply) -> str:
-        core = self.core
+        ctx = self.ctx
         if not covers(part.target, reply.clock):
             return verdicts.STALE_BASE
-        verdict = core.replica.receive_repair(reply.keys, reply.rows, part, asked.incoming)
+        verdict = ctx.replica.receive_repair(reply.keys, reply.rows, part, asked.incoming)
         del self.attempts[part.bucket]
         if verdict == verdicts.APPLIED:
             self._repaired(reply)
         return verdict
 
     def _repaired(self, reply: RepairReply) -> None:
-        core, bucket, count = self.core, reply.bucket, reply.keys.count
+        ctx, bucket, count = self.ctx, reply.bucket, reply.keys.count
         self.unable.pop(bucket, None)
-        core.counters["rows_repaired"] += count
-        log.warning("%s: repaired %d corrupt rows of bucket %r", core.store.node, count, bucket)
-        core.notify("repaired", bucket=bucket, rows=count)
+        ctx.counters["rows_repaired"] += count
+        log.warning("%s: repaired %d corrupt rows of bucket %r", ctx.store.node, count, bucket)
+        ctx.notify("repaired", bucket=bucket, rows=count)
 
     def on_pull_failed(self, asked: RequestedPull, code: str) -> None:
         """Handle a failed pull. A member that answers a repair's pull with a snapshot is too far ahead to help."""
         attempt = self.attempts.get(asked.pull.bucket)
         if code == verdicts.DAMAGED and attempt is not None and attempt.link is asked.link:
-            self.unable.setdefault(asked.pull.bucket, {}).setdefault(attempt.peer.node, self.core.now)
+            self.unable.setdefault(asked.pull.bucket, {}).setdefault(attempt.peer.node, self.ctx.now)
             del self.attempts[asked.pull.bucket]
 
     def on_link_lost(self, link: Link) -> None:

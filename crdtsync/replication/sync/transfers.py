@@ -105,7 +105,7 @@ class Transfers:
 
     def __init__(
         self,
-        core: Context,
+        ctx: Context,
         compatibility: Compatibility,
         *,
         install: Callable[[Part, RequestedPull], str],
@@ -118,13 +118,13 @@ class Transfers:
         - `on_applied`: a pull has been applied; the second argument is its last chunk.
         - `on_failed`: a pull has failed; the second argument is the abort code.
         """
-        self.core, self.compatibility = core, compatibility
+        self.ctx, self.compatibility = ctx, compatibility
         self.install, self.on_applied, self.on_failed = install, on_applied, on_failed
         self.served: dict[tuple[int, int], ServedPull] = {}  # by (link, transfer id)
         self.asked: dict[str, RequestedPull] = {}  # by bucket
         self.taken = 0  # total of received chunks that made progress
         self._furthest: dict[str, int] = {}  # bucket -> the last chunk number that counted as progress
-        self._slice_at = core.now  # time of the next slice of serving
+        self._slice_at = ctx.now  # time of the next slice of serving
         self.joining = False  # whether pulls are part of a bootstrap: from the sponsor only, straight to the row table
 
     def begin_bootstrap(self) -> None:
@@ -138,16 +138,16 @@ class Transfers:
     # -- requesting
     def pull(self, bucket: str, peer: Peer) -> bool:
         """Request from `peer` everything that this node lacks. Return False if that is not possible now."""
-        core, store = self.core, self.core.store
-        if bucket in self.asked or peer.link is None or not peer.announced or peer.hold.get(bucket, 0.0) > core.now:
+        ctx, store = self.ctx, self.ctx.store
+        if bucket in self.asked or peer.link is None or not peer.announced or peer.hold.get(bucket, 0.0) > ctx.now:
             return False
-        if bucket not in store.buckets.names() and len(store.buckets.names()) >= core.settings.buckets_max:
-            core.counters["too_many_buckets"] += 1
-            peer.hold[bucket] = core.now + core.settings.reconnect_max
+        if bucket not in store.buckets.names() and len(store.buckets.names()) >= ctx.settings.buckets_max:
+            ctx.counters["too_many_buckets"] += 1
+            peer.hold[bucket] = ctx.now + ctx.settings.reconnect_max
             return False
-        if not store.applier.has_room() or (self.asked and self.staged_bytes() >= core.settings.staged_bytes_max):
-            core.counters["pulls_held_back"] += 1
-            peer.hold[bucket] = core.now + core.jitter(HOLD_AFTER_FAILURE)
+        if not store.applier.has_room() or (self.asked and self.staged_bytes() >= ctx.settings.staged_bytes_max):
+            ctx.counters["pulls_held_back"] += 1
+            peer.hold[bucket] = ctx.now + ctx.jitter(HOLD_AFTER_FAILURE)
             return False
         staging = store.staging.progress(bucket)
         if staging is not None and not covers(peer.clock.get(bucket, {}), staging[0]):
@@ -161,7 +161,7 @@ class Transfers:
 
     def _pull_without_scan(self, bucket: str, peer: Peer, scan_clock: Clock) -> bool:
         """Drop a staged snapshot that `peer` cannot resume and pull again, unless another member can resume it."""
-        others = (other for other in self.core.partners() if other is not peer and not self.joining)
+        others = (other for other in self.ctx.partners() if other is not peer and not self.joining)
         if any(covers(other.clock.get(bucket, {}), scan_clock) for other in others):
             return False
         self._drop_scan(bucket)
@@ -169,14 +169,14 @@ class Transfers:
         return True
 
     def _drop_scan(self, bucket: str) -> None:
-        store = self.core.store
+        store = self.ctx.store
         if store.staging.progress(bucket) is not None:
             store.staging.drop(bucket)
 
     def _ask(self, bucket: str, peer: Peer, staging: tuple[Clock, bytes] | None) -> None:
-        core = self.core
+        ctx = self.ctx
         assert peer.link is not None
-        clock, transfer = core.replica.clock(bucket), core.next_transfer()
+        clock, transfer = ctx.replica.clock(bucket), ctx.next_transfer()
         incoming = Incoming(self.joining)
         pull = Pull(transfer=transfer, bucket=bucket, clock=clock)
         if staging is not None and staging[1]:
@@ -184,25 +184,25 @@ class Transfers:
         elif staging is not None:
             incoming.scan_clock = staging[0]
             pull = Pull(transfer=transfer, bucket=bucket, clock=staging[0], scan_clock=staging[0])
-        self.asked[bucket] = RequestedPull(peer.link, peer, pull, incoming, core.now)
-        core.counters["pulls"] += 1
-        core.send(peer.link, pull)
+        self.asked[bucket] = RequestedPull(peer.link, peer, pull, incoming, ctx.now)
+        ctx.counters["pulls"] += 1
+        ctx.send(peer.link, pull)
 
     def saturated_peers(self) -> set[str]:
         """Return the peers at their limit of concurrent pulls, which would reject another."""
         counts = Counter(asked.peer.node for asked in self.asked.values())
-        return {node for node, count in counts.items() if count >= self.core.settings.transfers_out_max}
+        return {node for node, count in counts.items() if count >= self.ctx.settings.transfers_out_max}
 
     def on_part(self, link: Link, peer: Peer, part: Part) -> None:
         """Handle a chunk of a pull. Chunks that arrive out of order are reordered within the window."""
         asked = self.asked.get(part.bucket)
         if asked is None or asked.link is not link or asked.pull.transfer != part.transfer:
-            self.core.counters["unknown_transfer"] += 1
-            self.core.send(link, Abort(transfer=part.transfer, push=False, code="gone"))
+            self.ctx.counters["unknown_transfer"] += 1
+            self.ctx.send(link, Abort(transfer=part.transfer, push=False, code="gone"))
             return
         if part.number < asked.expected:
             return
-        if part.number > asked.expected + self.core.settings.credit_parts:
+        if part.number > asked.expected + self.ctx.settings.credit_parts:
             self.abort_pull(asked, "bad")
             raise BadTransfer(f"Chunk {part.number} arrived when chunk {asked.expected} was expected.")
         asked.ahead[part.number] = part
@@ -211,7 +211,7 @@ class Transfers:
 
     def _take(self, asked: RequestedPull, part: Part) -> None:
         if self._exceeds_staging(asked, part):
-            self.core.counters["transfers_held_back"] += 1
+            self.ctx.counters["transfers_held_back"] += 1
             self.abort_pull(asked, "busy")
             return
         try:
@@ -219,14 +219,14 @@ class Transfers:
         except PeerFault:
             self.abort_pull(asked, "bad")
             raise
-        asked.expected, asked.moved_at = part.number + 1, self.core.now
+        asked.expected, asked.moved_at = part.number + 1, self.ctx.now
         self._note_progress(asked, part, verdict)
         if verdict == verdicts.APPLIED:
             if asked.incoming.bytes >= BULK:
                 self._acknowledge(asked, part)
             self._applied(asked, part)
         elif verdict != verdicts.STAGED:
-            self.core.counters["transfers_" + verdict] += 1
+            self.ctx.counters["transfers_" + verdict] += 1
             self.abort_pull(asked, verdict)
         elif asked.scan and part.last:
             self._end_scan(asked)
@@ -242,23 +242,23 @@ class Transfers:
             self._furthest[part.bucket] = part.number
 
     def _acknowledge(self, asked: RequestedPull, part: Part) -> None:
-        window = self.core.settings.credit_parts
-        self.core.send(asked.link, Credit(transfer=part.transfer, push=False, number=part.number, window=window))
+        window = self.ctx.settings.credit_parts
+        self.ctx.send(asked.link, Credit(transfer=part.transfer, push=False, number=part.number, window=window))
 
     def _exceeds_staging(self, asked: RequestedPull, part: Part) -> bool:
         """Return whether a chunk would exceed `staged_bytes_max`. A lone transfer may, or it could never finish."""
         on_disk = part.scan and not is_fragment(part.rows)
         if on_disk or not any(other is not asked and other.in_memory for other in self.asked.values()):
             return False
-        return self.staged_bytes() + part.rows.size() > self.core.settings.staged_bytes_max
+        return self.staged_bytes() + part.rows.size() > self.ctx.settings.staged_bytes_max
 
     def _stage(self, asked: RequestedPull, part: Part) -> str:
-        core = self.core
+        ctx = self.ctx
         if part.number == 0:
             asked.scan = part.scan
         if part.node != asked.peer.node or part.scan != asked.scan:
             raise BadTransfer("A transfer changes its sender or its kind.")
-        if asked.incoming.bytes > STAGED_OVER * core.settings.transfer_bytes_max and not part.scan:
+        if asked.incoming.bytes > STAGED_OVER * ctx.settings.transfer_bytes_max and not part.scan:
             raise BadTransfer(f"A delta of more than {asked.incoming.bytes} bytes is too large.")
         if not part.scan:
             if part.number == 0 and part.base != asked.pull.clock:
@@ -270,34 +270,34 @@ class Transfers:
             raise BadTransfer("A catch-up round does not build on the staged snapshot.")
         if part.number == 0:
             asked.peer.holds(part.bucket, part.scan_clock)  # its heartbeats may not have reported this yet
-            core.counters["scans_followed_up"] += bool(part.base)
-        return core.replica.receive_scan(part, asked.incoming)
+            ctx.counters["scans_followed_up"] += bool(part.base)
+        return ctx.replica.receive_scan(part, asked.incoming)
 
     def _end_scan(self, asked: RequestedPull) -> None:
         """Pull the delta that completes a fully staged snapshot."""
         del self.asked[asked.pull.bucket]
-        self._ask(asked.pull.bucket, asked.peer, self.core.store.staging.progress(asked.pull.bucket))
+        self._ask(asked.pull.bucket, asked.peer, self.ctx.store.staging.progress(asked.pull.bucket))
 
     def _applied(self, asked: RequestedPull, part: Part) -> None:
-        core, bucket = self.core, part.bucket
+        ctx, bucket = self.ctx, part.bucket
         del self.asked[bucket]
         if asked.heard == asked.peer.announce_seq:  # otherwise it may have reported more since
             asked.peer.clock.pop(bucket, None)  # `target` is authoritative; delayed messages may have overstated it
         asked.peer.holds(bucket, part.target)
-        core.counters["rows_received"] += core.replica.last_applied.rows
-        core.counters["conflicts"] += core.replica.last_applied.conflicts
+        ctx.counters["rows_received"] += ctx.replica.last_applied.rows
+        ctx.counters["conflicts"] += ctx.replica.last_applied.conflicts
         self.on_applied(asked, part)
 
     def abort_pull(self, asked: RequestedPull, code: str, send_abort: bool = True) -> None:
         """Abort a pull without applying any of it. A staged snapshot is kept for resuming, unless it is stale."""
-        core, bucket = self.core, asked.pull.bucket
+        ctx, bucket = self.ctx, asked.pull.bucket
         if self.asked.get(bucket) is not asked:
             return
         del self.asked[bucket]
-        asked.peer.hold[bucket] = core.now + core.jitter(HOLD_AFTER_FAILURE)
-        core.counters["pulls_failed"] += 1
+        asked.peer.hold[bucket] = ctx.now + ctx.jitter(HOLD_AFTER_FAILURE)
+        ctx.counters["pulls_failed"] += 1
         if send_abort:
-            core.send(asked.link, Abort(transfer=asked.pull.transfer, push=False, code=code))
+            ctx.send(asked.link, Abort(transfer=asked.pull.transfer, push=False, code=code))
         if code in (verdicts.STALE_BASE, verdicts.BELOW_FLOOR, verdicts.OLD_NEWS):
             self._drop_scan(bucket)
         self.on_failed(asked, code)
@@ -305,46 +305,46 @@ class Transfers:
     # -- serving
     def serve(self, link: Link, peer: Peer, pull: Pull) -> None:
         """Handle a peer's Pull."""
-        core = self.core
+        ctx = self.ctx
         if pull.transfer <= link.pulled.get(pull.bucket, 0):
             # Serving one id twice, from two states, could mix the rows of the first with the vector of the second.
-            core.counters["pulls_repeated"] += 1
+            ctx.counters["pulls_repeated"] += 1
             return
         for key in [k for k, one in self.served.items() if one.link is link and one.bucket == pull.bucket]:
             self._drop(key)  # a new pull replaces the peer's earlier one
-        if not core.is_active() or not core.is_counted(peer.node) or self._at_slot_limit(peer):
-            core.send(link, Abort(transfer=pull.transfer, push=False, code="busy"))
+        if not ctx.is_active() or not ctx.is_counted(peer.node) or self._at_slot_limit(peer):
+            ctx.send(link, Abort(transfer=pull.transfer, push=False, code="busy"))
             return
         if peer.lacks and self.compatibility.withholds(link, peer, pull.bucket, NO_ROWS):
-            core.send(link, Abort(transfer=pull.transfer, push=False, code="features"))
+            ctx.send(link, Abort(transfer=pull.transfer, push=False, code="features"))
             return
-        if not core.is_member(peer.node):
-            core.persist()  # the joiner rescues only rows that are not durable here
+        if not ctx.is_member(peer.node):
+            ctx.persist()  # the joiner rescues only rows that are not durable here
         elif pull.scan_from is None and not pull.scan_clock:  # otherwise `clock` is a snapshot's T0
             self._learn(peer, pull)
         link.pulled[pull.bucket] = pull.transfer
-        shared = _meet(pull.clock, core.store.buckets.clock(pull.bucket))
-        served = ServedPull(link, peer, pull, shared, core.settings.credit_parts, core.now)
+        shared = _meet(pull.clock, ctx.store.buckets.clock(pull.bucket))
+        served = ServedPull(link, peer, pull, shared, ctx.settings.credit_parts, ctx.now)
         if pull.scan_from is None:
             served.reading = self._reading(pull, peer)
         else:
-            served.source = core.replica.open_scan(pull.bucket, pull.scan_from, pull.scan_clock, pull.transfer)
+            served.source = ctx.replica.open_scan(pull.bucket, pull.scan_from, pull.scan_clock, pull.transfer)
             if served.source is None:
-                core.send(link, Abort(transfer=pull.transfer, push=False, code="stale_base"))
+                ctx.send(link, Abort(transfer=pull.transfer, push=False, code="stale_base"))
                 return
         self.served[link.number, pull.transfer] = served
-        core.counters["pulls_served"] += 1
+        ctx.counters["pulls_served"] += 1
         if self._may_run(served, self._has_room()):
             self._run_slice(served)
 
     def _reading(self, pull: Pull, peer: Peer) -> DeltaRead:
         """Return the read for a pull, sharing an existing one if it gives the same delta."""
         # RULE: never exceed the receiver's limit. It would reject the delta, pull again and get the same one.
-        own = self.core.settings.transfer_bytes_max
+        own = self.ctx.settings.transfer_bytes_max
         limit = min(own, peer.transfer_bytes_max or own)
         readings = (served.reading for served in self.served.values() if served.reading is not None)
         same = (reading for reading in readings if reading.serves(pull.bucket, pull.clock, limit))
-        return next(same, None) or DeltaRead(self.core.replica, pull.bucket, pull.clock, limit)
+        return next(same, None) or DeltaRead(self.ctx.replica, pull.bucket, pull.clock, limit)
 
     def served_bytes(self, peer: Peer | None = None) -> int:
         """Return the bytes of rows held in memory for one peer or for all. A shared delta counts once."""
@@ -354,11 +354,11 @@ class Transfers:
     def _has_room(self) -> bool:
         """Return whether a large read may begin. Only one runs at a time, as it needs more memory than its result."""
         reads = any(served.reading is not None and served.reading.under_way for served in self.served.values())
-        return not reads and self.served_bytes() < self.core.settings.served_bytes_max
+        return not reads and self.served_bytes() < self.ctx.settings.served_bytes_max
 
     def _has_its_share(self, peer: Peer) -> bool:
         """Return whether a peer already uses at least as much of `served_bytes_max` as remains free."""
-        return self.served_bytes() + self.served_bytes(peer) >= self.core.settings.served_bytes_max
+        return self.served_bytes() + self.served_bytes(peer) >= self.ctx.settings.served_bytes_max
 
     def _may_run(self, served: ServedPull, room: bool) -> bool:
         """Return whether a transfer may get a time slice. A read in progress always may, because others wait for it."""
@@ -374,7 +374,7 @@ class Transfers:
 
     def _at_slot_limit(self, peer: Peer) -> bool:
         """Return whether a peer must retry later: all slots are taken and it has one. A peer with none gets one."""
-        taken = len(self.served) >= self.core.settings.transfers_out_max
+        taken = len(self.served) >= self.ctx.settings.transfers_out_max
         return taken and any(served.peer is peer for served in self.served.values())
 
     def _may_send(self, peer: Peer) -> bool:
@@ -388,26 +388,26 @@ class Transfers:
     def bytes_in_flight(self, peer: Peer) -> int:
         """Return the unacknowledged bytes of rows sent to a peer, in pushes and pulls."""
         parts = (size for served in self.served.values() if served.peer is peer for size in served.under_way.values())
-        return peer.flight_bytes + sum(parts)
+        return peer.in_flight_bytes + sum(parts)
 
     def bytes_in_flight_max(self) -> int:
         """Return the bytes in flight to one peer at which large sends stop."""
         return max(
-            self.core.settings.send_queue_bytes_max // IN_FLIGHT_DIVISOR, 1
+            self.ctx.settings.send_queue_bytes_max // IN_FLIGHT_DIVISOR, 1
         )  # at least 1, so that something can be sent
 
     def note_link_progress(self, peer: Peer) -> None:
         """Record progress on a link with bulk data in flight. Call it before removing the acknowledged data."""
         if peer.link is not None and self.bytes_in_flight(peer) >= BULK:
-            peer.link.moved_at = self.core.now
+            peer.link.moved_at = self.ctx.now
 
     def _learn(self, peer: Peer, pull: Pull) -> None:
         """Learn from a pull the peer's actual version vector, and whether other nodes' pushes reach it."""
         bucket = pull.bucket
-        peer.holds(bucket, _meet(pull.clock, self.core.store.buckets.clock(bucket)))
-        if not peer.flight.get(bucket) and not covers(pull.clock, peer.believed.get(bucket, {})):
+        peer.holds(bucket, _meet(pull.clock, self.ctx.store.buckets.clock(bucket)))
+        if not peer.in_flight.get(bucket) and not covers(pull.clock, peer.believed.get(bucket, {})):
             peer.disbelieve(bucket)
-            peer.unsure_until = self.core.now + UNSURE
+            peer.unsure_until = self.ctx.now + UNSURE
 
     def _run_slice(self, served: ServedPull) -> None:
         """Run one time slice of a transfer: read more of its delta, or send a chunk.
@@ -416,7 +416,7 @@ class Transfers:
         """
         key = served.link.number, served.transfer
         self.served[key] = self.served.pop(key)  # move to the back of the queue
-        served.moved_at = self.core.now
+        served.moved_at = self.ctx.now
         try:
             if served.source is None:
                 served.source = self._opened(served)
@@ -425,11 +425,11 @@ class Transfers:
         except BaseException:
             self._refuse(served, "gone")
             raise
-        self._slice_at = self.core.now + SLICE_PAUSE
+        self._slice_at = self.ctx.now + SLICE_PAUSE
 
     def _opened(self, served: ServedPull) -> OutgoingDelta | OutgoingSnapshot | None:
         """Continue the read. When it is done, send the first chunk and return the source; until then return None."""
-        replica, reading = self.core.replica, served.reading
+        replica, reading = self.ctx.replica, served.reading
         assert reading is not None
         if not reading.done:
             room = reading.under_way or (self._has_room() and not self._has_its_share(served.peer))
@@ -454,19 +454,19 @@ class Transfers:
 
     def _send_chunk(self, served: ServedPull, source: OutgoingDelta | OutgoingSnapshot) -> None:
         """Send the next chunk."""
-        core = self.core
+        ctx = self.ctx
         part = source.next_part()
         if served.peer.lacks:
-            rows = served.fragments.take(part.rows, fragment_bytes_max(core.settings))
+            rows = served.fragments.take(part.rows, fragment_bytes_max(ctx.settings))
             if self.compatibility.withholds(served.link, served.peer, served.bucket, rows):
                 self._refuse(served, "features")
                 return
         if part.members:
-            members = core.list_for_link(served.link, part.members, part.members_digest)
+            members = ctx.list_for_link(served.link, part.members, part.members_digest)
             part = msgspec.structs.replace(part, members=members)
-        core.counters["rows_sent"] += part.rows.count
-        core.counters["row_bytes_sent"] += part.rows.size()  # "bytes_sent" is the transport's total
-        core.send(served.link, part)
+        ctx.counters["rows_sent"] += part.rows.count
+        ctx.counters["row_bytes_sent"] += part.rows.size()  # "bytes_sent" is the transport's total
+        ctx.send(served.link, part)
         served.under_way[part.number] = part.rows.size()
         served.bytes += part.rows.size()
         if source.done:
@@ -480,7 +480,7 @@ class Transfers:
     def _refuse(self, served: ServedPull, code: str) -> None:
         """Stop serving a transfer and send Abort, so that the requester can try another peer at once."""
         if self._drop((served.link.number, served.transfer)):
-            self.core.send(served.link, Abort(transfer=served.transfer, push=False, code=code))
+            self.ctx.send(served.link, Abort(transfer=served.transfer, push=False, code=code))
 
     def _drop(self, key: tuple[int, int]) -> bool:
         """Stop serving a transfer. Return whether it was being served."""
@@ -500,9 +500,9 @@ class Transfers:
             return
         if credit.number >= served.parts:
             raise BadTransfer(f"Credit for chunk {credit.number}, which was not sent.")
-        window = min(credit.window, self.core.settings.credit_parts)
+        window = min(credit.window, self.ctx.settings.credit_parts)
         served.allowed = max(served.allowed, credit.number + 1 + window)
-        served.moved_at = self.core.now
+        served.moved_at = self.ctx.now
         self.note_link_progress(served.peer)
         served.under_way = {number: size for number, size in served.under_way.items() if number > credit.number}
         if served.done and not served.under_way:
@@ -514,7 +514,7 @@ class Transfers:
         for asked in list(self.asked.values()):
             if asked.link is link and asked.pull.transfer == abort.transfer:
                 if served:  # nodes started in the same ms can use the same id, so abort both directions
-                    self.core.send(link, Abort(transfer=abort.transfer, push=False, code="gone"))
+                    self.ctx.send(link, Abort(transfer=abort.transfer, push=False, code="gone"))
                 if abort.code == "stale_base" and asked.pull.scan_from is not None:
                     self._drop_scan(asked.pull.bucket)
                 self.abort_pull(asked, abort.code, send_abort=False)
@@ -533,7 +533,7 @@ class Transfers:
 
     def patience(self) -> float:
         """Return the seconds for which a transfer may stall."""
-        return 2 * self.core.settings.connect_timeout
+        return 2 * self.ctx.settings.connect_timeout
 
     def due(self) -> float:
         if not self.asked and not self.served:
@@ -554,18 +554,18 @@ class Transfers:
 
     def tick(self) -> None:
         """Run the next time slice, and abort stalled transfers."""
-        turn = self._next_runnable() if self._slice_at <= self.core.now else None
-        if turn is not None and (not self.core.effects or self._slice_at + SLICE_DELAY_MAX <= self.core.now):
+        turn = self._next_runnable() if self._slice_at <= self.ctx.now else None
+        if turn is not None and (not self.ctx.effects or self._slice_at + SLICE_DELAY_MAX <= self.ctx.now):
             self._run_slice(turn)
         self._abort_stalled()
 
     def _abort_stalled(self) -> None:
-        now, patience = self.core.now, self.patience()  # same sums as in `due`, so they round the same
+        now, patience = self.ctx.now, self.patience()  # same sums as in `due`, so they round the same
         for asked in [asked for asked in self.asked.values() if _moved_at(asked) + patience <= now]:
-            self.core.counters["transfer_timeouts"] += 1
+            self.ctx.counters["transfer_timeouts"] += 1
             self.abort_pull(asked, "gone")
         for served in [served for served in self.served.values() if self._deadline(served) <= now]:
-            self.core.counters["pulls_put_off" if served.waits else "transfer_timeouts"] += 1
+            self.ctx.counters["pulls_put_off" if served.waits else "transfer_timeouts"] += 1
             self._refuse(served, "busy" if served.waits else "gone")
 
 

@@ -26,7 +26,7 @@ from crdtsync.storage.catalog import Catalog, refuse_damaged
 from crdtsync.storage.core import Core
 from crdtsync.storage.identity import Identity
 from crdtsync.storage.sync.delta_apply import DeltaApplier
-from crdtsync.storage.sync.validate import Staged
+from crdtsync.storage.sync.validate import ValidatedChunk
 
 
 class Merged(msgspec.Struct):
@@ -49,7 +49,7 @@ class BackupMerger:
     def __init__(self, core: Core, catalog: Catalog, identity: Identity, applier: DeltaApplier) -> None:
         self._core, self._catalog, self._identity, self._applier = core, catalog, identity, applier
 
-    def merge(self, name: str, staged: list[Staged], clock: Clock, floor: Clock, stamp_floor: int) -> Merged:
+    def merge(self, name: str, staged: list[ValidatedChunk], clock: Clock, floor: Clock, stamp_floor: int) -> Merged:
         """Atomically join the part of a backup's bucket that lies beyond our version vector.
 
         `staged` holds all rows with a maximal event beyond our version vector as of when they were read. Raises
@@ -72,11 +72,11 @@ class BackupMerger:
                     self._identity.gaps.refuse(first_need(rows, self._identity.gaps.features))
                 bucket = self._catalog.ensure(name)
                 refuse_damaged(bucket)
-                target = core.actors.inward(clock)
+                target = core.actors.to_indexes(clock)
                 merged = Merged()
                 if not covers(clock, self._catalog.floor(name)):
                     rows = self._settle_ambiguous(bucket, rows, target, merged)
-                horizon = core.actors.inward(floor) if inherited else {}
+                horizon = core.actors.to_indexes(floor) if inherited else {}
                 applied = self._applier.join(bucket, rows, target, horizon, stamp_floor if inherited else 0, True)
             merged.rows, merged.conflicts = applied.rows, applied.conflicts
             return merged

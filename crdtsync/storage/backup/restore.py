@@ -17,7 +17,7 @@ from crdtsync.storage.catalog import Catalog
 from crdtsync.storage.checkpointer import Checkpointer
 from crdtsync.storage.core import Core
 from crdtsync.storage.sync.delta_apply import DeltaApplier
-from crdtsync.storage.sync.validate import Staged
+from crdtsync.storage.sync.validate import ValidatedChunk
 from crdtsync.storage.wal import record_types
 from crdtsync.storage.wal.record_types import payload_of
 
@@ -30,7 +30,7 @@ class BackupLoader:
     def __init__(self, core: Core, catalog: Catalog, applier: DeltaApplier, checkpointer: Checkpointer) -> None:
         self._core, self._catalog, self._applier, self._checkpointer = core, catalog, applier, checkpointer
 
-    def load_rows(self, name: str, staged: Staged, clock: Clock) -> list[bytes]:
+    def load_rows(self, name: str, staged: ValidatedChunk, clock: Clock) -> list[bytes]:
         """Load rows of a backup taken at `clock`. Return their keys with local actor indexes.
 
         If `clock` covers the store, the rows overwrite the stored ones: a row that was removed, collected and written
@@ -64,7 +64,7 @@ class BackupLoader:
         resume: bytes | None = start
         while resume is not None:  # in slices: the range is bounded by its keys, not by the size of its rows
             with core.lock, core.errors:
-                found, resume = bucket.stretch(b"", resume, SLICE)
+                found, resume = bucket.scan_page(b"", resume, SLICE)
                 rows = [row for row in found if not until or row[0] < until]
                 resume = resume if len(rows) == len(found) else None
                 removed = [row for row in rows if row[0] not in wanted and row[0] not in written]
@@ -89,7 +89,7 @@ class BackupLoader:
         with core.lock, core.errors:
             core.add_actors(core.actors.unknown([*clock, *floor]))
             bucket = self._catalog.ensure(name)
-            self._applier.join(bucket, [], core.actors.inward(clock), core.actors.inward(floor), stamp_floor)
+            self._applier.join(bucket, [], core.actors.to_indexes(clock), core.actors.to_indexes(floor), stamp_floor)
             bucket.table_clock = join(bucket.table_clock, bucket.clock)  # the rows preceded their version vector
 
     def _load(

@@ -26,7 +26,7 @@ from crdtsync.storage.core import Core
 from crdtsync.storage.table.encoding import (
     BUCKETS,
     LOG,
-    LOOKED_UP,
+    LOOKUP_BATCH,
     META,
     ROWS,
     decode_log,
@@ -36,7 +36,7 @@ from crdtsync.storage.table.encoding import (
     read_rows,
     unflat,
 )
-from crdtsync.storage.table.kv import BYTES_AT_ONCE, Snapshot
+from crdtsync.storage.table.kv import READ_BYTES_MAX, Snapshot
 from crdtsync.storage.util.forks import Forks, check_fork
 from crdtsync.storage.wal.record_types import members_of
 
@@ -91,7 +91,7 @@ class BackupSnapshot:
             raise RowDamaged(f"{len(damaged) // 2} rows of bucket {name!r} fail their checksums.")
         if state == LIVE and clock:
             known = None if digest is None else int.from_bytes(digest, "big")
-            outward = self._actors.outward
+            outward = self._actors.to_ids
             self.buckets.append(
                 SnapshotBucket(number, name, outward(unflat(clock)), outward(unflat(floor)), stamp_floor, known, rows)
             )
@@ -110,7 +110,7 @@ class BackupSnapshot:
         while more:
             with self._lock:
                 found, more = pairs_take(
-                    read_rows(self._open(), bucket.number, start, None, _refuse_row), SLICE, BYTES_AT_ONCE
+                    read_rows(self._open(), bucket.number, start, None, _refuse_row), SLICE, READ_BYTES_MAX
                 )
             yield from found
             start = found[-1][0] + b"\0" if found else b""
@@ -120,8 +120,8 @@ class BackupSnapshot:
 
         Raises what `rows` raises, and StoreDamaged for an index entry that is corrupt or points to no row.
         """
-        known = self._actors.inward(clock)
-        for actor, seq in sorted(self._actors.inward(bucket.clock).items()):
+        known = self._actors.to_indexes(clock)
+        for actor, seq in sorted(self._actors.to_indexes(bucket.clock).items()):
             if seq > known.get(actor, 0):
                 yield from self._rows_of(bucket, actor, known)
 
@@ -132,13 +132,13 @@ class BackupSnapshot:
         while True:
             with self._lock:
                 snapshot = self._open()
-                entries = list(islice(snapshot.range(LOG, start, stop), LOOKED_UP))
+                entries = list(islice(snapshot.range(LOG, start, stop), LOOKUP_BATCH))
                 found = [(key, _row_of(snapshot, key, value)) for key, value in entries]
             for key, row in found:
                 dots = [dot for dot in row_log_dots(row[1]) if dot[1] > known.get(dot[0], 0)]
                 if dots and min(dots) == LOG_KEY.unpack(key)[1:]:
                     yield row
-            if len(entries) < LOOKED_UP:
+            if len(entries) < LOOKUP_BATCH:
                 return
             start = entries[-1][0] + b"\0"
 

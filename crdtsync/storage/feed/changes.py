@@ -25,10 +25,10 @@ from crdtsync.rows.keys import after_object
 from crdtsync.rows.packed import Row
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.feed.deletion_log import Deletion
-from crdtsync.storage.memtable import Layer
+from crdtsync.storage.memtable import Memtable
 from crdtsync.storage.summaries import SUMMARIZED
 from crdtsync.storage.table.encoding import KEY_MAX, LOG, ROWS, decode_log, prefix, rowkey_of, seeker
-from crdtsync.storage.table.kv import BYTES_AT_ONCE
+from crdtsync.storage.table.kv import READ_BYTES_MAX
 
 if TYPE_CHECKING:
     from crdtsync.storage.store import Store
@@ -83,7 +83,7 @@ class LogScan(Scan):
         super().__init__(store, name, key_prefix, records)
         bucket = store.buckets.get(name)
         self._end = {} if bucket is None else dict(bucket.clock)
-        self._position = store.core.actors.inward(after)
+        self._position = store.core.actors.to_indexes(after)
         self._check(self._end)
         # Events that this replica lacks are reported when they arrive, so the position must not claim them.
         self._position = {a: min(seq, self._end[a]) for a, seq in self._position.items() if a in self._end}
@@ -103,7 +103,7 @@ class LogScan(Scan):
 
     def position(self) -> Clock:
         """Return the version vector, by actor id, of the events whose objects have been consumed."""
-        return self._store.core.actors.outward(self._position)
+        return self._store.core.actors.to_ids(self._position)
 
     def unread(self) -> int:
         """Return the number of events between the position and the end."""
@@ -188,7 +188,7 @@ class LogScan(Scan):
         return [], []
 
 
-def _layer_entries(layer: Layer, actor: int, after: int) -> Entries:
+def _layer_entries(layer: Memtable, actor: int, after: int) -> Entries:
     """Copy the tail of an actor's event log in a memtable, including at least the entries beyond `after`."""
     if next(layer.beyond(actor, after), None) is None:  # also brings the log up to date and into order
         return [], []
@@ -237,7 +237,7 @@ class KeyScan(Scan):
         """See Scan.  Raises RowDamaged."""
         bucket, now = self._store.buckets.get(self.name), self._store.core.now_ms()
         start = max(self.start or b"", b"\1")  # system rows sort first
-        rows, more = ([], None) if bucket is None else bucket.stretch(self._prefix, start, WINDOW)
+        rows, more = ([], None) if bucket is None else bucket.scan_page(self._prefix, start, WINDOW)
         objects = PrefixFilter.new_objects([key for key, _ in rows], self._prefix, self._records, set())
         self.found = [(head, rows[at][0], origin_of(rows[at][1], {}, now)) for head, at in objects]
         self._next = None if more is None else after_object(objects[-1][0])
@@ -258,7 +258,7 @@ def origin_of(image: bytes, known: Clock, now_ms: int) -> Origin:
 
 
 def read_objects(
-    store: Store, name: str, heads: Sequence[bytes], rows_max: int, bytes_max: int = BYTES_AT_ONCE
+    store: Store, name: str, heads: Sequence[bytes], rows_max: int, bytes_max: int = READ_BYTES_MAX
 ) -> list[Object]:
     """Return the rows of each object in `heads`, in order, including tombstones.
 
@@ -272,7 +272,7 @@ def read_objects(
     layers = [layer for layer in (bucket.frozen, bucket.active) if layer and any(layer.keys(first, stop))]
     objects: list[Object] = [([], 0, not bucket.table_dirty)] * len(heads)
     if bucket.table_dirty and not bucket.damaged:
-        with suppress(lmdb.Error):  # `stretch` hits the same error below and raises StoreDamaged
+        with suppress(lmdb.Error):  # `scan_page` hits the same error below and raises StoreDamaged
             seek = seeker(store.core.reader(), ROWS)
             objects = PrefixFilter.table_objects(seek, prefix(bucket.number), heads, rows_max, bytes_max)
     if not layers and all(map(itemgetter(2), objects)):
@@ -284,7 +284,7 @@ def read_objects(
         if not read[2] and (summarized := _summarized(bucket, heads[at], rows_max)) is not None:
             read = summarized, size_of(summarized), True
         elif not read[2]:
-            rows, more = bucket.stretch(heads[at], b"", rows_max)
+            rows, more = bucket.scan_page(heads[at], b"", rows_max)
             read = rows, size_of(rows), more is None
         objects[at] = read
         total += read[1]
@@ -301,7 +301,7 @@ def _summarized(bucket: Bucket, head: bytes, most: int) -> list[Row] | None:
     return rows if len(rows) < most else None
 
 
-def _overlay(below: Object, layer: Layer, head: bytes, most: int) -> Object:
+def _overlay(below: Object, layer: Memtable, head: bytes, most: int) -> Object:
     """Overlay a memtable's rows on an object. The result is incomplete if the memtable has more than `most`."""
     keys = list(islice(layer.keys(head, after_object(head)), most + 1)) if below[2] else []
     if not keys:

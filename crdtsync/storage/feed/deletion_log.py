@@ -74,7 +74,7 @@ class BucketLog:
 Added = tuple[str, dict[int, list[Deletion]]]  # one collection: bucket name, entries by actor in the order of seq
 
 
-class DeletionCut(NamedTuple):
+class UnsavedDeletions(NamedTuple):
     """The part of the deletion log that one checkpoint saves."""
 
     added: list[Added]
@@ -223,14 +223,14 @@ class DeletionLog:
         """Return whether a checkpoint has anything to write or to sweep."""
         return any(log.version != log.saved for log in self._logs.values())
 
-    def cut(self) -> DeletionCut:
+    def cut(self) -> UnsavedDeletions:
         """Return the part of the log that is not saved yet."""
         names = {name for name, _ in self._added}
         dirty = [(name, log) for name, log in self._logs.items() if log.version != log.saved or name in names]
         states = [(name, log.version, log.horizon, log.encode()) for name, log in dirty]
-        return DeletionCut(list(self._added), states, len(self._logs), self._corrupt)
+        return UnsavedDeletions(list(self._added), states, len(self._logs), self._corrupt)
 
-    def saved(self, cut: DeletionCut, finished: list[tuple[str, int]]) -> None:
+    def saved(self, cut: UnsavedDeletions, finished: list[tuple[str, int]]) -> None:
         """Record that `cut` has been committed to the table. Idempotent."""
         written = {id(added) for added in cut.added}
         self._added = [added for added in self._added if id(added) not in written]

@@ -19,10 +19,10 @@ from pathlib import Path
 import msgspec
 
 from crdtsync.errors import StoreDamaged
-from crdtsync.storage.wal.mmap_disk import hand_over
+from crdtsync.storage.wal.mmap_disk import chown_to_parent
 
 log = logging.getLogger("crdtsync.storage")
-NOTE, NOTE_MAKING = "table.state", "table.new"
+STATE_FILE, STATE_FILE_TEMP = "table.state", "table.new"
 HEAD = 16 * 1024  # the marker has a checksum of this many leading bytes of the table: LMDB's meta pages
 BOOT = Path("/proc/sys/kernel/random/boot_id")
 
@@ -84,19 +84,19 @@ def _can_skip_verification(table: Path) -> bool:
 def read_marker(table: Path) -> ShutdownMarker | None:
     """Return the table's shutdown marker, or None if it is missing or unreadable."""
     try:
-        return msgspec.json.decode((table.parent / NOTE).read_bytes(), type=ShutdownMarker)
+        return msgspec.json.decode((table.parent / STATE_FILE).read_bytes(), type=ShutdownMarker)
     except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
         return None
 
 
-def note_open(table: Path, verified: bool) -> None:
+def mark_open(table: Path, verified: bool) -> None:
     """Record that the table is being opened."""
     before = read_marker(table)
     crashes = 0 if verified or before is None or before.closed else before.crashes + 1
     _write(table, ShutdownMarker(closed=False, boot=_boot(), inode=table.stat().st_ino, crashes=crashes))
 
 
-def note_closed(table: Path) -> None:
+def mark_closed(table: Path) -> None:
     """Record that the table was closed cleanly."""
     with contextlib.suppress(OSError):  # without the marker, the next open assumes that the process was killed
         _write(table, _closed_marker(table))
@@ -110,11 +110,11 @@ def _closed_marker(table: Path) -> ShutdownMarker:
 
 def _write(table: Path, marker: ShutdownMarker) -> None:
     """Replace the marker by rename. It is not synced: a lost or outdated marker only causes a verification."""
-    target = table.parent / NOTE
+    target = table.parent / STATE_FILE
     try:
-        temporary = target.with_name(NOTE_MAKING)
+        temporary = target.with_name(STATE_FILE_TEMP)
         temporary.write_bytes(msgspec.json.encode(marker))
-        hand_over(temporary)
+        chown_to_parent(temporary)
         os.replace(temporary, target)
     except OSError as error:
         log.warning("%s cannot be written, so the next start verifies the table: %s", target, error)

@@ -34,7 +34,7 @@ class RowRepair:
         with core.lock:
             held = core.named.get(bucket)
             if held is not None:
-                held.doubt_keys()
+                held.forget_corrupt_keys()
             keys = [] if held is None else sorted(held.damaged.values())
             return self._packer.pack_keys([] if b"" in keys else keys)
 
@@ -43,7 +43,7 @@ class RowRepair:
         core = self._core
         with core.lock:
             held = core.named.get(bucket)
-            return {} if held is None else core.actors.outward(held.damaged_clock())
+            return {} if held is None else core.actors.to_ids(held.damaged_clock())
 
     def rows_at(self, bucket: str, keys: PackedRows, bytes_max: int = NO_BOUND) -> PackedRows | None:
         """Return the existing rows under these keys, or None if they exceed `bytes_max`.
@@ -103,7 +103,7 @@ class RowRepair:
             given = dict(part.local(core.actors.index))
             quarantined = set(held.damaged.values())
             repaired: dict[bytes, bytes | None] = {}
-            held.mending = {}
+            held.pending_repairs = {}
             for key in requested:
                 image = given.get(key)
                 if key not in quarantined:
@@ -111,10 +111,10 @@ class RowRepair:
                 if image is None or rows_beyond([(key, image)], held.clock) < 0:
                     repaired[key] = image
                 else:
-                    held.mending[key] = image
+                    held.pending_repairs[key] = image
             if repaired:
                 self._replace(held, repaired)
-            return len(repaired) + len(held.mending)
+            return len(repaired) + len(held.pending_repairs)
 
     def _replace(self, bucket: Bucket, rows: dict[bytes, bytes | None]) -> None:
         core = self._core

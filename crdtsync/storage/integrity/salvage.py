@@ -43,7 +43,7 @@ from crdtsync.storage.table.encoding import (
 )
 from crdtsync.storage.table.kv import Pairs
 from crdtsync.storage.table.lmdb_kv import open_environment
-from crdtsync.storage.wal.mmap_disk import hand_over, sync_directory
+from crdtsync.storage.wal.mmap_disk import chown_to_parent, sync_directory
 
 log = logging.getLogger("crdtsync.storage")
 REQUIRED_META = (b"identity", b"position", b"members")
@@ -83,7 +83,7 @@ def salvage(table: Path) -> Salvaged:
     with contextlib.suppress(FileNotFoundError):
         kept.unlink()
     os.link(table, kept)
-    hand_over(new)
+    chown_to_parent(new)
     os.replace(new, table)
     sync_directory(table.parent)
     _clear(new)

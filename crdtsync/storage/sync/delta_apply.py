@@ -10,8 +10,8 @@ from typing import Any, NamedTuple
 from crdtsync.clocks.hybrid import STAMP_FLOOR_LAST, stamp_of_ms
 from crdtsync.clocks.vector import Clock, covers
 from crdtsync.errors import BadTransfer, RowDamaged
-from crdtsync.kernels import layer_find, row_latest, row_mend, rows_beyond, rows_merge
-from crdtsync.rows.packed import Applied, PackedRows, Row
+from crdtsync.kernels import layer_find, row_latest, row_repair, rows_beyond, rows_merge
+from crdtsync.rows.packed import ApplyResult, PackedRows, Row
 from crdtsync.storage.bucket import LIVE, Bucket
 from crdtsync.storage.catalog import Catalog
 from crdtsync.storage.conflicts import Conflict
@@ -20,10 +20,10 @@ from crdtsync.storage.identity import Identity
 from crdtsync.storage.sync.equivocation import contradiction
 from crdtsync.storage.sync.validate import (
     Columns,
-    Staged,
-    check_apart,
+    ValidatedChunk,
     check_clock,
     check_events,
+    check_no_duplicates,
     check_part,
     columns_of,
 )
@@ -56,14 +56,14 @@ class DeltaApplier:
         """Return whether more rows may be applied before the next checkpoint."""
         return self._core.dirty < self._core.config.dirty_bytes_max
 
-    def decode(self, bucket: str, rows: PackedRows) -> Staged:
+    def decode(self, bucket: str, rows: PackedRows) -> ValidatedChunk:
         """Decode and validate a chunk without changing anything. Raises BadTransfer."""
         with self._core.errors:
             staged = check_part(rows, self._core.config)
             check_events(rows)
             return staged
 
-    def apply(self, bucket: str, staged: Sequence[Any], target: Clock, floor: Clock, stamp_floor: int) -> Applied:
+    def apply(self, bucket: str, staged: Sequence[Any], target: Clock, floor: Clock, stamp_floor: int) -> ApplyResult:
         """Atomically join decoded chunks, the sender's version vector `target` and its GC horizon `floor`.
 
         Raises BadTransfer if a row has an event beyond `target`, or an event of our actor that we never wrote;
@@ -74,14 +74,14 @@ class DeltaApplier:
         with core.lock, core.errors:
             self.check_versions(bucket, staged, target, floor, stamp_floor)
             with core.tentative_actors(core.actors.unknown(target)):
-                check_apart(staged)
+                check_no_duplicates(staged)
                 held = self._catalog.ensure(bucket)
                 chunks = (chunk.columns(core.actors.index) for chunk in staged)
-                inward = core.actors.inward
+                inward = core.actors.to_indexes
                 return self._join_chunks(held, chunks, inward(target), inward(floor), stamp_floor, True)
 
     def check_versions(
-        self, bucket: str, staged: Sequence[Staged], target: Clock, floor: Clock, stamp_floor: int
+        self, bucket: str, staged: Sequence[ValidatedChunk], target: Clock, floor: Clock, stamp_floor: int
     ) -> None:
         """Raise BadTransfer if the rows and version vectors contradict each other or what we have written."""
         check_clock(target, "sender's version vector")
@@ -100,21 +100,21 @@ class DeltaApplier:
         if own and target.get(own, 0) > written:
             raise BadTransfer(f"The sender reports event {target[own]} of our own actor; we have written {written}.")
 
-    def local_rows(self, staged: Sequence[Staged]) -> list[Row]:
+    def local_rows(self, staged: Sequence[ValidatedChunk]) -> list[Row]:
         """Return the rows of all chunks with local actor indexes. Raises BadTransfer for a duplicate key."""
-        check_apart(staged)
+        check_no_duplicates(staged)
         return [row for chunk in staged for row in chunk.local(self._core.actors.index)]
 
     def join(
         self, bucket: Bucket, rows: list[Row], target: Clock, floor: Clock, stamp_floor: int, strict: bool = False
-    ) -> Applied:
+    ) -> ApplyResult:
         """Join rows and version vectors, all with local indexes, in one WAL record. For `strict`, see `preview`."""
         chunks = [columns_of(rows)] if rows else []
         return self._join_chunks(bucket, chunks, target, floor, stamp_floor, strict)
 
     def _join_chunks(
         self, bucket: Bucket, chunks: Iterable[Columns], target: Clock, floor: Clock, stamp_floor: int, strict: bool
-    ) -> Applied:
+    ) -> ApplyResult:
         core = self._core
         repaired: list[Row] = []
         if bucket.damaged:
@@ -125,7 +125,7 @@ class DeltaApplier:
         if repaired:
             keys, images = columns_of(repaired)
             results.append(self.merge(keys, [None] * len(keys), images, {}))
-        applied = Applied(rows=sum(len(joined.keys) for joined in results))
+        applied = ApplyResult(rows=sum(len(joined.keys) for joined in results))
         new_events = {actor: seq for actor, seq in target.items() if seq > bucket.clock.get(actor, 0)}
         new_floor = {actor: seq for actor, seq in floor.items() if seq > bucket.floor.get(actor, 0)}
         if applied.rows or new_events or new_floor or stamp_floor > bucket.stamp_floor:
@@ -194,14 +194,14 @@ class DeltaApplier:
 
         A row can replace a quarantined one only if the sender has all our events, or a repair has just fetched it.
         """
-        fetched, bucket.mending = bucket.mending, {}
+        fetched, bucket.pending_repairs = bucket.pending_repairs, {}
         fetched = {key: image for key, image in fetched.items() if rows_beyond([(key, image)], target) < 0}
         repaired = {key for key, _ in rows if physical(bucket.number, key) in bucket.damaged}
         if repaired - fetched.keys() and not covers(target, bucket.clock):
             raise RowDamaged(f"{len(repaired)} rows of bucket {bucket.name!r} are waiting to be repaired.")
         for key, image in rows:
             if key in fetched:
-                fetched[key] = row_mend(fetched[key], image, self._core.actors.ids)
+                fetched[key] = row_repair(fetched[key], image, self._core.actors.ids)
         repaired |= fetched.keys()
         replacements = {key: image for key, image in rows if key in repaired} | fetched
         return [row for row in rows if row[0] not in repaired], list(replacements.items())

@@ -9,12 +9,12 @@ from crdtsync.clocks.vector import Clock
 from crdtsync.errors import Overloaded
 from crdtsync.kernels import CELL, row_kind
 from crdtsync.rows.keys import after_object, object_prefix
-from crdtsync.rows.packed import NO_ROWS, Answer, PackedRows, Row
+from crdtsync.rows.packed import NO_ROWS, Delta, PackedRows, Row
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.catalog import refuse_damaged
 from crdtsync.storage.core import Core
 from crdtsync.storage.sync.packing import Packer, size_of
-from crdtsync.storage.util.timeslice import Turns, finished, ordering
+from crdtsync.storage.util.timeslice import Sliced, run_to_end, sort_in_slices
 from crdtsync.storage.view import View
 
 LOCKED_SLICES = 8  # a delta of up to this many slices is read under the lock, without a view: pushes are small
@@ -26,14 +26,14 @@ class DeltaReader:
     def __init__(self, core: Core, packer: Packer) -> None:
         self._core, self._packer = core, packer
 
-    def read(self, bucket: str, clock: Clock, part_bytes: int, bytes_max: int) -> Answer | None:
+    def read(self, bucket: str, clock: Clock, part_bytes: int, bytes_max: int) -> Delta | None:
         """Return the rows with a maximal event beyond `clock`, and the version vectors of the same state.
 
         Return None if the rows exceed `bytes_max`. The lock is held only to read a few rows or to open a view.
         """
-        return finished(self.read_sliced(bucket, clock, part_bytes, bytes_max))
+        return run_to_end(self.read_sliced(bucket, clock, part_bytes, bytes_max))
 
-    def read_sliced(self, bucket: str, clock: Clock, part_bytes: int, bytes_max: int) -> Turns[Answer | None]:
+    def read_sliced(self, bucket: str, clock: Clock, part_bytes: int, bytes_max: int) -> Sliced[Delta | None]:
         """Like `read`, as a generator that yields between time slices. A small delta takes a single slice.
 
         It reads the state as of the first slice. Exhaust or close it: until then it holds a snapshot of the table.
@@ -44,13 +44,13 @@ class DeltaReader:
             with core.lock:
                 held = core.named.get(bucket)
                 if held is None:
-                    return Answer([], {}, {}, 0, {})
+                    return Delta([], {}, {}, 0, {})
                 refuse_damaged(held)
-                known = core.actors.inward(clock)
-                few = held.few_beyond(known, LOCKED_SLICES * core.config.slice_rows, bytes_max)
+                known = core.actors.to_indexes(clock)
+                few = held.small_delta(known, LOCKED_SLICES * core.config.slice_rows, bytes_max)
                 refuse_damaged(held)
                 view = View(held, core.table.snapshot()) if few is None else None
-                outward = core.actors.outward
+                outward = core.actors.to_ids
                 versions = outward(held.clock), outward(held.floor), held.stamp_floor, outward(held.synced)
             if view is None:
                 rows = few if size_of(few or []) <= bytes_max else None
@@ -61,11 +61,11 @@ class DeltaReader:
             if rows is None:
                 return None
             chunks: list[PackedRows] = []
-            for chunk in self._packer.split((yield from ordering(rows)), part_bytes):
+            for chunk in self._packer.split((yield from sort_in_slices(rows)), part_bytes):
                 if chunks:
                     yield
                 chunks.append(self._packer.pack(chunk))
-            return Answer(chunks, *versions)
+            return Delta(chunks, *versions)
 
     def stream(self, bucket: str, clock: Clock, part_bytes: int) -> tuple[Clock, Generator[PackedRows, None, None]]:
         """Return the version vector of a durable state, and a lazy generator of its delta against `clock`.
@@ -79,8 +79,8 @@ class DeltaReader:
             with core.lock:
                 held, record = core.named[bucket], core.wal.last_record
                 refuse_damaged(held)
-                view, target = View(held, core.table.snapshot()), core.actors.outward(held.clock)
-                chunks = self._stream(view, core.actors.inward(clock), part_bytes)
+                view, target = View(held, core.table.snapshot()), core.actors.to_ids(held.clock)
+                chunks = self._stream(view, core.actors.to_indexes(clock), part_bytes)
                 next(chunks)  # start the generator, so that closing it closes the view
                 core.readers.views.add(view)
             core.wal.wait_durable(record)  # after a power cut, a peer would have rows of events that we lost
@@ -133,7 +133,7 @@ class DeltaReader:
         size, resume = 0, b""
         start: bytes | None = after + b"\0" if after else b""
         while start is not None:
-            found, start = bucket.stretch(b"", start, self._core.config.slice_rows)
+            found, start = bucket.scan_page(b"", start, self._core.config.slice_rows)
             found_size = size_of(found)
             if size + found_size < part_bytes:
                 rows += found
@@ -155,7 +155,7 @@ def _counter_end(row: Row) -> bytes:
     return after_object(object_prefix(row[0])) if row_kind(row[1]) == CELL else b""
 
 
-def _collect_up_to(slices: Iterable[list[Row]], bytes_max: int) -> Turns[list[Row] | None]:
+def _collect_up_to(slices: Iterable[list[Row]], bytes_max: int) -> Sliced[list[Row] | None]:
     """Collect all slices, yielding after each. Return None once they exceed `bytes_max`."""
     found: list[Row] = []
     size = 0

@@ -12,7 +12,7 @@ from crdtsync.config import Config
 from crdtsync.errors import StoreDamaged
 from crdtsync.kernels import VALUES, row_join, row_kind, row_live_dots, rows_pack
 from crdtsync.rows.packed import NO_ROWS, PackedRows, Row
-from crdtsync.storage.sync.validate import Staged, check_part
+from crdtsync.storage.sync.validate import ValidatedChunk, check_part
 from crdtsync.storage.table.encoding import flat, pack, unflat
 
 MAGIC = b"CRDTRSC1"
@@ -81,7 +81,7 @@ def one_value_each(content: Rescue, config: Config) -> Rescue:
     return content._replace(parts=done)
 
 
-def _split(staged: Staged, covered: Clock) -> tuple[PackedRows, PackedRows]:
+def _split(staged: ValidatedChunk, covered: Clock) -> tuple[PackedRows, PackedRows]:
     """Split a chunk into one with the first rescued value of each register and one with the remaining values."""
     known = {at: covered.get(actor, 0) for at, actor in enumerate(staged.actors)}
     firsts: list[Row] = []

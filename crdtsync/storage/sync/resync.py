@@ -48,7 +48,7 @@ class Resync:
         name = old.staged["over"] if old.staged else rescue_name(core.start, old.number)
         if rows:
             chunks = [packer.pack(chunk) for chunk in packer.split(rows, core.config.part_bytes)]
-            core.disk.write(name, encode_rescue(old.name, core.node, core.actors.outward(covered), chunks))
+            core.disk.write(name, encode_rescue(old.name, core.node, core.actors.to_ids(covered), chunks))
             core.counters["rows_rescued"] += len(rows)
         elif name in core.disk.list():  # left by an attempt that crashed
             core.disk.remove(name)

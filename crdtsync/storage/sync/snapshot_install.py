@@ -16,7 +16,7 @@ from typing import Any
 from crdtsync.clocks.vector import Clock, join
 from crdtsync.errors import BadTransfer, RowDamaged
 from crdtsync.kernels import pairs_take, row_covered
-from crdtsync.rows.packed import Applied
+from crdtsync.rows.packed import ApplyResult
 from crdtsync.storage.bucket import HIDDEN, Bucket
 from crdtsync.storage.catalog import Catalog
 from crdtsync.storage.checkpointer import Checkpointer
@@ -27,7 +27,7 @@ from crdtsync.storage.sync.resync import Resync
 from crdtsync.storage.sync.snapshot_staging import SnapshotStaging
 from crdtsync.storage.sync.validate import NOTHING, columns_of
 from crdtsync.storage.table.encoding import flat, unflat
-from crdtsync.storage.table.kv import BYTES_AT_ONCE
+from crdtsync.storage.table.kv import READ_BYTES_MAX
 from crdtsync.storage.wal import record_types
 from crdtsync.storage.wal.record_types import payload
 
@@ -49,7 +49,7 @@ class SnapshotInstaller:
         self._core, self._catalog, self._applier = core, catalog, applier
         self._checkpointer, self._staging, self._resync = checkpointer, staging, resync
 
-    def finish(self, bucket: str, staged: Sequence[Any], target: Clock, floor: Clock, stamp_floor: int) -> Applied:
+    def finish(self, bucket: str, staged: Sequence[Any], target: Clock, floor: Clock, stamp_floor: int) -> ApplyResult:
         """Join the staged snapshot and its final delta `staged` into the bucket, atomically for readers.
 
         Local writes may run meanwhile, but nothing else may change the bucket. After a crash the next open completes
@@ -69,7 +69,7 @@ class SnapshotInstaller:
 
     def replace(
         self, bucket: str, staged: Sequence[Any], target: Clock, floor: Clock, stamp_floor: int, covered: Clock
-    ) -> Applied:
+    ) -> ApplyResult:
         """End a full resync: replace the bucket by the staged snapshot, if any, and its final delta `staged`.
 
         `covered` ({actor id: seq}) is what the sender has on disk. Local rows beyond it go to a rescue file, except for
@@ -80,7 +80,7 @@ class SnapshotInstaller:
         try:
             with core.errors:
                 hidden = self._staging.hidden(bucket) or self._staging.begin(bucket, {}, NOTHING)
-                local = flat(core.actors.inward(covered))
+                local = flat(core.actors.to_indexes(covered))
                 self._staging.complete(hidden, staged, target, floor, stamp_floor, covered=local)
             return self._install(hidden)
         except (BadTransfer, RowDamaged):  # another snapshot brings a quarantined row again
@@ -101,13 +101,13 @@ class SnapshotInstaller:
                     log.error("%s: the snapshot of bucket %r is corrupt and must be sent again", core.node, hidden.name)
                     self._staging.drop(hidden.name)
 
-    def _install(self, hidden: Bucket) -> Applied:
+    def _install(self, hidden: Bucket) -> ApplyResult:
         assert hidden.staged is not None
         live = self._core.named.get(hidden.name)
         if live is not None and "covered" in hidden.staged:
             return self._install_replacing(hidden, live, unflat(hidden.staged["covered"]))
         with self._tracking_writes(hidden.name) as touched:
-            applied = Applied(rows=hidden.count())
+            applied = ApplyResult(rows=hidden.count())
             if not self._is_empty(hidden.name):
                 applied = self._merge_staged_keys(hidden)
                 self._copy_other_keys(hidden)
@@ -115,14 +115,14 @@ class SnapshotInstaller:
         self._announce(hidden, before)
         return applied
 
-    def _install_replacing(self, hidden: Bucket, live: Bucket, covered: Clock) -> Applied:
+    def _install_replacing(self, hidden: Bucket, live: Bucket, covered: Clock) -> ApplyResult:
         core = self._core
         with self._tracking_writes(hidden.name) as touched:
             lost: dict[bytes, bytes] = {}
             removed: list[bytes] = []
             start: bytes | None = b""
             while start is not None:
-                rows, start = live.stretch(b"", start, core.config.slice_rows, skip_damaged=True)
+                rows, start = live.scan_page(b"", start, core.config.slice_rows, skip_damaged=True)
                 lost.update(row for row in rows if not row_covered(row[1], covered))
                 if len(core.on_change) > 1:  # there is a listener besides our own
                     removed += [key for key, _ in rows if hidden.get(key) is None]
@@ -134,10 +134,10 @@ class SnapshotInstaller:
                 _mark_unsynced(hidden, {})
                 core.own_actor = None  # before the swap: the new state may lack this actor's last events
                 self._swap(hidden, live.number)
-                hidden.told = {}
+                hidden.notified_clock = {}
                 core.notify(hidden, removed, False)
         self._announce(hidden, {})
-        return Applied(rows=hidden.count(), rescued=len(lost))
+        return ApplyResult(rows=hidden.count(), rescued=len(lost))
 
     def _is_empty(self, bucket: str) -> bool:
         held = self._core.named.get(bucket)
@@ -161,14 +161,14 @@ class SnapshotInstaller:
             with core.lock:
                 core.on_change.remove(track)
 
-    def _merge_staged_keys(self, hidden: Bucket) -> Applied:
+    def _merge_staged_keys(self, hidden: Bucket) -> ApplyResult:
         """Join each staged row with the live row of the same key."""
         core = self._core
-        total = Applied()
+        total = ApplyResult()
         start: bytes | None = b""
         while start is not None:
             with core.lock, core.errors:
-                rows, start = hidden.stretch(b"", start, core.config.slice_rows)
+                rows, start = hidden.scan_page(b"", start, core.config.slice_rows)
                 applied = self._merge(hidden, dict(rows))
             total.rows += applied.rows
             total.conflicts += applied.conflicts
@@ -182,12 +182,12 @@ class SnapshotInstaller:
         start: bytes | None = b""
         while start is not None:
             with core.lock, core.errors:
-                rows, start = core.named[hidden.name].stretch(b"", start, core.config.slice_rows)
+                rows, start = core.named[hidden.name].scan_page(b"", start, core.config.slice_rows)
                 self._merge(hidden, {key: None for key, _ in rows if hidden.get(key) is None})
             self._checkpointer.checkpoint_if_large()
             core.let_others_in()
 
-    def _merge(self, hidden: Bucket, staged: dict[bytes, bytes | None]) -> Applied:
+    def _merge(self, hidden: Bucket, staged: dict[bytes, bytes | None]) -> ApplyResult:
         """Join the live rows of some keys into the hidden bucket. `staged` is what that holds under them."""
         live = self._core.named[hidden.name]
         keys, incoming = columns_of([(key, image) for key, image in staged.items() if image is not None])
@@ -200,7 +200,7 @@ class SnapshotInstaller:
         if changed:
             after, before = [images[key] for key in changed], [staged[key] for key in changed]
             self._staging.put_rows(hidden, (record_types.ROWS, hidden.number), changed, after, before)
-        return Applied(rows=len(joined.keys), conflicts=self._applier.report(live, joined))
+        return ApplyResult(rows=len(joined.keys), conflicts=self._applier.report(live, joined))
 
     def _catch_up(self, hidden: Bucket, touched: dict[bytes, None]) -> Clock:
         """Merge the rows written meanwhile, then swap the buckets. Return the old bucket's version vector."""
@@ -219,7 +219,7 @@ class SnapshotInstaller:
 
     def _merge_touched(self, hidden: Bucket, touched: dict[bytes, None], limit: int) -> None:
         live = self._core.named[hidden.name]
-        rows, _ = pairs_take(((key, live.get(key) or b"") for key in touched), limit, BYTES_AT_ONCE)
+        rows, _ = pairs_take(((key, live.get(key) or b"") for key in touched), limit, READ_BYTES_MAX)
         self._merge(hidden, {key: hidden.get(key) for key, _ in rows})
         for key, _ in rows:
             del touched[key]
@@ -234,7 +234,7 @@ class SnapshotInstaller:
         _mark_unsynced(hidden, synced)
         hidden.table_clock = join(hidden.table_clock, hidden.clock)  # the merged rows preceded their version vector
         self._swap(hidden, 0 if live is None else live.number)
-        hidden.told = before
+        hidden.notified_clock = before
         self._core.notify(hidden, [], False)
         return before
 
@@ -249,12 +249,12 @@ class SnapshotInstaller:
         try:
             while start is not None and core.on_change:
                 with core.lock:
-                    rows, start = bucket.stretch(b"", start, core.config.slice_rows, skip_damaged=True)
+                    rows, start = bucket.scan_page(b"", start, core.config.slice_rows, skip_damaged=True)
                     core.notify(bucket, [key for key, image in rows if not row_covered(image, before)], False)
                 core.let_others_in()
         finally:
             with core.lock:
-                bucket.told = None
+                bucket.notified_clock = None
 
 
 def _mark_unsynced(hidden: Bucket, synced: Clock) -> None:

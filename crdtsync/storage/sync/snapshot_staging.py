@@ -24,7 +24,7 @@ from crdtsync.storage.checkpointer import Checkpointer
 from crdtsync.storage.core import Core
 from crdtsync.storage.identity import Identity
 from crdtsync.storage.sync.delta_apply import DeltaApplier, Images
-from crdtsync.storage.sync.validate import NO_BOUND, NOTHING, Staged, check_clock, columns_of
+from crdtsync.storage.sync.validate import NO_BOUND, NOTHING, ValidatedChunk, check_clock, columns_of
 from crdtsync.storage.table.encoding import flat, unflat
 from crdtsync.storage.wal import record_types
 from crdtsync.storage.wal.record_types import payload, payload_of
@@ -55,7 +55,7 @@ class SnapshotStaging:
             hidden = self.hidden(bucket)
             if hidden is None or hidden.staged is None:
                 return None
-            return self._core.actors.outward(unflat(hidden.staged["t0"])), hidden.staged["resume"]
+            return self._core.actors.to_ids(unflat(hidden.staged["t0"])), hidden.staged["resume"]
 
     def names(self) -> list[str]:
         """Return the sorted names of the buckets with a staged snapshot, which may still be empty."""
@@ -63,7 +63,7 @@ class SnapshotStaging:
             buckets = self._core.numbered.values()
             return sorted(held.name for held in buckets if held.state == HIDDEN and held.staged is not None)
 
-    def add(self, bucket: str, scan_clock: Clock, staged: Staged | None, resume: bytes) -> None:
+    def add(self, bucket: str, scan_clock: Clock, staged: ValidatedChunk | None, resume: bytes) -> None:
         """Stage a chunk (None: an empty one) of the snapshot at `scan_clock`, dropping any other snapshot.
 
         Raises BadTransfer, DiskFull, JournalFailed, TableFailed.
@@ -77,7 +77,7 @@ class SnapshotStaging:
             most = staged.most(scan_clock)
             hidden = self.begin(bucket, scan_clock, staged)
             keys, images = staged.columns(core.actors.index)
-            _count_events(hidden, core.actors.inward(most))
+            _count_events(hidden, core.actors.to_indexes(most))
             size = core.config.slice_rows
             for at in range(0, max(len(keys), 1), size):
                 last = at + size >= len(keys)
@@ -97,7 +97,7 @@ class SnapshotStaging:
             hidden = self.hidden(bucket)
             assert hidden is not None and hidden.staged is not None
             core.add_actors(core.actors.unknown(scan_clock))
-            t0 = core.actors.inward(scan_clock)
+            t0 = core.actors.to_indexes(scan_clock)
             if not covers(t0, unflat(hidden.staged["t0"])):
                 raise BadTransfer("The changes that follow a snapshot are from a state before that snapshot.")
             self.put_state(hidden, {**hidden.staged, "t0": flat(t0)})
@@ -112,12 +112,12 @@ class SnapshotStaging:
                 data = payload(record_types.STAGED, hidden.number, None, [])
                 core.wal.record(data, lambda: self._catalog.drop(hidden))
 
-    def begin(self, bucket: str, scan_clock: Clock, staged: Staged) -> Bucket:
+    def begin(self, bucket: str, scan_clock: Clock, staged: ValidatedChunk) -> Bucket:
         """Return the hidden bucket for the snapshot at `scan_clock`, creating it unless that one is under way."""
         core = self._core
         with core.lock:
             core.add_actors(core.actors.unknown([*scan_clock, *staged.actors]))
-            t0 = core.actors.inward(scan_clock)
+            t0 = core.actors.to_indexes(scan_clock)
             hidden = self.hidden(bucket)
             if hidden is not None and hidden.staged is not None and unflat(hidden.staged["t0"]) != t0:
                 self.drop(bucket)
@@ -131,7 +131,13 @@ class SnapshotStaging:
             return hidden
 
     def complete(
-        self, hidden: Bucket, staged: Sequence[Staged], target: Clock, floor: Clock, stamp_floor: int, **state: Any
+        self,
+        hidden: Bucket,
+        staged: Sequence[ValidatedChunk],
+        target: Clock,
+        floor: Clock,
+        stamp_floor: int,
+        **state: Any,
     ) -> None:
         """Join the delta that ends a snapshot into the hidden bucket, and mark it complete, with `state` added."""
         core, applier = self._core, self._applier
@@ -140,13 +146,13 @@ class SnapshotStaging:
         with core.lock:
             applier.check_versions(hidden.name, staged, target, floor, stamp_floor)
             core.add_actors(core.actors.unknown([*target, *floor, *(a for chunk in staged for a in chunk.actors)]))
-            clock, horizon = core.actors.inward(target), core.actors.inward(floor)
+            clock, horizon = core.actors.to_indexes(target), core.actors.to_indexes(floor)
         _check_covered(hidden, clock)
         with core.lock:
             self._reopen(hidden)
         rows = applier.local_rows(staged)
         for chunk in staged:
-            _count_events(hidden, core.actors.inward(chunk.most(core.actors.outward(t0))))
+            _count_events(hidden, core.actors.to_indexes(chunk.most(core.actors.to_ids(t0))))
         with core.lock:
             # RULE: events are counted on disk before their rows are there. Otherwise a power cut could leave rows that
             # seem to be covered by a later delta although their author has lost them (seed 7132441).
@@ -180,7 +186,7 @@ class SnapshotStaging:
         hidden.install(keys, images, before)
         self._core.add_dirty(hidden, len(data), len(keys))
 
-    def _check_own_events(self, bucket: str, staged: Staged) -> None:
+    def _check_own_events(self, bucket: str, staged: ValidatedChunk) -> None:
         own, held = self._identity.actor(), self._core.named.get(bucket)
         if own:
             written = 0 if held is None else held.clock.get(self._core.actors.index[own], 0)

@@ -34,7 +34,7 @@ WRAPPER_BYTES_MAX = 2048  # extra bytes that an extension type may store in a li
 Columns = tuple[list[bytes], list[bytes]]  # row keys and encoded rows
 
 
-class Staged(NamedTuple):
+class ValidatedChunk(NamedTuple):
     """A fully validated chunk."""
 
     part: PackedRows
@@ -81,10 +81,10 @@ def columns_of(rows: Sequence[Row]) -> Columns:
     return [key for key, _ in rows], [image for _, image in rows]
 
 
-NOTHING = Staged(NO_ROWS, [], b"", b"", ascending=True)
+NOTHING = ValidatedChunk(NO_ROWS, [], b"", b"", ascending=True)
 
 
-def check_part(part: PackedRows, config: Config) -> Staged:
+def check_part(part: PackedRows, config: Config) -> ValidatedChunk:
     """Validate every byte of a chunk. Raises BadTransfer."""
     check_table(part.actors, config.actors_per_part_max)
     bounds = config.cluster
@@ -93,7 +93,7 @@ def check_part(part: PackedRows, config: Config) -> Staged:
             part.count, part.keys, part.images, len(part.actors),
             STAMP_LAST, bounds.depth_max, bounds.value_bytes_max,
         )  # fmt: skip
-        staged = Staged(part, last, first, final, ascending)
+        staged = ValidatedChunk(part, last, first, final, ascending)
         if needs_check:
             rows = staged.rows
             for number in needs_check:
@@ -111,7 +111,7 @@ def check_events(part: PackedRows) -> None:
         raise BadTransfer("Two rows of a chunk share one event.")
 
 
-def check_apart(staged: Sequence[Staged]) -> None:
+def check_no_duplicates(staged: Sequence[ValidatedChunk]) -> None:
     """Raise BadTransfer if a row appears twice in the chunks of a delta."""
     parts = [part for part in staged if part.part.count]
     if len(parts) < 2 or (

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from crdtsync.clocks.vector import Clock, join
 from crdtsync.kernels import TableChanges, table_rows
 from crdtsync.storage.bucket import HIDDEN, Bucket
-from crdtsync.storage.memtable import Layer
+from crdtsync.storage.memtable import Memtable
 from crdtsync.storage.table.encoding import BUCKETS, DEAD, LOG, ROWS, encode_meta, physical, prefix
 from crdtsync.storage.table.kv import Changes, Snapshot
 from crdtsync.storage.util.assign import Attribute
@@ -18,32 +18,32 @@ DROPPABLE = (ROWS, LOG, DEAD)
 SLICE = 500  # rows encoded per kernel call: about a millisecond
 
 
-class Frozen(NamedTuple):
+class FrozenBucket(NamedTuple):
     """A bucket's state as a checkpoint captures it under the lock."""
 
     bucket: Bucket
-    layer: Layer
+    layer: Memtable
     clock: Clock
     durable: Clock  # counts as synced after the commit; empty for a hidden bucket, which may go live meanwhile
     stale: dict[str, list[bytes]]  # database -> keys to delete first
     record: list[Any]  # the bucket's record, with the counts before this checkpoint and without the digest
 
 
-def freeze(bucket: Bucket) -> tuple[Frozen, list[Attribute]]:
+def freeze(bucket: Bucket) -> tuple[FrozenBucket, list[Attribute]]:
     """Capture a bucket's state. Also return the assignments that freeze its memtable and start a new one."""
     clock = dict(bucket.clock)
     durable = {} if bucket.state == HIDDEN else clock
-    frozen = Frozen(bucket, bucket.active, clock, durable, bucket.stale, bucket.encode())
+    frozen = FrozenBucket(bucket, bucket.active, clock, durable, bucket.stale, bucket.encode())
     changes: list[Attribute] = [
         (bucket, "frozen", bucket.active),
-        (bucket, "active", Layer()),
+        (bucket, "active", Memtable()),
         (bucket, "stale", {}),
         (bucket, "meta_dirty", False),
     ]
     return frozen, changes
 
 
-class Tally:
+class TableDelta:
     """A checkpoint's changes to a bucket's counts and digest, and the bytes of keys and rows that it writes."""
 
     __slots__ = ("dead", "digest", "rows", "size")
@@ -53,14 +53,14 @@ class Tally:
         self.digest = 0  # amount to add to the digest
 
 
-def write_bucket(frozen: Frozen, changes: Changes) -> Tally:
+def write_bucket(frozen: FrozenBucket, changes: Changes) -> TableDelta:
     """Add a frozen bucket's rows, event log and tombstone index entries to a commit. Runs without the store's lock."""
     number, rows, origin = frozen.bucket.number, iter(frozen.layer.rows.items()), frozen.layer.origin
     for database, stale in frozen.stale.items():
         changes.delete(database, stale)
     puts, deletes = changes.puts, changes.deletes
     table_changes = TableChanges(puts[ROWS], puts[LOG], puts[DEAD], deletes[ROWS], deletes[LOG], deletes[DEAD])
-    tally = Tally()
+    tally = TableDelta()
     while some := list(islice(rows, SLICE)):  # in slices, so that other threads can run
         more, dead, size, digest = table_rows(number, some, origin, table_changes, physical)
         tally.rows, tally.dead, tally.size = tally.rows + more, tally.dead + dead, tally.size + size
@@ -68,7 +68,7 @@ def write_bucket(frozen: Frozen, changes: Changes) -> Tally:
     return tally
 
 
-def write_record(frozen: Frozen, tally: Tally, digest: int | None, changes: Changes) -> None:
+def write_record(frozen: FrozenBucket, tally: TableDelta, digest: int | None, changes: Changes) -> None:
     """Add the bucket's record to a commit."""
     key = prefix(frozen.bucket.number)
     digest_bytes = None if digest is None else digest.to_bytes(16, "big")
@@ -77,7 +77,7 @@ def write_record(frozen: Frozen, tally: Tally, digest: int | None, changes: Chan
     changes.put(BUCKETS, [(key, encode_meta(key, record))])
 
 
-def melt(frozen: Frozen, tally: Tally) -> list[Attribute]:
+def finish_checkpoint(frozen: FrozenBucket, tally: TableDelta) -> list[Attribute]:
     """Return the assignments to make in a bucket once its frozen memtable has been committed to the table."""
     bucket = frozen.bucket
     return [
@@ -90,7 +90,7 @@ def melt(frozen: Frozen, tally: Tally) -> list[Attribute]:
     ]
 
 
-def drop_some(bucket: Bucket, snapshot: Snapshot, changes: Changes) -> bool:
+def purge_dropped(bucket: Bucket, snapshot: Snapshot, changes: Changes) -> bool:
     """Add deletes for some rows of a dropped bucket to a commit. Return True if that removes the bucket entirely."""
     start, stop, more = prefix(bucket.number), prefix(bucket.number + 1), False
     for database in DROPPABLE:

@@ -16,7 +16,7 @@ import msgspec
 from crdtsync.errors import StoreDamaged
 from crdtsync.kernels import LENGTH, LOG_KEY, NUMBER, PLAIN_MAX, pairs_take, row_log_dots, row_read, table_read
 from crdtsync.rows.packed import Row
-from crdtsync.storage.table.kv import BYTES_AT_ONCE, Snapshot
+from crdtsync.storage.table.kv import READ_BYTES_MAX, Snapshot
 
 META, ACTORS, BUCKETS, ROWS, LOG, DEAD = "meta", "actors", "buckets", "rows", "log", "dead"
 DELETIONS = "deletions"
@@ -25,7 +25,7 @@ DELETIONS = "deletions"
 REQUESTS, OLD_REQUESTS = "answers", "requests"
 KEY_MAX = 511  # LMDB's limit
 DECODE_BATCH = 500  # rows or log entries decoded by one call
-LOOKED_UP = 32  # rows per batched lookup; small, because their size is not known in advance
+LOOKUP_BATCH = 32  # rows per batched lookup; small, because their size is not known in advance
 PREFIX = 4  # bytes of the bucket number that every key starts with
 DIGEST = 16
 STEM = KEY_MAX - PREFIX - DIGEST  # bytes that a long row key keeps before its digest: 491
@@ -178,7 +178,7 @@ def read_rows(
     first = head + start[:STEM]
     last = NUMBER.pack(bucket + 1) if stop is None else head + stop if len(stop) < STEM else after(head + stop[:STEM])
     pairs = snapshot.range(ROWS, first, last)
-    while some := pairs_take(pairs, min(wanted, DECODE_BATCH), BYTES_AT_ONCE)[0]:
+    while some := pairs_take(pairs, min(wanted, DECODE_BATCH), READ_BYTES_MAX)[0]:
         rows: list[Row] = []
         done = table_read(some, PREFIX + STEM, rows)
         yield from rows

@@ -16,7 +16,7 @@ from crdtsync.kernels import Entries
 
 Pairs = list[tuple[bytes, bytes]]
 BLOCK = 32  # keys per block of a MemoryMap; a block splits at twice this size
-BYTES_AT_ONCE = 4 << 20  # a batched read stops after the row that reaches this many bytes
+READ_BYTES_MAX = 4 << 20  # a batched read stops after the row that reaches this many bytes
 
 
 class Changes:
@@ -75,10 +75,10 @@ class OrderedMap(Protocol):
     def maintain(self) -> None:
         """Do housekeeping. Call it about once a minute."""
 
-    def swollen(self) -> bool:
-        """Return whether a large commit has left memory that `slim` can release."""
+    def has_excess_memory(self) -> bool:
+        """Return whether a large commit has left memory that `trim_memory` can release."""
 
-    def slim(self) -> None:
+    def trim_memory(self) -> None:
         """Release that memory, unless a snapshot is open or a commit is in progress.
 
         Raises StoreDamaged if the map cannot be reopened. The next call of any method then tries again.
@@ -201,10 +201,10 @@ class MemoryMap:
     def maintain(self) -> None:
         """Do nothing."""
 
-    def swollen(self) -> bool:
+    def has_excess_memory(self) -> bool:
         return False
 
-    def slim(self) -> None:
+    def trim_memory(self) -> None:
         """Do nothing: commits leave no excess memory."""
 
     def used(self) -> int:

@@ -18,13 +18,13 @@ import lmdb
 from crdtsync.errors import DiskFull, StoreDamaged, TableFailed
 from crdtsync.kernels import Entries, pairs_take
 from crdtsync.storage.integrity.clean_shutdown import first_problem
-from crdtsync.storage.table.kv import BYTES_AT_ONCE, Changes, Snapshot
+from crdtsync.storage.table.kv import READ_BYTES_MAX, Changes, Snapshot
 from crdtsync.storage.util.forks import Forks, check_fork
-from crdtsync.storage.wal.mmap_disk import hand_over, sync_directory
+from crdtsync.storage.wal.mmap_disk import chown_to_parent, sync_directory
 
 DATABASES = 16
 READERS = 512
-SWOLLEN = 10_000  # after a commit with more entries (at worst a page each), releasing memory is worthwhile
+LARGE_COMMIT = 10_000  # after a commit with more entries (at worst a page each), releasing memory is worthwhile
 READ_AHEAD = 256  # most pairs that a range reads ahead
 GROW_AT = 0.8  # the map is doubled when this fraction is in use, because even deletes need free pages
 # Seconds that a resize, and so every writer, waits for snapshots to close: normally, and when the map is full.
@@ -87,7 +87,7 @@ class LmdbMap:
 
     @property
     def _env(self) -> lmdb.Environment:
-        """The open environment. Raises StoreDamaged if `slim` failed to reopen it and a retry fails too."""
+        """The open environment. Raises StoreDamaged if `trim_memory` failed to reopen it and a retry fails too."""
         with self._env_lock:
             return self._open_env() if self._opened is None else self._opened
 
@@ -97,7 +97,7 @@ class LmdbMap:
         env = self._open(self.path, self._map_bytes)
         try:
             if not locked:
-                hand_over(lock)
+                chown_to_parent(lock)
             self._databases = existing(env)
         except lmdb.Error as error:
             env.close()
@@ -123,7 +123,7 @@ class LmdbMap:
         finally:
             env.close()
         os.unlink(f"{fresh}-lock")
-        hand_over(fresh)
+        chown_to_parent(fresh)
         os.replace(fresh, self.path)
         sync_directory(os.path.dirname(self.path) or ".")
 
@@ -173,12 +173,12 @@ class LmdbMap:
                 self._failed = True
                 raise self._fault(error) from error
             finally:
-                self._excess_memory |= changes.entries() > SWOLLEN
+                self._excess_memory |= changes.entries() > LARGE_COMMIT
 
     def _recover(self) -> None:
         """Reopen the file after a failed commit. Once a meta page write has failed, LMDB refuses all access."""
         if self._failed:
-            self.slim()
+            self.trim_memory()
 
     def _commit(self, changes: Changes) -> None:
         for name, entries in changes.puts.items():
@@ -236,10 +236,10 @@ class LmdbMap:
     def maintain(self) -> None:
         self._env.reader_check()
 
-    def swollen(self) -> bool:
+    def has_excess_memory(self) -> bool:
         return self._excess_memory
 
-    def slim(self) -> None:
+    def trim_memory(self) -> None:
         """Reopen the file. Until it is closed, LMDB keeps the pages of its largest commit, up to half a gigabyte."""
         check_fork(self._generation)
         if not self._writing.acquire(blocking=False):  # a running commit may be slow, and leaves excess memory again
@@ -328,7 +328,7 @@ class LmdbSnapshot:
                     return
                 pairs = cast("Iterator[tuple[bytes, bytes]]", cursor.iternext())
                 size = 1
-                while some := pairs_take(pairs, size, BYTES_AT_ONCE)[0]:  # read ahead more as the caller consumes more
+                while some := pairs_take(pairs, size, READ_BYTES_MAX)[0]:  # read ahead more as the caller consumes more
                     if stop is None or some[-1][0] < stop:
                         yield from some
                     else:

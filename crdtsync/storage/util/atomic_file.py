@@ -16,7 +16,7 @@ from crdtsync.storage.wal.mmap_disk import full_disk, sync_directory
 Write = Callable[[BinaryIO], object]
 
 
-def write_whole(
+def write_atomically(
     target: Path, force: bool, write: Write, check: Callable[[Path], None] = lambda partial: None, rights: int = 0o600
 ) -> None:
     """Create `target` atomically and durably, with the content that `write` produces.
@@ -29,7 +29,7 @@ def write_whole(
         with opened(partial, target, rights, os.O_EXCL) as file:
             write(file)
         check(partial)
-        give_name(partial, target, force)
+        rename_into_place(partial, target, force)
     finally:
         with contextlib.suppress(FileNotFoundError):
             partial.unlink()
@@ -63,7 +63,7 @@ def check_free(target: Path, force: bool) -> None:
         raise FileThere(f"{target} is there already.")
 
 
-def give_name(partial: Path, target: Path, force: bool) -> None:
+def rename_into_place(partial: Path, target: Path, force: bool) -> None:
     """Give the complete file its final name. Without `force`, a file created there meanwhile is not overwritten."""
     if force:
         os.replace(partial, target)

@@ -7,7 +7,7 @@ import ctypes
 _trim = getattr(ctypes.CDLL(None), "malloc_trim", None)  # only glibc has it
 
 
-def give_back() -> None:
+def malloc_trim() -> None:
     """Call malloc_trim, if available. It takes a few milliseconds, during which other threads can run."""
     if _trim is not None:
         _trim(0)

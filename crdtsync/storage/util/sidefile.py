@@ -15,7 +15,7 @@ from typing import Generic, TypeVar
 import msgspec
 
 from crdtsync.errors import DiskFull
-from crdtsync.storage.wal.disk import Disk, is_stray
+from crdtsync.storage.wal.disk import Disk, is_from_signal
 
 log = logging.getLogger("crdtsync.storage")
 K = TypeVar("K")
@@ -54,7 +54,7 @@ class SideFile(Generic[K, V]):
         try:
             self._disk.write(self._name, _header(body) + body)
         except (DiskFull, OSError) as error:
-            if isinstance(error, OSError) and is_stray(error):
+            if isinstance(error, OSError) and is_from_signal(error):
                 raise
             self._failed(f"could not be written: {error}")
             return False

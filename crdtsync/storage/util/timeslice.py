@@ -8,32 +8,32 @@ from typing import Any, TypeVar
 from crdtsync.kernels import Sorter
 
 T = TypeVar("T")
-Turns = Generator[None, None, T]  # work that yields after each slice of a millisecond or two, and returns a T
-SORTED_AT_ONCE = 4096  # items per call: about a millisecond
+Sliced = Generator[None, None, T]  # work that yields after each slice of a millisecond or two, and returns a T
+SORT_SLICE = 4096  # items per call: about a millisecond
 
 
-def in_order(items: list[Any]) -> list[Any]:
+def sort_by_key(items: list[Any]) -> list[Any]:
     """Sort bytes, or tuples whose first item is a bytes key. The keys must be unique."""
-    return finished(ordering(items))
+    return run_to_end(sort_in_slices(items))
 
 
-def ordering(items: list[Any]) -> Turns[list[Any]]:
-    """Like `in_order`, but yield between time slices."""
-    if len(items) <= SORTED_AT_ONCE:
+def sort_in_slices(items: list[Any]) -> Sliced[list[Any]]:
+    """Like `sort_by_key`, but yield between time slices."""
+    if len(items) <= SORT_SLICE:
         return sorted(items)
     sorter = Sorter()
-    for at in range(0, len(items), SORTED_AT_ONCE):
-        sorter.add(items[at : at + SORTED_AT_ONCE])
+    for at in range(0, len(items), SORT_SLICE):
+        sorter.add(items[at : at + SORT_SLICE])
         yield
     sorter.sort()
     found: list[Any] = []
-    while some := sorter.take(SORTED_AT_ONCE):
+    while some := sorter.take(SORT_SLICE):
         found += some
         yield
     return found
 
 
-def finished(turns: Turns[T]) -> T:
+def run_to_end(turns: Sliced[T]) -> T:
     """Run time-sliced work to completion and return its result."""
     while True:
         try:

@@ -119,7 +119,7 @@ class MemoryDisk:
             raise DiskFull(f"The disk has {self.free()} bytes free; {size} are needed.")
 
 
-def is_stray(error: OSError) -> bool:
+def is_from_signal(error: OSError) -> bool:
     """Return whether an OSError raised during disk I/O came from a signal handler instead of from the disk.
 
     A failed system call has an errno, which the TimeoutError of a time limit lacks. A handler's own I/O can fail too,

@@ -1,6 +1,6 @@
 """The WAL writer: an append-only chain of records in segments, which protects writes until they are checkpointed.
 
-Not thread-safe. The store's lock guards everything except `Cut.sync`, `make_spare` and `discard`.
+Not thread-safe. The store's lock guards everything except `SyncPoint.sync`, `make_spare` and `discard`.
 """
 
 from __future__ import annotations
@@ -10,8 +10,8 @@ import logging
 from collections.abc import Sequence
 
 from crdtsync.errors import DiskFull, EnvironmentFault, JournalFailed
-from crdtsync.kernels import Signal, Tail
-from crdtsync.storage.wal.disk import Disk, Segment, is_stray
+from crdtsync.kernels import Signal, WalTail
+from crdtsync.storage.wal.disk import Disk, Segment, is_from_signal
 from crdtsync.storage.wal.framing import (
     CONTINUED,
     HEADER_SIZE,
@@ -31,7 +31,7 @@ SPARE = "spare"  # file name of a segment that has no number yet
 OUT_OF_MEMORY = "A write is in the journal, but there was not enough memory to apply it. Reopen the store."
 
 
-class Cut:
+class SyncPoint:
     """The end of the WAL at one moment, with the segments that must be synced to make it durable."""
 
     def __init__(self, record: int, segments: list[Segment], offset: int) -> None:
@@ -74,7 +74,7 @@ class Journal:
         self._torn = False  # an interrupted write may have left bytes after the last record
         self.failed = ""  # why the WAL accepts no more writes; empty while it does
         self.ahead = False  # the memtables may lack a record of the WAL, so they must not be checkpointed
-        self.tail = Tail(record, seed, synced)
+        self.tail = WalTail(record, seed, synced)
         self._number = number - 1
         self._spare: Segment | None = None
         self._unsynced: list[Segment] = []  # full segments with records that are not known to be durable
@@ -239,7 +239,7 @@ class Journal:
         """Return the number of segment files, including the spare."""
         return len(self._full) + len(self._unsynced) + 1 + (self._spare is not None)
 
-    def cut(self) -> Cut:
+    def sync_point(self) -> SyncPoint:
         """Return a sync point for all records so far. Seals an open run, because synced data is immutable.
 
         Raises JournalFailed.
@@ -247,16 +247,16 @@ class Journal:
         if self.failed and self.failed is not OUT_OF_MEMORY:  # running out of memory does not affect the disk
             raise JournalFailed(self.failed)
         self.tail.seal()
-        return Cut(self.last, [*self._unsynced, self._segment], self.tail.offset)
+        return SyncPoint(self.last, [*self._unsynced, self._segment], self.tail.offset)
 
-    def settle(self, cut: Cut) -> None:
-        """Record that `cut` has been synced. The next record persists this; `note_synced` does if none follows."""
-        self.tail.synced = max(self.synced, cut.record)
-        if cut.segments[-1] is self._segment:
-            self.tail.synced_offset = cut.offset
+    def settle(self, point: SyncPoint) -> None:
+        """Record that `point` has been synced. The next record persists this; `note_synced` does if none follows."""
+        self.tail.synced = max(self.synced, point.record)
+        if point.segments[-1] is self._segment:
+            self.tail.synced_offset = point.offset
         if self._unsynced:
-            # Skip the last segment of `cut`: it may have filled up with records appended after the sync began.
-            done = [segment for segment in self._unsynced if segment in cut.segments[:-1]]
+            # Skip the last segment of `point`: it may have filled up with records appended after the sync began.
+            done = [segment for segment in self._unsynced if segment in point.segments[:-1]]
             self._unsynced = [segment for segment in self._unsynced if segment not in done]
             self._full += done
 
@@ -274,7 +274,7 @@ class Journal:
             _reraise_if_from_signal(error)
             log.warning("the journal's synced number could not be written: %s", error)
 
-    def settle_until(self, record: int) -> None:
+    def mark_checkpointed(self, record: int) -> None:
         """Record that a checkpoint covers everything up to `record`, which is as durable as a sync."""
         self.tail.synced = max(self.synced, record)
 
@@ -285,16 +285,16 @@ class Journal:
         """
         _reraise_if_from_signal(error)
         before, self.failed = self.failed, f"The journal on the disk cannot be written: {error}."
-        self.tail.let_go()
+        self.tail.release_segment()
         if self.failed != before:  # log once: logging may raise, and callers retry for as long as this method does
             log.error("%s", self.failed)
         return JournalFailed(self.failed)
 
-    def get_ahead(self) -> None:
+    def fail_out_of_memory(self) -> None:
         """Stop accepting writes because a logged record could not be applied in memory: its dots would be reused."""
         self.ahead = True
         self.failed = self.failed or OUT_OF_MEMORY  # first, and with a preallocated string, because memory is short
-        self.tail.let_go()
+        self.tail.release_segment()
         log.error("%s", self.failed)
 
     def retire(self, position: Position) -> None:
@@ -317,7 +317,7 @@ class Journal:
 
     def close(self) -> None:
         """Close all files without syncing them."""
-        self.tail.let_go()
+        self.tail.release_segment()
         for segment in (*self._full, *self._unsynced, self._segment, *filter(None, [self._spare])):
             segment.close()
         self._full, self._unsynced, self._spare = [], [], None
@@ -330,7 +330,7 @@ def _before(segments: list[Segment], position: Position) -> list[Segment]:
 
 def _reraise_if_from_signal(error: Exception) -> None:
     """Raise `error` again if it came from a signal handler instead of from the disk."""
-    if isinstance(error, OSError) and is_stray(error):
+    if isinstance(error, OSError) and is_from_signal(error):
         raise error
 
 

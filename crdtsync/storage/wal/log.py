@@ -19,7 +19,7 @@ from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.error_counter import ErrorCounter, log
 from crdtsync.storage.util.forks import Forks, check_fork
 from crdtsync.storage.util.timing import Timing
-from crdtsync.storage.wal.disk import is_stray
+from crdtsync.storage.wal.disk import is_from_signal
 from crdtsync.storage.wal.journal import Journal
 
 Notification = tuple[Bucket, list[bytes], bool]  # the bucket, its changed row keys, and whether the write is local
@@ -62,7 +62,7 @@ class WriteAheadLog:
             return
         try:
             if not checkpointed or journal.synced < journal.last:  # others may have written since the checkpoint
-                journal.cut().sync()
+                journal.sync_point().sync()
             self._synced_at_close = journal.last
         except (OSError, CrdtsyncError) as error:
             log.error("%s: closing with a write-ahead log that may not be on disk: %s", node, error)
@@ -130,7 +130,7 @@ class WriteAheadLog:
                 if appended:
                     apply()
             except BaseException:  # out of memory; even reading `journal.last` allocates
-                journal.get_ahead()
+                journal.fail_out_of_memory()
                 raise
             if appended and notification is not None:
                 self._notify(*notification)
@@ -165,7 +165,7 @@ class WriteAheadLog:
                         journal.note_synced()
                     return
                 with self._errors:
-                    point = journal.cut()
+                    point = journal.sync_point()
                 unsynced = [(bucket, bucket.unsynced) for bucket in self._buckets.values() if bucket.unsynced]
                 for bucket, _ in unsynced:
                     bucket.unsynced = {}
@@ -214,7 +214,7 @@ class WriteAheadLog:
         """
         with self.lock:
             error = failure
-            if isinstance(failure, OSError) and not is_stray(failure):
+            if isinstance(failure, OSError) and not is_from_signal(failure):
                 journal = self._journal
                 error = Closed("The store is closed.") if journal is None else journal.fail(failure)
                 error.__cause__ = failure
@@ -252,7 +252,7 @@ class WriteAheadLog:
         """
         with self._errors:
             try:
-                self.journal.cut().sync()
+                self.journal.sync_point().sync()
             except OSError as error:
                 raise self.journal.fail(error) from error
 

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from crdtsync.errors import DiskFull
-from crdtsync.storage.wal.disk import NO_ROOM, Segment, is_stray
+from crdtsync.storage.wal.disk import NO_ROOM, Segment, is_from_signal
 
 ZEROS = bytes(1 << 20)
 TEMP_SUFFIX = ".new"  # suffix of files that are still being written
@@ -63,7 +63,7 @@ class PlainDisk:
         self.path = Path(path)
         if not self.path.is_dir():
             self.path.mkdir(mode=0o700, exist_ok=True)
-            hand_over(self.path)
+            chown_to_parent(self.path)
             sync_directory(self.path.parent)
 
     def list(self) -> list[str]:
@@ -74,7 +74,7 @@ class PlainDisk:
         with full_disk(name):  # creating the file needs an inode, and on XFS and btrfs space for the name
             fd = os.open(temporary, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
         try:
-            hand_over(temporary)
+            chown_to_parent(temporary)
             with full_disk(name):
                 _preallocate(fd, size, head)
                 self.rename(temporary.name, name)
@@ -94,7 +94,7 @@ class PlainDisk:
             fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
         try:
             with full_disk(name), os.fdopen(fd, "wb") as file:
-                hand_over(temporary)
+                chown_to_parent(temporary)
                 file.write(data)
                 file.flush()
                 os.fsync(fd)
@@ -146,7 +146,7 @@ def sync_directory(path: str | os.PathLike[str]) -> None:
         os.close(fd)
 
 
-def hand_over(made: str | os.PathLike[str]) -> None:
+def chown_to_parent(made: str | os.PathLike[str]) -> None:
     """If running as root, give a newly created file to the owner of its parent directory.
 
     Otherwise a backup or check run by root would leave files in a stopped store that the service's user cannot open.
@@ -178,7 +178,7 @@ def full_disk(name: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        if error.errno in NO_ROOM and not is_stray(error):
+        if error.errno in NO_ROOM and not is_from_signal(error):
             raise DiskFull(f"There is no room on the disk for {name}.") from error
         raise
 

@@ -26,7 +26,7 @@ from crdtsync.storage.wal.framing import (
 from crdtsync.storage.wal.record_types import run_as_write
 
 
-class Ending(NamedTuple):
+class ReplayResult(NamedTuple):
     """Where and why a replay ended."""
 
     position: Position  # after the last valid record
@@ -38,7 +38,7 @@ class Ending(NamedTuple):
     damaged: tuple[str, ...]  # if a synced record was lost: the files from the bad record on
 
 
-def replay(disk: Disk, store: int, start: Position, apply: Callable[[bytes], None]) -> Ending:
+def replay(disk: Disk, store: int, start: Position, apply: Callable[[bytes], None]) -> ReplayResult:
     """Pass every complete payload from `start` on to `apply`, in order. Raises UnsupportedFormat, OSError.
 
     A bad record ends the replay. It counts as corruption only if that record or a later one is known to have been
@@ -139,7 +139,7 @@ class _Replayer:
         self.problem, self.certain = problem, certain
         return False
 
-    def ending(self) -> Ending:
+    def ending(self) -> ReplayResult:
         """Return the result, after checking later headers for evidence that lost records had been synced."""
         for header in self._headers_beyond():
             self.synced = max(self.synced, header.synced)
@@ -154,7 +154,7 @@ class _Replayer:
             self.problem = "a slot of the run fails its checksum, and may have held its last step"
         files = [segment_name(number) for number in self.numbers if number >= bad.segment or missing]
         damaged = self._damaged(files) if lost else ()
-        return Ending(self.at, bad, self.last, self.synced, self.records, self.problem, damaged)
+        return ReplayResult(self.at, bad, self.last, self.synced, self.records, self.problem, damaged)
 
     def _damaged(self, files: list[str]) -> tuple[str, ...]:
         held = [segment_name(number) for number in self.numbers if number == self.at.segment - 1]
@@ -168,7 +168,7 @@ class _Replayer:
                     yield header
 
 
-def describe(ending: Ending) -> str:
+def describe(ending: ReplayResult) -> str:
     """Describe corruption in one sentence, with its file, offset and record."""
     at = ending.bad
     return (
@@ -177,4 +177,4 @@ def describe(ending: Ending) -> str:
     )
 
 
-__all__ = ["Ending", "describe", "replay"]
+__all__ = ["ReplayResult", "describe", "replay"]

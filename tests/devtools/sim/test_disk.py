@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from crdtsync.datatypes import pncounter
-from crdtsync.devtools.sim.disk import SECTOR, Gone, SimDisk
+from crdtsync.devtools.sim.disk import SECTOR, SimCrash, SimDisk
 from crdtsync.devtools.sim.plan import draw
 from crdtsync.devtools.sim.settings import node_config
 from crdtsync.errors import DiskFull
@@ -62,9 +62,9 @@ def test_the_write_that_a_process_ends_in_may_be_half_done() -> None:
         segment = disk.create("a", 8)
         segment.write(0, b"1234")
         disk.end_after(1, power=False)
-        with pytest.raises(Gone):
+        with pytest.raises(SimCrash):
             segment.write(2, b"abcd")
-        disk.next_life()
+        disk.next_process()
         found.add(disk.read("a"))
     assert found == {b"12" + b"abcd"[:n] + b"34\0\0"[n:] + b"\0\0" for n in range(5)}
 
@@ -72,7 +72,7 @@ def test_the_write_that_a_process_ends_in_may_be_half_done() -> None:
 def test_a_killed_process_loses_nothing_it_wrote() -> None:
     disk = SimDisk(random.Random(1))
     disk.create("a", 10).write(2, b"abc")
-    disk.next_life()
+    disk.next_process()
     assert disk.read("a") == b"\0\0abc" + bytes(5)
 
 
@@ -89,7 +89,7 @@ def test_what_a_process_does_while_it_ends_reaches_no_disk() -> None:
     disk = SimDisk(random.Random(1))
     segment = disk.create("a", 10)
     disk.end_after(1, power=False)
-    with pytest.raises(Gone):
+    with pytest.raises(SimCrash):
         disk.write("b", b"1")
     segment.write(0, b"late")
     segment.sync()
@@ -98,7 +98,7 @@ def test_what_a_process_does_while_it_ends_reaches_no_disk() -> None:
     changes = Changes()
     changes.put("rows", [(b"k", b"late")])
     disk.map.commit(changes)
-    disk.next_life()
+    disk.next_process()
     assert (disk.list(), disk.read("a")) == (["a"], bytes(10))
     assert not disk.map.databases().get("rows")
 
@@ -108,7 +108,7 @@ def test_power_goes_at_the_chosen_operation() -> None:
         disk = SimDisk(random.Random(1))
         segment = disk.create("a", 10)
         disk.end_after(steps, power=True)
-        with pytest.raises(Gone):
+        with pytest.raises(SimCrash):
             for _ in range(10):
                 segment.write(0, b"1")
                 segment.sync()
@@ -158,6 +158,6 @@ def test_a_copy_is_independent() -> None:
     disk, copy = SimDisk(random.Random(1)), SimDisk(random.Random(2))
     disk.create("a", 10).write(0, b"1")
     copy.copy_from(disk)
-    disk.next_life()
+    disk.next_process()
     disk.write("a", b"other")
     assert copy.read("a")[:1] == b"1"

@@ -56,7 +56,7 @@ def release_without_giving_back(patch: Patch) -> None:
 
 
 def stamp_expiry_by_the_wall_clock(patch: Patch) -> None:
-    patch.setattr(expiry._Stamped, "stamp", lambda self, after: self._txn.stamp(after))
+    patch.setattr(expiry._ExpiryTxn, "stamp", lambda self, after: self._txn.stamp(after))
 
 
 def expire_by_the_earliest_deadline(patch: Patch) -> None:

@@ -10,24 +10,24 @@ import pytest
 
 from crdtsync import kernels
 from crdtsync.devtools.sim import run
-from crdtsync.devtools.sim.fast_path import ShortWay
+from crdtsync.devtools.sim.fast_path import FastPath
 from crdtsync.devtools.sim.plan import Plan, basic
 from crdtsync.devtools.sim.runner import Verdict
 from crdtsync.membership.records import MEMBER, Roster
 from crdtsync.replication.cluster.membership import Membership
 from crdtsync.replication.engine import Engine
-from crdtsync.replication.lost_events import Tokens
+from crdtsync.replication.lost_events import LostEvents
 from crdtsync.replication.replica import APPLIED, STAGED, STALE_BASE, Incoming, Replica, split_rows
 from crdtsync.replication.sync.transfers import Transfers
 from crdtsync.storage import recovery
 from crdtsync.storage.identity import Identity
-from crdtsync.storage.memtable import Layer
+from crdtsync.storage.memtable import Memtable
 from crdtsync.storage.sync import delta_apply
 from crdtsync.storage.sync.delta_reader import DeltaReader
 from crdtsync.storage.sync.resync import Resync
 from crdtsync.storage.txn import Txn
-from crdtsync.storage.wal.journal import Cut, Journal
-from crdtsync.storage.wal.replay import Ending
+from crdtsync.storage.wal.journal import Journal, SyncPoint
+from crdtsync.storage.wal.replay import ReplayResult
 
 pytestmark = pytest.mark.skipif(kernels.IMPLEMENTATION != "native", reason="what finds bugs is the same on both")
 Patch = pytest.MonkeyPatch
@@ -49,13 +49,13 @@ def skip_a_delta(patch: Patch) -> None:
 
 def claim_too_much(patch: Patch) -> None:
     """A sender claims one event more of everybody than it holds."""
-    claim = Replica._claim
+    claim = Replica._final_fields
 
     def boastful(self: Replica, answer: Any) -> dict[str, Any]:
         claimed = claim(self, answer)
         return claimed | {"target": {actor: seq + 1 for actor, seq in claimed["target"].items()}}
 
-    patch.setattr(Replica, "_claim", boastful)
+    patch.setattr(Replica, "_final_fields", boastful)
 
 
 def lose_removals_in_a_merge(patch: Patch) -> None:
@@ -92,8 +92,8 @@ def apply_parts_as_they_come(patch: Patch) -> None:
     def hasty(self: Replica, part: Any, staged: Incoming) -> str:
         verdict = receive(self, part, staged)
         if verdict == STAGED and part.rows.count:
-            bucket = self.store.core.named.get(part.bucket)
-            if bucket is not None and all(actor in self.store.core.actors.index for actor in part.rows.actors):
+            bucket = self.store.ctx.named.get(part.bucket)
+            if bucket is not None and all(actor in self.store.ctx.actors.index for actor in part.rows.actors):
                 self.store.join(bucket, self.store.local_rows(staged.rows[-1:]), {}, {}, 0)
         return verdict
 
@@ -102,13 +102,13 @@ def apply_parts_as_they_come(patch: Patch) -> None:
 
 def ignore_the_base(patch: Patch) -> None:
     """A transfer that starts beyond what is held is taken all the same."""
-    judge = Replica.judge
+    check_delta = Replica.check_delta
 
     def careless(self: Replica, part: Any, staged: Incoming) -> str:
-        verdict = judge(self, part, staged)
+        verdict = check_delta(self, part, staged)
         return APPLIED if verdict == STALE_BASE else verdict
 
-    patch.setattr(Replica, "judge", careless)
+    patch.setattr(Replica, "check_delta", careless)
 
 
 def reuse_an_actor_after_a_restart(patch: Patch) -> None:
@@ -131,14 +131,14 @@ def reuse_an_actor_after_a_restart(patch: Patch) -> None:
 
 def acknowledge_before_sync(patch: Patch) -> None:
     """The journal says that it is on the disk, and is not."""
-    patch.setattr(Cut, "sync", lambda self: None)
+    patch.setattr(SyncPoint, "sync", lambda self: None)
 
 
 def sync_a_full_segment_once(patch: Patch) -> None:
     """What comes into a segment while it is synced, and fills it up, is never synced."""
     settle = Journal.settle
 
-    def content(self: Journal, cut: Cut) -> None:
+    def content(self: Journal, cut: SyncPoint) -> None:
         settle(self, cut)
         if cut.segments[-1] in self._unsynced:
             self._unsynced.remove(cut.segments[-1])
@@ -151,7 +151,7 @@ def forget_the_last_record(patch: Patch) -> None:
     """Recovery stops one record too early."""
     original = recovery.replay
 
-    def short(disk: Any, store: int, start: Any, apply: Callable[[bytes], None]) -> Ending:
+    def short(disk: Any, store: int, start: Any, apply: Callable[[bytes], None]) -> ReplayResult:
         held: list[bytes] = []
         ending = original(disk, store, start, held.append)
         for data in held[:-1]:
@@ -188,13 +188,13 @@ def count_one_member_never(patch: Patch) -> None:
 def stamp_by_the_wall_clock(patch: Patch) -> None:
     """A register is stamped by local time alone, not after what it replaces."""
     patch.setattr(Txn, "stamp", lambda self, after: self._hybrid.now())
-    patch.setattr(ShortWay, "takes", lambda *_: False)  # compiled code has a stamp of its own, and would be right
+    patch.setattr(FastPath, "takes", lambda *_: False)  # compiled code has a stamp of its own, and would be right
 
 
 def lose_count_of_the_digest(patch: Patch) -> None:
     """The digest that is kept up to date is not."""
-    fold = Layer.fold
-    patch.setattr(Layer, "fold", lambda self: fold(self) + (len(self.rows) == 7))
+    fold = Memtable.fold
+    patch.setattr(Memtable, "fold", lambda self: fold(self) + (len(self.rows) == 7))
 
 
 def wait_for_ever(patch: Patch) -> None:
@@ -205,7 +205,7 @@ def wait_for_ever(patch: Patch) -> None:
 
 def call_lost_unheard(patch: Patch) -> None:
     """What members said before somebody asked for a token counts as their answer."""
-    patch.setattr(Tokens, "_asked", lambda self, *question: float("-inf"))
+    patch.setattr(LostEvents, "_asked", lambda self, *question: float("-inf"))
 
 
 def start_over_for_nothing(patch: Patch) -> None:
@@ -213,8 +213,8 @@ def start_over_for_nothing(patch: Patch) -> None:
     advertise = Membership.advertise
 
     def modest(self: Membership) -> None:
-        if self.core.settings.join and self.core.state == "member" and self.core.store.identity.start > 1:
-            self.told_out("it was told to join")
+        if self.ctx.settings.join and self.ctx.state == "member" and self.ctx.store.identity.start > 1:
+            self.on_removed("it was told to join")
         else:
             advertise(self)
 
@@ -225,8 +225,8 @@ def write_with_a_majority_only(patch: Patch) -> None:
     """A member takes writes only while it reaches more than half of the others."""
 
     def careful(self: Engine) -> bool:
-        core = self.core
-        return core.state == "member" and 2 * (len(core.reachable()) + 1) > core.members_counted()
+        ctx = self.ctx
+        return ctx.state == "member" and 2 * (len(ctx.reachable()) + 1) > ctx.members_counted()
 
     patch.setattr(Engine, "writable", property(careful))
 

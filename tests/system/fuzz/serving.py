@@ -15,7 +15,7 @@ from crdtsync.rows.values import encode
 from crdtsync.service.admin import Admin
 from crdtsync.service.data import Data
 from crdtsync.service.errors import Absent, details, make_error, status_of
-from crdtsync.service.interceptor import CallerGone, Calls
+from crdtsync.service.interceptor import CallerGone, Interceptor
 from crdtsync.service.workers import Workers
 from crdtsync.transport.pb import admin_pb2 as admin
 from crdtsync.transport.pb import data_pb2 as pb
@@ -56,7 +56,7 @@ class Served:
         self._node = crdtsync.open(None, name="fuzzed", collect_interval=60.0)
         config = ServeConfig()
         self._workers = Workers(self._node.local, 2, config.inline_bytes)
-        calls = Calls(self._node.local, config, verified=False)
+        calls = Interceptor(self._node.local, config, verified=False)
         data, operators = (
             Data(self._node, config, calls, self._workers),
             Admin(self._node, config, calls, self._workers, None),

@@ -68,15 +68,13 @@ def join(data: bytes) -> None:
     ids = list(range(100, 400))
     for clock in ({}, {0: 9, 1: 9, 2: 9}):
         same("row_join", first, second, clock, ids)
-    same("row_mend", first, second, ids)
+    same("row_repair", first, second, ids)
     same("row_conflict", first, second)
 
 
 def _pairs() -> list[bytes]:
     images = seeds.images()
-    return [
-        len(first).to_bytes(2, "big") + first + second for first, second in pairwise(images)
-    ]
+    return [len(first).to_bytes(2, "big") + first + second for first, second in pairwise(images)]
 
 
 def columns(data: bytes) -> None:

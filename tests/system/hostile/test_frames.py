@@ -152,17 +152,17 @@ def test_a_frame_beyond_the_bound(node: Node, liar: Liar) -> None:
         liar.post(bytes(16 * MIB + 1))
         until(liar.is_down, DEADLINE)
     assert "message_bytes_max" in liar.owner.downs[-1][1]
-    assert liar.transport.counted()["frames_refused"] == 1
+    assert liar.transport.copy_counters()["frames_refused"] == 1
 
 
 def test_a_frame_beyond_all_bounds(node: Node, liar: Liar) -> None:
     """From twice the bound on gRPC itself refuses it, looks at no byte of it, and tells the sender alone why."""
     liar.ready()
-    before, refused = state(node), liar.transport.counted().get("frames_refused", 0)
+    before, refused = state(node), liar.transport.copy_counters().get("frames_refused", 0)
     liar.post(bytes(40 * MIB))
     until(liar.is_down, DEADLINE)
     assert "RESOURCE_EXHAUSTED" in liar.owner.downs[-1][1]
-    assert liar.transport.counted()["frames_refused"] == refused + 1
+    assert liar.transport.copy_counters()["frames_refused"] == refused + 1
     until(lambda: "liar" not in node.status()["reachable"], DEADLINE)
     assert state(node) == before
     works(node)

@@ -54,7 +54,7 @@ def friends_actor(node: Node) -> int:
     """The actor that the other real member writes under, as it has announced it."""
     network = node._network
     assert network is not None
-    return int(network._call(lambda engine, now, wall: engine.core.peers["b"].actor))
+    return int(network._call(lambda engine, now, wall: engine.ctx.peers["b"].actor))
 
 
 def record(name: str, epoch: int = 1, state: str = MEMBER, **fields: Any) -> MemberRecord:

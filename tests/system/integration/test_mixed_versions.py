@@ -65,8 +65,8 @@ def test_a_mixed_cluster_replicates_and_takes_new_values_after_an_upgrade_in_pla
             b.map("order").lwwregister("due").set({"after": datetime.timedelta(days=3)})
         assert b.pncounter("n").value == 7
 
-        digest = "node._net()._engine.core.replica.roster().digest"
-        until(lambda: old(digest) == a._net()._engine.core.replica.roster().digest, SECONDS)
+        digest = "node._net()._engine.ctx.replica.roster().digest"
+        until(lambda: old(digest) == a._net()._engine.ctx.replica.roster().digest, SECONDS)
         assert "peer_faults" not in old("node.status()['counters']")
         old("node.close()")
         with opened(tmp_path / "old", a.address) as upgraded:

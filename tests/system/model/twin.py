@@ -119,7 +119,7 @@ class Twin(VotingTwin, Node):
     # ---- lives ----
 
     def boot(self):
-        self.device.next_life()
+        self.device.next_process()
         self.store = Store.open(
             None, self.config, disk=self.device, maps=lambda: self.device.map, random=Ids(self), now_ms=self.now_ms
         )

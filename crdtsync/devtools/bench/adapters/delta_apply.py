@@ -8,7 +8,7 @@ from pathlib import Path
 import crdtsync
 from crdtsync.config import Config
 from crdtsync.devtools.bench.adapters.base import Adapter
-from crdtsync.rows.packed import Answer
+from crdtsync.rows.packed import Delta
 from crdtsync.storage.store import Store
 
 CLUSTER = 7
@@ -51,13 +51,13 @@ class StoreDeltas(Adapter):
                     for key in keys[first : first + BATCH]:
                         node.lwwregister(key).set(value)
 
-    def update(self) -> Answer:
+    def update(self) -> Delta:
         """Return a delta of all rows, with its version vector."""
         answer = self.store.deltas.read(BUCKET, {}, self.store.config.part_bytes, NO_BOUND)
         assert answer is not None
         return answer
 
-    def merge(self, update: Answer) -> None:
+    def merge(self, update: Delta) -> None:
         """Apply a delta: decode and validate its chunks, join the rows, and write the WAL."""
         staged = [self.store.applier.decode(BUCKET, part) for part in update.parts]
         self.store.applier.apply(BUCKET, staged, update.target, update.floor, update.stamp_floor)
