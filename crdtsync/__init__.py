@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any
 
 from crdtsync import errors
 from crdtsync.errors import CrdtsyncError
-from crdtsync.version import __version__
 
 if TYPE_CHECKING:
     from crdtsync import aio as aio
@@ -40,6 +39,7 @@ if TYPE_CHECKING:
     from crdtsync.node import Bucket, Change, ChangeBatch, Consumer, ConsumerInfo, Item, Node, Watcher, open
     from crdtsync.rows.columns import Columns, Texts
     from crdtsync.service import Server, serve
+    from crdtsync.version import __version__
 
 __all__ = [
     "BoundedCounter",
@@ -89,6 +89,7 @@ _HOMES = {
     **dict.fromkeys(("Columns", "Texts"), "crdtsync.rows.columns"),
     **dict.fromkeys(("Client", "connect"), "crdtsync.client"),
     **dict.fromkeys(("Server", "serve"), "crdtsync.service"),
+    "__version__": "crdtsync.version",
 }
 
 

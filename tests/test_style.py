@@ -61,7 +61,7 @@ ARROWS = {
     "files": LEAVES,
     "files.dump": PUBLIC | {"storage.util.atomic_file", "storage.wal.mmap_disk", "transport.pb"},
     "hub": LEAVES | {"__init__", "files"},  # of the store, the public API only
-    "web": PUBLIC | {"hub", "replication.peers", "daemon.settings.service"},
+    "web": PUBLIC | {"hub", "replication.peers"},
     "daemon": PUBLIC | {"hub", "web", "transport.descriptors"},
     "cli": PUBLIC
     | {

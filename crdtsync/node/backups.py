@@ -184,7 +184,7 @@ class Backups:
         local_clock = store.buckets.clock(section.name)
         if covers(local_clock, section.clock):
             return Merged()
-        answer = source.answer(section.name, local_clock, config.part_bytes, config.merge_bytes_max)
+        answer = source.deltas.read(section.name, local_clock, config.part_bytes, config.merge_bytes_max)
         if answer is None:
             raise BackupMismatch(
                 f"The backup adds more than {config.merge_bytes_max:,} bytes to bucket {section.name!r} at once.",

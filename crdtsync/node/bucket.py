@@ -91,7 +91,7 @@ class Bucket(TypedAccessors, BulkCalls):
         record = self.writer.write(self.name, verb, place, argument)
         if not record:  # `LocalReplica.change`, inlined for speed
             run = self._runner.run
-            self._store.transact(self.name, lambda txn: run(txn, verb, place, argument))
+            self._store.writes.transact(self.name, lambda txn: run(txn, verb, place, argument))
         elif self._sync_each:
             self._store.wal.wait_durable(record)
         if local.written is not None:

@@ -515,7 +515,8 @@ def _mark_forked() -> None:
     for node in list(_OPEN):
         node.local.refusal = _forked
         node.local.refuse_writes(_forked)
-        node._store.lock = node._closing = threading.RLock()  # a thread of the parent may have held them
+        node._closing = threading.RLock()  # a thread of the parent may have held the old locks
+        node._store.replace_lock(node._closing)
 
 
 os.register_at_fork(after_in_child=_mark_forked)

@@ -58,7 +58,7 @@ class GarbageCollector:
         return done
 
     def _is_needed(self, key: bytes) -> bool:
-        """Return whether a row marks the replay of a rescue file that still exists. Without it, a replay counts twice."""
+        """Return whether a row marks the replay of an existing rescue file, which could otherwise count twice."""
         if not key.startswith(MARK):
             return False
         try:

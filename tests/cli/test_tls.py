@@ -165,7 +165,7 @@ def test_inspect_says_who_and_until_when(pki: Path, capsys: pytest.CaptureFixtur
     assert [(row["kind"], row["problems"]) for row in rows] == [("ca", []), ("node", []), ("key", [])]
     node = rows[1]
     assert (node["name"], node["key_file"], node["signed_by"]) == ("n1", str(pki / "n1.key"), str(pki / "ca.crt"))
-    assert "h.example" in node["hosts"] and node["notes"] == ["ends in 10.0 days"]  # type: ignore[operator]
+    assert "h.example" in node["hosts"] and node["notes"] == ["expires in 10.0 days"]  # type: ignore[operator]
 
 
 def test_inspect_shows_the_role(pki: Path, capsys: pytest.CaptureFixture[str]) -> None:

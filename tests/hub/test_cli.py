@@ -29,7 +29,7 @@ class Example:
         until(lambda: len(self.sql("shop", "SELECT * FROM items")) == 3, 30)
 
     def __call__(self, *arguments):
-        return call("hub", *arguments, "--node", self.addresses["programs"])
+        return call("hub", *arguments, "--node", self.addresses["clients"])
 
     def json(self, *arguments):
         return json.loads(self(*arguments, "-o", "json").out)

@@ -37,8 +37,11 @@ def effects_of(node: Node) -> list[Effect]:
 def state_of(node: Node) -> object:
     store = node.store
     return (
-        store.buckets.digest(), {b: (store.buckets.clock(b), store.buckets.floor(b), store.buckets.stamp_floor(b)) for b in store.buckets.names()},
-        store.identity.members(), store.identity.cluster(), store.identity.start, node.engine.state, node.rows(), store.wal.last_record,
+        store.buckets.digest(),
+        {b: (store.buckets.clock(b), store.buckets.floor(b), store.buckets.stamp_floor(b))
+         for b in store.buckets.names()},
+        store.identity.members(), store.identity.cluster(), store.identity.start,
+        node.engine.state, node.rows(), store.wal.last_record,
     )  # fmt: skip
 
 

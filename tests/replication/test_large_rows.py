@@ -75,7 +75,8 @@ def test_a_part_that_makes_no_sense_ends_its_transfer_at_once() -> None:
     cluster.until(lambda: bool(reader.engine.transfers.asked), 20.0)
     asked = next(iter(reader.engine.transfers.asked.values()))
     part = m.Part(
-        transfer=asked.pull.transfer, bucket=asked.pull.bucket, push=False, node="n0", start=server.store.identity.start,
+        transfer=asked.pull.transfer, bucket=asked.pull.bucket, push=False, node="n0",
+        start=server.store.identity.start,
         number=0, base=asked.pull.clock, rows=NO_ROWS, last=True, scan_next=b"like a scan",
     )  # fmt: skip
     reader.engine.receive(asked.link.number, part, cluster.now, cluster.wall_ms())

@@ -1,7 +1,7 @@
 """The connection that the buckets and handles of a blocking client share.
 
-Programs only need handles. The command line uses `connection_of` to make calls that handles do not offer, such as paged scans
-and Admin calls.
+Programs only need handles. The command line uses `connection_of` to make calls that handles do not offer, such as paged
+scans and Admin calls.
 """
 
 from __future__ import annotations

@@ -239,7 +239,8 @@ class Membership:
             self.handshake.refuse(link, "busy", f"{store.node} {why}", "Ask another member.")
             return
         if known is None and len(store.identity.members()) >= ctx.settings.members_max:
-            text = f"the cluster has had {len(store.identity.members())} members, and members_max is {ctx.settings.members_max}"
+            count = len(store.identity.members())
+            text = f"the cluster has had {count} members, and members_max is {ctx.settings.members_max}"
             self.handshake.refuse(link, "busy", text, "Raise members_max on every member.")
             return
         if not self.compatibility.admits(link, peer, lambda: self.on_join_request(link, peer, request)):

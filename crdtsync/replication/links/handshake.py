@@ -92,7 +92,8 @@ class Handshake:
         if left:  # send only its own LEFT record; every node that knew of the departure may have lost its disk
             members = tuple(record for record in members if record.node == store.node)
         return Hello(
-            node=store.node, cluster=store.identity.cluster(), start=store.identity.start, instance=store.identity.instance, actor=store.identity.actor(),
+            node=store.node, cluster=store.identity.cluster(), start=store.identity.start,
+            instance=store.identity.instance, actor=store.identity.actor(),
             address=ctx.address, state=ctx.state if out else states.MEMBER, kinds=KINDS,
             settings=msgspec.structs.asdict(ctx.settings.cluster) | {LOCAL_SETTING: ctx.settings.transfer_bytes_max},
             wall_ms=ctx.wall_ms, features=store.identity.features,

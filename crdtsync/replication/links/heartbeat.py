@@ -109,7 +109,8 @@ class Heartbeats:
         same = link.features_digest in (0, roster.features_digest)
         members = ctx.list_for_link(link, roster.records, roster.digest) if same else roster.records
         announce = Announce(
-            node=store.node, start=store.identity.start, actor=store.identity.actor(), wall_ms=ctx.wall_ms, seq=ctx.announce_seq,
+            node=store.node, start=store.identity.start, actor=store.identity.actor(),
+            wall_ms=ctx.wall_ms, seq=ctx.announce_seq,
             answers=link.peer.announce_seq if link.peer is not None and last else 0,
             members=() if out else members, members_digest=0 if out else roster.digest, buckets=tuple(changes),
             features_digest=0 if out else roster.features_digest,

@@ -231,7 +231,9 @@ def test_command_compares_and_reports(tmp_path: Path, capsys: pytest.CaptureFixt
     save(made.run({"crdtsync": made.measured([100.0] * 5, right=False)}), tmp_path / "c" / "1.json")
     assert main(["bench", "compare", before, str(tmp_path / "c")]) == 2
     told = capsys.readouterr().err
-    assert "crdtsync does not count: its results were wrong" in told and "no system in common" in told
+    assert (
+        "crdtsync does not count: its results were wrong" in told and "no system with valid results in common" in told
+    )
     assert main(["bench", "report", before]) == 0
     assert (tmp_path / "a" / "report.html").read_text().startswith("<!doctype html>")
     assert "P1" in capsys.readouterr().err

@@ -54,7 +54,9 @@ def guided(target: str, seconds: int, place: Path) -> bool:
 def main() -> int:
     from .targets import TARGETS
 
-    parser = argparse.ArgumentParser(prog="python -m tests.system.fuzz.guided", description="Fuzz the decoders with atheris.")
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.system.fuzz.guided", description="Fuzz the decoders with atheris."
+    )
     parser.add_argument("--target", choices=sorted(TARGETS), action="append", help="only this one; may be repeated")
     parser.add_argument("--seconds", type=int, default=60, help="for each target")
     chosen = parser.parse_args()

@@ -49,7 +49,14 @@ class Made:
 def made(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Made]:
     base = tmp_path_factory.mktemp("spoilt")
     with crdtsync.open(base / "peer", name="peer", listen="127.0.0.1:0", collect_interval=0.1) as peer:
-        command = [sys.executable, "-m", "tests.system.integration.spoilt_worker", str(base / "b"), peer.address, str(WRITES)]
+        command = [
+            sys.executable,
+            "-m",
+            "tests.system.integration.spoilt_worker",
+            str(base / "b"),
+            peer.address,
+            str(WRITES),
+        ]
         with subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as worker:
             assert worker.stdout is not None
             peer.wait_for(worker.stdout.readline().strip(), timeout=SECONDS)

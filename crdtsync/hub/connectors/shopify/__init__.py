@@ -1,4 +1,7 @@
-"""The Shopify connector: products both ways, orders and customers inbound.  See docs/reference/connectors/shopify.md."""
+"""The Shopify connector: products both ways, orders and customers inbound.
+
+See docs/reference/connectors/shopify.md.
+"""
 
 from __future__ import annotations
 
