@@ -70,7 +70,7 @@ class Node:
         )
         self.engine = Engine(self.store, config, rng, self.cluster.now, self.cluster.wall_ms(), self.address)
         self.driver = Driver(self, self.store.flush, lambda event, details: self.events.append((event, details)))
-        self.store.ctx.on_change.append(lambda bucket, keys, local: self._written(bucket) if local else None)
+        self.store.core.on_change.append(lambda bucket, keys, local: self._written(bucket) if local else None)
         self.links: dict[int, int] = {}  # link -> its other end
         self.up = True
         self.cluster.listening[self.address] = self

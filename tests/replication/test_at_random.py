@@ -90,13 +90,13 @@ class Machine:
             value = bytearray(rows[key])
             value[self.rng.randrange(len(value))] ^= 1 << self.rng.randrange(8)
             rows[key] = bytes(value)
-            for bucket in self.store.ctx.numbered.values():
+            for bucket in self.store.core.numbered.values():
                 bucket.cache.clear()
             self.read_all()
 
     def read_all(self) -> None:
         """Damage is set aside when it is read.  What a long transfer has staged is read once that is in place."""
-        for bucket in [bucket for bucket in self.store.ctx.numbered.values() if bucket.state != HIDDEN]:
+        for bucket in [bucket for bucket in self.store.core.numbered.values() if bucket.state != HIDDEN]:
             list(bucket.all_rows(skip_damaged=True))
 
 

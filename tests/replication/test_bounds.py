@@ -43,7 +43,7 @@ def test_pushes_are_refused_while_a_checkpoint_has_to_make_room() -> None:
         cluster.run(0.01)
     cluster.run(2.0)
     assert not reader.store.applier.has_room()
-    assert reader.store.ctx.dirty < 20_000 + 2_000, "no more than the bound and one push"
+    assert reader.store.core.dirty < 20_000 + 2_000, "no more than the bound and one push"
     assert reader.engine.ctx.counters["overloaded"] > 0 and aborts(cluster, "busy") > 0
     while not cluster.equal():
         reader.store.checkpoint()
@@ -79,7 +79,7 @@ def test_long_transfers_go_on_where_room_ran_out() -> None:
     cluster.heal()
     cluster.until(lambda: not reader.store.applier.has_room(), 20.0)
     cluster.run(3.0)
-    assert reader.store.ctx.dirty < 30_000 + 10_000, "no more than the bound and one part"
+    assert reader.store.core.dirty < 30_000 + 10_000, "no more than the bound and one part"
     assert not cluster.equal()
     staging = reader.store.staging.progress(BUCKET)
     assert staging is not None

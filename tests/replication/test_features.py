@@ -68,7 +68,7 @@ def put(node: Node, key: str, value: object, bucket: str = BUCKET) -> None:
 
 
 def unguarded(*nodes: Node) -> bool:
-    return all(node.store.ctx.writer.guard is None for node in nodes)
+    return all(node.store.core.writer.guard is None for node in nodes)
 
 
 def refusals(node: Node) -> list[str]:
@@ -172,7 +172,7 @@ def test_writes_are_accepted_once_the_old_node_is_out(way: str) -> None:
 def test_features_that_an_old_relay_dropped_arrive_although_the_lists_have_one_digest() -> None:
     cluster, (node, other) = mesh(2)
     members = node.store.identity.members()
-    node.store.ctx.member_records = members | {"n1": msgspec.structs.replace(members["n1"], features=())}
+    node.store.core.member_records = members | {"n1": msgspec.structs.replace(members["n1"], features=())}
     assert node.engine.ctx.replica.roster().digest == other.engine.ctx.replica.roster().digest
     cluster.until(lambda: node.store.identity.members()["n1"].features == SUPPORTED, 5.0)
     cluster.run(3.0)

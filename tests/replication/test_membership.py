@@ -337,7 +337,7 @@ def test_what_a_node_held_can_be_read_until_the_sponsors_state_is_whole(crash: b
     cluster.until(cluster.equal)
     assert lone.live() == nodes[0].live() != held
     assert not lone.store.resync.is_pending(BUCKET)
-    assert [name for name in lone.store.ctx.disk.list() if name.startswith("rescue-")]
+    assert [name for name in lone.store.core.disk.list() if name.startswith("rescue-")]
 
 
 def test_news_of_an_uninformed_node_brings_nobody_back() -> None:

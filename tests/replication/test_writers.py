@@ -18,7 +18,7 @@ def names(node: Node) -> list[str | None]:
 
 def record_names(node: Node, seen: list[str | None]) -> None:
     """Note the names at every moment in which rows are applied."""
-    node.store.ctx.on_change.append(lambda bucket, keys, local: seen.extend(names(node)))
+    node.store.core.on_change.append(lambda bucket, keys, local: seen.extend(names(node)))
 
 
 def test_the_private_actor_is_the_node_before_and_after_publication() -> None:

@@ -92,9 +92,9 @@ def apply_parts_as_they_come(patch: Patch) -> None:
     def hasty(self: Replica, part: Any, staged: Incoming) -> str:
         verdict = receive(self, part, staged)
         if verdict == STAGED and part.rows.count:
-            bucket = self.store.ctx.named.get(part.bucket)
-            if bucket is not None and all(actor in self.store.ctx.actors.index for actor in part.rows.actors):
-                self.store.join(bucket, self.store.local_rows(staged.rows[-1:]), {}, {}, 0)
+            bucket = self.store.core.named.get(part.bucket)
+            if bucket is not None and all(actor in self.store.core.actors.index for actor in part.rows.actors):
+                self.store.applier.join(bucket, self.store.applier.local_rows(staged.rows[-1:]), {}, {}, 0)
         return verdict
 
     patch.setattr(Replica, "receive", hasty)

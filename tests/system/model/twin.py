@@ -146,7 +146,7 @@ class Twin(VotingTwin, Node):
         super().crash()
 
     def next_start(self):
-        if self.store._journal is None:
+        if not self.store.wal.is_open:
             self.boot()
         else:
             self.store.identity.raise_start(self.store.identity.start)
