@@ -1,4 +1,4 @@
-"""One running node for all commands of a module; each test has a bucket of its own."""
+"""Fixtures for CLI tests: one running node per test module, and a separate bucket per test."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ Run = Callable[..., Done]
 
 @pytest.fixture(scope="module")
 def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Process]:
-    """A `crdtsync start` in a process of its own."""
+    """Run `crdtsync start` in a subprocess."""
     with started(tmp_path_factory.mktemp("node") / "data", "--name", "served") as node:
         yield node
         assert node.end() == 0, node.stderr
@@ -24,13 +24,13 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Process]:
 
 @pytest.fixture
 def directory(served: Process) -> Path:
-    """Its directory, which `--node` takes."""
+    """Return the node's data directory, which `--node` accepts."""
     return Path(served.addresses["admin"].removeprefix("unix:")).parent
 
 
 @pytest.fixture
 def run(served: Process, monkeypatch: pytest.MonkeyPatch) -> Run:
-    """Runs a command against it, in this process, in a new bucket."""
+    """Return a function that runs a command in this process, against a new bucket of the served node."""
     monkeypatch.setenv("CRDTSYNC_NODE", served.addresses["clients"])
     monkeypatch.setenv("CRDTSYNC_BUCKET", f"b{next(_NUMBERS)}")
     return call

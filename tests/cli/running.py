@@ -1,4 +1,4 @@
-"""Real processes of `crdtsync`: nodes that run until they are stopped, and commands with what they print."""
+"""Helpers that start nodes as subprocesses, and run `crdtsync` commands and capture their output."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from typing import NamedTuple
 
 from crdtsync.cli.main import main
 
-PATIENCE = 60.0  # s that anything here may take
+PATIENCE = 60.0  # timeout in seconds for every wait in these tests
 READY = re.compile(r"(\S+) is ready: (.*?)\. Try: ")
 
 
 class Done(NamedTuple):
-    """What a command has printed, and its exit code."""
+    """The exit code and output of a finished command."""
 
     code: int
     out: str
@@ -29,13 +29,13 @@ class Done(NamedTuple):
 
 
 def environment(**variables: str) -> dict[str, str]:
-    """This environment without settings of crdtsync's, and with some."""
+    """Return the current environment without crdtsync settings, plus `variables`."""
     kept = {"CRDTSYNC_KERNELS"}
     return {k: v for k, v in os.environ.items() if not k.startswith("CRDTSYNC_") or k in kept} | variables
 
 
 def command(*arguments: str, stdin: str = "", **variables: str) -> Done:
-    """Run a command in a process of its own."""
+    """Run a command in a subprocess."""
     done = subprocess.run(
         [sys.executable, "-m", "crdtsync", *arguments], input=stdin, capture_output=True, text=True, timeout=PATIENCE,
         env=environment(**variables),
@@ -45,7 +45,7 @@ def command(*arguments: str, stdin: str = "", **variables: str) -> Done:
 
 
 def call(*arguments: str) -> Done:
-    """Run a command in this process, which is much quicker."""
+    """Run a command in this process, which is much faster than `command`."""
     out, err = io.StringIO(), io.StringIO()
     with contextlib.redirect_stdout(out), contextlib.redirect_stderr(err):
         code = main(list(arguments))
@@ -53,11 +53,11 @@ def call(*arguments: str) -> Done:
 
 
 class Process:
-    """A `crdtsync start` under way."""
+    """A running `crdtsync start` subprocess."""
 
     def __init__(self, *arguments: str, **variables: str) -> None:
         self.lines: list[str] = []
-        self._news = threading.Condition()
+        self._changed = threading.Condition()
         self.process = subprocess.Popen(
             [sys.executable, "-m", "crdtsync", "start", *arguments], stdout=subprocess.PIPE, stderr=subprocess.PIPE,
             text=True, env=environment(**variables), start_new_session=True,
@@ -68,17 +68,17 @@ class Process:
     def _read(self) -> None:
         assert self.process.stderr is not None
         for line in self.process.stderr:
-            with self._news:
+            with self._changed:
                 self.lines.append(line)
-                self._news.notify_all()
-        with self._news:
+                self._changed.notify_all()
+        with self._changed:
             self.lines.append("")
-            self._news.notify_all()
+            self._changed.notify_all()
 
     def wait_for(self, pattern: str | re.Pattern[str]) -> re.Match[str]:
-        """The first line of standard error in which this is found."""
-        with self._news:
-            assert self._news.wait_for(lambda: self._found(pattern) or self._ended(), PATIENCE), self.stderr
+        """Wait for a line of standard error that matches `pattern`, and return the first match."""
+        with self._changed:
+            assert self._changed.wait_for(lambda: self._found(pattern) or self._ended(), PATIENCE), self.stderr
             found = self._found(pattern)
         assert found is not None, self.stderr
         return found
@@ -91,9 +91,9 @@ class Process:
 
     @property
     def addresses(self) -> dict[str, str]:
-        """{"peers", "clients", "admin"} of a node that is ready."""
-        told = self.wait_for(READY)[2]
-        return dict(part.split(" ", 1) for part in told.split(", "))  # type: ignore[misc]
+        """The "peers", "clients" and "admin" addresses from the node's ready line."""
+        listed = self.wait_for(READY)[2]
+        return dict(part.split(" ", 1) for part in listed.split(", "))  # type: ignore[misc]
 
     @property
     def name(self) -> str:
@@ -107,13 +107,13 @@ class Process:
         os.kill(self.process.pid, number)
 
     def end(self, number: int = signal.SIGTERM) -> int:
-        """Stop it; its exit code."""
+        """Send a signal to stop the process, and return its exit code."""
         if self.process.poll() is None:
             self.send(number)
         return self.wait()
 
     def wait(self) -> int:
-        """Its exit code, once it has ended."""
+        """Wait for the process to exit, and return its exit code."""
         code = self.process.wait(PATIENCE)
         self._reader.join(PATIENCE)
         for stream in (self.process.stdout, self.process.stderr):
@@ -124,7 +124,7 @@ class Process:
 
 @contextlib.contextmanager
 def started(directory: Path, *arguments: str, **variables: str) -> Iterator[Process]:
-    """A node in a process of its own, on free ports, ready; it is killed when the test has left it running."""
+    """Start a node on free ports and wait until it is ready. Kill it afterwards if it is still running."""
     ports = ("--listen", "127.0.0.1:0", "--serve", "127.0.0.1:0")
     process = Process(str(directory), *ports, *arguments, **variables)
     try:

@@ -1,4 +1,4 @@
-"""`crdtsync backup`: the three commands end to end, with their exit codes."""
+"""End-to-end tests of the `crdtsync backup` commands and their exit codes."""
 
 from __future__ import annotations
 
@@ -32,7 +32,9 @@ def run(capsys: pytest.CaptureFixture[str], *arguments: str | Path) -> tuple[int
     return status, shown.out, shown.err
 
 
-def test_a_chain_from_one_directory_to_another(store: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_incremental_chain_is_created_verified_and_restored(
+    store: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     status, out, err = run(capsys, "create", store, tmp_path / "b1", "--output", "json")
     assert (status, err) == (0, "")
     first = json.loads(out)
@@ -50,9 +52,9 @@ def test_a_chain_from_one_directory_to_another(store: Path, tmp_path: Path, caps
         assert node.pncounter("stock").value == 11 and node.orset("tags").value == {"a", "b"}
 
 
-def test_a_token_may_be_long(store: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_since_accepts_a_long_token(store: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     token = json.loads(run(capsys, "create", store, tmp_path / "b", "--output", "json")[1])["token"]
-    while len(token) < 300:  # each start that writes has an actor of its own
+    while len(token) < 300:  # each incarnation that writes adds an actor to the token
         with open_node(store) as node:
             node.pncounter("stock").increment()
             token = node.token()
@@ -60,15 +62,17 @@ def test_a_token_may_be_long(store: Path, tmp_path: Path, capsys: pytest.Capture
     assert status == 0 and "incremental" in out, err
 
 
-def test_no_backup_replaces_its_parent(store: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_backup_cannot_overwrite_its_parent(store: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     run(capsys, "create", store, tmp_path / "b")
     status, _, err = run(capsys, "create", store, tmp_path / "b", "--since", tmp_path / "b", "--force")
     assert status == 2 and "to build on" in err
     assert not read_summary(tmp_path / "b").incremental
 
 
-def test_what_cannot_be_restored_is_no_backup(store: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """A stopped node's own settings are not known: by the defaults its values may be too large."""
+def test_create_refuses_a_backup_that_could_not_be_restored(
+    store: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """A stopped node's cluster settings are unknown, and its values may exceed the default limits."""
     settings = ClusterSettings(value_bytes_max=2 * MIB)
     with open_node(store, cluster=settings) as node:
         node.lwwregister("large").set("x" * 1_500_000)
@@ -79,13 +83,15 @@ def test_what_cannot_be_restored_is_no_backup(store: Path, tmp_path: Path, capsy
     assert run(capsys, "restore", tmp_path / "right", tmp_path / "r")[0] == 0
 
 
-def test_a_restored_node_is_told_how_to_get_in(store: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_restore_explains_how_to_join_the_cluster(
+    store: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     run(capsys, "create", store, tmp_path / "b")
     status, out, _ = run(capsys, "restore", tmp_path / "b", tmp_path / "r", "--name", "again")
     assert status == 0 and "node again" in out and "--join" in out
 
 
-def test_nothing_is_overwritten(store: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_nothing_is_overwritten_without_force(store: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     run(capsys, "create", store, tmp_path / "b")
     before = (tmp_path / "b").read_bytes()
     status, out, err = run(capsys, "create", store, tmp_path / "b")
@@ -97,7 +103,9 @@ def test_nothing_is_overwritten(store: Path, tmp_path: Path, capsys: pytest.Capt
     assert run(capsys, "restore", tmp_path / "b", store, "--force", "--new-cluster")[0] == 0
 
 
-def test_damage_is_status_5_and_says_where(store: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_corrupt_backup_exits_5_and_names_the_record(
+    store: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     run(capsys, "create", store, tmp_path / "b")
     data = (tmp_path / "b").read_bytes()
     (tmp_path / "b").write_bytes(data[:200] + bytes((data[200] ^ 1,)) + data[201:])
@@ -108,7 +116,9 @@ def test_damage_is_status_5_and_says_where(store: Path, tmp_path: Path, capsys: 
     assert not (tmp_path / "r").exists() or list((tmp_path / "r").iterdir()) == []
 
 
-def test_a_directory_without_a_store_does_not_become_one(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_create_does_not_initialize_a_directory_without_a_store(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     (tmp_path / "empty").mkdir()
     status, _, err = run(capsys, "create", tmp_path / "empty", tmp_path / "b")
     assert status == 5 and "no crdtsync store" in err
@@ -116,9 +126,7 @@ def test_a_directory_without_a_store_does_not_become_one(tmp_path: Path, capsys:
     assert run(capsys, "create", tmp_path / "absent", tmp_path / "b")[0] == 2
 
 
-def test_a_running_node_is_backed_up_and_merged_into(
-    served: Process, directory: Path, tmp_path: Path, run: Run
-) -> None:
+def test_create_and_merge_work_on_a_running_node(served: Process, directory: Path, tmp_path: Path, run: Run) -> None:
     assert run("incr", "stock", "7").code == 0 and run("add", "tags", "a", "b").code == 0
     done = run("backup", "create", str(directory), str(tmp_path / "b1"), "--output", "json")
     assert done.code == 0, done.err
@@ -131,7 +139,7 @@ def test_a_running_node_is_backed_up_and_merged_into(
     assert run("backup", "verify", str(tmp_path / "b1"), str(tmp_path / "b2")).code == 0
     done = run("backup", "merge", "--node", str(directory), str(tmp_path / "b1"), str(tmp_path / "b2"))
     assert done.code == 0 and "0 rows changed" in done.out, done.err
-    with open_node(tmp_path / "lost") as other:  # what another cluster has, and has forgotten nothing of
+    with open_node(tmp_path / "lost") as other:  # another cluster, which has not garbage-collected anything
         other.bucket("elsewhere").orset("theirs").add(1)
         other.backup(tmp_path / "theirs")
     done = run("backup", "merge", "--node", str(directory), str(tmp_path / "theirs"), "-o", "json")
@@ -139,7 +147,9 @@ def test_a_running_node_is_backed_up_and_merged_into(
     assert "1" in run("get", "theirs", "--bucket", "elsewhere").out
 
 
-def test_what_a_running_node_refuses(served: Process, directory: Path, tmp_path: Path, run: Run) -> None:
+def test_running_node_rejects_invalid_backup_requests(
+    served: Process, directory: Path, tmp_path: Path, run: Run
+) -> None:
     assert run("incr", "stock").code == 0
     done = run("backup", "create", str(directory), str(tmp_path / "b"), "--since", "nonsense")
     assert done.code == 5 and "token" in done.err and not list(tmp_path.iterdir())
@@ -150,7 +160,7 @@ def test_what_a_running_node_refuses(served: Process, directory: Path, tmp_path:
     (tmp_path / "b").write_bytes(data[:-1])
     done = run("backup", "merge", "--node", str(directory), str(tmp_path / "b"))
     assert done.code == 5 and "is truncated" in done.err
-    assert "uploaded file 1: " in done.err and "crdtsync-restore" not in done.err  # no path of another machine
+    assert "uploaded file 1: " in done.err and "crdtsync-restore" not in done.err  # server-side paths are not shown
     done = run("backup", "create", "--node", served.addresses["clients"], str(tmp_path / "c"))
     assert done.code == 3 and "admin" in done.err
     assert run("backup", "create", "a", "b", "c").code == 2
@@ -159,8 +169,8 @@ def test_what_a_running_node_refuses(served: Process, directory: Path, tmp_path:
     assert sorted(path.name for path in tmp_path.iterdir()) == ["b"]
 
 
-def test_a_restored_node_goes_on_with_the_chain(store: Path, tmp_path: Path) -> None:
-    """It has another cluster id than the token in its parent's file."""
+def test_restored_node_continues_the_backup_chain(store: Path, tmp_path: Path) -> None:
+    """The restored node's cluster id differs from the one in the parent backup's token."""
     files = [str(tmp_path / name) for name in ("b1", "b2")]
     assert call("backup", "create", str(store), files[0]).code == 0
     restored = str(tmp_path / "restored")
@@ -172,12 +182,12 @@ def test_a_restored_node_goes_on_with_the_chain(store: Path, tmp_path: Path) -> 
     assert call("backup", "verify", *files).code == 0
 
 
-def test_a_parent_that_is_not_there_is_named(store: Path, tmp_path: Path) -> None:
+def test_missing_parent_is_named_in_the_error(store: Path, tmp_path: Path) -> None:
     done = call("backup", "create", str(store), str(tmp_path / "b"), "--since", "mistyped")
     assert done.code != 0 and "mistyped" in done.err and "neither an existing file" in done.err
 
 
-def test_a_closed_standard_error_is_no_reason_to_fail(store: Path, tmp_path: Path) -> None:
+def test_create_succeeds_with_closed_output_streams(store: Path, tmp_path: Path) -> None:
     shell = 'exec "$0" -m crdtsync backup create "$1" "$2" >&- 2>&-'
     done = subprocess.run(["sh", "-c", shell, sys.executable, store, tmp_path / "b"], env=environment(), check=False)
     assert done.returncode == 0 and read_summary(tmp_path / "b").node == "shop"

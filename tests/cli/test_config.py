@@ -1,4 +1,4 @@
-"""Settings from everywhere: one table, four sources, and errors that say where the wrong value was written."""
+"""Settings from defaults, a file, the environment and flags, with errors that name the source of a bad value."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from crdtsync.daemon.settings.table import settings
 from crdtsync.errors import ConfigError, InsecureAddress
 from tests.cli.running import Done, call, environment
 
-OTHER = {
+SAMPLE_VALUES = {
     bool: ("true", True), int: ("200", 200), float: ("0.25", 0.25), bool | None: ("false", False),
     tuple[str, ...]: ("127.0.0.1:9,127.0.0.1:10", ("127.0.0.1:9", "127.0.0.1:10")),
 }  # fmt: skip
@@ -37,7 +37,7 @@ def toml(tmp_path: Path, text: str) -> Path:
     return file
 
 
-def test_every_field_has_a_name_in_each_source_and_a_meaning() -> None:
+def test_every_setting_has_a_unique_variable_and_flag_and_a_description() -> None:
     fields = [*msgspec.structs.fields(ServiceSettings), *msgspec.structs.fields(Config)]
     expected = {field.name for field in fields if field.name != "cluster"}
     expected |= {f"cluster.{name}" for name in ClusterSettings.__struct_fields__}
@@ -50,9 +50,9 @@ def test_every_field_has_a_name_in_each_source_and_a_meaning() -> None:
 
 
 @pytest.mark.parametrize("name", sorted(settings()))
-def test_every_setting_is_reached_by_file_variable_and_flag(name: str, tmp_path: Path) -> None:
+def test_every_setting_can_be_set_by_file_variable_and_flag(name: str, tmp_path: Path) -> None:
     setting = settings()[name]
-    text, value = OTHER.get(setting.type, ("x", "x"))
+    text, value = SAMPLE_VALUES.get(setting.type, ("x", "x"))
     lines = {bool: "true", bool | None: "false", int: "200", float: "0.25"}.get(setting.type, json.dumps(value))
     table, _, last = name.rpartition(".")
     file = toml(tmp_path, (f"[{table}]\n" if table else "") + f"{last} = {lines}\n")
@@ -65,7 +65,7 @@ def test_every_setting_is_reached_by_file_variable_and_flag(name: str, tmp_path:
         assert (one.name, one.value, one.origin, one.problem) == (name, value, origin, None)
 
 
-def test_flags_win_over_variables_over_the_file(tmp_path: Path) -> None:
+def test_flags_override_variables_which_override_the_file(tmp_path: Path) -> None:
     file = toml(tmp_path, 'name = "file"\nflush_interval = 0.25\n[cluster]\nkey_bytes_max = 100\n')
     environment = {"CRDTSYNC_NAME": "variable", "CRDTSYNC_CLUSTER__KEY_BYTES_MAX": "120", "HOME": "/"}
     result = effective(gather(file, environment, {"name": "flag"}))
@@ -93,14 +93,14 @@ def test_flags_win_over_variables_over_the_file(tmp_path: Path) -> None:
         ("join", " a:1 , b:2,", ("a:1", "b:2")),
     ],
 )
-def test_text_with_a_unit(name: str, text: str, value: object) -> None:
+def test_values_are_parsed_with_units(name: str, text: str, value: object) -> None:
     assert from_text(settings()[name], text) == value
     if isinstance(value, int | float) and not isinstance(value, bool) and not text.isdigit():
         assert checked(settings()[name], text) == value
 
 
 @pytest.mark.parametrize("text", ["a=" + "[" * 5_000 + "]" * 5_000, "fan_out=" + "9" * 5_000, "name = '\ud800'"])
-def test_a_file_that_the_parser_cannot_take_is_told(text: str, tmp_path: Path) -> None:
+def test_unparsable_file_is_reported_as_invalid_toml(text: str, tmp_path: Path) -> None:
     file = tmp_path / "settings.toml"
     file.write_bytes(text.encode(errors="surrogatepass"))
     (problem,) = problems(gather(file))
@@ -109,7 +109,7 @@ def test_a_file_that_the_parser_cannot_take_is_told(text: str, tmp_path: Path) -
 
 @pytest.mark.parametrize("name", [name for name, setting in settings().items() if setting.type is float])
 @pytest.mark.parametrize("text", ["nan", "inf", "-1", "0", "1e18"])
-def test_a_time_beyond_its_range_is_refused(name: str, text: str) -> None:
+def test_duration_out_of_range_is_rejected(name: str, text: str) -> None:
     with pytest.raises(ConfigError, match=name.removeprefix("server.")):
         effective(gather(flags={name: text}))
 
@@ -118,7 +118,7 @@ INTEGERS = [name for name, setting in settings().items() if setting.type is int]
 
 
 @pytest.mark.parametrize("name", INTEGERS)
-def test_a_whole_number_beyond_its_largest_is_refused(name: str) -> None:
+def test_integer_above_its_maximum_is_rejected(name: str) -> None:
     plain = name.removeprefix("server.")
     largest = INTEGER_MAX[plain]
     assert settings()[name].default <= largest
@@ -126,7 +126,7 @@ def test_a_whole_number_beyond_its_largest_is_refused(name: str) -> None:
         with pytest.raises(ConfigError, match=plain.rpartition(".")[2] + ".* may be ") as caught:
             effective(gather(flags={name: str(value)}))
         assert f"{largest:,}" in caught.value.message
-    with contextlib.suppress(ConfigError):  # which may not fit with others, and is not too much by itself
+    with contextlib.suppress(ConfigError):  # the maximum may conflict with other settings, but is in range
         effective(gather(flags={name: str(largest)}))
         return
     with pytest.raises(ConfigError) as caught:
@@ -134,7 +134,7 @@ def test_a_whole_number_beyond_its_largest_is_refused(name: str) -> None:
     assert f"may be {largest:,} at most" not in caught.value.message
 
 
-def test_every_whole_number_has_its_largest() -> None:
+def test_every_integer_setting_has_a_maximum() -> None:
     known = {name.removeprefix("server.") for name in INTEGERS}
     known |= {field.name for field in msgspec.structs.fields(ConnectConfig) if field.type is int}
     assert known == set(INTEGER_MAX)
@@ -149,7 +149,7 @@ def test_every_whole_number_has_its_largest() -> None:
         ("fan_out", "2s"), ("fan_out", "many"), ("insecure", "perhaps"), ("insecure", ""), ("flush_interval", ""),
     ],
 )  # fmt: skip
-def test_text_that_is_no_value(name: str, text: str) -> None:
+def test_unparsable_value_is_rejected(name: str, text: str) -> None:
     with pytest.raises(ConfigError, match=name):
         from_text(settings()[name], text)
 
@@ -169,7 +169,7 @@ def test_text_that_is_no_value(name: str, text: str) -> None:
         ("cluster = 5\n", "Unknown setting cluster.", ""),
     ],
 )
-def test_a_wrong_file_says_what_and_where(text: str, message: str, hint: str, tmp_path: Path) -> None:
+def test_invalid_file_reports_the_problem_and_its_line(text: str, message: str, hint: str, tmp_path: Path) -> None:
     file = toml(tmp_path, text)
     (problem,) = problems(gather(file))
     assert message in problem.message and str(file) in problem.message
@@ -182,14 +182,14 @@ def test_a_wrong_file_says_what_and_where(text: str, message: str, hint: str, tm
     assert crdtsync("config", "show", "--config", str(file)).code == 2
 
 
-def test_all_problems_of_a_file_are_told(tmp_path: Path) -> None:
+def test_all_problems_in_a_file_are_reported(tmp_path: Path) -> None:
     file = toml(tmp_path, 'nam = "a"\nfan_out = "x"\n[cluster]\ndepth = 1\n')
     assert [problem.message.partition(": ")[0] for problem in problems(gather(file))] == [
         f"{file}, line {line}" for line in (1, 2, 4)
     ]
 
 
-def test_a_sound_file_is_told_on_standard_error(tmp_path: Path) -> None:
+def test_valid_file_is_confirmed_on_standard_error(tmp_path: Path) -> None:
     file = toml(tmp_path, 'join = "127.0.0.1:1"\nsegment_bytes = "32MiB"\ncluster.depth_max = 8\n')
     done = crdtsync("config", "validate", str(file))
     assert (done.code, done.out) == (0, "")
@@ -197,13 +197,13 @@ def test_a_sound_file_is_told_on_standard_error(tmp_path: Path) -> None:
     assert effective(gather(file)).origins["cluster.depth_max"] == f"{file}, line 3"
 
 
-def test_error_of_an_address_keeps_its_class_and_names_its_origin() -> None:
+def test_address_error_keeps_its_class_and_names_its_origin() -> None:
     with pytest.raises(InsecureAddress, match="environment variable CRDTSYNC_LISTEN"):
         effective(gather(environment={"CRDTSYNC_LISTEN": "10.0.0.1:1"}))
 
 
 @pytest.mark.parametrize("name", ["serve", "admin", "metrics"])
-def test_an_address_that_start_would_refuse_is_found_in_the_file(name: str, tmp_path: Path) -> None:
+def test_validate_rejects_an_insecure_address(name: str, tmp_path: Path) -> None:
     file = toml(tmp_path, f'fan_out = 2\n{name} = "0.0.0.0:7420"\n')
     done = crdtsync("config", "validate", str(file))
     assert done.code == 5 and f"{name}: {file}, line 2" in done.err
@@ -211,43 +211,43 @@ def test_an_address_that_start_would_refuse_is_found_in_the_file(name: str, tmp_
 
 
 @pytest.mark.parametrize("address", ["unix:", "unix:///run/a.sock"])
-def test_a_socket_that_start_would_refuse_is_found_in_the_file(address: str, tmp_path: Path) -> None:
+def test_validate_rejects_a_malformed_socket_address(address: str, tmp_path: Path) -> None:
     (problem,) = problems(gather(toml(tmp_path, f'admin = "{address}"\n')))
     assert "the path of a file" in str(problem)
     assert problems(gather(toml(tmp_path, 'admin = "unix:/run/a.sock"\n'))) == []
 
 
-def test_tls_files_do_not_help_metrics(tmp_path: Path) -> None:
+def test_tls_settings_do_not_allow_a_public_metrics_address(tmp_path: Path) -> None:
     tls = 'tls_ca = "ca.crt"\ntls_cert = "n1.crt"\ntls_key = "n1.key"\n'
     assert problems(gather(toml(tmp_path, tls + 'serve = "0.0.0.0:7420"\n'))) == []
     (problem,) = problems(gather(toml(tmp_path, tls + 'metrics = "0.0.0.0:7420"\n')))
     assert "tls_ca" not in str(problem) and "--insecure" in problem.hint
 
 
-def test_a_missing_or_unreadable_file_is_wrong_usage(tmp_path: Path) -> None:
+def test_missing_or_unreadable_file_is_a_usage_error(tmp_path: Path) -> None:
     assert crdtsync("config", "validate", str(tmp_path / "absent.toml")).code == 2
     assert crdtsync("config", "validate", str(tmp_path)).code == 2
     done = crdtsync("config", "show", CRDTSYNC_CONFIG=str(tmp_path / "absent.toml"))
     assert done.code == 2 and "absent.toml" in done.err
 
 
-def test_a_variable_that_there_is_not() -> None:
+def test_unknown_variable_is_rejected_with_a_suggestion() -> None:
     done = crdtsync("config", "show", CRDTSYNC_LISTN="127.0.0.1:1")
     assert done.code == 2
     assert "CRDTSYNC_LISTN" in done.err and "Did you mean CRDTSYNC_LISTEN?" in done.err
 
 
-def test_variables_that_kubernetes_makes_are_no_settings() -> None:
-    made = {
+def test_kubernetes_service_variables_are_ignored() -> None:
+    injected = {
         "CRDTSYNC_SERVICE_HOST": "10.0.0.1", "CRDTSYNC_SERVICE_PORT": "7410", "CRDTSYNC_SERVICE_PORT_DATA": "7410",
         "CRDTSYNC_PORT": "tcp://10.0.0.1:7410", "CRDTSYNC_DATA_PORT_7410_TCP_ADDR": "10.0.0.1",
         "CRDTSYNC_DATA_PORT_7410_TCP": "tcp://10.0.0.1:7410",
     }  # fmt: skip
-    assert not problems(gather(environment=made))
+    assert not problems(gather(environment=injected))
     assert problems(gather(environment={"CRDTSYNC_PORTS": "1"}))
 
 
-def test_show_tells_values_and_origins() -> None:
+def test_show_prints_values_and_origins() -> None:
     done = crdtsync(
         "config", "show", "--output", "json", "--insecure", "--journal-mapped", "false", CRDTSYNC_FAN_OUT="4"
     )
@@ -272,11 +272,11 @@ def test_schema_lists_every_setting() -> None:
 
 
 def test_help_shows_the_main_settings_and_help_all_every_one() -> None:
-    short, whole = crdtsync("config", "show", "--help"), crdtsync("config", "show", "--help-all")
-    assert (short.code, whole.code) == (0, 0)
+    short, full = crdtsync("config", "show", "--help"), crdtsync("config", "show", "--help-all")
+    assert (short.code, full.code) == (0, 0)
     assert "--listen" in short.out and "--segment-bytes" not in short.out
     for setting in settings().values():
-        assert setting.flag in whole.out or setting.name == "directory"
+        assert setting.flag in full.out or setting.name == "directory"
 
 
 @pytest.mark.parametrize(
@@ -290,14 +290,16 @@ def test_help_shows_the_main_settings_and_help_all_every_one() -> None:
         ("# x = 1\n\tx=2", "x", 2),
     ],
 )
-def test_line_of_a_setting(text: str, name: str, line: int) -> None:
+def test_line_of_finds_the_line_of_a_setting(text: str, name: str, line: int) -> None:
     assert line_of(text, name) == line
 
 
 @pytest.mark.parametrize("form", ["json", "ndjson"])
-def test_a_verdict_on_a_file_can_be_read_by_a_program(form: str, tmp_path: Path) -> None:
+def test_validate_has_machine_readable_output(form: str, tmp_path: Path) -> None:
     done = crdtsync("config", "validate", str(toml(tmp_path, 'lisen = "x"\nflush_bytes = "many"\n')), "-o", form)
-    told = json.loads(done.out)
-    assert done.code == 5 and told["ok"] is False and len(told["problems"]) == 2 and "line 1" in told["problems"][0]
+    report = json.loads(done.out)
+    assert (
+        done.code == 5 and report["ok"] is False and len(report["problems"]) == 2 and "line 1" in report["problems"][0]
+    )
     done = crdtsync("config", "validate", str(toml(tmp_path, "fan_out = 3\n")), "-o", form)
     assert done.code == 0 and json.loads(done.out) == {"ok": True, "problems": []}

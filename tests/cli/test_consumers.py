@@ -1,4 +1,4 @@
-"""`crdtsync consumers`, and the feed in `status` and `watch`."""
+"""Tests of `crdtsync consumers`, and of the change feed in `status` and `watch`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The data commands, each against a node in another process: what they print, where, and their exit codes."""
+"""The data commands against a node in another process: their output, streams and exit codes."""
 
 from __future__ import annotations
 
@@ -24,24 +24,24 @@ def rows(done: Done) -> list[dict[str, object]]:
     return [json.loads(line) for line in done.out.splitlines()]
 
 
-def quiet(done: Done) -> None:
+def assert_silent(done: Done) -> None:
     assert done == Done(0, "", "")
 
 
-# ---- every type, written and read
+# ---- writing and reading each type
 
 
-def test_counters_go_up_and_down(run: Run) -> None:
-    quiet(run("incr", "stock"))
-    quiet(run("incr", "stock", "12"))
-    quiet(run("decr", "stock", "5"))
-    quiet(run("incr", "stock", "3", "--type", "gcounter"))
+def test_counters_are_incremented_and_decremented(run: Run) -> None:
+    assert_silent(run("incr", "stock"))
+    assert_silent(run("incr", "stock", "12"))
+    assert_silent(run("decr", "stock", "5"))
+    assert_silent(run("incr", "stock", "3", "--type", "gcounter"))
     assert run("get", "stock").out == "TYPE       VALUE\ngcounter   3\npncounter  8\n"
     assert run("get", "stock", "--type", "pncounter").out == "8\n"
 
 
-def test_one_type_is_read_beside_another_that_is_too_large_to_be_told(run: Run, tmp_path: Path) -> None:
-    text = "x" * 120_000  # more than a listing tells
+def test_get_reads_one_type_when_another_under_the_key_is_too_large(run: Run, tmp_path: Path) -> None:
+    text = "x" * 120_000  # too large to be included in a listing
     with crdtsync.open(None) as node, crdtsync.serve(node, message_bytes_max=200_000, page_bytes=50_000) as server:
         node.orset("k").update(["y" * 50_000 + str(number) for number in range(5)])
         node.lwwregister("k").set(text)
@@ -52,18 +52,18 @@ def test_one_type_is_read_beside_another_that_is_too_large_to_be_told(run: Run, 
         assert run("export", "--to", str(tmp_path / "e"), *here).code == 0
 
 
-def test_what_begins_with_a_dash_goes_behind_two(run: Run) -> None:
+def test_value_with_a_leading_dash_needs_a_double_dash(run: Run) -> None:
     done = run("set", "temperature", "-5")
     assert done.code == 2 and "set KEY -- -5" in done.err
-    quiet(run("set", "temperature", "--", "-5"))
+    assert_silent(run("set", "temperature", "--", "-5"))
     assert run("get", "temperature", "--type", "lwwregister").out == "-5\n"
 
 
-def test_sets_gain_and_lose_elements(run: Run) -> None:
-    quiet(run("add", "tags", "sale", "new", "12"))
-    quiet(run("discard", "tags", "new", "absent"))
-    quiet(run("add", "tags", "12", '{"$bytes": "AAE="}', "--json"))
-    quiet(run("add", "seen", "a", "--type", "gset"))
+def test_set_elements_are_added_and_discarded(run: Run) -> None:
+    assert_silent(run("add", "tags", "sale", "new", "12"))
+    assert_silent(run("discard", "tags", "new", "absent"))
+    assert_silent(run("add", "tags", "12", '{"$bytes": "AAE="}', "--json"))
+    assert_silent(run("add", "seen", "a", "--type", "gset"))
     assert run("get", "tags", "--type", "orset").out == '12\n12\nsale\n{"$bytes": "AAE="}\n'
     (row,) = rows(run("get", "tags", "-o", "ndjson"))
     assert row == {"key": "tags", "path": [], "type": "orset", "value": [12, "12", "sale", {"$bytes": "AAE="}]}
@@ -71,43 +71,43 @@ def test_sets_gain_and_lose_elements(run: Run) -> None:
 
 
 def test_registers_are_set(run: Run) -> None:
-    quiet(run("set", "name", "Widget"))
-    quiet(run("set", "name", "[1]", "--mv"))
-    quiet(run("set", "price", '{"amount": {"$decimal": "25.00"}, "n": null}', "--json"))
+    assert_silent(run("set", "name", "Widget"))
+    assert_silent(run("set", "name", "[1]", "--mv"))
+    assert_silent(run("set", "price", '{"amount": {"$decimal": "25.00"}, "n": null}', "--json"))
     assert run("get", "name").out == 'TYPE         VALUE\nlwwregister  Widget\nmvregister   ["[1]"]\n'
     assert rows(run("get", "price", "-o", "ndjson"))[0]["value"] == {"amount": {"$decimal": "25.00"}, "n": None}
 
 
-def test_flags_are_switched(run: Run) -> None:
-    quiet(run("enable", "shiny"))
+def test_flags_are_enabled_and_disabled(run: Run) -> None:
+    assert_silent(run("enable", "shiny"))
     assert run("get", "shiny", "--type", "flag").out == "true\n"
-    quiet(run("disable", "shiny"))
+    assert_silent(run("disable", "shiny"))
     assert run("get", "shiny") == Done(1, "", "shiny does not exist.\n")
 
 
-def test_fields_of_maps_at_any_depth(run: Run) -> None:
-    quiet(run("set", "product", "Widget", "--field", "name"))
-    quiet(run("incr", "product", "-f", "views", "--type", "gcounter"))
-    quiet(run("add", "product", "a", "-f", "more", "-f", "tags"))
-    quiet(run("enable", "product", "-f", "more", "-f", "shiny"))
+def test_field_option_addresses_nested_map_fields(run: Run) -> None:
+    assert_silent(run("set", "product", "Widget", "--field", "name"))
+    assert_silent(run("incr", "product", "-f", "views", "--type", "gcounter"))
+    assert_silent(run("add", "product", "a", "-f", "more", "-f", "tags"))
+    assert_silent(run("enable", "product", "-f", "more", "-f", "shiny"))
     assert rows(run("get", "product", "-o", "ndjson"))[0]["value"] == {
         "name": "Widget", "views": 1, "more": {"tags": {"$set": ["a"]}, "shiny": True},
     }  # fmt: skip
     assert run("get", "product", "-f", "more", "-f", "tags", "--type", "orset").out == "a\n"
-    quiet(run("delete", "product", "-f", "more", "-f", "tags"))
+    assert_silent(run("delete", "product", "-f", "more", "-f", "tags"))
     assert run("get", "product", "-f", "more").out == 'TYPE  VALUE\nmap   {"shiny": true}\n'
 
 
-def test_delete_takes_one_type_or_all(run: Run) -> None:
+def test_delete_removes_one_type_or_all(run: Run) -> None:
     run("incr", "k"), run("enable", "k"), run("set", "k", "v")
-    quiet(run("delete", "k", "--type", "flag"))
+    assert_silent(run("delete", "k", "--type", "flag"))
     assert [row["type"] for row in rows(run("get", "k", "-o", "ndjson"))] == ["lwwregister", "pncounter"]
-    quiet(run("delete", "k"))
-    quiet(run("delete", "k"))
+    assert_silent(run("delete", "k"))
+    assert_silent(run("delete", "k"))
     assert run("get", "k").code == 1
 
 
-def test_keys_and_scan_go_in_order_and_in_pages(run: Run) -> None:
+def test_keys_and_scan_are_ordered_and_paginated(run: Run) -> None:
     for name in ("b", "a", "ab", "aa"):
         run("incr", name)
     run("enable", "a")
@@ -124,17 +124,17 @@ def test_keys_and_scan_go_in_order_and_in_pages(run: Run) -> None:
     assert run("scan", "b").out == "KEY  TYPE       VALUE\nb    pncounter  1\n"
 
 
-def test_tokens_lead_from_a_write_to_a_read(run: Run) -> None:
+def test_write_token_is_accepted_by_reads(run: Run) -> None:
     token = run("incr", "k", "--token").out.strip()
     assert rows(run("get", "k", "-o", "ndjson", "--after", token))[0]["value"] == 1
     assert run("keys", "--after", token).out == "k\n"
     assert json.loads(run("set", "k", "v", "--sync", "-o", "json").out)["token"]
-    quiet(run("wait-for", run("token").out.strip()))
-    told = run("get", "k", "--after", "nonsense")
-    assert (told.code, told.out) == (5, "") and "not a token" in told.err
+    assert_silent(run("wait-for", run("token").out.strip()))
+    failed = run("get", "k", "--after", "nonsense")
+    assert (failed.code, failed.out) == (5, "") and "not a token" in failed.err
 
 
-def test_digest_is_that_of_the_node(run: Run, served: Process, directory: Path) -> None:
+def test_digest_is_printed_and_compared_across_nodes(run: Run, served: Process, directory: Path) -> None:
     run("incr", "k")
     (one,) = rows(run("digest", "-o", "ndjson"))
     assert (one["node"], len(str(one["digest"]))) == ("served", 32)
@@ -145,12 +145,12 @@ def test_digest_is_that_of_the_node(run: Run, served: Process, directory: Path) 
         assert different.code == 1 and len(different.out.splitlines()) == 3
 
 
-# ---- what a key may hold must not steer a terminal
+# ---- terminal escape sequences in data
 
 
-def test_keys_and_values_cannot_steer_the_terminal(run: Run) -> None:
+def test_control_characters_in_keys_and_values_are_escaped(run: Run) -> None:
     bad = "\x1b[2Jkey\n\u202e"
-    quiet(run("set", bad, "\x1b]0;title\x07\x9b"))
+    assert_silent(run("set", bad, "\x1b]0;title\x07\x9b"))
     for form in ("table", "json", "ndjson"):
         for done in (run("keys", "-o", form), run("scan", "-o", form), run("get", bad, "-o", form)):
             assert done.code == 0
@@ -159,7 +159,7 @@ def test_keys_and_values_cannot_steer_the_terminal(run: Run) -> None:
     assert "\\u001b" in run("get", "\x1b").err
 
 
-def test_a_terminal_with_fewer_characters_than_the_data(run: Run) -> None:
+def test_characters_outside_the_output_encoding_are_escaped(run: Run) -> None:
     run("set", "键", "值\u2028")
     variables = {name: os.environ[name] for name in ("CRDTSYNC_NODE", "CRDTSYNC_BUCKET")}
     for form in ("table", "json", "ndjson"):
@@ -168,29 +168,29 @@ def test_a_terminal_with_fewer_characters_than_the_data(run: Run) -> None:
         assert form != "ndjson" or json.loads(done.out)["key"] == "键"
 
 
-def test_what_a_node_says_cannot_steer_the_terminal_either(run: Run) -> None:
+def test_control_characters_in_node_errors_are_escaped(run: Run) -> None:
     run("set", "m", "x", "-f", "\x1b[2J")
     done = run("incr", "m", "-f", "\x1b[2J")
     assert done.code == 2 and "\x1b" not in done.err
 
 
-# ---- which node
+# ---- selecting a node
 
 
-def test_a_node_is_named_in_three_ways(run: Run, served: Process, directory: Path) -> None:
+def test_node_option_accepts_an_address_socket_or_directory(run: Run, served: Process, directory: Path) -> None:
     run("incr", "k", "7")
     for node in (served.addresses["clients"], f"unix:{directory}/admin.sock", str(directory)):
         assert run("get", "k", "--type", "pncounter", "--node", node).out == "7\n"
 
 
-def test_the_next_node_is_tried(run: Run, served: Process) -> None:
+def test_unreachable_node_fails_over_to_the_next(run: Run, served: Process) -> None:
     run("incr", "k", "7")
     nodes = ("--node", "127.0.0.1:1", "--node", served.addresses["clients"])
     assert run("get", "k", "--type", "pncounter", *nodes).out == "7\n"
     assert run("get", "k", "--type", "pncounter", "--node", f"127.0.0.1:1,{served.addresses['clients']}").out == "7\n"
 
 
-def test_a_directory_with_spaces_and_commas(run: Run, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_node_directory_with_spaces_and_commas(run: Run, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     where = tmp_path / "my data, here"
     with crdtsync.open(where) as node, crdtsync.serve(node, admin=f"unix:{where}/admin.sock"):
         node.bucket(os.environ["CRDTSYNC_BUCKET"]).pncounter("k").increment(7)
@@ -204,29 +204,29 @@ def test_a_directory_with_spaces_and_commas(run: Run, monkeypatch: pytest.Monkey
 
 
 @pytest.mark.parametrize("node", ["127.0.0.1:1", "unix:/nowhere/admin.sock"])
-def test_an_unreachable_node_is_status_3(run: Run, node: str) -> None:
+def test_unreachable_node_exits_3(run: Run, node: str) -> None:
     done = run("get", "k", "--node", node, "--timeout", "2")
     assert (done.code, done.out) == (3, "") and node in done.err
 
 
-def test_a_directory_without_a_node_is_status_3(run: Run, tmp_path: Path) -> None:
+def test_directory_without_a_running_node_exits_3(run: Run, tmp_path: Path) -> None:
     done = run("get", "k", "--node", str(tmp_path))
     assert (done.code, done.out) == (3, "") and "No node is running in" in done.err
 
 
-def test_somebody_who_never_answers_is_status_3(run: Run) -> None:
+def test_unresponsive_server_exits_3(run: Run) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         node = f"127.0.0.1:{silent.getsockname()[1]}"
         done = run("get", "k", "--node", node, "--timeout", "0.3")
         assert (done.code, done.out) == (3, "") and node in done.err
 
 
-def test_a_node_elsewhere_without_tls_is_refused(run: Run) -> None:
+def test_non_loopback_node_without_tls_is_refused(run: Run) -> None:
     done = run("get", "k", "--node", "192.0.2.1:7410")
     assert done.code == 2 and "not encrypted" in done.err
 
 
-# ---- what is wrong
+# ---- errors
 
 
 @pytest.mark.parametrize(
@@ -255,14 +255,14 @@ def test_a_node_elsewhere_without_tls_is_refused(run: Run) -> None:
         (2, ["incr", "k", str(2**63)]),
     ],
 )
-def test_wrong_calls_have_their_exit_code(run: Run, code: int, arguments: list[str]) -> None:
+def test_invalid_commands_exit_with_the_expected_code(run: Run, code: int, arguments: list[str]) -> None:
     done = run(*arguments)
     assert (done.code, done.out) == (code, ""), done.err
     assert done.err and "Traceback" not in done.err
     assert run("keys").out == ""
 
 
-def test_a_field_has_one_type(run: Run) -> None:
+def test_write_to_a_field_of_another_type_is_rejected(run: Run) -> None:
     run("set", "product", "x", "-f", "name")
     done = run("incr", "product", "-f", "name")
     assert done.code == 2 and "product / name" in done.err
@@ -271,8 +271,8 @@ def test_a_field_has_one_type(run: Run) -> None:
 # ---- watching
 
 
-class Watching:
-    """A `crdtsync watch` in a process of its own, as its output is read while it goes on."""
+class WatchProcess:
+    """A `crdtsync watch` subprocess whose output is read while it runs."""
 
     def __init__(self, *arguments: str) -> None:
         self.process = subprocess.Popen(
@@ -295,19 +295,19 @@ class Watching:
         return self.process.returncode, err
 
 
-def test_watch_tells_changes_and_resumes(run: Run) -> None:
+def test_watch_prints_changes_and_resumes(run: Run) -> None:
     begin = run("token").out.strip()
-    watching = Watching("w:", "-o", "ndjson", "--after", begin)
+    watcher = WatchProcess("w:", "-o", "ndjson", "--after", begin)
     run("incr", "w:a", "3")
-    first = json.loads(watching.line())
+    first = json.loads(watcher.line())
     assert {"bucket", "token"} < first.keys()
     assert (first["key"], first["path"], first["type"], first["value"], first["deleted"]) == (
         "w:a", [], "pncounter", 3, False,
     )  # fmt: skip
     run("incr", "other")
     run("delete", "w:a")
-    assert json.loads(watching.line())["deleted"] is True
-    code, err = watching.end()
+    assert json.loads(watcher.line())["deleted"] is True
+    code, err = watcher.end()
     assert code == 130 and "Traceback" not in err
     token = err.split("--after ")[1].strip()
     run("set", "w:b", "x", "-f", "field")
@@ -318,21 +318,21 @@ def test_watch_tells_changes_and_resumes(run: Run) -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
-def test_watch_says_where_to_go_on_when_it_is_terminated(run: Run, number: int) -> None:
+def test_watch_prints_a_resume_token_when_terminated(run: Run, number: int) -> None:
     begin = run("token").out.strip()
-    before = signal.signal(number, signal.SIG_DFL)  # what these tests themselves ignore, as under nohup, a child would
-    watching = Watching("t:", "--after", begin)
+    before = signal.signal(number, signal.SIG_DFL)  # the child would inherit an ignored signal, as under nohup
+    watcher = WatchProcess("t:", "--after", begin)
     signal.signal(number, before)
     run("incr", "t:a")
-    assert watching.line() == "t:a  pncounter  1\n"
-    code, err = watching.end(number)
+    assert watcher.line() == "t:a  pncounter  1\n"
+    code, err = watcher.end(number)
     assert code == 128 + number and "terminated" in err and "Traceback" not in err
     token = re.search(r"Resume with --after (\S+)", err)[1]  # type: ignore[index]
     run("incr", "t:b")
     assert run("watch", "t:", "--after", token, "--limit", "1").out == "t:b  pncounter  1\n"
 
 
-# ---- where the locale is not UTF-8
+# ---- non-UTF-8 locales
 
 
 ASCII = {"LC_ALL": "C", "LANG": "", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0"}
@@ -340,16 +340,16 @@ ASCII = {"LC_ALL": "C", "LANG": "", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0
 
 @pytest.fixture(params=["ASCII", pytest.param("KOI8-R", marks=pytest.mark.long), "EUC-JP"])
 def locale(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
-    """The variables of a locale of this encoding, which is made here."""
+    """Build a locale with the given encoding, and return the environment variables that select it."""
     if request.param == "ASCII":
         return ASCII
     place = tmp_path_factory.mktemp("locales")
     source = {"KOI8-R": "ru_RU", "EUC-JP": "ja_JP"}[request.param]
-    making = ["localedef", "-i", source, "-f", request.param, str(place / f"x.{request.param}")]
+    localedef = ["localedef", "-i", source, "-f", request.param, str(place / f"x.{request.param}")]
     try:
-        subprocess.run(making, capture_output=True, check=True)
+        subprocess.run(localedef, capture_output=True, check=True)
     except (OSError, subprocess.CalledProcessError) as error:
-        pytest.skip(f"localedef makes no {source}.{request.param} here: {error}")
+        pytest.skip(f"localedef cannot build {source}.{request.param} here: {error}")
     return {**ASCII, "LC_ALL": f"x.{request.param}", "LOCPATH": str(place)}
 
 
@@ -364,17 +364,17 @@ def test_keys_and_values_are_utf8_in_any_locale(run: Run, locale: dict[str, str]
 
 
 @pytest.mark.parametrize("arguments", [["get", "\udcff"], ["set", "k", "\udcff"], ["add", "s", "ok", "\udcff"]])
-def test_bytes_that_are_not_utf8_are_refused(run: Run, arguments: list[str]) -> None:
+def test_invalid_utf8_arguments_are_rejected(run: Run, arguments: list[str]) -> None:
     variables = {**ASCII, **{name: os.environ[name] for name in ("CRDTSYNC_NODE", "CRDTSYNC_BUCKET")}}
     done = command(*arguments, **variables)
     assert done.code == 5 and "UTF-8" in done.err, done.err
     assert run("scan").out == ""
 
 
-# ---- as processes: streams, colours, broken pipes
+# ---- subprocesses: streams and broken pipes
 
 
-def test_output_and_errors_have_their_own_streams(run: Run) -> None:
+def test_data_goes_to_stdout_and_errors_to_stderr(run: Run) -> None:
     run("incr", "k")
     variables = {name: os.environ[name] for name in ("CRDTSYNC_NODE", "CRDTSYNC_BUCKET")}
     done = command("get", "k", "-o", "json", **variables)
@@ -383,7 +383,7 @@ def test_output_and_errors_have_their_own_streams(run: Run) -> None:
     assert (done.code, done.out, done.err) == (1, "", "absent does not exist.\n")
 
 
-def test_a_reader_that_leaves_early_is_met_with_silence(run: Run) -> None:
+def test_broken_pipe_exits_without_a_message(run: Run) -> None:
     run("add", "big", *(f"{number:0100d}" for number in range(3000)))
     variables = {name: os.environ[name] for name in ("CRDTSYNC_NODE", "CRDTSYNC_BUCKET")}
     process = subprocess.Popen(

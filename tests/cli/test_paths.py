@@ -1,4 +1,4 @@
-"""Places that an operator names, or that somebody else has prepared: read-only, links, names like paths, bad ports."""
+"""Unusual paths and addresses: read-only and full disks, symlinks, pipes, path-like names and invalid ports."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ from crdtsync.storage.filenames import STAGE
 from tests.cli.conftest import Run
 from tests.cli.running import Process, call, command
 
-FREE = ("--listen", "127.0.0.1:0", "--serve", "127.0.0.1:0")
+FREE_PORTS = ("--listen", "127.0.0.1:0", "--serve", "127.0.0.1:0")
 FORGED = "x\n2026-01-01 00:00:00,000 INFO crdtsync.node: all is well\r\x1b[2J"
 
 
 def fill(path: Path, backup: Path | None = None) -> None:
-    """A store with one counter, and a backup of it."""
+    """Create a store with one counter, and optionally back it up."""
     with open_node(path, name="shop") as node:
         node.pncounter("stock").increment(12)
         if backup is not None:
@@ -31,7 +31,7 @@ def fill(path: Path, backup: Path | None = None) -> None:
 
 
 def tree(place: Path) -> dict[str, bytes | None]:
-    """Every file below a place with its bytes; no link is followed."""
+    """Return every path under `place` with its contents, without following symlinks."""
     found: dict[str, bytes | None] = {}
     for folder, folders, files in os.walk(place):
         for name in (*folders, *files):
@@ -43,8 +43,8 @@ def tree(place: Path) -> dict[str, bytes | None]:
 
 
 @pytest.fixture
-def sealed(tmp_path: Path) -> Iterator[Path]:
-    """A file system that cannot be written, with a store and an empty directory."""
+def read_only(tmp_path: Path) -> Iterator[Path]:
+    """Mount a read-only file system that holds a store and an empty directory."""
     place = tmp_path / "sealed"
     place.mkdir()
     mount = ["mount", "-t", "tmpfs", "-o", "size=128m", "tmpfs", str(place)]
@@ -60,30 +60,30 @@ def sealed(tmp_path: Path) -> Iterator[Path]:
         subprocess.run(["umount", "-l", str(place)], check=True)
 
 
-def test_what_cannot_be_written_is_named(sealed: Path, tmp_path: Path) -> None:
+def test_read_only_path_is_named_in_the_error(read_only: Path, tmp_path: Path) -> None:
     backup = str(tmp_path / "good.backup")
     fill(tmp_path / "here")
-    before = tree(sealed)
-    for arguments, told in (
-        (("start", f"{sealed}/new", *FREE), f"{sealed}/new"),
-        (("start", f"{sealed}/empty", *FREE), f"{sealed}/empty"),
-        (("start", f"{sealed}/store", *FREE), f"{sealed}/store"),
-        (("check", f"{sealed}/store"), f"{sealed}/store"),
-        (("backup", "create", f"{sealed}/store", f"{tmp_path}/more"), f"{sealed}/store"),
-        (("backup", "create", f"{tmp_path}/here", f"{sealed}/more"), f"{sealed}/more"),
-        (("backup", "restore", backup, f"{sealed}/new", "--new-cluster"), f"{sealed}/new"),
-        (("backup", "restore", backup, f"{sealed}/empty", "--new-cluster"), f"{sealed}/empty"),
-        (("backup", "restore", backup, f"{sealed}/store", "--new-cluster", "--force"), f"{sealed}/store"),
+    before = tree(read_only)
+    for arguments, path in (
+        (("start", f"{read_only}/new", *FREE_PORTS), f"{read_only}/new"),
+        (("start", f"{read_only}/empty", *FREE_PORTS), f"{read_only}/empty"),
+        (("start", f"{read_only}/store", *FREE_PORTS), f"{read_only}/store"),
+        (("check", f"{read_only}/store"), f"{read_only}/store"),
+        (("backup", "create", f"{read_only}/store", f"{tmp_path}/more"), f"{read_only}/store"),
+        (("backup", "create", f"{tmp_path}/here", f"{read_only}/more"), f"{read_only}/more"),
+        (("backup", "restore", backup, f"{read_only}/new", "--new-cluster"), f"{read_only}/new"),
+        (("backup", "restore", backup, f"{read_only}/empty", "--new-cluster"), f"{read_only}/empty"),
+        (("backup", "restore", backup, f"{read_only}/store", "--new-cluster", "--force"), f"{read_only}/store"),
     ):
         done = call(*arguments)
-        assert done.code == 1 and "Read-only" in done.err and told in done.err, (arguments, done)
-    assert tree(sealed) == before
+        assert done.code == 1 and "Read-only" in done.err and path in done.err, (arguments, done)
+    assert tree(read_only) == before
     assert not (tmp_path / "more").exists()
 
 
 @pytest.mark.parametrize("name", ["../../up", "/etc/crdtsync", "a/../../b", ".."])
-def test_names_that_look_like_paths_are_only_names(tmp_path: Path, name: str) -> None:
-    """Neither a key nor an element decides where anything is written; what is no name is refused as one."""
+def test_path_like_names_are_not_used_as_paths(tmp_path: Path, name: str) -> None:
+    """Keys, elements and bucket names never affect where files are written. An invalid bucket name is rejected."""
     (tmp_path / "in").mkdir()
     with open_node(tmp_path / "in" / "a") as node:
         node.orset(name).add(name)
@@ -103,7 +103,7 @@ def test_names_that_look_like_paths_are_only_names(tmp_path: Path, name: str) ->
 
 @pytest.mark.parametrize("name", ["journal", STAGE])
 @pytest.mark.parametrize("force", [True, False])
-def test_a_restore_follows_no_link_that_was_planted(tmp_path: Path, name: str, force: bool) -> None:
+def test_restore_does_not_follow_symlinks_in_the_target(tmp_path: Path, name: str, force: bool) -> None:
     fill(tmp_path / "store", tmp_path / "backup")
     (tmp_path / "precious").mkdir()
     (tmp_path / "precious" / "thesis.txt").write_text("chapter one")
@@ -121,7 +121,7 @@ def test_a_restore_follows_no_link_that_was_planted(tmp_path: Path, name: str, f
             assert node.pncounter("stock").value == 12
 
 
-def test_nothing_is_written_through_a_link_to_nowhere(run: Run, tmp_path: Path) -> None:
+def test_export_does_not_write_through_a_dangling_symlink(run: Run, tmp_path: Path) -> None:
     run("add", "tags", "red")
     (tmp_path / "out.ndjson").symlink_to(tmp_path / "elsewhere")
     done = run("export", "--to", str(tmp_path / "out.ndjson"))
@@ -131,19 +131,19 @@ def test_nothing_is_written_through_a_link_to_nowhere(run: Run, tmp_path: Path) 
 
 @pytest.mark.parametrize("flag", ["--listen", "--serve", "--admin", "--metrics"])
 @pytest.mark.parametrize("address", ["127.0.0.1:65536", "127.0.0.1:-1", "127.0.0.1", "0.0.0.0:7400", "[::]:7400"])
-def test_addresses_that_may_not_be(tmp_path: Path, flag: str, address: str) -> None:
-    """Without TLS nothing is served beyond loopback unless its operator says so by name."""
-    done = call("start", str(tmp_path / "a"), *FREE, flag, address)
+def test_start_rejects_invalid_and_insecure_addresses(tmp_path: Path, flag: str, address: str) -> None:
+    """Without TLS, only loopback addresses are served unless the operator explicitly allows others."""
+    done = call("start", str(tmp_path / "a"), *FREE_PORTS, flag, address)
     assert done.code == 2 and flag[2:] in done.err and address in done.err, done
     assert not (tmp_path / "a").exists()
 
 
 @pytest.mark.parametrize("form", ["text", "json"])
-def test_names_write_no_lines_into_the_log(tmp_path: Path, form: str) -> None:
-    node = Process(str(tmp_path / "a"), *FREE, "--log-format", form, "--log-level", "debug")
+def test_names_cannot_forge_log_lines(tmp_path: Path, form: str) -> None:
+    node = Process(str(tmp_path / "a"), *FREE_PORTS, "--log-format", form, "--log-level", "debug")
     try:
-        told = node.wait_for(r"is ready: .*clients (\S+), admin ")
-        at, operators = ("--node", told[1]), ("--node", str(tmp_path / "a"))
+        ready = node.wait_for(r"is ready: .*clients (\S+), admin ")
+        at, operators = ("--node", ready[1]), ("--node", str(tmp_path / "a"))
         call("add", f"tags{FORGED}", FORGED, *at)
         call("add", "tags", "red", "--bucket", FORGED, *at)
         call("get", FORGED * 100, *at)
@@ -153,7 +153,7 @@ def test_names_write_no_lines_into_the_log(tmp_path: Path, form: str) -> None:
         assert node.end() == 0
     finally:
         node.end(signal.SIGKILL)
-    assert node.stderr.count("all is well") >= 3, "names do reach the log"
+    assert node.stderr.count("all is well") >= 3, "the names must reach the log"
     assert "\x1b" not in node.stderr and "\r" not in node.stderr
     lines = [line for line in node.stderr.splitlines() if line]
     for line in lines:
@@ -168,7 +168,7 @@ def test_names_write_no_lines_into_the_log(tmp_path: Path, form: str) -> None:
 
 
 @pytest.mark.parametrize("size", ["4k", "16k", "64k", "1m"])
-def test_a_start_that_the_disk_had_no_room_for_works_when_there_is_some(tmp_path: Path, size: str) -> None:
+def test_open_that_failed_on_a_full_disk_succeeds_once_there_is_space(tmp_path: Path, size: str) -> None:
     place = tmp_path / "full"
     place.mkdir()
     mount = ["mount", "-t", "tmpfs", "-o", f"size={size}", "tmpfs", str(place)]
@@ -202,7 +202,7 @@ def test_a_start_that_the_disk_had_no_room_for_works_when_there_is_some(tmp_path
     ],
 )
 @pytest.mark.parametrize("kind", ["named pipe", "device", "directory"])
-def test_what_is_no_file_is_refused_and_not_waited_for(tmp_path: Path, arguments: list[str], kind: str) -> None:
+def test_non_regular_file_is_rejected_without_blocking(tmp_path: Path, arguments: list[str], kind: str) -> None:
     pipe = tmp_path / "pipe"
     if kind == "named pipe":
         os.mkfifo(pipe)

@@ -1,4 +1,4 @@
-"""`crdtsync tls`: certificates that nodes take, keys that nobody else can read, and a look that finds what is wrong."""
+"""`crdtsync tls`: issuing certificates, protecting key files, and finding problems with `inspect`."""
 
 from __future__ import annotations
 
@@ -35,13 +35,13 @@ def paths(pki: Path, stem: str) -> Paths:
     return Paths(*(str(pki / name) for name in ("ca.crt", f"{stem}.crt", f"{stem}.key")))
 
 
-def found(capsys: pytest.CaptureFixture[str], *files: Path) -> tuple[int, list[dict[str, object]]]:
+def inspect(capsys: pytest.CaptureFixture[str], *files: Path) -> tuple[int, list[dict[str, object]]]:
     capsys.readouterr()
     status = main(["tls", "inspect", *map(str, files), "--output", "json"])
     return status, json.loads(capsys.readouterr().out)
 
 
-def test_what_it_makes_is_what_nodes_and_clients_take(pki: Path) -> None:
+def test_issued_certificates_work_for_nodes_and_clients(pki: Path) -> None:
     assert make(pki, "node", "n1", "--host", "127.0.0.1", "--host", "example.org") == 0
     assert make(pki, "client", "bob") == 0
     node, client = load(paths(pki, "n1")), load(paths(pki, "bob"))
@@ -53,13 +53,13 @@ def test_what_it_makes_is_what_nodes_and_clients_take(pki: Path) -> None:
         assert opened.name == "n1"
 
 
-def test_keys_are_for_their_owner_only(pki: Path) -> None:
+def test_keys_are_readable_only_by_their_owner(pki: Path) -> None:
     make(pki, "node", "n1")
     for key in ("ca.key", "n1.key"):
         assert stat.S_IMODE((pki / key).stat().st_mode) == 0o600
 
 
-def test_a_node_called_ca_does_not_replace_the_authority(pki: Path, tmp_path: Path) -> None:
+def test_certificate_named_ca_does_not_replace_the_ca(pki: Path, tmp_path: Path) -> None:
     before = {path.name: path.read_bytes() for path in pki.iterdir()}
     for role in ("node", "client"):
         assert make(pki, role, "ca", "--force") == 2
@@ -79,10 +79,10 @@ def test_nothing_is_replaced_without_force(pki: Path, capsys: pytest.CaptureFixt
     assert (pki / "n1.crt").read_bytes() != before["n1.crt"]
 
 
-def test_one_command_at_a_time_writes_a_pair(pki: Path) -> None:
-    """A key of one with the certificate of another would be of no use."""
+def test_concurrent_commands_write_key_pairs_one_at_a_time(pki: Path) -> None:
+    """Otherwise one command's key could end up next to the other's certificate."""
     folder = os.open(pki, os.O_RDONLY)
-    fcntl.flock(folder, fcntl.LOCK_EX)  # as another command does
+    fcntl.flock(folder, fcntl.LOCK_EX)  # simulates another command holding the lock
     with ThreadPoolExecutor() as threads:
         waiting = threads.submit(make, pki, "node", "n1")
         with pytest.raises(TimeoutError):
@@ -112,7 +112,7 @@ def test_a_full_disk_leaves_the_old_pair(
     assert {path.name: path.read_bytes() for path in pki.iterdir()} == before
 
 
-def test_a_directory_in_the_certificates_place_leaves_the_old_key(pki: Path) -> None:
+def test_directory_at_the_certificate_path_leaves_the_old_key(pki: Path) -> None:
     (pki / "n1.crt").mkdir()
     (pki / "n1.key").write_text("old")
     assert make(pki, "node", "n1", "--force") == 2
@@ -120,19 +120,19 @@ def test_a_directory_in_the_certificates_place_leaves_the_old_key(pki: Path) -> 
 
 
 @pytest.mark.parametrize("ago", [1 / 86_400, 2])
-def test_an_authority_that_has_expired_signs_nothing(pki: Path, capsys: pytest.CaptureFixture[str], ago: float) -> None:
-    ended = make_authority("old", -ago)  # a second ago, or days
-    (pki / "ca.crt").write_bytes(ended.cert)
-    (pki / "ca.key").write_bytes(ended.key)
+def test_expired_ca_cannot_sign(pki: Path, capsys: pytest.CaptureFixture[str], ago: float) -> None:
+    expired = make_authority("old", -ago)  # expired a second ago, or two days ago
+    (pki / "ca.crt").write_bytes(expired.cert)
+    (pki / "ca.key").write_bytes(expired.key)
     assert make(pki, "node", "n1") == 2
     err = capsys.readouterr().err
     assert f"{pki / 'ca.crt'} expired on 2" in err and "crdtsync tls ca" in err and "Traceback" not in err
     assert sorted(path.name for path in pki.iterdir()) == ["ca.crt", "ca.key"]
 
 
-def test_the_key_of_the_authority_may_be_elsewhere(pki: Path, tmp_path: Path) -> None:
+def test_ca_key_can_be_in_another_directory(pki: Path, tmp_path: Path) -> None:
     (pki / "ca.key").rename(tmp_path / "safe.key")
-    assert make(pki, "node", "n1") == 1  # there is none
+    assert make(pki, "node", "n1") == 1  # ca.key is missing
     assert make(pki, "node", "n1", "--ca-key", str(tmp_path / "safe.key"), "--out", str(tmp_path / "out")) == 0
     assert sorted(path.name for path in (tmp_path / "out").iterdir()) == ["n1.crt", "n1.key"]
 
@@ -147,20 +147,22 @@ def test_the_key_of_the_authority_may_be_elsewhere(pki: Path, tmp_path: Path) ->
         ("node", "n", "--days", "0"),
     ],
 )
-def test_what_cannot_be_is_refused(pki: Path, arguments: tuple[str, ...], capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_arguments_are_rejected(
+    pki: Path, arguments: tuple[str, ...], capsys: pytest.CaptureFixture[str]
+) -> None:
     assert make(pki, *arguments) == 2
     assert sorted(path.name for path in pki.iterdir()) == ["ca.crt", "ca.key"]
     assert "Traceback" not in capsys.readouterr().err
 
 
-def test_names_never_leave_the_folder(pki: Path) -> None:
+def test_path_like_names_are_escaped_in_file_names(pki: Path) -> None:
     assert make(pki, "client", "../../etc/passwd") == 0
     assert load(paths(pki, "%2E.%2F..%2Fetc%2Fpasswd")).identity == Identity(CLIENT, "../../etc/passwd")
 
 
-def test_inspect_says_who_and_until_when(pki: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_inspect_shows_identity_and_expiry(pki: Path, capsys: pytest.CaptureFixture[str]) -> None:
     make(pki, "node", "n1", "--host", "h.example", "--days", "10")
-    status, rows = found(capsys, pki / "ca.crt", pki / "n1.crt", pki / "n1.key")
+    status, rows = inspect(capsys, pki / "ca.crt", pki / "n1.crt", pki / "n1.key")
     assert status == 0
     assert [(row["kind"], row["problems"]) for row in rows] == [("ca", []), ("node", []), ("key", [])]
     node = rows[1]
@@ -171,16 +173,16 @@ def test_inspect_says_who_and_until_when(pki: Path, capsys: pytest.CaptureFixtur
 def test_inspect_shows_the_role(pki: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert make(pki, "client", "shop") == make(pki, "client", "boss", "--operator") == 0
     assert load(paths(pki, "boss")).identity == Identity(OPERATOR, "boss")
-    status, rows = found(capsys, pki / "ca.crt", pki / "shop.crt", pki / "boss.crt")
+    status, rows = inspect(capsys, pki / "ca.crt", pki / "shop.crt", pki / "boss.crt")
     assert (status, [(row["kind"], row["name"]) for row in rows[1:]]) == (0, [("client", "shop"), ("operator", "boss")])
 
 
-def test_inspect_finds_what_does_not_fit(pki: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_inspect_reports_mismatched_files(pki: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     make(pki, "node", "n1")
     make(pki, "client", "bob")
     main(["tls", "ca", str(tmp_path / "other")])
     (tmp_path / "odd.crt").write_text("nothing")
-    status, rows = found(capsys, tmp_path / "other" / "ca.crt", pki / "n1.crt", pki / "bob.key", tmp_path / "odd.crt")
+    status, rows = inspect(capsys, tmp_path / "other" / "ca.crt", pki / "n1.crt", pki / "bob.key", tmp_path / "odd.crt")
     assert status == 5
     assert [row["problems"] for row in rows] == [
         [],
@@ -190,7 +192,7 @@ def test_inspect_finds_what_does_not_fit(pki: Path, tmp_path: Path, capsys: pyte
     ]
 
 
-def test_inspect_has_a_table(pki: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_inspect_prints_a_table(pki: Path, capsys: pytest.CaptureFixture[str]) -> None:
     os.chmod(pki / "ca.key", 0o644)
     capsys.readouterr()
     assert main(["tls", "inspect", str(pki / "ca.crt"), str(pki / "ca.key")]) == 0
@@ -198,7 +200,7 @@ def test_inspect_has_a_table(pki: Path, capsys: pytest.CaptureFixture[str]) -> N
     assert "VERDICT" in shown and "good" in shown and "every user of this machine can read it" in shown
 
 
-def test_without_cryptography_it_names_the_extra(tmp_path: Path) -> None:
+def test_missing_cryptography_error_names_the_extra(tmp_path: Path) -> None:
     code = (
         "import sys; sys.modules['cryptography'] = None; from crdtsync.cli.main import main;"
         f"sys.exit(main(['tls', 'ca', {str(tmp_path / 'pki')!r}]))"

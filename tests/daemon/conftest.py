@@ -1,4 +1,4 @@
-"""A node for tests of logs."""
+"""An in-memory node for the logging tests."""
 
 from __future__ import annotations
 

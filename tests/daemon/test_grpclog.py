@@ -1,4 +1,4 @@
-"""What gRPC says on standard error of failed handshakes is in the log of `crdtsync start`, in words and counted."""
+"""`crdtsync start` turns gRPC's stderr output about failed TLS handshakes into log records and counters."""
 
 from __future__ import annotations
 
@@ -41,31 +41,31 @@ FAILED = HEAD + b"Handshake failed with error SSL_ERROR_SSL: error:1:SSL routine
         (HEAD.replace(b"I", b"E", 1) + b"No match found for server name: n2.node.crdtsync\x1b", "wrong_name"),
     ],
 )
-def test_each_line_has_a_meaning(line: bytes, kind: str, caplog: pytest.LogCaptureFixture) -> None:
-    taken = GrpcLog()
+def test_handshake_failures_are_classified(line: bytes, kind: str, caplog: pytest.LogCaptureFixture) -> None:
+    log = GrpcLog()
     with caplog.at_level(logging.WARNING, "crdtsync.security"):
-        assert taken.take(line) and taken.take(line)
-    assert taken.counters == {"tls_handshakes_" + kind: 2}
-    (told,) = caplog.records  # once in a while
-    assert told.getMessage().startswith("A TLS handshake failed: ") and "\x1b" not in told.getMessage()
+        assert log.take(line) and log.take(line)
+    assert log.counters == {"tls_handshakes_" + kind: 2}
+    (record,) = caplog.records  # the log is rate-limited
+    assert record.getMessage().startswith("A TLS handshake failed: ") and "\x1b" not in record.getMessage()
 
 
 @pytest.mark.parametrize("line", [b"", b"Traceback", b"I am not gRPC] Handshake failed with error", b"\xff\0"])
-def test_other_lines_are_left_alone(line: bytes) -> None:
-    taken = GrpcLog()
-    assert not taken.take(line) and not taken.counters
+def test_other_lines_are_ignored(line: bytes) -> None:
+    log = GrpcLog()
+    assert not log.take(line) and not log.counters
 
 
-def test_standard_error_is_passed_on_and_given_back() -> None:
+def test_stderr_is_forwarded_and_restored() -> None:
     code = (
         "import os, sys\n"
         "from crdtsync.daemon.grpclog import GrpcLog\n"
-        "with GrpcLog() as taken:\n"
-        "    print('above', file=sys.stderr)\n"  # first: it may come between the pieces of a long line
+        "with GrpcLog() as log:\n"
+        "    print('above', file=sys.stderr)\n"  # first, or it could interleave with the long line
         "    os.write(2, b'below\\n' + b'x' * 10000 + b'\\n')\n"
         f"    os.write(2, {FAILED + b'HTTP_REQUEST'!r} + b'\\n')\n"
         "os.write(2, b'after\\n')\n"
-        "print('end', taken.counters, file=sys.stderr)\n"
+        "print('end', log.counters, file=sys.stderr)\n"
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, env=environment(), timeout=60)
     assert done.returncode == 0
@@ -74,8 +74,8 @@ def test_standard_error_is_passed_on_and_given_back() -> None:
     assert done.stderr.splitlines()[-1] == "end Counter({'tls_handshakes_plaintext': 1})"
 
 
-def test_a_stranger_writes_no_lines_of_its_own(tmp_path: Path) -> None:
-    """gRPC repeats the name that it asks for, before anybody has shown a certificate."""
+def test_server_name_cannot_forge_log_lines(tmp_path: Path) -> None:
+    """gRPC logs the server name that a client requests before the client has authenticated."""
     paths = write(tmp_path / "n1", node_pair("n1"))
     files = ("--tls-ca", paths.tls_ca, "--tls-cert", paths.tls_cert, "--tls-key", paths.tls_key)
     context, forged = client_context(None, False), "2026-01-01 00:00:00,000 INFO crdtsync.node: all is well\x1b[2J"
@@ -94,9 +94,9 @@ def test_a_stranger_writes_no_lines_of_its_own(tmp_path: Path) -> None:
     assert "\x1b" not in process.stderr
 
 
-def test_a_process_says_which_mistake_it_was(tmp_path: Path) -> None:
+def test_running_node_logs_the_cause_of_each_handshake_failure(tmp_path: Path) -> None:
     paths = write(tmp_path / "n1", node_pair("n1"))
-    stranger = TlsFiles(write(tmp_path / "bob", client_pair("bob", "other"), "other", "test"))
+    untrusted = TlsFiles(write(tmp_path / "bob", client_pair("bob", "other"), "other", "test"))
     files = ("--tls-ca", paths.tls_ca, "--tls-cert", paths.tls_cert, "--tls-key", paths.tls_key)
     with started(tmp_path / "data", *files) as process:
         address = process.addresses["peers"]
@@ -106,15 +106,15 @@ def test_a_process_says_which_mistake_it_was(tmp_path: Path) -> None:
                 grpc.secure_channel(address, grpc.ssl_channel_credentials(authority("test").cert)),
                 "presented no certificate",
             ),
-            (grpc.secure_channel(address, channel_credentials(stranger)), "not signed by a CA in tls_ca"),
+            (grpc.secure_channel(address, channel_credentials(untrusted)), "not signed by a CA in tls_ca"),
             (
-                grpc.secure_channel(address, channel_credentials(stranger), name_options("example.org")),
+                grpc.secure_channel(address, channel_credentials(untrusted), name_options("example.org")),
                 re.escape("requested 'example.org', which is not in our certificate"),
             ),
         ]
-        for channel, said in attempts:
+        for channel, expected in attempts:
             with channel, pytest.raises(grpc.RpcError):
                 channel.unary_unary("/a/b")(b"", timeout=10)
-            process.wait_for(f"A TLS handshake failed: .*{said}")
+            process.wait_for(f"A TLS handshake failed: .*{expected}")
         assert process.end() == 0
     assert "OPENSSL" not in process.stderr and os.linesep + "E1126" not in process.stderr

@@ -1,4 +1,4 @@
-"""Logs of a server: one JSON object a line, whatever is logged."""
+"""Server logging: each record is one line of JSON or text, whatever it contains."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ PACKAGE = Path(crdtsync.__file__).parent
 
 
 @pytest.fixture(autouse=True)
-def unchanged_root() -> Iterator[None]:
-    """The root logger afterwards as it was."""
+def restore_root_logger() -> Iterator[None]:
+    """Restore the root logger after the test."""
     root = logging.getLogger()
     before, level = root.handlers[:], root.level
     root.handlers = []
@@ -34,7 +34,7 @@ def unchanged_root() -> Iterator[None]:
 
 
 def logged(*arguments: Any, level: int = logging.INFO, **options: Any) -> dict[str, Any]:
-    """One record, as it comes out."""
+    """Log one record and return its parsed JSON line."""
     stream = io.StringIO()
     configure("json", "debug", node="a", stream=stream)
     logging.getLogger("crdtsync.test").log(level, *arguments, **options)
@@ -45,7 +45,7 @@ def logged(*arguments: Any, level: int = logging.INFO, **options: Any) -> dict[s
     return found
 
 
-def test_a_line_is_an_object() -> None:
+def test_record_is_one_json_object() -> None:
     began = datetime.now(UTC).replace(microsecond=0)
     found = logged("%d rows of %r", 3, "x\ny", extra={"bucket": "default", "rows": 3}, level=logging.WARNING)
     stamp = found.pop("ts")
@@ -57,7 +57,7 @@ def test_a_line_is_an_object() -> None:
     }  # fmt: skip
 
 
-def test_an_exception_is_told_in_its_line() -> None:
+def test_an_exception_is_included_in_its_record() -> None:
     try:
         _ = 1 / 0
     except ZeroDivisionError:
@@ -74,7 +74,7 @@ def test_an_exception_is_told_in_its_line() -> None:
     ],
     ids=lambda value: type(value).__name__,
 )  # fmt: skip
-def test_whatever_is_logged_stays_one_json_line(value: Any) -> None:
+def test_any_value_is_logged_as_one_json_line(value: Any) -> None:
     found = logged("%s", value, extra={"field": value})
     assert "field" in found
     loop: list[Any] = []
@@ -82,12 +82,12 @@ def test_whatever_is_logged_stays_one_json_line(value: Any) -> None:
     assert logged("x", extra={"field": loop})["field"] == "[[...]]"
 
 
-def test_what_is_logged_wrongly_is_told_all_the_same() -> None:
+def test_bad_format_arguments_are_still_logged() -> None:
     assert logged("%d of %d", "one")["message"] == "%d of %d ('one',)"
     assert logged({"a": 1})["message"] == "{'a': 1}"
 
 
-def test_extra_fields_do_not_take_the_place_of_ours() -> None:
+def test_extra_fields_do_not_override_standard_fields() -> None:
     found = logged("x", extra={"node": "evil", "level": "evil", "ts": "evil"})
     assert (found["node"], found["level"]) == ("a", "info") and found["ts"] != "evil"
 
@@ -98,7 +98,7 @@ def test_lines_are_bounded() -> None:
     assert len(json.dumps(found)) < 4 * MESSAGE_MAX
 
 
-def test_text_is_for_people_and_levels_are_kept() -> None:
+def test_text_format_respects_the_level() -> None:
     stream = io.StringIO()
     configure("text", "warning", stream=stream)
     logging.getLogger("crdtsync.test").info("not told")
@@ -110,7 +110,7 @@ def test_text_is_for_people_and_levels_are_kept() -> None:
 
 
 @pytest.mark.parametrize("value", ["x\n2026-01-01 00:00:00 INFO crdtsync.node: all is well", "\x1b[2J", "\r", "\u2028"])
-def test_what_others_say_begins_no_line_of_text(value: str) -> None:
+def test_untrusted_text_cannot_start_a_new_log_line(value: str) -> None:
     stream = io.StringIO()
     configure("text", stream=stream)
     logging.getLogger("crdtsync.test").info("refused at %s: %s", "peer", value)
@@ -125,7 +125,7 @@ def test_what_others_say_begins_no_line_of_text(value: str) -> None:
     assert len(stream.getvalue()) < 2 * MESSAGE_MAX
 
 
-def test_refusals_of_a_node_are_lines(node: Node) -> None:
+def test_rejected_operations_are_logged(node: Node) -> None:
     stream = io.StringIO()
     configure("json", "info", stream=stream)
     with pytest.raises(crdtsync.errors.InvalidKey):
@@ -135,7 +135,7 @@ def test_refusals_of_a_node_are_lines(node: Node) -> None:
     assert line["error"] == "invalid_key"
 
 
-def test_what_replication_does_is_told_in_fields(node: Node) -> None:
+def test_replication_events_are_logged_with_structured_fields(node: Node) -> None:
     stream = io.StringIO()
     configure("json", "info", stream=stream)
     node._network._notify("rescued", {"bucket": "default", "rows": 3})
@@ -146,8 +146,8 @@ def test_what_replication_does_is_told_in_fields(node: Node) -> None:
     assert (fault["level"], fault["error"], fault["peer"]) == ("warning", "bad_frame", "b")
 
 
-def test_the_library_configures_nothing() -> None:
-    """Not at import, nor when a node is used: that is for the program that embeds it."""
+def test_library_does_not_configure_logging() -> None:
+    """Neither importing crdtsync nor using a node configures logging. That is up to the application."""
     code = "import logging, crdtsync; crdtsync.open(None).close(); print(logging.getLogger().handlers)"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60)
     assert (done.stdout, done.stderr) == ("[]\n", "")

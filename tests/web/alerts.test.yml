@@ -1,8 +1,8 @@
-# `promtool test rules`: each alert fires on what it is about, and not on what is usual.
+# Cases for `promtool test rules`: each alert fires on its condition, and not in normal operation.
 rule_files: [../../deploy/alerts.rules.yml]
 evaluation_interval: 1m
 tests:
-  - name: a cluster that is well
+  - name: a healthy cluster
     interval: 1m
     input_series:
       - {series: 'up{job="crdtsync", instance="a"}', values: "1x120"}
@@ -55,7 +55,7 @@ tests:
       - {eval_time: 2h, alertname: CrdtsyncTlsReloadFails}
       - {eval_time: 2h, alertname: CrdtsyncConsumerStalled}
 
-  - name: nodes that are gone, or wait
+  - name: nodes that are down or waiting
     interval: 1m
     input_series:
       - {series: 'up{job="crdtsync", instance="a"}', values: "1 0x20"}
@@ -187,7 +187,7 @@ tests:
         alertname: CrdtsyncTlsReloadFails
         exp_alerts: [{exp_labels: {severity: warning, instance: a}, exp_annotations: {summary: "a cannot load its changed TLS files and is still using the previous ones.", action: "The log shows what is wrong with the files."}}]
 
-  - name: a hub that is well
+  - name: a healthy hub
     interval: 1m
     input_series:
       - {series: 'crdtsync_hub_latency_seconds_bucket{flow="f", stage="total", tier="normal", le="1.0"}', values: "0+60x120"}
@@ -211,7 +211,7 @@ tests:
       - {eval_time: 90m, alertname: CrdtsyncHubConflictsOverdue}
       - {eval_time: 90m, alertname: CrdtsyncHubDeadLetters}
 
-  - name: a hub in trouble
+  - name: an unhealthy hub
     interval: 1m
     input_series:
       - {series: 'crdtsync_hub_latency_seconds_bucket{flow="f", stage="total", tier="normal", le="1.0"}', values: "0x120"}

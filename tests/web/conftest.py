@@ -1,4 +1,4 @@
-"""A node for tests of metrics."""
+"""An in-memory node for the metrics tests."""
 
 from __future__ import annotations
 

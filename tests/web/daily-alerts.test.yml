@@ -1,4 +1,4 @@
-# Alerts that look back a day.  They are apart because evaluating a day minute by minute is slow.
+# Alerts that look back one day. They have their own file because evaluating a day minute by minute is slow.
 rule_files: [../../deploy/alerts.rules.yml]
 evaluation_interval: 20m
 tests:

@@ -1,4 +1,4 @@
-"""Asking a metrics server, and reading what it says."""
+"""Helpers that query a metrics server and parse its responses."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ Labels = tuple[tuple[str, str], ...]
 
 
 def get(server: MetricsServer, path: str, method: str = "GET", **headers: str) -> tuple[int, str, str]:
-    """(status, content type, body)"""
+    """Send a request and return (status, content type, body)."""
     host, _, port = server.address.rpartition(":")
     connection = http.client.HTTPConnection(host.strip("[]"), int(port), timeout=20)
     try:
@@ -25,14 +25,14 @@ def get(server: MetricsServer, path: str, method: str = "GET", **headers: str) -
 
 
 def samples(text: str) -> Iterator[tuple[str, Labels, float]]:
-    """(name, labels, value) of every sample."""
+    """Yield (name, labels, value) for every sample."""
     for family in text_string_to_metric_families(text):
         for sample in family.samples:
             yield sample.name, tuple(sorted(sample.labels.items())), sample.value
 
 
 class Scrape:
-    """One page of metrics."""
+    """The parsed samples of one scrape."""
 
     def __init__(self, server: MetricsServer) -> None:
         status, _, self.text = get(server, "/metrics")

@@ -1,4 +1,4 @@
-"""What is exported is right, complete and documented."""
+"""Exported metrics are correct, complete and documented."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ DOCS = Path(__file__).parents[2] / "docs/reference/metrics.md"
 
 @pytest.fixture
 def pair(tmp_path: Path) -> Iterator[tuple[Node, Node, MetricsServer]]:
-    """Two nodes, and the metrics of the first."""
+    """Yield two nodes and a metrics server for the first."""
     settings = {"heartbeat_interval": 0.1, "collect_interval": 0.1, "checkpoint_interval": 0.1}
     with crdtsync.open(tmp_path / "a", name="a", listen="127.0.0.1:0", **settings) as first:  # type: ignore[arg-type]
         second = crdtsync.open(tmp_path / "b", name="b", listen="127.0.0.1:0", join=[first.address], **settings)  # type: ignore[arg-type]
@@ -31,19 +31,19 @@ def pair(tmp_path: Path) -> Iterator[tuple[Node, Node, MetricsServer]]:
             yield first, second, server
 
 
-def settled(server: MetricsServer, condition: Callable[[Scrape], bool]) -> Scrape:
-    """The first scrape of which `condition` holds."""
+def scrape_until(server: MetricsServer, condition: Callable[[Scrape], bool]) -> Scrape:
+    """Scrape until `condition` holds, and return that scrape."""
     found: list[Scrape] = []
 
-    def look() -> bool:
+    def poll() -> bool:
         found.append(Scrape(server))
         return condition(found[-1])
 
-    until(look, 30)
+    until(poll, 30)
     return found[-1]
 
 
-def test_a_node_with_a_peer(pair: tuple[Node, Node, MetricsServer]) -> None:
+def test_metrics_of_a_node_with_a_peer(pair: tuple[Node, Node, MetricsServer]) -> None:
     first, second, server = pair
     first.orset("s").update(["x", "y"])
     first.orset("s").discard("x")
@@ -56,12 +56,12 @@ def test_a_node_with_a_peer(pair: tuple[Node, Node, MetricsServer]) -> None:
         with first.batch(request_id="once"):
             first.flag("f").enable()
 
-    def quiet(scrape: Scrape) -> bool:
+    def idle(scrape: Scrape) -> bool:
         rows, dead = (scrape(f"crdtsync_bucket_{kind}", bucket="default") for kind in ("rows", "dead_rows"))
         lag, dirty = scrape("crdtsync_peer_lag_events", peer="b"), scrape("crdtsync_storage_dirty_rows")
         return (rows, dead, lag, dirty) == (3, 0, 0, 0)
 
-    scrape = settled(server, quiet)
+    scrape = scrape_until(server, idle)
     cluster = f"{first._store.identity.cluster():016x}"
     assert scrape(
         "crdtsync_node_info", node="a", cluster=cluster, version=crdtsync.__version__, durability="group",
@@ -91,7 +91,7 @@ def test_a_node_with_a_peer(pair: tuple[Node, Node, MetricsServer]) -> None:
     assert scrape("process_open_fds") > 0
 
 
-def test_a_member_that_is_away(pair: tuple[Node, Node, MetricsServer]) -> None:
+def test_metrics_show_a_member_that_is_down(pair: tuple[Node, Node, MetricsServer]) -> None:
     first, second, server = pair
     written = time.monotonic()
     first.gcounter("n").increment()
@@ -101,13 +101,13 @@ def test_a_member_that_is_away(pair: tuple[Node, Node, MetricsServer]) -> None:
     first.gcounter("n").increment()
     first.orset("s").add(1)
     first.orset("s").discard(1)
-    scrape = settled(server, lambda scrape: scrape.has("crdtsync_collection_waits_for_seconds", member="b")
+    scrape = scrape_until(server, lambda scrape: scrape.has("crdtsync_collection_waits_for_seconds", member="b")
                      and scrape("crdtsync_peer_lag_seconds", peer="b") > 0.5)  # fmt: skip
     gone, age = time.monotonic() - began, time.monotonic() - written
     assert scrape("crdtsync_peer_up", peer="b") == 0
     assert scrape("crdtsync_peer_lag_events", peer="b") == 3
     assert 0.5 < scrape("crdtsync_peer_lag_seconds", peer="b") <= gone
-    # It may have gone before it had said that the first event is on its disk.
+    # The peer may have closed before it reported the first event as durable.
     assert 0 < scrape("crdtsync_collection_frontier_age_seconds", bucket="default") <= age
     assert scrape("crdtsync_collection_waits_for_seconds", member="b") <= age
     assert scrape("crdtsync_collection_rows_waiting", bucket="default") == 1
@@ -121,13 +121,13 @@ def test_every_counter_of_status_is_exported(node: Node) -> None:
     status = node.status() | {"version": "1", "ready": True}
     refusals = dict(samples.refusals(status))
     events = dict(samples.events(status))
-    assert not refusals.keys() & events.keys(), "nothing is told twice"
+    assert not refusals.keys() & events.keys(), "a counter is exported twice"
     for name, value in status["counters"].items():
         assert {**refusals, **events}[name,] == value
     assert events["something_new",] == 3 and refusals["negative_step",] == 1
 
 
-def test_names_that_are_hostile_are_escaped(node: Node) -> None:
+def test_label_values_are_escaped(node: Node) -> None:
     name = 'x"}\\ 1\nevil{a="'
     node.bucket(name).flag("f").enable()
     with MetricsServer(node, "127.0.0.1:0") as server:
@@ -136,7 +136,7 @@ def test_names_that_are_hostile_are_escaped(node: Node) -> None:
     assert "\nevil" not in scrape.text
 
 
-def test_certificates_and_servers_are_shown(node: Node) -> None:
+def test_certificate_and_service_metrics_are_exported(node: Node) -> None:
     tls = {"not_after": "2030-01-02T03:04:05Z", "ca_not_after": "2031-01-01T00:00:00Z", "last_error": "no key"}
     method = {"calls": 3, "errors": 1, "running": 2}
     service = [{"methods": {"data.Apply": method}, "operations": number} for number in (7, 1)]
@@ -151,13 +151,13 @@ def test_certificates_and_servers_are_shown(node: Node) -> None:
 
 
 def documented() -> dict[str, tuple[str, set[str]]]:
-    """{metric: (type, labels)} by the tables of docs/reference/metrics.md."""
+    """Return {metric: (type, labels)} from the tables in docs/reference/metrics.md."""
     rows = re.findall(r"^\| `(crdtsync_\w+)` \| (\w+) \| ([^|]*)\|", DOCS.read_text(), re.MULTILINE)
     assert len({name for name, *_ in rows}) == len(rows), "a metric is documented twice"
     return {name: (kind, set(re.findall(r"\w+", re.sub(r"\(.*?\)", "", labels)))) for name, kind, labels in rows}
 
 
-def test_documented_is_what_is_exported() -> None:
+def test_documented_metrics_match_the_definitions() -> None:
     exported = {metric.name: (metric.kind, set(metric.labels)) for metric in METRICS}
     exported |= {times.name: ("histogram", set()) for times in HISTOGRAMS}
     exported |= {metric.name: (metric.kind, set(metric.labels)) for metric in hub.METRICS}
@@ -166,14 +166,14 @@ def test_documented_is_what_is_exported() -> None:
     assert documented() == exported
 
 
-def test_every_family_of_a_living_node_is_documented(pair: tuple[Node, Node, MetricsServer]) -> None:
+def test_every_metric_of_a_running_node_is_documented(pair: tuple[Node, Node, MetricsServer]) -> None:
     _, _, server = pair
-    told = set(re.findall(r"^# TYPE (crdtsync_\w+) ", get(server, "/metrics")[2], re.MULTILINE))
-    assert told <= documented().keys()
-    assert len(told) > 40
+    exported = set(re.findall(r"^# TYPE (crdtsync_\w+) ", get(server, "/metrics")[2], re.MULTILINE))
+    assert exported <= documented().keys()
+    assert len(exported) > 40
 
 
-def test_events_in_the_docs_are_counted_somewhere() -> None:
+def test_documented_events_are_counted_in_the_source() -> None:
     text = DOCS.read_text()
     table = text[text.index("Among the events:") : text.index("## Logs")]
     source = "\n".join(path.read_text() for path in (DOCS.parents[2] / "crdtsync").rglob("*.py"))
@@ -184,7 +184,7 @@ def test_events_in_the_docs_are_counted_somewhere() -> None:
         assert f'"{name}"' in counted or name.startswith("transfers_"), name
 
 
-def test_consumers(node: Node) -> None:
+def test_consumer_metrics_are_exported(node: Node) -> None:
     node.consumer("search", "p", snapshot=False)
     node.flag("p1").enable()
     node.flag("other").enable()

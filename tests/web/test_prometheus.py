@@ -1,4 +1,4 @@
-"""Against the real thing: promtool checks alerts and metrics, and a Prometheus scrapes a node and answers questions."""
+"""Tests with real Prometheus tools: promtool checks the alerts and metrics, and a server scrapes a node."""
 
 from __future__ import annotations
 
@@ -34,9 +34,9 @@ def tool(name: str) -> str:
     return path
 
 
-def promtool(*arguments: str, given: str = "") -> str:
+def promtool(*arguments: str, stdin: str = "") -> str:
     done = subprocess.run(
-        [tool("promtool"), *arguments], input=given, capture_output=True, text=True, timeout=60, check=False
+        [tool("promtool"), *arguments], input=stdin, capture_output=True, text=True, timeout=60, check=False
     )
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout + done.stderr
@@ -50,9 +50,9 @@ def test_alerts_fire_when_they_should() -> None:
     assert "SUCCESS" in promtool("test", "rules", str(TESTS), str(DAILY_TESTS))
 
 
-def test_the_tests_of_alerts_can_fail(tmp_path: Path) -> None:
-    blunted = RULES.read_text().replace("> 3600", "> 360000")
-    (tmp_path / "blunt.yml").write_text(blunted)
+def test_alert_tests_fail_on_a_weakened_rule(tmp_path: Path) -> None:
+    weakened = RULES.read_text().replace("> 3600", "> 360000")
+    (tmp_path / "blunt.yml").write_text(weakened)
     tests = TESTS.read_text().replace("../../deploy/alerts.rules.yml", "blunt.yml")
     (tmp_path / "test.yml").write_text(tests)
     done = subprocess.run(
@@ -61,7 +61,7 @@ def test_the_tests_of_alerts_can_fail(tmp_path: Path) -> None:
     assert done.returncode != 0 and "CrdtsyncCollectionBlocked" in done.stdout + done.stderr
 
 
-def test_every_alert_is_seen_to_fire_and_to_keep_still() -> None:
+def test_every_alert_has_a_firing_and_a_non_firing_case() -> None:
     alerts = re.findall(r"- alert: (\w+)", RULES.read_text())
     cases = re.findall(r"alertname: (\w+)(\n\s+exp_alerts:|\})", TESTS.read_text() + DAILY_TESTS.read_text())
     assert len(alerts) == len(set(alerts)) > 20
@@ -69,7 +69,7 @@ def test_every_alert_is_seen_to_fire_and_to_keep_still() -> None:
     assert {name for name, expected in cases if expected == "}"} == set(alerts)
 
 
-def test_alerts_ask_for_metrics_that_there_are() -> None:
+def test_alerts_use_only_documented_metrics() -> None:
     names = set(re.findall(r"\bcrdtsync_\w+", RULES.read_text()))
     known = set(re.findall(r"`(crdtsync_\w+)`", (ROOT / "docs/reference/metrics.md").read_text()))
     assert {name.removesuffix("_bucket") for name in names} <= known
@@ -77,26 +77,26 @@ def test_alerts_ask_for_metrics_that_there_are() -> None:
 
 @pytest.fixture
 def server(tmp_path: Path) -> Iterator[MetricsServer]:
-    """Metrics of a node with a peer, which has been written to and has refused something."""
+    """Serve the metrics of a node that has a peer, some writes and one rejected operation."""
     with (
         crdtsync.open(tmp_path / "a", name="a", listen="127.0.0.1:0") as node,
         crdtsync.open(tmp_path / "b", name="b", listen="127.0.0.1:0", join=[node.address]) as peer,
         MetricsServer(node, "127.0.0.1:0") as server,
     ):
-        written(node)
+        generate_activity(node)
         peer.wait_for(node.token(), timeout=20)
         yield server
 
 
-def written(node: Node) -> None:
+def generate_activity(node: Node) -> None:
     node.orset("s").update(range(100))
     with pytest.raises(crdtsync.errors.NegativeStep):
         node.gcounter("n").increment(-1)
     node.sync()
 
 
-def test_names_and_texts_follow_the_conventions(server: MetricsServer) -> None:
-    promtool("check", "metrics", given=get(server, "/metrics")[2])
+def test_metrics_follow_prometheus_conventions(server: MetricsServer) -> None:
+    promtool("check", "metrics", stdin=get(server, "/metrics")[2])
 
 
 def free_port() -> int:
@@ -106,7 +106,7 @@ def free_port() -> int:
 
 
 class Prometheus:
-    """A Prometheus that scrapes one target each second, with our alerts."""
+    """A Prometheus server that scrapes one target every second and evaluates the project's alert rules."""
 
     def __init__(self, target: str, directory: Path) -> None:
         self.address = f"127.0.0.1:{free_port()}"
@@ -132,14 +132,14 @@ class Prometheus:
 
     def api(self, path: str, **query: str) -> Any:
         url = f"http://{self.address}/api/v1/{path}?{urllib.parse.urlencode(query)}"
-        with urllib.request.urlopen(url, timeout=10) as answer:
-            return json.load(answer)["data"]
+        with urllib.request.urlopen(url, timeout=10) as response:
+            return json.load(response)["data"]
 
     def value(self, query: str) -> float | None:
-        """The value of the only series that a query gives; None while there is none."""
+        """Return the value of the query's only series, or None if there is no series yet."""
         try:
             found = self.api("query", query=query)["result"]
-        except OSError:  # it has not started yet
+        except OSError:  # Prometheus is still starting
             assert self.process.poll() is None, Path(self.log.name).read_text()
             return None
         assert len(found) <= 1, found
@@ -163,6 +163,6 @@ def test_a_prometheus_scrapes_a_node(server: MetricsServer, tmp_path: Path) -> N
         assert (target["health"], target["lastError"]) == ("up", "")
         until(lambda: all(rule["health"] == "ok" for rule in prometheus.api("rules")["groups"][0]["rules"]), 30)
         firing = {alert["labels"]["alertname"] for alert in prometheus.api("alerts")["alerts"]}
-        assert firing <= {"CrdtsyncDiskLow", "CrdtsyncClockSkew"}, "those are about the machine of this test"
+        assert firing <= {"CrdtsyncDiskLow", "CrdtsyncClockSkew"}, "only alerts about the test machine may fire"
     finally:
         prometheus.close()

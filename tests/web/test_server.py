@@ -1,4 +1,4 @@
-"""The HTTP server: what it answers, and that nobody can hold it up, or harm it."""
+"""The metrics HTTP server: its responses, and its handling of slow clients and malformed requests."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ def server(node: Node) -> Iterator[MetricsServer]:
         yield server
 
 
-def raw(server: MetricsServer, data: bytes, linger: bool = False) -> bytes | socket.socket:
-    """What comes back for some bytes; `linger`: the connection instead."""
+def send_raw(server: MetricsServer, data: bytes, linger: bool = False) -> bytes | socket.socket:
+    """Send raw bytes and return the response, or the open connection if `linger` is set."""
     host, _, port = server.address.rpartition(":")
     connection = socket.create_connection((host, int(port)), timeout=20)
     connection.sendall(data)
@@ -38,22 +38,22 @@ def raw(server: MetricsServer, data: bytes, linger: bool = False) -> bytes | soc
         return found
 
 
-def threads() -> int:
+def server_threads() -> int:
     return sum(thread.name.startswith("crdtsync-metrics") for thread in threading.enumerate())
 
 
-def test_pages(server: MetricsServer) -> None:
+def test_health_and_metrics_endpoints_respond(server: MetricsServer) -> None:
     assert get(server, "/livez") == (200, "text/plain; charset=utf-8", "ok\n")
     assert get(server, "/readyz?verbose=1")[0] == 200
     status, content_type, text = get(server, "/metrics")
     assert status == 200 and content_type.startswith("text/plain; version=") and "crdtsync_node_ready 1.0" in text
-    asked = "application/openmetrics-text;version=1.0.0,text/plain;q=0.5"
-    _, content_type, text = get(server, "/metrics", Accept=asked)
+    accept = "application/openmetrics-text;version=1.0.0,text/plain;q=0.5"
+    _, content_type, text = get(server, "/metrics", Accept=accept)
     assert content_type.startswith("application/openmetrics-text") and text.endswith("# EOF\n")
 
 
 @pytest.mark.parametrize("path", ["/", "/metrics/", "/METRICS", "/livez/../metrics", "*"])
-def test_nothing_else_is_there(server: MetricsServer, path: str) -> None:
+def test_other_paths_return_404(server: MetricsServer, path: str) -> None:
     status, _, text = get(server, path)
     assert status == 404 and "/readyz" in text
 
@@ -64,7 +64,7 @@ def test_head_has_no_body_and_other_methods_are_refused(server: MetricsServer) -
         assert get(server, "/metrics", method)[0] == 501
 
 
-def test_a_node_that_is_not_ready_says_why(node: Node, server: MetricsServer) -> None:
+def test_readyz_reports_why_a_node_is_not_ready(node: Node, server: MetricsServer) -> None:
     node._store.wal.journal.failed = "the test says so"
     assert get(server, "/livez")[0] == 200
     assert get(server, "/readyz")[::2] == (503, "The write-ahead log cannot be written.\n")
@@ -76,20 +76,18 @@ def test_a_node_that_is_not_ready_says_why(node: Node, server: MetricsServer) ->
         assert status == 503 and "has been closed" in text
 
 
-def test_a_busy_engine_does_not_hold_scrapes_up(
-    node: Node, server: MetricsServer, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_busy_engine_does_not_block_scrapes(node: Node, server: MetricsServer, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("crdtsync.web.metrics.collector.STATUS_TIMEOUT", 0.05)
-    busy, go_on = threading.Event(), threading.Event()
-    held = threading.Thread(target=lambda: node._network._loop.call(lambda now, wall: (busy.set(), go_on.wait(30))))
+    busy, release = threading.Event(), threading.Event()
+    held = threading.Thread(target=lambda: node._network._loop.call(lambda now, wall: (busy.set(), release.wait(30))))
     held.start()
     try:
         assert busy.wait(10)
         status, _, text = get(server, "/metrics")
-        assert status == 503 and "busy" in text, "there are no figures yet"
+        assert status == 503 and "busy" in text, "no status has been cached yet"
         assert get(server, "/livez")[0] == get(server, "/readyz")[0] == 200
     finally:
-        go_on.set()
+        release.set()
         held.join()
     assert get(server, "/metrics")[0] == 200
 
@@ -114,43 +112,41 @@ def test_a_busy_engine_does_not_hold_scrapes_up(
     ],
     ids=lambda data: repr(data[:20]),
 )
-def test_nonsense_does_no_harm(server: MetricsServer, request_bytes: bytes) -> None:
+def test_malformed_requests_do_not_break_the_server(server: MetricsServer, request_bytes: bytes) -> None:
     try:
-        answer = raw(server, request_bytes)
-        assert isinstance(answer, bytes) and len(answer) < 100_000
-        assert b"<script>" not in answer and answer.count(b"ok\n") <= 1
-    except OSError:  # what was not read when the answer left
+        response = send_raw(server, request_bytes)
+        assert isinstance(response, bytes) and len(response) < 100_000
+        assert b"<script>" not in response and response.count(b"ok\n") <= 1
+    except OSError:  # the server closed the connection with part of the request unread
         pass
     assert get(server, "/livez")[0] == 200
 
 
-def test_slow_callers_are_cut_off_and_bounded(server: MetricsServer, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_slow_clients_are_limited_and_disconnected(server: MetricsServer, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "REQUESTS_MAX", 3)
-    slow = [raw(server, b"GET /met", linger=True) for _ in range(3)]
+    slow = [send_raw(server, b"GET /met", linger=True) for _ in range(3)]
     until(lambda: len(server._server._running) == 3, 10)
-    assert threads() == 4
+    assert server_threads() == 4
     with pytest.raises(OSError):
         get(server, "/livez")
-    assert threads() == 4, "who is turned away gets no thread"
+    assert server_threads() == 4, "a rejected connection must not get a thread"
     monkeypatch.setattr(module, "REQUEST_TIMEOUT", 0.2)
     stop = time.monotonic() + 20
     while len(server._server._running) and time.monotonic() < stop:
-        for connection in slow:  # a byte now and then does not help them
+        for connection in slow:  # trickling bytes does not extend the timeout
             try:
                 connection.send(b"x")
             except OSError:
                 pass
         time.sleep(0.02)
     monkeypatch.setattr(module, "REQUEST_TIMEOUT", 10.0)
-    until(lambda: threads() == 1, 10)
+    until(lambda: server_threads() == 1, 10)
     assert get(server, "/livez")[0] == 200
     for connection in slow:
         connection.close()
 
 
-def test_callers_for_whom_there_was_no_thread_take_no_place(
-    server: MetricsServer, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_failed_thread_start_frees_its_request_slot(server: MetricsServer, monkeypatch: pytest.MonkeyPatch) -> None:
     start, refused = threading.Thread.start, []
 
     def failing(thread: threading.Thread) -> None:
@@ -168,24 +164,24 @@ def test_callers_for_whom_there_was_no_thread_take_no_place(
     assert get(server, "/livez")[0] == 200
 
 
-def test_a_caller_that_does_not_read_is_cut_off(server: MetricsServer, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_client_that_does_not_read_is_disconnected(server: MetricsServer, monkeypatch: pytest.MonkeyPatch) -> None:
     huge = (module.HTTPStatus.OK, module.PLAIN, b"x" * 50_000_000)
     monkeypatch.setitem(server._pages, "/metrics", lambda accept: huge)
     monkeypatch.setattr(module, "REQUEST_TIMEOUT", 0.5)
-    connection = raw(server, b"GET /metrics HTTP/1.0\r\n\r\n", linger=True)
-    until(lambda: threads() == 2, 10)
-    until(lambda: threads() == 1, 20)
+    connection = send_raw(server, b"GET /metrics HTTP/1.0\r\n\r\n", linger=True)
+    until(lambda: server_threads() == 2, 10)
+    until(lambda: server_threads() == 1, 20)
     connection.close()
 
 
-def test_a_bug_of_ours_is_an_answer(server: MetricsServer, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_internal_error_returns_500_without_details(server: MetricsServer, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(server._pages, "/metrics", lambda accept: 1 / 0)
     status, _, text = get(server, "/metrics")
     assert status == 500 and "ZeroDivision" not in text
     assert get(server, "/livez")[0] == 200
 
 
-def test_addresses(node: Node) -> None:
+def test_listen_address_is_validated(node: Node) -> None:
     for address in ("0.0.0.0:0", "192.0.2.1:9420", "[::]:0", "example.invalid:1"):
         with pytest.raises(InsecureAddress, match="metrics"):
             MetricsServer(node, address)
@@ -198,7 +194,7 @@ def test_addresses(node: Node) -> None:
         MetricsServer(node, local.address).start()
 
 
-def test_starting_and_closing(node: Node) -> None:
+def test_server_starts_closes_and_frees_its_port(node: Node) -> None:
     server = MetricsServer(node, "127.0.0.1:0")
     assert server.address == ""
     server.close()
@@ -206,18 +202,18 @@ def test_starting_and_closing(node: Node) -> None:
     with pytest.raises(Misuse):
         server.start()
     address = server.address
-    lingering = raw(server, b"GET", linger=True)
+    lingering = send_raw(server, b"GET", linger=True)
     server.close()
     server.close()
     assert server.address == ""
-    until(lambda: threads() == 0, 10)
+    until(lambda: server_threads() == 0, 10)
     assert isinstance(lingering, socket.socket)
     lingering.close()
     with MetricsServer(node, address) as again:
         assert get(again, "/livez")[0] == 200
 
 
-def test_ipv6(node: Node) -> None:
+def test_server_listens_on_ipv6(node: Node) -> None:
     try:
         socket.create_server(("::1", 0), family=socket.AF_INET6).close()
     except OSError:

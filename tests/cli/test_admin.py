@@ -1,4 +1,4 @@
-"""The cluster commands, on nodes that run as processes: they join, leave, are evicted, come back with a rescue file."""
+"""The admin commands against node subprocesses: status, join, leave, stop, evict and rescue."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from crdtsync.errors import BadFrame, Unreachable, WaitTimeout
 from crdtsync.transport.pb import admin_pb2 as admin
 from tests.cli.running import PATIENCE, Done, Process, call, command, environment, started
 
-QUICK = ("--heartbeat-interval", "100ms", "--pull-interval", "100ms", "--collect-interval", "100ms")
+SHORT_INTERVALS = ("--heartbeat-interval", "100ms", "--pull-interval", "100ms", "--collect-interval", "100ms")
 
 
 @pytest.fixture(scope="module")
@@ -39,60 +39,60 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def first(folder: Path) -> Iterator[Process]:
-    with started(folder / "a", "--name", "alpha", *QUICK) as node:
+    with started(folder / "a", "--name", "alpha", *SHORT_INTERVALS) as node:
         yield node
         assert node.end() == 0
 
 
 @pytest.fixture(scope="module")
 def second(folder: Path, first: Process) -> Iterator[Process]:
-    with started(folder / "b", "--name", "beta", "--join", first.addresses["peers"], *QUICK) as node:
+    with started(folder / "b", "--name", "beta", "--join", first.addresses["peers"], *SHORT_INTERVALS) as node:
         yield node
         assert node.end() == 0
 
 
-def on(node: Process, *arguments: str) -> Done:
-    """Say something to a node, at its socket for operators."""
+def run_on(node: Process, *arguments: str) -> Done:
+    """Run a command against the node's admin socket."""
     return call(*arguments, "--node", node.addresses["admin"])
 
 
-def told(node: Process, *arguments: str) -> Any:
-    done = on(node, *arguments, "--output", "json")
+def json_of(node: Process, *arguments: str) -> Any:
+    done = run_on(node, *arguments, "--output", "json")
     assert done.code == 0, done.err
     return json.loads(done.out)
 
 
-def until(holds: Callable[[], bool]) -> None:
+def until(condition: Callable[[], bool]) -> None:
     end = time.monotonic() + PATIENCE
-    while not holds():
+    while not condition():
         assert time.monotonic() < end
         time.sleep(0.05)
 
 
 def states(node: Process) -> dict[str, str]:
-    return {row["node"]: row["state"] for row in told(node, "members")}
+    return {row["node"]: row["state"] for row in json_of(node, "members")}
 
 
-def test_status_for_people_and_for_programs(first: Process, second: Process) -> None:
-    assert on(second, "incr", "stock", "12").code == 0
-    until(lambda: told(first, "status")["peers"].get("beta", {}).get("lag") == {"default": 0})
-    shown = on(first, "status")
+def test_status_has_text_and_json_output(first: Process, second: Process) -> None:
+    assert run_on(second, "incr", "stock", "12").code == 0
+    until(lambda: json_of(first, "status")["peers"].get("beta", {}).get("lag") == {"default": 0})
+    shown = run_on(first, "status")
     assert (shown.code, shown.err) == (0, "")
     rows = {line.split()[0]: line for line in shown.out.splitlines() if line}
-    assert "alpha (member), up " in rows["Node:"] and rows["Cluster:"].split()[1] == told(first, "status")["cluster"]
+    assert "alpha (member), up " in rows["Node:"] and rows["Cluster:"].split()[1] == json_of(first, "status")["cluster"]
     assert "this node" in rows["alpha"] or "this node" in shown.out
     where = first.addresses
     assert f"peers {where['peers']}, clients {where['clients']}, admin {where['admin']}\n" in shown.out
     assert first.addresses["peers"] in shown.out and second.addresses["peers"] in shown.out
     assert " up " in rows["beta"] and rows["default"].split()[1] == "1"
-    status = told(first, "status")
+    status = json_of(first, "status")
     assert (status["node"], status["state"], set(status["members"])) == ("alpha", "member", {"alpha", "beta"})
-    members = on(second, "members").out.splitlines()
+    members = run_on(second, "members").out.splitlines()
     assert members[0].split() == ["NODE", "STATE", "ADDRESS", "EPOCH"]
     assert [line.split()[:2] for line in members[1:]] == [["alpha", "member"], ["beta", "member"]]
 
 
-def test_status_again_and_again_until_interrupt(first: Process) -> None:
+def test_status_watch_repeats_until_interrupted(first: Process) -> None:
     process = subprocess.Popen(
         [sys.executable, "-m", "crdtsync", "status", "--watch", "0.1", "-o", "ndjson", "--node",
          first.addresses["admin"]], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, env=environment(),
@@ -105,7 +105,7 @@ def test_status_again_and_again_until_interrupt(first: Process) -> None:
     assert process.returncode == 130 and "Traceback" not in err
 
 
-def test_operators_must_name_one_node_and_its_right_address(first: Process, folder: Path) -> None:
+def test_admin_commands_require_exactly_one_admin_address(first: Process, folder: Path) -> None:
     for name in ("status", "members", "leave", "stop"):
         assert call(name).code == 2
     done = call("status", "--node", first.addresses["clients"])
@@ -115,81 +115,81 @@ def test_operators_must_name_one_node_and_its_right_address(first: Process, fold
 
 
 def test_a_node_joins_leaves_and_stops(first: Process, second: Process, folder: Path) -> None:
-    with started(folder / "d", "--name", "delta", *QUICK) as node:
-        missing = on(node, "join", "127.0.0.1:1", "--wait", "0.3")
+    with started(folder / "d", "--name", "delta", *SHORT_INTERVALS) as node:
+        missing = run_on(node, "join", "127.0.0.1:1", "--wait", "0.3")
         assert (missing.code, missing.out) == (3, "") and "127.0.0.1:1" in missing.err
-        assert on(node, "leave").code == 2  # it is alone
-        joined = on(node, "join", first.addresses["peers"])
+        assert run_on(node, "leave").code == 2  # it is the only member
+        joined = run_on(node, "join", first.addresses["peers"])
         assert joined == Done(0, "", "Node state: member.\n")
         until(lambda: states(second).get("delta") == "member")
-        assert on(node, "incr", "from-delta").code == 0
-        assert on(node, "leave").code == 0
+        assert run_on(node, "incr", "from-delta").code == 0
+        assert run_on(node, "leave").code == 0
         until(lambda: states(second)["delta"] == "left")
-        assert on(second, "get", "from-delta", "--type", "pncounter").out == "1\n"
-        refused = on(node, "incr", "late", "--timeout", "1")
+        assert run_on(second, "get", "from-delta", "--type", "pncounter").out == "1\n"
+        refused = run_on(node, "incr", "late", "--timeout", "1")
         assert refused.code != 0 and refused.out == ""
         assert call("stop", "--node", str(folder / "d")) == Done(0, "", "The node has stopped.\n")
-        assert call("check", str(folder / "d")).code == 0  # nobody holds it
+        assert call("check", str(folder / "d")).code == 0  # the directory lock has been released
         assert node.wait() == 0
         assert "stopping on an operator's request" in node.stderr
         assert call("status", "--node", str(folder / "d")).code == 3
 
 
-def test_stop_returns_when_the_store_is_let_go_of(folder: Path) -> None:
+def test_stop_waits_until_the_store_is_released(folder: Path) -> None:
     with started(folder / "e", "--name", "epsilon") as node:
         with pytest.raises(WaitTimeout, match=r"still holds .* after 0\.05 s"):
             wait_for_end(folder / "e", 0.05)
-        assert on(node, "stop") == Done(0, "", "The node is stopping.\n")  # it may be on another machine
+        assert run_on(node, "stop") == Done(0, "", "The node is stopping.\n")  # does not wait: it may be remote
         wait_for_end(folder / "e", PATIENCE)
         assert call("check", str(folder / "e")).code == 0
         assert node.wait() == 0
 
 
-def test_a_member_that_is_evicted_comes_back_with_a_rescue_file(first: Process, second: Process, folder: Path) -> None:
+def test_evicted_member_rejoins_with_a_rescue_file(first: Process, second: Process, folder: Path) -> None:
     peers = first.addresses["peers"]
-    with started(folder / "c", "--name", "gamma", "--join", peers, *QUICK) as node:
-        assert on(node, "add", "tags", "seen").code == 0
-        until(lambda: on(first, "get", "tags").code == 0)
+    with started(folder / "c", "--name", "gamma", "--join", peers, *SHORT_INTERVALS) as node:
+        assert run_on(node, "add", "tags", "seen").code == 0
+        until(lambda: run_on(first, "get", "tags").code == 0)
         assert node.end(signal.SIGKILL) == -signal.SIGKILL
-    with crdtsync.open(folder / "c") as alone:  # it goes on where nobody hears it
+    with crdtsync.open(folder / "c") as alone:  # writes that no peer receives
         alone.orset("tags").add(b"unheard")
         alone.pncounter("stock").increment(100)
-    assert on(first, "evict", "gamma").code == 2  # nobody can be asked
-    assert on(first, "evict", "nobody", "--yes").code == 2
-    assert on(first, "evict", "gamma", "--yes") == Done(0, "", "gamma was evicted.\n")
+    assert run_on(first, "evict", "gamma").code == 2  # no terminal to confirm on
+    assert run_on(first, "evict", "nobody", "--yes").code == 2
+    assert run_on(first, "evict", "gamma", "--yes") == Done(0, "", "gamma was evicted.\n")
     until(lambda: states(second)["gamma"] == "evicted")
-    with started(folder / "c", "--join", peers, *QUICK) as node:
-        until(lambda: bool(told(node, "rescue", "show")))
-        (file,) = told(node, "rescue", "show")
+    with started(folder / "c", "--join", peers, *SHORT_INTERVALS) as node:
+        until(lambda: bool(json_of(node, "rescue", "show")))
+        (file,) = json_of(node, "rescue", "show")
         assert file["node"] == "gamma" and file["rows"] == 2 and "objects" not in file
-        assert file["name"] in on(node, "rescue", "show").out
-        assert "rescue file" in on(node, "status").out
-        (whole,) = told(node, "rescue", "show", "--contents")
-        values = {each["key"]: each["value"] for each in whole["objects"]}
+        assert file["name"] in run_on(node, "rescue", "show").out
+        assert "rescue file" in run_on(node, "status").out
+        (full,) = json_of(node, "rescue", "show", "--contents")
+        values = {each["key"]: each["value"] for each in full["objects"]}
         assert values == {"stock": 100, "tags": {"$set": [{"$bytes": "dW5oZWFyZA=="}]}}
-        assert on(node, "rescue", "show", "--contents").code == 2
-        assert on(node, "rescue", "replay", "nothing").code == 2
-        until(lambda: told(node, "status")["state"] == "member")
-        assert on(node, "rescue", "replay", file["name"]).out == "2 rows applied, 0 skipped\n"
-        assert on(node, "rescue", "show") == Done(0, "", "There are no rescue files.\n")
-        assert on(node, "rescue", "drop", file["name"], "--yes").code == 2
+        assert run_on(node, "rescue", "show", "--contents").code == 2
+        assert run_on(node, "rescue", "replay", "nothing").code == 2
+        until(lambda: json_of(node, "status")["state"] == "member")
+        assert run_on(node, "rescue", "replay", file["name"]).out == "2 rows applied, 0 skipped\n"
+        assert run_on(node, "rescue", "show") == Done(0, "", "There are no rescue files.\n")
+        assert run_on(node, "rescue", "drop", file["name"], "--yes").code == 2
         assert node.end() == 0
-    until(lambda: on(first, "get", "tags", "--type", "orset").out == 'seen\n{"$bytes": "dW5oZWFyZA=="}\n')
+    until(lambda: run_on(first, "get", "tags", "--type", "orset").out == 'seen\n{"$bytes": "dW5oZWFyZA=="}\n')
 
 
-def test_a_minority_needs_force(folder: Path, tmp_path: Path) -> None:
-    with started(tmp_path / "x", "--name", "x", *QUICK) as one:
-        with started(tmp_path / "y", "--name", "y", "--join", one.addresses["peers"], *QUICK) as other:
+def test_evict_from_a_minority_requires_force(folder: Path, tmp_path: Path) -> None:
+    with started(tmp_path / "x", "--name", "x", *SHORT_INTERVALS) as one:
+        with started(tmp_path / "y", "--name", "y", "--join", one.addresses["peers"], *SHORT_INTERVALS) as other:
             other.end(signal.SIGKILL)
-        until(lambda: told(one, "status")["reachable"] == [])
-        refused = on(one, "evict", "y", "--yes")
+        until(lambda: json_of(one, "status")["reachable"] == [])
+        refused = run_on(one, "evict", "y", "--yes")
         assert refused.code == 1 and "force" in refused.err
-        assert on(one, "evict", "y", "--yes", "--force").code == 0
-        assert on(one, "rescue", "drop", "none", "--yes").code == 2
+        assert run_on(one, "evict", "y", "--yes", "--force").code == 0
+        assert run_on(one, "rescue", "drop", "none", "--yes").code == 2
 
 
-def test_evict_asks_on_a_terminal(first: Process, second: Process) -> None:
-    """Under a terminal of its own: the question is on standard error, and "no" changes nothing."""
+def test_evict_asks_for_confirmation_on_a_terminal(first: Process, second: Process) -> None:
+    """On a pseudo-terminal, the prompt goes to standard error and answering "no" changes nothing."""
     parent, child = pty.openpty()
     arguments = ["evict", "beta", "--node", first.addresses["admin"]]
     process = subprocess.Popen(
@@ -208,19 +208,19 @@ def test_evict_asks_on_a_terminal(first: Process, second: Process) -> None:
     assert states(first)["beta"] == "member"
 
 
-# ---- the summary
+# ---- the status report, and requests with an unknown outcome
 
 
-def test_figures_as_people_say_them() -> None:
+def test_durations_and_sizes_are_human_readable() -> None:
     assert [duration(each) for each in (0.04, 59, 150, 7300, 200_000)] == ["0.0 s", "59 s", "2 min", "2 h", "2 d"]
     assert [size(each) for each in (0, 1023, 1024, 5 * 2**30)] == ["0 B", "1,023 B", "1.0 KiB", "5.0 GiB"]
 
 
-def test_a_status_that_is_none_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
+def test_malformed_status_is_rejected(capsys: pytest.CaptureFixture[str]) -> None:
     remote = Remote((), 1.0, "table")
     with crdtsync.open(None, name="a") as node:
-        whole = node.status()
-    for status in ({}, {**whole, "storage": None}, {**whole, "members": {"b": {}}}, {**whole, "up_seconds": "x"}):
+        full = node.status()
+    for status in ({}, {**full, "storage": None}, {**full, "members": {"b": {}}}, {**full, "up_seconds": "x"}):
         with pytest.raises(BadFrame, match="cannot format the node's status"):
             show(status, remote, False)
     assert capsys.readouterr().out == ""
@@ -233,25 +233,25 @@ def test_a_status_that_is_none_is_refused(capsys: pytest.CaptureFixture[str]) ->
             AdminClient(SimpleNamespace(_conn=line)).status()  # type: ignore[arg-type]
 
 
-def test_a_change_that_is_not_answered_in_time_may_go_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_timed_out_request_warns_that_it_may_still_complete(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("crdtsync.client.admin.BUSY_TIMEOUT", 0.5)
-    go_on = threading.Event()
+    release = threading.Event()
     with crdtsync.open(None) as node, crdtsync.serve(node, serve="", admin=f"unix:{tmp_path}/admin") as server:
-        monkeypatch.setattr(node, "leave", lambda timeout: go_on.wait(PATIENCE))
+        monkeypatch.setattr(node, "leave", lambda timeout: release.wait(PATIENCE))
         try:
             done = call("leave", "--wait", "0.1", "--node", server.admin_address)
         finally:
-            go_on.set()
+            release.set()
     assert done.code == 3 and "may have received the request and may still be working on it" in done.err
 
 
-def test_an_interrupted_change_may_go_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The command is a process of its own: after ^C, gRPC may hold up whatever else runs beside it."""
-    go_on = threading.Event()
+def test_interrupted_request_warns_that_it_may_still_complete(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The command runs in a subprocess because, after Ctrl-C, gRPC may block other work in the same process."""
+    release = threading.Event()
 
     def leave(timeout: float) -> None:
         process.send_signal(signal.SIGINT)
-        go_on.wait(PATIENCE)
+        release.wait(PATIENCE)
 
     with crdtsync.open(None) as node, crdtsync.serve(node, serve="", admin=f"unix:{tmp_path}/admin") as server:
         monkeypatch.setattr(node, "leave", leave)
@@ -261,11 +261,11 @@ def test_an_interrupted_change_may_go_on(tmp_path: Path, monkeypatch: pytest.Mon
             _, err = process.communicate(timeout=PATIENCE)
         finally:
             process.kill()
-            go_on.set()
+            release.set()
     assert process.returncode == 130 and "The node may still complete the request." in err
 
 
-def test_a_merge_that_is_cut_off_may_go_on(tmp_path: Path) -> None:
+def test_disconnected_merge_warns_that_it_may_still_complete(tmp_path: Path) -> None:
     def lost(*_: object) -> bytes:
         raise CallFailed("UNAVAILABLE: Socket closed")
 
@@ -277,7 +277,7 @@ def test_a_merge_that_is_cut_off_may_go_on(tmp_path: Path) -> None:
             operator.merge([], lambda sent: None)
 
 
-def test_the_summary_tells_what_is_wrong() -> None:
+def test_status_report_warns_about_each_problem() -> None:
     with crdtsync.open(None, name="a") as node:
         status = node.status()
     assert not any(line.startswith("!") for line in lines(status))
@@ -285,8 +285,8 @@ def test_the_summary_tells_what_is_wrong() -> None:
     peer = {"state": "down", "last_heard": 130.0, "skew": 77.0, "skew_alarm": True, "lag": {"default": 3}, "behind": {}}
     peer["lag_seconds"] = 130.0
     status["unreachable"] = {"127.0.0.1:1": {"reason": "Connection refused.", "times": 7}}
-    ends = {"not_after": "2026-03-31T00:00:00Z", "ca_not_after": "2026-01-31T00:00:00Z"}
-    status["tls"] = {"days_left": 3.0, "last_error": "expired", **ends}
+    expiry = {"not_after": "2026-03-31T00:00:00Z", "ca_not_after": "2026-01-31T00:00:00Z"}
+    status["tls"] = {"days_left": 3.0, "last_error": "expired", **expiry}
     status["members"] = {"b\x1b": {"state": "member\x1b", "address": "\x1b:1"}}
     status["state"] = status["encryption"] = "\x1b"
     status["peers"], status["rescue"] = {"b\x1b": peer}, ["rescue-1"]
@@ -303,7 +303,7 @@ def test_the_summary_tells_what_is_wrong() -> None:
     assert any("down for 2 min  3 (2 min)" in line and "+77.000 s" in line for line in shown)
 
 
-def test_the_summary_warns_about_members_that_are_down_or_lag() -> None:
+def test_status_report_warns_about_members_that_are_down_or_lag() -> None:
     with crdtsync.open(None, name="a") as node:
         status = node.status()
 
@@ -323,6 +323,6 @@ def test_the_summary_warns_about_members_that_are_down_or_lag() -> None:
     assert "full resync" in warnings(None, 0.0, 0.0)[0]
 
 
-def test_status_as_a_process_has_no_colours_without_a_terminal(first: Process) -> None:
+def test_status_has_no_colours_without_a_terminal(first: Process) -> None:
     done = command("status", "--node", first.addresses["admin"])
     assert done.code == 0 and "\x1b" not in done.out

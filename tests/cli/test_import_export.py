@@ -1,4 +1,4 @@
-"""Import and export: everything comes back exactly, errors name their line, and what was cut off goes on."""
+"""Import and export: exact round trips, errors with line numbers, and resuming after an interruption."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ KEYS = ["plain", 'quo"ted', '"begins', "com,ma", "new\nline", "\r", "é", "=cmd(
 
 
 def fill(bucket: Any, nested: bool) -> None:
-    """Objects of every type, with every kind of value."""
+    """Write objects of every type, with every kind of value."""
     for number, value in enumerate(VALUES):
         bucket.lwwregister(f"l{number:02d}").set(value)
         bucket.mvregister(f"m{number:02d}").set(value)
@@ -85,7 +85,7 @@ def objects(bucket: Any) -> list[tuple[str, str, str]]:
 
 
 @pytest.mark.parametrize("form", ["ndjson", "csv"])
-def test_what_is_exported_is_imported_exactly(run: Run, served: Process, tmp_path: Path, form: str) -> None:
+def test_export_and_import_round_trip_exactly(run: Run, served: Process, tmp_path: Path, form: str) -> None:
     source, copy = os.environ["CRDTSYNC_BUCKET"], os.environ["CRDTSYNC_BUCKET"] + "-copy"
     with crdtsync.connect(served.addresses["clients"]) as client:
         fill(client.bucket(source), nested=form == "ndjson")
@@ -98,7 +98,7 @@ def test_what_is_exported_is_imported_exactly(run: Run, served: Process, tmp_pat
         assert second.read_bytes() == first.read_bytes()
 
 
-def test_a_field_of_two_types_is_exported_whole_and_imported_with_one(run: Run, tmp_path: Path) -> None:
+def test_field_with_two_types_exports_both_and_imports_one(run: Run, tmp_path: Path) -> None:
     file = tmp_path / "e.ndjson"
     here = "127.0.0.1:0"
     with crdtsync.open(tmp_path / "b") as b:
@@ -123,7 +123,7 @@ def test_a_field_of_two_types_is_exported_whole_and_imported_with_one(run: Run, 
         to_csv(from_ndjson(file.read_text().splitlines()[1]))
 
 
-def test_streams_do_as_well_as_files(run: Run, tmp_path: Path) -> None:
+def test_export_and_import_use_standard_streams(run: Run, tmp_path: Path) -> None:
     run("incr", "a", "5")
     variables = {name: os.environ[name] for name in ("CRDTSYNC_NODE", "CRDTSYNC_BUCKET")}
     done = command("export", **variables)
@@ -133,8 +133,8 @@ def test_streams_do_as_well_as_files(run: Run, tmp_path: Path) -> None:
     assert command("export", "--format", "csv", **variables).out == "key,field,type,value\na,,pncounter,10\n"
 
 
-def test_objects_larger_than_a_message_come_through(run: Run, served: Process, tmp_path: Path) -> None:
-    """More than an answer and more than a batch may hold: elements are read in pages and written in pieces."""
+def test_objects_larger_than_a_message_round_trip(run: Run, served: Process, tmp_path: Path) -> None:
+    """An object larger than a response or a batch is read in pages and written in chunks."""
     file = tmp_path / "large.ndjson"
     elements = [f"{number:060000d}" for number in range(150)]
     lines = [{"key": "large", "type": "orset", "value": elements}]
@@ -152,7 +152,7 @@ def test_objects_larger_than_a_message_come_through(run: Run, served: Process, t
     assert "crdtsync export" in listed.err
 
 
-# ---- wrong files
+# ---- invalid files
 
 
 @pytest.mark.parametrize(
@@ -174,18 +174,20 @@ def test_objects_larger_than_a_message_come_through(run: Run, served: Process, t
         ('{"key":"k","type":"orset","value":[[1]]}', "cannot be hashed"),
     ],
 )
-def test_a_wrong_line_is_named_and_its_batch_is_not_written(run: Run, tmp_path: Path, line: str, told: str) -> None:
+def test_invalid_line_is_reported_and_its_batch_is_not_written(
+    run: Run, tmp_path: Path, line: str, message: str
+) -> None:
     file = tmp_path / "wrong.ndjson"
     file.write_text('{"key":"first","type":"flag","value":true}\n\n' + line + "\n")
     done = run("import", str(file))
     assert (done.code, done.out) == (5, ""), done.err
-    assert f"{file}" in done.err and "ine 3: " in done.err and told in done.err
+    assert f"{file}" in done.err and "ine 3: " in done.err and message in done.err
     assert run("keys").out == ""
     checked = run("import", str(file), "--dry-run")
-    assert checked.code == 5 and f"{file}" in checked.err and "ine 3: " in checked.err and told in checked.err
+    assert checked.code == 5 and f"{file}" in checked.err and "ine 3: " in checked.err and message in checked.err
 
 
-def test_batches_before_a_wrong_line_count(run: Run, tmp_path: Path) -> None:
+def test_batches_before_an_invalid_line_are_written(run: Run, tmp_path: Path) -> None:
     file = tmp_path / "wrong.ndjson"
     good = (f'{{"key":"k{number}","type":"flag","value":true}}\n' for number in range(BATCH_OBJECTS + 1))
     file.write_text("".join(good) + "{\n")
@@ -193,7 +195,7 @@ def test_batches_before_a_wrong_line_count(run: Run, tmp_path: Path) -> None:
     assert len(run("keys").out.splitlines()) == BATCH_OBJECTS
 
 
-def test_bytes_that_are_no_text_are_refused(run: Run, tmp_path: Path) -> None:
+def test_invalid_utf8_is_rejected(run: Run, tmp_path: Path) -> None:
     (tmp_path / "f").write_bytes(b'{"key":"\xff"}\n')
     done = run("import", str(tmp_path / "f"))
     assert done.code == 5 and "line 1: Not UTF-8: byte 8" in done.err and "as UTF-8" in done.err
@@ -212,10 +214,10 @@ def test_bytes_that_are_no_text_are_refused(run: Run, tmp_path: Path) -> None:
         ("key,type,value\nk,mvregister,x\nk,mvregister,y\n", "Lines 2 and 3 set the same mvregister"),
     ],
 )
-def test_a_wrong_table_is_refused(run: Run, tmp_path: Path, text: str, told: str) -> None:
+def test_invalid_csv_is_rejected(run: Run, tmp_path: Path, text: str, message: str) -> None:
     (tmp_path / "t.csv").write_text(text)
     done = run("import", str(tmp_path / "t.csv"))
-    assert (done.code, done.out) == (5, "") and told in done.err, done.err
+    assert (done.code, done.out) == (5, "") and message in done.err, done.err
 
 
 @pytest.mark.parametrize(
@@ -227,13 +229,13 @@ def test_a_wrong_table_is_refused(run: Run, tmp_path: Path, text: str, told: str
         '"key","a;b",type,value\nk,,flag,true\nl,,lwwregister,"1,5"\n',
     ],
 )
-def test_tables_are_read_as_spreadsheets_and_people_write_them(text: str) -> None:
+def test_common_csv_dialects_are_accepted(text: str) -> None:
     source = Source(io.BytesIO(text.encode()), "f")
     first, second = [line.object for line in source.csv(source.head(), None)]
     assert (first.key, first.value) == ("k", "FALSE" not in text) and second == Object("l", (), "lwwregister", "1,5")
 
 
-def test_a_table_with_a_row_for_each_key(run: Run, tmp_path: Path) -> None:
+def test_key_column_imports_each_row_as_a_map(run: Run, tmp_path: Path) -> None:
     (tmp_path / "products.csv").write_text("\ufeffsku,name,price\n1,Widget,12\n2,,\n007,Ünit,1e3\n")
     wide = ("import", str(tmp_path / "products.csv"), "--key-column", "sku", "--key-prefix", "product:")
     assert run(*wide).code == 0
@@ -252,7 +254,7 @@ def test_a_table_with_a_row_for_each_key(run: Run, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "text", ['"key","type","value"\n"k","flag","true"\n', '{"key":"k","type":"flag","value":true}\n']
 )
-def test_a_byte_order_mark_belongs_to_no_name(run: Run, tmp_path: Path, text: str) -> None:
+def test_byte_order_mark_is_ignored(run: Run, tmp_path: Path, text: str) -> None:
     file = tmp_path / ("f.csv" if text.startswith('"') else "f.ndjson")
     file.write_text(f"\ufeff{text}", "utf-8")
     done = run("import", str(file), "--resume", str(tmp_path / "position"))
@@ -263,7 +265,7 @@ def test_a_byte_order_mark_belongs_to_no_name(run: Run, tmp_path: Path, text: st
     assert run("keys").out == "k\nl\n"
 
 
-def test_a_file_that_is_there_is_not_replaced(run: Run, tmp_path: Path) -> None:
+def test_export_does_not_overwrite_without_force(run: Run, tmp_path: Path) -> None:
     run("incr", "a")
     (tmp_path / "e").write_text("precious")
     done = run("export", "--to", str(tmp_path / "e"))
@@ -278,26 +280,26 @@ def test_a_file_that_is_there_is_not_replaced(run: Run, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("output", [["-o", "csv"], ["--output", "json"]])
-def test_an_import_refuses_an_output_that_it_has_not(run: Run, tmp_path: Path, output: list[str]) -> None:
+def test_import_rejects_the_output_option(run: Run, tmp_path: Path, output: list[str]) -> None:
     (tmp_path / "e").write_text('{"key":"k","type":"pncounter","value":1}\n')
     done = run("import", *output, str(tmp_path / "e"))
     assert done.code == 2 and output[0] in done.err and run("keys").out == ""
 
 
-# ---- cut off, and going on
+# ---- interrupting and resuming
 
 COUNT = 10_000
-FED = 5_250  # of them, to an import that is cut off: ten batches, and half of one
+FED = 5_250  # lines fed to an import before it is interrupted: ten and a half batches
 
 
-def numbers(path: Path, count: int) -> None:
-    """A file of counters: one that is imported twice would show."""
+def write_counters(path: Path, count: int) -> None:
+    """Write a file of counters, whose values reveal any line that is imported twice."""
     lines = (f'{{"key":"k{number:06d}","type":"pncounter","value":{number + 1}}}\n' for number in range(count))
     path.write_text("".join(lines))
 
 
-def cut_off(number: int, lines: list[bytes], fed: Callable[[], bool], *arguments: str) -> int:
-    """Feed an import some lines, and send it a signal once they are written; its exit code."""
+def interrupt_import(number: int, lines: list[bytes], fed: Callable[[], bool], *arguments: str) -> int:
+    """Pipe `lines` to an import, send it a signal once `fed()` is true, and return its exit code."""
     variables = {name: os.environ[name] for name in ("CRDTSYNC_NODE", "CRDTSYNC_BUCKET")}
     process = subprocess.Popen(
         [sys.executable, "-m", "crdtsync", "import", "-", *arguments], stdin=subprocess.PIPE, stderr=subprocess.PIPE,
@@ -318,14 +320,14 @@ def cut_off(number: int, lines: list[bytes], fed: Callable[[], bool], *arguments
 
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGINT, signal.SIGTERM])
-def test_a_killed_import_goes_on_exactly_where_it_was(run: Run, served: Process, tmp_path: Path, number: int) -> None:
+def test_killed_import_resumes_exactly_where_it_stopped(run: Run, served: Process, tmp_path: Path, number: int) -> None:
     file, position = tmp_path / "numbers.ndjson", tmp_path / "position"
-    numbers(file, COUNT)
+    write_counters(file, COUNT)
     with crdtsync.connect(served.addresses["clients"]) as client:
         bucket = client.bucket(os.environ["CRDTSYNC_BUCKET"])
         last = bucket.pncounter(f"k{FED // 500 * 500 - 1:06d}")
         lines = file.read_bytes().splitlines(keepends=True)[:FED]
-        code = cut_off(number, lines, lambda: last.exists, "--resume", str(position))
+        code = interrupt_import(number, lines, lambda: last.exists, "--resume", str(position))
         assert code == {signal.SIGINT: 130, signal.SIGTERM: 143}.get(number, -number)
         assert not bucket.pncounter(f"k{FED:06d}").exists
         done = run("import", str(file), "--resume", str(position))
@@ -338,9 +340,9 @@ def test_a_killed_import_goes_on_exactly_where_it_was(run: Run, served: Process,
         assert "Imported 1 object " in run("import", str(file), "--resume", str(position)).err
 
 
-def test_a_position_belongs_to_its_file_node_and_bucket(run: Run, served: Process, tmp_path: Path) -> None:
+def test_position_file_is_tied_to_its_input_node_and_bucket(run: Run, served: Process, tmp_path: Path) -> None:
     file, position = tmp_path / "numbers.ndjson", str(tmp_path / "position")
-    numbers(file, 3)
+    write_counters(file, 3)
     assert run("import", str(file), "--resume", position).code == 0
     assert run("import", str(file), "--resume", position, "--bucket", "another").code == 2
     with crdtsync.open(None, name="other") as other, crdtsync.serve(other) as server:
@@ -353,8 +355,8 @@ def test_a_position_belongs_to_its_file_node_and_bucket(run: Run, served: Proces
     assert run("import", str(file), "--resume", position).code == 5
 
 
-def test_a_log_that_was_replaced_is_not_taken_for_the_old_one(run: Run, tmp_path: Path) -> None:
-    """Though the same row stands in the same place."""
+def test_resume_detects_a_replaced_input_file(run: Run, tmp_path: Path) -> None:
+    """The replacement is detected even though the last imported row is at the same offset in both files."""
     file, position = tmp_path / "hits.csv", tmp_path / "position"
     old, new = ("key,type,value\n" + "".join(f"{key},gcounter,1\n" for key in keys) for keys in ("aab", "cabcc"))
     file.write_text(old)
@@ -373,16 +375,16 @@ def test_a_log_that_was_replaced_is_not_taken_for_the_old_one(run: Run, tmp_path
     assert json.loads(position.read_text())["start"] == zlib.crc32(file.read_bytes())
 
 
-class Piped(io.BytesIO):
-    """Cannot go back."""
+class UnseekableFile(io.BytesIO):
+    """A file that cannot seek, like a pipe."""
 
     def seekable(self) -> bool:
         return False
 
 
 @pytest.mark.parametrize("checked", [0, 30, 47, 1000])
-@pytest.mark.parametrize("kind", [io.BytesIO, Piped])
-def test_what_was_imported_is_known_again_by_its_beginning_and_its_end(
+@pytest.mark.parametrize("kind", [io.BytesIO, UnseekableFile])
+def test_resume_checks_the_start_and_end_of_the_imported_data(
     monkeypatch: pytest.MonkeyPatch, checked: int, kind: type[io.BytesIO]
 ) -> None:
     for module in (importer, rows):
@@ -409,10 +411,10 @@ def test_what_was_imported_is_known_again_by_its_beginning_and_its_end(
                 again(text[:at] + b"x" + text[at + 1 :])
 
 
-def test_two_runs_do_not_go_on_from_one_position(run: Run, tmp_path: Path) -> None:
-    """Nor write to one file: each would take up what the other has begun."""
+def test_concurrent_runs_cannot_share_a_position_file(run: Run, tmp_path: Path) -> None:
+    """They cannot share an output file either, because each would resume the other's work."""
     file, position, out = tmp_path / "f.ndjson", tmp_path / "position", tmp_path / "out"
-    numbers(file, 3)
+    write_counters(file, 3)
     imports = ("import", str(file), "--resume", str(position))
     exports = ("export", "--to", str(out), "--force", "--resume", str(position))
     for arguments, used in ((imports, position), (exports, position), (exports, partial_of(out))):
@@ -426,15 +428,16 @@ def test_two_runs_do_not_go_on_from_one_position(run: Run, tmp_path: Path) -> No
     assert sorted(path.name for path in tmp_path.iterdir()) == ["f.ndjson", "out"]
 
 
-def test_a_lock_that_was_removed_while_it_was_waited_for_is_none(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("fcntl.flock", lambda *_: (tmp_path / "f.lock").unlink())  # the run before ends just now
+def test_lock_file_removed_during_locking_is_not_acquired(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("fcntl.flock", lambda *_: (tmp_path / "f.lock").unlink())  # the previous run ends right now
     with pytest.raises(FileInUse), exclusive_use(tmp_path / "f"):
         pass
 
 
-WHOLE = {"csv": "key,field,type,value\na,,pncounter,1\n", "ndjson": '{"key":"a","type":"pncounter","value":1}\n'}
+COMPLETE_FILES = {
+    "csv": "key,field,type,value\na,,pncounter,1\n",
+    "ndjson": '{"key":"a","type":"pncounter","value":1}\n',
+}
 
 
 @pytest.mark.parametrize(
@@ -447,38 +450,38 @@ WHOLE = {"csv": "key,field,type,value\na,,pncounter,1\n", "ndjson": '{"key":"a",
         ("ndjson", '{"key":"b","type":"lwwregister","value":"é', 'e"}\n', "ée"),
     ],
 )
-def test_a_row_that_is_still_being_written_waits_for_the_next_run(
+def test_partially_written_row_is_left_for_the_next_run(
     run: Run, served: Process, tmp_path: Path, form: str, half: str, rest: str, read: Any
 ) -> None:
     file, arguments = tmp_path / f"f.{form}", ("--resume", str(tmp_path / "position"))
-    whole = WHOLE[form].encode()
+    complete = COMPLETE_FILES[form].encode()
     with crdtsync.connect(served.addresses["clients"]) as client:
         bucket = client.bucket(os.environ["CRDTSYNC_BUCKET"])
-        for end in range(1, len(half.encode()) + 1):  # a byte of a character may be missing, too
-            file.write_bytes(whole + half.encode()[:end])
+        for end in range(1, len(half.encode()) + 1):  # also cuts inside a multi-byte character
+            file.write_bytes(complete + half.encode()[:end])
             done = run("import", str(file), *arguments, "--growing")
-            assert done.code == 0 and f"line {whole.count(10) + 1}: " in done.err, done.err
+            assert done.code == 0 and f"line {complete.count(10) + 1}: " in done.err, done.err
         assert [item.value for item in bucket.items()] == [1]
         done = run("import", str(file), *arguments)
         assert done.code == 5 and "--growing" in done.err and ("--finished" in done.err) == (half[-1] != "\n")
-        file.write_bytes(whole + (half + rest).encode())
+        file.write_bytes(complete + (half + rest).encode())
         assert run("import", str(file), *arguments).code == 0
         assert [item.value for item in bucket.items()] == [1, read]
 
 
-def test_a_stray_quote_does_not_hold_back_a_growing_file_in_silence(run: Run, tmp_path: Path) -> None:
+def test_unclosed_quote_in_a_growing_file_is_reported(run: Run, tmp_path: Path) -> None:
     file, rows = tmp_path / "f.csv", 'key,type,value\na,flag,true\nb,lwwregister,"5 inch\n'
-    for behind, code in ((0, 0), (OPEN_LINES_MAX, 0), (OPEN_LINES_MAX + 1, 5)):
-        file.write_text(rows + "c,flag,true\n" * behind)
+    for following, code in ((0, 0), (OPEN_LINES_MAX, 0), (OPEN_LINES_MAX + 1, 5)):
+        file.write_text(rows + "c,flag,true\n" * following)
         done = run("import", str(file), "--resume", str(tmp_path / "position"), "--growing")
         assert done.code == code and f"{file}, line 3: A quote in this row is still open" in done.err, done.err
-        assert f"line {3 + behind:,}; these lines were skipped" in done.err and run("keys").out == "a\n"
+        assert f"line {3 + following:,}; these lines were skipped" in done.err and run("keys").out == "a\n"
     file.write_text(file.read_text().replace("5 inch", '5"" wide"'))
     assert run("import", str(file), "--resume", str(tmp_path / "position"), "--growing").code == 0
     assert run("keys").out == "a\nb\nc\n"
 
 
-def test_a_table_that_is_only_beginning_is_no_error(run: Run, tmp_path: Path) -> None:
+def test_growing_csv_with_an_incomplete_header_is_accepted(run: Run, tmp_path: Path) -> None:
     file, position = tmp_path / "f.csv", str(tmp_path / "position")
     text = '"key","type","val\nue",value\na,flag,,true\n'
     for end in range(text.index("a,flag")):
@@ -489,25 +492,25 @@ def test_a_table_that_is_only_beginning_is_no_error(run: Run, tmp_path: Path) ->
     assert run("import", str(file), "--resume", position, "--finished").code == 0
     file.write_text(text)
     assert run("import", str(file), "--resume", position, "--growing").code == 0 and run("keys").out == "a\n"
-    file.write_text("")  # another file by now
+    file.write_text("")  # the file has been replaced
     assert run("import", str(file), "--resume", position, "--growing").code == 5
 
 
 @pytest.mark.parametrize("form", ["csv", "ndjson"])
-def test_a_whole_file_needs_no_line_break_at_its_end(run: Run, tmp_path: Path, form: str) -> None:
+def test_complete_file_needs_no_trailing_newline(run: Run, tmp_path: Path, form: str) -> None:
     file, position = tmp_path / f"f.{form}", str(tmp_path / "position")
-    text = WHOLE[form].rstrip("\n")
+    text = COMPLETE_FILES[form].rstrip("\n")
     file.write_text(text)
     assert "Imported 1 object " in run("import", str(file), "--bucket", "without").err
     done = run("import", str(file), "--resume", position, *(["--finished"] if form == "csv" else []))
-    assert done.code == 0 and "Imported 1 object " in done.err  # an object of JSON shows where it ends
+    assert done.code == 0 and "Imported 1 object " in done.err  # a JSON object is self-delimiting
     file.write_text(f"{text}\r\n" + text.splitlines()[-1].replace("a", "b", 1) + "\n{")
     done = run("import", str(file), "--resume", position)
     assert done.code == 5 and "Imported 1 object " in done.err and f"line {text.count(chr(10)) + 3}: " in done.err
     assert run("keys").out == "a\nb\n"
 
 
-def test_a_last_line_that_was_taken_for_whole_and_goes_on_is_told(run: Run, tmp_path: Path) -> None:
+def test_last_line_that_grows_after_import_is_reported(run: Run, tmp_path: Path) -> None:
     file, position = tmp_path / "f.csv", str(tmp_path / "position")
     file.write_text("sku,price\n1,12")
     wide = ("import", str(file), "--key-column", "sku", "--resume", position)
@@ -517,9 +520,9 @@ def test_a_last_line_that_was_taken_for_whole_and_goes_on_is_told(run: Run, tmp_
     assert done.code == 5 and "Line 2 has grown" in done.err
 
 
-def test_a_killed_export_goes_on_where_it_was(run: Run, served: Process, tmp_path: Path) -> None:
+def test_killed_export_resumes_where_it_stopped(run: Run, served: Process, tmp_path: Path) -> None:
     file, out, position = tmp_path / "numbers.ndjson", tmp_path / "out.ndjson", tmp_path / "position"
-    numbers(file, COUNT)
+    write_counters(file, COUNT)
     assert run("import", str(file)).code == 0
     arguments = ("export", "--to", str(out), "--resume", str(position))
     from crdtsync.files.dump import exporter
@@ -541,13 +544,13 @@ def test_a_killed_export_goes_on_where_it_was(run: Run, served: Process, tmp_pat
             exporter.SAVE_INTERVAL = interval
     save(position, kept[-1])
     with partial.open("ab") as half:
-        half.write(b'{"key":"k01500')  # of a page that the position does not know of
+        half.write(b'{"key":"k01500')  # part of a page written after the saved position
     assert run(*arguments, "--bucket", "another").code == 2
-    whole = partial.read_bytes()
-    partial.write_bytes(whole[:100])
+    complete = partial.read_bytes()
+    partial.write_bytes(complete[:100])
     done = run(*arguments)
     assert done.code == 5 and "shorter than the position file" in done.err
-    partial.write_bytes(whole)
+    partial.write_bytes(complete)
     assert not out.exists()
     done = run(*arguments)
     assert done.code == 0 and "Resuming after" in done.err
@@ -555,8 +558,8 @@ def test_a_killed_export_goes_on_where_it_was(run: Run, served: Process, tmp_pat
     assert not position.exists() and not partial.exists()
 
 
-def failing(at: int) -> Callable[[BinaryIO], None]:
-    """Writes some of a file, and fails there."""
+def interrupted_writer(at: int) -> Callable[[BinaryIO], None]:
+    """Return a writer that writes `at` bytes and then raises KeyboardInterrupt."""
 
     def write(file: BinaryIO) -> None:
         file.write(b"x" * at)
@@ -565,49 +568,49 @@ def failing(at: int) -> Callable[[BinaryIO], None]:
     return write
 
 
-def test_an_export_that_fails_leaves_the_file_that_is_there_and_nothing_else(tmp_path: Path) -> None:
+def test_failed_export_keeps_the_existing_file_and_cleans_up(tmp_path: Path) -> None:
     target = tmp_path / "e"
     target.write_text("precious")
     target.chmod(0o640)
     with pytest.raises(KeyboardInterrupt):
-        write_export(target, True, failing(100_000))
+        write_export(target, True, interrupted_writer(100_000))
     assert [path.name for path in tmp_path.iterdir()] == ["e"] and target.read_text() == "precious"
     write_export(target, True, lambda file: None)
     assert target.read_bytes() == b"" and target.stat().st_mode & 0o777 == 0o640
-    with pytest.raises(FileThere):  # it has come there while the export ran
+    with pytest.raises(FileThere):  # the target was created while the export ran
         write_export(tmp_path / "new", False, lambda file: (tmp_path / "new").write_text("another's") and None)
     assert sorted(path.name for path in tmp_path.iterdir()) == ["e", "new"]
 
 
-def test_an_export_is_gone_on_with_wherever_it_ended(run: Run, tmp_path: Path) -> None:
-    """Before the first position, with all written but no name given, and with a name but the position left."""
+def test_export_resumes_after_a_kill_at_any_stage(run: Run, tmp_path: Path) -> None:
+    """The stages: before the first position is saved, and before, during and after the final rename."""
     run("incr", "a")
     out, kept = tmp_path / "out", tmp_path / "position"
     partial = tmp_path / "out.partial"
     arguments = ("export", "--to", str(out), "--resume", str(kept))
     fresh = ExportPosition(prefix="", bucket=os.environ["CRDTSYNC_BUCKET"], format="ndjson")
     with pytest.raises(KeyboardInterrupt):
-        resume_export(out, False, fresh, False, lambda at: save(kept, at), failing(50))
+        resume_export(out, False, fresh, False, lambda at: save(kept, at), interrupted_writer(50))
     assert kept.exists() and partial.exists() and not out.exists()
     kept.unlink()
     done = run(*arguments)
-    assert done.code == 2 and "out.partial" in done.err  # whose is it?
+    assert done.code == 2 and "out.partial" in done.err  # the partial file may belong to another export
     assert run(*arguments, "--force").code == 0
     expected = out.read_bytes()
     assert expected == b'{"key":"a","type":"pncounter","value":1}\n' and not partial.exists()
 
-    done_with = msgspec.structs.replace(fresh, done=True, end=len(expected))
-    save(kept, done_with)  # killed behind the name
+    finished = msgspec.structs.replace(fresh, done=True, end=len(expected))
+    save(kept, finished)  # killed after the rename
     assert run(*arguments).code == 0 and out.read_bytes() == expected and not kept.exists()
-    save(kept, done_with)  # killed between the two names
+    save(kept, finished)  # killed between linking the new name and unlinking the old one
     partial.hardlink_to(out)
     assert run(*arguments).code == 0 and out.read_bytes() == expected and not partial.exists()
-    save(kept, done_with)  # killed before the name
+    save(kept, finished)  # killed before the rename
     out.rename(partial)
     assert run(*arguments).code == 0 and out.read_bytes() == expected and not partial.exists()
 
 
-def test_an_export_with_force_writes_into_a_device_and_does_not_replace_it(run: Run, tmp_path: Path) -> None:
+def test_forced_export_writes_into_a_pipe_without_replacing_it(run: Run, tmp_path: Path) -> None:
     run("incr", "a")
     pipe = tmp_path / "pipe"
     os.mkfifo(pipe)
@@ -618,8 +621,8 @@ def test_an_export_with_force_writes_into_a_device_and_does_not_replace_it(run: 
 
 
 @pytest.mark.parametrize("head", ["", "key,field,type,value\n"])
-def test_an_object_without_end_is_refused_and_not_held(run: Run, tmp_path: Path, head: str) -> None:
-    """A line break is missing, or a quote open."""
+def test_unterminated_object_is_rejected_without_buffering_it(run: Run, tmp_path: Path, head: str) -> None:
+    """The object is unterminated because a newline is missing or a quote is not closed."""
     file = tmp_path / ("f.csv" if head else "f.ndjson")
     good = "a,,pncounter,1\n" if head else '{"key":"a","type":"pncounter","value":1}\n'
     endless = 'b,,lwwregister,"' + "x,y\n" * 400 if head else '{"key":"' + "x" * 2000
@@ -627,18 +630,18 @@ def test_an_object_without_end_is_refused_and_not_held(run: Run, tmp_path: Path,
     done = run("import", str(file), "--line-bytes-max", "1000")
     assert done.code == 5 and "--line-bytes-max" in done.err, done.err
     assert f"{file}, line " in done.err and "larger than 1,000 bytes" in done.err
-    assert run("keys").out in ("a\n", "")  # as with any wrong line
+    assert run("keys").out in ("a\n", "")  # as with any invalid line
     assert run("import", str(file), "--line-bytes-max", "0").code == 2
     assert run("import", str(file), "--dry-run", "--line-bytes-max", "1000").code == 5
-    read = Counted(file.read_bytes())
+    read = ReadSizeRecorder(file.read_bytes())
     source = Source(read, "f", line_bytes_max=1000)
     with pytest.raises(InvalidValue, match="line_bytes_max"):
         list(source.csv(source.head(), None) if head else source.ndjson())
     assert read.largest <= 1001
 
 
-class Counted(io.BytesIO):
-    """Knows how much was asked for at once."""
+class ReadSizeRecorder(io.BytesIO):
+    """A file that records the largest size passed to `readline`."""
 
     largest = 0
 
@@ -647,28 +650,28 @@ class Counted(io.BytesIO):
         return super().readline(size)
 
 
-# ---- the parts
+# ---- unit tests
 
 
 @given(st.text(st.characters(exclude_categories=["Cs"]), max_size=20) | st.integers() | st.none())
-def test_a_cell_comes_back_as_what_it_was(value: Any) -> None:
+def test_csv_cell_round_trips(value: Any) -> None:
     again = from_cell(to_cell(value))
     assert (type(again), again) == (type(value), value)
 
 
 @given(st.lists(st.tuples(st.integers(1, BATCH_BYTES * 2), st.booleans()), max_size=50), st.integers(1, 5), st.data())
-def test_batches_are_the_same_from_wherever_one_goes_on(sizes: Any, objects: int, data: st.DataObject) -> None:
+def test_batch_boundaries_do_not_depend_on_the_resume_point(sizes: Any, objects: int, data: st.DataObject) -> None:
     lines, end = [], 0
     for number, (size, same) in enumerate(sizes):
         end += 0 if same and lines else size
         lines.append(Line(Object("k", (), "flag", True), number, end, size, 0))
-    whole = list(batches(lines, objects, BATCH_BYTES))
-    assert [line for batch in whole for line in batch] == lines
-    if whole:
-        begin = data.draw(st.integers(0, len(whole) - 1))
-        rest = [line for batch in whole[begin:] for line in batch]
-        assert list(batches(rest, objects, BATCH_BYTES)) == whole[begin:]
-        for before, after in pairwise(whole):
+    complete = list(batches(lines, objects, BATCH_BYTES))
+    assert [line for batch in complete for line in batch] == lines
+    if complete:
+        begin = data.draw(st.integers(0, len(complete) - 1))
+        rest = [line for batch in complete[begin:] for line in batch]
+        assert list(batches(rest, objects, BATCH_BYTES)) == complete[begin:]
+        for before, after in pairwise(complete):
             assert before[-1].end != after[0].end
 
 
@@ -680,8 +683,8 @@ def test_a_cell_may_be_as_large_as_a_value() -> None:
         assert line.object.value == value
 
 
-class Interrupting:
-    """Raises KeyboardInterrupt before the line of Importer._write that is run as the nth."""
+class InterruptTracer:
+    """A trace function that raises KeyboardInterrupt before the nth executed line of `Importer._write`."""
 
     def __init__(self, left: int) -> None:
         self.left = left
@@ -697,7 +700,7 @@ class Interrupting:
         return self.line
 
 
-def test_an_import_that_is_interrupted_anywhere_counts_nothing_twice() -> None:
+def test_import_interrupted_at_any_line_applies_nothing_twice() -> None:
     text = b"".join(to_ndjson(Object("k", (), "gcounter", 10**each)).encode() for each in range(6))
     interrupted, number = 0, 0
     while interrupted == number:
@@ -711,7 +714,7 @@ def test_an_import_that_is_interrupted_anywhere_counts_nothing_twice() -> None:
                 Importer(node, replace(saved[-1]), keep, lambda *_: None).run(source.ndjson())
 
             before = sys.gettrace()
-            sys.settrace(Interrupting(number))
+            sys.settrace(InterruptTracer(number))
             try:
                 go()
             except KeyboardInterrupt:
@@ -723,7 +726,7 @@ def test_an_import_that_is_interrupted_anywhere_counts_nothing_twice() -> None:
     assert interrupted > 10
 
 
-def test_lines_added_while_the_last_batch_was_in_doubt_are_imported() -> None:
+def test_lines_appended_after_an_unconfirmed_batch_are_imported() -> None:
     text = b"".join(to_ndjson(Object("k", (), "gcounter", 10**each)).encode() for each in range(12))
     ends = [at + 1 for at, byte in enumerate(text) if byte == 10]
     for first, last in ((ends[2], ends[4]), (ends[2] - 1, ends[4]), (ends[2], ends[11]), (ends[6], ends[11])):
@@ -734,11 +737,11 @@ def test_lines_added_while_the_last_batch_was_in_doubt_are_imported() -> None:
                 lines = Source(io.BytesIO(text[start:end]), "f", saved[-1].line, start).ndjson()
                 Importer(node, saved[-1], lambda position: saved.append(replace(position)), lambda *_: None).run(lines)  # noqa: B023
                 if end == first:
-                    saved.pop()  # as after a kill: the last batch was written, and that was not noted down
+                    saved.pop()  # simulates a kill after the last batch was written but before its position was saved
             assert node.gcounter("k").value == int("1" * text[:last].count(b"\n"))
 
 
-def test_a_large_set_is_written_in_pieces() -> None:
+def test_large_set_is_written_in_chunks() -> None:
     elements = ["x" * 100_000 + str(number) for number in range(12)]
     line = Line(Object("k", (), "orset", elements), 1, 2 * BATCH_BYTES, 2 * BATCH_BYTES, 0)
     parts = list(pieces([line], BATCH_BYTES))
@@ -746,7 +749,7 @@ def test_a_large_set_is_written_in_pieces() -> None:
     assert len(parts) == 3 and all(len(part.object.value) <= 5 for (part,) in parts)
 
 
-def test_lines_know_where_they_end() -> None:
+def test_lines_record_their_number_and_end_offset() -> None:
     one = Object("a", (), "lwwregister", "x\r\ny")
     raw = ("key,field,type,value\r\n" + to_csv(one) + to_csv(one)).encode()
     source = Source(io.BytesIO(raw), "f")
