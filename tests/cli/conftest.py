@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import socket
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -34,3 +35,11 @@ def run(served: Process, monkeypatch: pytest.MonkeyPatch) -> Run:
     monkeypatch.setenv("CRDTSYNC_NODE", served.addresses["clients"])
     monkeypatch.setenv("CRDTSYNC_BUCKET", f"b{next(_NUMBERS)}")
     return call
+
+
+@pytest.fixture
+def closed_address() -> Iterator[str]:
+    """Reserve a loopback address that refuses connections: it is bound, but nothing listens on it."""
+    with socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))
+        yield f"127.0.0.1:{reserved.getsockname()[1]}"

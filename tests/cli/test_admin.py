@@ -114,10 +114,10 @@ def test_admin_commands_require_exactly_one_admin_address(first: Process, folder
     assert done.code == 2 and "one node" in done.err
 
 
-def test_a_node_joins_leaves_and_stops(first: Process, second: Process, folder: Path) -> None:
+def test_a_node_joins_leaves_and_stops(first: Process, second: Process, folder: Path, closed_address: str) -> None:
     with started(folder / "d", "--name", "delta", *SHORT_INTERVALS) as node:
-        missing = run_on(node, "join", "127.0.0.1:1", "--wait", "0.3")
-        assert (missing.code, missing.out) == (3, "") and "127.0.0.1:1" in missing.err
+        missing = run_on(node, "join", closed_address, "--wait", "0.3")
+        assert (missing.code, missing.out) == (3, "") and closed_address in missing.err
         assert run_on(node, "leave").code == 2  # it is the only member
         joined = run_on(node, "join", first.addresses["peers"])
         assert joined == Done(0, "", "Node state: member.\n")

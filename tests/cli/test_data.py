@@ -183,14 +183,17 @@ def test_node_option_accepts_an_address_socket_or_directory(run: Run, served: Pr
         assert run("get", "k", "--type", "pncounter", "--node", node).out == "7\n"
 
 
-def test_unreachable_node_fails_over_to_the_next(run: Run, served: Process) -> None:
+def test_unreachable_node_fails_over_to_the_next(run: Run, served: Process, closed_address: str) -> None:
     run("incr", "k", "7")
-    nodes = ("--node", "127.0.0.1:1", "--node", served.addresses["clients"])
+    nodes = ("--node", closed_address, "--node", served.addresses["clients"])
     assert run("get", "k", "--type", "pncounter", *nodes).out == "7\n"
-    assert run("get", "k", "--type", "pncounter", "--node", f"127.0.0.1:1,{served.addresses['clients']}").out == "7\n"
+    both = f"{closed_address},{served.addresses['clients']}"
+    assert run("get", "k", "--type", "pncounter", "--node", both).out == "7\n"
 
 
-def test_node_directory_with_spaces_and_commas(run: Run, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_node_directory_with_spaces_and_commas(
+    run: Run, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, closed_address: str
+) -> None:
     where = tmp_path / "my data, here"
     with crdtsync.open(where) as node, crdtsync.serve(node, admin=f"unix:{where}/admin.sock"):
         node.bucket(os.environ["CRDTSYNC_BUCKET"]).pncounter("k").increment(7)
@@ -199,12 +202,13 @@ def test_node_directory_with_spaces_and_commas(run: Run, monkeypatch: pytest.Mon
         monkeypatch.chdir(where)
         assert run("get", "k", "--type", "pncounter", "--node", ".").out == "7\n"
         (tmp_path / "my data").symlink_to(where)
-        monkeypatch.setenv("CRDTSYNC_NODE", f"127.0.0.1:1,{tmp_path}/my data")
+        monkeypatch.setenv("CRDTSYNC_NODE", f"{closed_address},{tmp_path}/my data")
         assert run("get", "k", "--type", "pncounter").out == "7\n"
 
 
-@pytest.mark.parametrize("node", ["127.0.0.1:1", "unix:/nowhere/admin.sock"])
-def test_unreachable_node_exits_3(run: Run, node: str) -> None:
+@pytest.mark.parametrize("node", ["{closed_address}", "unix:/nowhere/admin.sock"])
+def test_unreachable_node_exits_3(run: Run, node: str, closed_address: str) -> None:
+    node = node.format(closed_address=closed_address)
     done = run("get", "k", "--node", node, "--timeout", "2")
     assert (done.code, done.out) == (3, "") and node in done.err
 

@@ -139,7 +139,7 @@ def test_start_rejects_invalid_and_insecure_addresses(tmp_path: Path, flag: str,
 
 
 @pytest.mark.parametrize("form", ["text", "json"])
-def test_names_cannot_forge_log_lines(tmp_path: Path, form: str) -> None:
+def test_names_cannot_forge_log_lines(tmp_path: Path, form: str, closed_address: str) -> None:
     node = Process(str(tmp_path / "a"), *FREE_PORTS, "--log-format", form, "--log-level", "debug")
     try:
         ready = node.wait_for(r"is ready: .*clients (\S+), admin ")
@@ -149,7 +149,7 @@ def test_names_cannot_forge_log_lines(tmp_path: Path, form: str) -> None:
         call("get", FORGED * 100, *at)
         call("evict", FORGED, "--yes", *operators)
         call("rescue", "drop", f"../{FORGED}", "--yes", *operators)
-        call("join", f"127.0.0.1:1{FORGED}", *operators)
+        call("join", f"{closed_address}{FORGED}", *operators)
         assert node.end() == 0
     finally:
         node.end(signal.SIGKILL)

@@ -126,8 +126,8 @@ def test_stopping_has_a_deadline(tmp_path: Path) -> None:
             assert "exiting immediately" in second.stderr
 
 
-def test_signal_stops_a_node_that_is_waiting_to_join(tmp_path: Path) -> None:
-    node = Process(str(tmp_path / "a"), "--listen", "127.0.0.1:0", "--serve", "127.0.0.1:0", "--join", "127.0.0.1:1")
+def test_signal_stops_a_node_that_is_waiting_to_join(tmp_path: Path, closed_address: str) -> None:
+    node = Process(str(tmp_path / "a"), "--listen", "127.0.0.1:0", "--serve", "127.0.0.1:0", "--join", closed_address)
     node.wait_for("joining")
     assert node.end(signal.SIGINT) == 130
     assert "Traceback" not in node.stderr
@@ -154,9 +154,9 @@ def test_json_logs_include_the_ready_line(tmp_path: Path) -> None:
     assert re.fullmatch(r"node-[0-9a-f]{8}", name)
 
 
-def test_health_is_served_while_waiting_to_join(tmp_path: Path) -> None:
+def test_health_is_served_while_waiting_to_join(tmp_path: Path, closed_address: str) -> None:
     free = ("--listen", "127.0.0.1:0", "--serve", "127.0.0.1:0", "--metrics", "127.0.0.1:0")
-    node = Process(str(tmp_path / "a"), *free, "--join", "127.0.0.1:1")
+    node = Process(str(tmp_path / "a"), *free, "--join", closed_address)
     address = node.wait_for(r"metrics on http://(\S+)/metrics")[1]
     node.wait_for("joining")
 
@@ -224,10 +224,10 @@ def test_node_joins_after_a_start_that_failed_on_a_port_in_use(tmp_path: Path, p
             assert second.end() == 0
 
 
-def test_start_fails_when_the_join_address_is_unreachable(tmp_path: Path) -> None:
+def test_start_fails_when_the_join_address_is_unreachable(tmp_path: Path, closed_address: str) -> None:
     free = ("--listen", "127.0.0.1:0", "--serve", "")
-    output = start_error(3, str(tmp_path / "a"), *free, "--join", "127.0.0.1:1", "--join-timeout", "200ms")
-    assert "127.0.0.1:1" in output and "running member" in output
+    output = start_error(3, str(tmp_path / "a"), *free, "--join", closed_address, "--join-timeout", "200ms")
+    assert closed_address in output and "running member" in output
 
 
 def test_start_fails_on_a_path_that_is_not_a_store(tmp_path: Path) -> None:
