@@ -38,7 +38,7 @@ def test_readme_starts_with_the_two_commands() -> None:
 
 
 def anchors(document: Path) -> set[str]:
-    """What its headings are called in links."""
+    """Return the link anchors of a document's headings."""
     text = re.sub(r"^```.*?^```$", "", document.read_text(), flags=re.MULTILINE | re.DOTALL)
     headings = re.findall(r"^#+ (.+?)\s*$", text, re.MULTILINE)
     return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
@@ -53,17 +53,35 @@ def test_links_lead_somewhere() -> None:
             assert found, f"{document.name} links to {target}#{anchor}"
 
 
+def test_the_site_lists_every_page() -> None:
+    listed = set(re.findall(r"(\S+\.md)$", (ROOT / "mkdocs.yml").read_text(), re.MULTILINE))
+    pages = {str(page.relative_to(ROOT / "docs")) for page in ROOT.glob("docs/**/*.md")}
+    assert pages - listed == set(), "add them to the nav of mkdocs.yml"
+
+
+def test_readme_figures_are_those_of_the_benchmarks() -> None:
+    readme = (ROOT / "README.md").read_text()
+    table = (ROOT / "docs/benchmarks.md").read_text()
+    headlines = re.findall(r"^\| .*? \| ([\d,]+) \| .*? \| \*\*([\d.]+)\*\* \|$", readme, re.MULTILINE)
+    assert len(headlines) == 5
+    for rate, ratio in headlines:
+        assert any(f"| {rate} " in row and f"| {ratio} |" in row for row in table.splitlines()), (rate, ratio)
+    verdicts = re.findall(r"^\| [A-Z]\d+ \|.* \| (yes|no) \|$", table, re.MULTILINE)
+    assert f"{verdicts.count('no')} of the {len(verdicts)} judged targets are not met" in readme
+
+
 def test_every_setting_and_error_is_documented() -> None:
-    text = (ROOT / "docs/reference/python-api.md").read_text()
+    text = (ROOT / "docs/reference/settings.md").read_text()
     for field in msgspec.structs.fields(Config):
-        assert f"`{field.name}`" in text, f"setting {field.name} is not in docs/reference/python-api.md"
+        assert f"`{field.name}`" in text, f"setting {field.name} is not in docs/reference/settings.md"
+    text = (ROOT / "docs/reference/errors.md").read_text()
     for name, value in vars(errors).items():
         if isinstance(value, type) and issubclass(value, errors.CrdtsyncError):
-            assert f"`{name}`" in text, f"error {name} is not in docs/reference/python-api.md"
+            assert f"`{name}`" in text, f"error {name} is not in docs/reference/errors.md"
 
 
-def test_cli_reference_is_what_the_commands_say() -> None:
-    """So every command, option, setting, variable, exit code and error is in it."""
+def test_generated_pages_are_up_to_date() -> None:
+    """They then have every command, option, setting, variable, exit code and error."""
     code = [sys.executable, str(ROOT / "docs" / "generate.py"), "--check"]
     done = subprocess.run(code, capture_output=True, text=True, timeout=60)
     assert (done.returncode, done.stdout, done.stderr) == (0, "", "")

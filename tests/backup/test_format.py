@@ -1,4 +1,4 @@
-"""docs/guide/backup.md's example runs, and FORMAT.md names every field of the header."""
+"""docs/guide/backup.md's example runs, and the format's reference names every field of the header."""
 
 from __future__ import annotations
 

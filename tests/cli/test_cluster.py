@@ -1,4 +1,4 @@
-"""The cluster of the README, really run: three processes, and a command that writes on one and reads on another."""
+"""The first commands of the guide run as written: one node, its backup, and a cluster of three."""
 
 from __future__ import annotations
 
@@ -9,59 +9,77 @@ import shlex
 import socket
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.cli.running import PATIENCE, READY, Process, environment
+from tests.cli.running import PATIENCE, READY, Done, Process, environment
 
-README = (Path(__file__).parent.parent.parent / "README.md").read_text()
+ROOT = Path(__file__).parents[2]
 
 
-def block(name: str) -> str:
-    (found,) = re.findall(rf"^```{name}\n(.*?)^```$", README, re.MULTILINE | re.DOTALL)
-    return str(found)
+def blocks(page: str, language: str) -> list[str]:
+    text = (ROOT / "docs/guide" / page).read_text()
+    return re.findall(rf"^```{language}\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
 
 
 def on_free_ports(commands: str) -> str:
-    """The commands with every port of theirs replaced by one that is free."""
-    with contextlib.ExitStack() as all_of_them:  # held until each is chosen: none is given twice
+    """Return the commands with each port replaced by a free one."""
+    with contextlib.ExitStack() as sockets:  # held until all are chosen, so that no port is used twice
         for address in sorted(set(re.findall(r"127\.0\.0\.1:74\d\d", commands))):
-            free = all_of_them.enter_context(socket.create_server(("127.0.0.1", 0)))
+            free = sockets.enter_context(socket.create_server(("127.0.0.1", 0)))
             commands = commands.replace(address, f"127.0.0.1:{free.getsockname()[1]}")
     return commands
 
 
-@pytest.fixture
-def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[str]]:
-    """The first three commands of the README under way; gives the fourth."""
-    monkeypatch.chdir(tmp_path)
-    *starts, last = on_free_ports(block("sh")).splitlines()
+@contextlib.contextmanager
+def started(commands: list[str]) -> Iterator[None]:
+    """Run each `crdtsync start` command until the block ends, and check that the nodes stop gracefully."""
     running: list[Process] = []
     try:
-        for start in starts:
+        for start in commands:
             words = shlex.split(start)
             assert words[:2] == ["crdtsync", "start"]
             running.append(Process(*words[2:]))
             running[-1].wait_for(READY)
-        yield [last]
-        assert [node.end() for node in running] == [0, 0, 0]
+        yield
+        assert [node.end() for node in running] == [0] * len(commands)
     finally:
         for node in running:
             node.process.kill()
             node.wait()
 
 
-def test_the_four_commands_of_the_readme(cluster: list[str], tmp_path: Path) -> None:
+@pytest.fixture
+def shell(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[str], Done]:
+    """Return a function that runs a script in the test's directory, with `crdtsync` on the PATH."""
+    monkeypatch.chdir(tmp_path)
     commands = tmp_path / "bin"
     commands.mkdir()
     (commands / "crdtsync").write_text(f'#!/bin/sh\nexec "{sys.executable}" -m crdtsync "$@"\n')
     (commands / "crdtsync").chmod(0o755)
-    root = str(Path(__file__).parent.parent.parent)
-    path = {"PATH": f"{commands}:{os.environ['PATH']}", "PYTHONPATH": root}
-    for command in cluster:
-        done = subprocess.run(
-            ["sh", "-c", command], capture_output=True, text=True, timeout=PATIENCE, env=environment(**path)
-        )
-        assert (done.returncode, done.stdout, done.stderr) == (0, block("text"), "")
+    variables = environment(PATH=f"{commands}:{os.environ['PATH']}", PYTHONPATH=str(ROOT))
+
+    def run(script: str) -> Done:
+        done = subprocess.run(["sh", "-ec", script], capture_output=True, text=True, timeout=PATIENCE, env=variables)
+        return Done(done.returncode, done.stdout, done.stderr)
+
+    return run
+
+
+def test_the_cluster_of_three(shell: Callable[[str], Done]) -> None:
+    *starts, last = on_free_ports(blocks("cluster.md", "sh")[0]).splitlines()
+    (output,) = blocks("cluster.md", "text")
+    assert len(starts) == 3
+    with started(starts):
+        assert shell(last) == (0, output, "")
+
+
+def test_the_first_node_and_its_backup(shell: Callable[[str], Done]) -> None:
+    start, commands = blocks("getting-started.md", "sh")
+    (output,) = blocks("getting-started.md", "text")
+    with started([f"{start} --listen 127.0.0.1:0 --serve 127.0.0.1:0"]):
+        assert shell(commands) == (0, output, "")
+        backup = shell(blocks("backup.md", "sh")[0])
+        assert backup.code == 0, backup.err

@@ -1,4 +1,4 @@
-"""The walk through docs/guide/cluster.md, really run: its shell blocks in order, and the outputs that it shows."""
+"""The walk through docs/guide/deployment.md: its shell blocks run in order and print what the page shows."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ WALK_MAX = 200  # s
 
 
 def walk() -> str:
-    """The section, up to the next one."""
-    text = (ROOT / "docs/guide/cluster.md").read_text()
+    """Return the section that holds the walk-through."""
+    text = (ROOT / "docs/guide/deployment.md").read_text()
     return text.partition("## A cluster of three, with TLS\n")[2].partition("\n## ")[0]
 
 
 def script(section: str) -> tuple[str, list[str]]:
-    """All shell blocks as one script that stops at the first failure, and the outputs shown, in order.
+    """Return the shell blocks as one script that stops at the first failure, and the outputs that the page shows.
 
-    Output counts from the last command of a block that is followed by one.
+    The script prints a marker after each block whose output is shown.
     """
     blocks = re.findall(r"^```(sh|text)\n(.*?)^```$", section, re.MULTILINE | re.DOTALL)
     lines, shown = ["set -e", "trap 'kill $(jobs -p) 2>/dev/null' EXIT"], []
@@ -68,9 +68,9 @@ def test_the_walk_works_as_written(tmp_path: Path) -> None:
 
 
 def test_settings_of_the_unit_exist() -> None:
-    """What the unit passes is what `start` knows."""
-    text = (ROOT / "docs/guide/cluster.md").read_text()
+    """The systemd unit uses only flags that `crdtsync start` has."""
+    text = (ROOT / "docs/guide/deployment.md").read_text()
     (unit,) = re.findall(r"^ExecStart=(.*)$", text, re.MULTILINE)
-    reference = (ROOT / "docs/reference/cli.md").read_text()
+    reference = "".join((ROOT / "docs/reference" / page).read_text() for page in ("cli.md", "settings.md"))
     for flag in re.findall(r"--[a-z-]+", unit):
         assert flag in reference

@@ -1,4 +1,4 @@
-"""docs/guide/client.md: its examples run, and it names every public name, setting and counter."""
+"""The examples of docs/guide/client.md run, and the client's methods, settings and counters are all documented."""
 
 from __future__ import annotations
 
@@ -17,12 +17,14 @@ from crdtsync.client.aio import AsyncBucket, AsyncClient, AsyncWatcher, AsyncWri
 
 ROOT = Path(__file__).parent.parent.parent
 TEXT = (ROOT / "docs/guide/client.md").read_text()
-ALL = TEXT + (ROOT / "docs/reference/python-api.md").read_text()
+API = (ROOT / "docs/reference/python-api.md").read_text()
+SETTINGS = (ROOT / "docs/reference/settings.md").read_text().partition("\n## Client\n")[2]
+ALL = TEXT + API
 EXAMPLES = re.findall(r"^```python\n(.*?)^```$", TEXT, re.MULTILINE | re.DOTALL)
 CLASSES = [crdtsync.Client, RemoteBucket, RemoteWatcher, WriteStream, AsyncBucket, AsyncClient,
            AsyncWatcher, AsyncWriteStream]  # fmt: skip
 INTERNAL = {"refused", "write", "elements", "count", "rpc", "write_all", "write_columns", "read_columns",
-            "scan_columns", "values_of", "call", "lookup", "view"}  # the seam below handles
+            "scan_columns", "values_of", "call", "lookup", "view"}  # called by handles
 
 
 @pytest.mark.parametrize("number", range(len(EXAMPLES)))
@@ -42,7 +44,7 @@ def test_public_names_are_documented() -> None:
 
 def test_settings_are_documented_with_their_defaults() -> None:
     for field in msgspec.structs.fields(crdtsync.ConnectConfig):
-        row = re.search(rf"^\| `{field.name}` \| (.*?) \|", TEXT, re.MULTILINE)
+        row = re.search(rf"^\| `{field.name}` \| `(.*?)` \|", SETTINGS, re.MULTILINE)
         assert row is not None, field.name
         assert eval(row[1].replace(" KiB", "*2**10").replace(" MiB", "*2**20")) == field.default, field.name
 
@@ -50,4 +52,4 @@ def test_settings_are_documented_with_their_defaults() -> None:
 def test_counters_are_documented() -> None:
     sources = "\n".join(path.read_text() for path in (ROOT / "crdtsync" / "client").rglob("*.py"))
     for name in re.findall(r'counters\.count\("(\w+)"', sources):
-        assert f"`{name}`" in TEXT, name
+        assert f"`{name}`" in API.partition("\n## Client\n")[2].partition("\n## ")[0], name

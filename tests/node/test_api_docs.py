@@ -1,8 +1,9 @@
-"""docs/reference/python-api.md: its examples run, and it names every public name, method and status field."""
+"""The guide's embedded examples run, and the Python API reference has every public name, method and status field."""
 
 from __future__ import annotations
 
 import inspect
+import os
 import re
 import subprocess
 import sys
@@ -18,7 +19,8 @@ from crdtsync.node.rescue import Rescue
 ROOT = Path(__file__).parent.parent.parent
 TEXT = (ROOT / "docs/reference/python-api.md").read_text()
 TYPES = (ROOT / "docs/guide/types.md").read_text()
-EXAMPLES = re.findall(r"^```python\n(.*?)^```$", TEXT + TYPES, re.MULTILINE | re.DOTALL)
+EMBEDDING = (ROOT / "docs/guide/embedding.md").read_text()
+EXAMPLES = re.findall(r"^```python\n(.*?)^```$", TEXT + EMBEDDING + TYPES, re.MULTILINE | re.DOTALL)
 CLASSES = [
     crdtsync.Node, crdtsync.Bucket, crdtsync.Watcher, crdtsync.GCounter, crdtsync.PNCounter, crdtsync.GSet,
     crdtsync.ORSet, crdtsync.LWWRegister, crdtsync.MVRegister, crdtsync.Flag, crdtsync.Map, AioNode, Rescue,
@@ -28,13 +30,14 @@ INTERNAL = {
     "start", "settle", "wake", "refused", "write", "rows", "slices", "names", "objects", "attach", "detach",
     "wait_until", "start_watcher", "meaning", "ready", "write_columns", "read_columns", "scan_columns",
     "values_of", "write_all", "call", "lookup", "view", "uses_expiry",
-}  # the seam below handles, and between parts
+}  # called by handles and other internal components
 
 
 @pytest.mark.parametrize("number", range(len(EXAMPLES)))
-def test_examples_run(number: int) -> None:
+def test_examples_run(number: int, tmp_path: Path) -> None:
     code = [sys.executable, "-W", "error", "-c", EXAMPLES[number]]
-    done = subprocess.run(code, cwd=ROOT, capture_output=True, text=True, timeout=60)
+    environment = os.environ | {"PYTHONPATH": str(ROOT)}
+    done = subprocess.run(code, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=60)
     assert (done.returncode, done.stderr) == (0, "")
 
 
@@ -49,7 +52,7 @@ def test_public_names_are_documented() -> None:
 
 
 def test_status_fields_are_documented(node: crdtsync.Node) -> None:
-    table = TEXT[TEXT.index("## Status") : TEXT.index("## Settings")]
+    table = TEXT[TEXT.index("## Status") : TEXT.index("## Errors")]
     for name in node.status():
         assert f"`{name}`" in table, name
 

@@ -1,0 +1,94 @@
+# `make docs` builds this site into site/.
+site_name: crdtsync
+site_description: A replicated CRDT store, and a hub that keeps other systems in step through it.
+use_directory_urls: false  # so that site/index.html can be opened without a server
+hooks: [docs/site_hooks.py]
+exclude_docs: |
+  *.py
+  __pycache__/
+
+theme:
+  name: material
+  font: false  # system fonts
+  features: [content.code.copy, navigation.footer, navigation.tabs, navigation.top]
+  palette:
+    - media: "(prefers-color-scheme: light)"
+      scheme: default
+    - media: "(prefers-color-scheme: dark)"
+      scheme: slate
+
+validation:
+  omitted_files: warn
+  unrecognized_links: warn
+  anchors: warn
+
+markdown_extensions:
+  - tables
+  - toc:
+      permalink: true
+      slugify: !!python/object/apply:pymdownx.slugs.slugify {kwds: {case: lower}}  # the same anchors as GitHub
+  - pymdownx.highlight
+  - pymdownx.superfences:
+      custom_fences:
+        - name: mermaid
+          class: mermaid
+          format: !!python/name:pymdownx.superfences.fence_code_format
+
+nav:
+  - Home: index.md
+  - Guide:
+      - guide/getting-started.md
+      - guide/demo.md
+      - guide/embedding.md
+      - guide/types.md
+      - guide/cluster.md
+      - guide/client.md
+      - guide/feed.md
+      - guide/hub.md
+      - guide/hub-operations.md
+      - guide/security.md
+      - guide/deployment.md
+      - guide/monitoring.md
+      - guide/backup.md
+      - guide/upgrading.md
+      - guide/testing.md
+      - guide/troubleshooting.md
+      - examples.md
+  - Reference:
+      - reference/python-api.md
+      - reference/cli.md
+      - reference/settings.md
+      - reference/errors.md
+      - reference/metrics.md
+      - reference/grpc.md
+      - Connectors:
+          - reference/connectors/postgres.md
+          - reference/connectors/sqlite.md
+          - reference/connectors/shopify.md
+          - reference/connectors/woocommerce.md
+          - reference/connectors/debezium.md
+          - reference/connectors/http.md
+          - reference/connectors/kafka.md
+          - reference/connectors/rabbitmq.md
+          - reference/connectors/sqs.md
+          - reference/connectors/redis.md
+          - reference/connectors/opensearch.md
+          - reference/connectors/files.md
+      - Formats:
+          - reference/data-format.md
+          - reference/messages.md
+          - reference/backup-format.md
+          - reference/store-format.md
+          - reference/replication-protocol.md
+      - reference/glossary.md
+  - Design:
+      - architecture.md
+      - design/types.md
+      - design/fast-paths.md
+      - design/hub.md
+  - Project:
+      - limits.md
+      - trust.md
+      - benchmarks.md
+      - contributing.md
+      - changelog.md
