@@ -83,9 +83,19 @@ nav:
       - reference/glossary.md
   - Design:
       - architecture.md
+      - design/data-model.md
       - design/types.md
-      - design/fast-paths.md
+      - design/storage.md
+      - design/replication.md
+      - design/membership.md
+      - design/garbage-collection.md
+      - design/transport.md
+      - design/client.md
+      - design/change-feed.md
+      - design/backups.md
       - design/hub.md
+      - design/fast-paths.md
+      - design/testing.md
   - Project:
       - limits.md
       - trust.md

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 import shutil
 import subprocess
@@ -42,17 +41,15 @@ def script(section: str) -> tuple[str, list[str]]:
     return "\n".join(lines), shown
 
 
-@pytest.mark.skipif(not shutil.which("curl") or not shutil.which("pkill"), reason="there is no curl or no pkill here")
+@pytest.mark.skipif(not shutil.which("curl"), reason="curl is not installed")
 def test_the_walk_works_as_written(tmp_path: Path) -> None:
     commands, shown = script(on_free_ports(walk()))
-    # Two runs side by side must not end each other's nodes: the walk names them by their directory.
-    commands = commands.replace("data/n", f"d{os.getpid()}/n")
     (tmp_path / "bin").mkdir()
     program = tmp_path / "bin" / "crdtsync"
     program.write_text(f'#!/bin/sh\nexec "{sys.executable}" -m crdtsync "$@"\n')
     program.chmod(0o755)
     path = {"PATH": f"{tmp_path / 'bin'}:{environment()['PATH']}", "PYTHONPATH": str(ROOT)}
-    (tmp_path / "walk.sh").write_text(commands)  # a file: pkill -f would find the commands on a command line
+    (tmp_path / "walk.sh").write_text(commands)
     done = subprocess.run(
         ["bash", "walk.sh"],
         cwd=tmp_path, env=environment(**path), capture_output=True, text=True, timeout=WALK_MAX,
