@@ -1,4 +1,4 @@
-"""The same tests for a node of one's own and for a client of a node elsewhere: one interface, one behaviour."""
+"""Fixtures that run each test twice: on an embedded node, and on a remote client of a node."""
 
 from __future__ import annotations
 
@@ -18,33 +18,33 @@ DEADLINE = 30.0  # s
 
 
 def drain(watcher: Any, data: Data) -> list[crdtsync.Change]:
-    """Everything that is to be told up to now."""
+    """Return all changes that the watcher reports up to the current state."""
     now = data.token() if watcher.bucket is None else data.bucket(watcher.bucket).token()
-    told, end = [], time.monotonic() + DEADLINE
+    changes, end = [], time.monotonic() + DEADLINE
     while not reached(watcher.token, now) or watcher.pending:
-        assert time.monotonic() < end, "the watcher does not get to where the data stand"
-        change = watcher.next(0.02)  # s: its token moves on in a silence, too
+        assert time.monotonic() < end, "the watcher did not catch up"
+        change = watcher.next(0.02)  # s; the token also advances when there are no changes
         if change is not None:
-            told.append(change)
-    return told
+            changes.append(change)
+    return changes
 
 
 def reached(token: str, wanted: str) -> bool:
-    """Whether a token covers another one."""
+    """Return whether `token` covers `wanted`."""
     clocks = open_token(token)[1]
     return all(covers(clocks.get(name, {}), clock) for name, clock in open_token(wanted)[1].items())
 
 
-class Place:
-    """Nodes of one test, each embedded or reached through a client."""
+class Deployment:
+    """The nodes of one test, either embedded or accessed through a client."""
 
     def __init__(self, remote: bool, stack: ExitStack) -> None:
         self.remote, self.stack = remote, stack
         self.nodes: list[crdtsync.Node] = []
-        self.addresses: list[str] = []  # where a remote one's are served
+        self.addresses: list[str] = []  # server addresses, in remote mode
 
     def open(self, **settings: Any) -> Data:
-        """A new node in memory, or a client of one."""
+        """Open an in-memory node and return it, or a client of it in remote mode."""
         node = self.stack.enter_context(crdtsync.open(None, **settings))
         self.nodes.append(node)
         if not self.remote:
@@ -55,24 +55,24 @@ class Place:
 
 
 @pytest.fixture(params=["embedded", "remote"])
-def place(request: pytest.FixtureRequest) -> Iterator[Place]:
+def deployment(request: pytest.FixtureRequest) -> Iterator[Deployment]:
     with ExitStack() as stack:
-        yield Place(request.param == "remote", stack)
+        yield Deployment(request.param == "remote", stack)
 
 
 @pytest.fixture
-def open_data(place: Place) -> Callable[..., Data]:
-    """Opens nodes with settings of their own."""
-    return place.open
+def open_data(deployment: Deployment) -> Callable[..., Data]:
+    """Return a function that opens a node with custom settings."""
+    return deployment.open
 
 
 @pytest.fixture
-def node(place: Place) -> Data:
-    """A node, or what stands for it."""
-    return place.open()
+def node(deployment: Deployment) -> Data:
+    """Return an embedded node or a remote client."""
+    return deployment.open()
 
 
 @pytest.fixture
-def backing(place: Place, node: Data) -> crdtsync.Node:
-    """The node that holds the data of `node`."""
-    return place.nodes[0]
+def backing(deployment: Deployment, node: Data) -> crdtsync.Node:
+    """Return the embedded node that holds the data of `node`."""
+    return deployment.nodes[0]

@@ -1,4 +1,4 @@
-"""Batches: all or nothing, in their order, in one bucket, of one thread and task."""
+"""Batches are atomic and ordered, and are bound to one bucket, thread and task."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from crdtsync.errors import BatchMisuse, BatchTooLarge, CounterOverflow, FieldTy
 from tests.handles.conftest import Data
 
 
-def everything(node: Data) -> list[Any]:
+def all_items(node: Data) -> list[Any]:
     return list(node.items())
 
 
-def test_a_batch_takes_effect_at_its_end_as_one_journal_record(node: Data, backing: Node) -> None:
+def test_a_batch_commits_on_exit_as_one_wal_record(node: Data, backing: Node) -> None:
     node.pncounter("a").increment()
     records = backing.status()["storage"]["last_record"]
     with node.batch():
@@ -26,33 +26,33 @@ def test_a_batch_takes_effect_at_its_end_as_one_journal_record(node: Data, backi
         node.orset("s").update(["x", "y"])
         node.orset("s").discard("x")
         node.map("m").lwwregister("f").set(1)
-        assert node.pncounter("a").value == 1, "reads see the state before"
+        assert node.pncounter("a").value == 1, "reads do not see the open batch"
         assert list(node.keys()) == ["a"]
         assert len(node.orset("s")) == 0
     assert [(item.key, item.value) for item in node.items()] == [("a", 3), ("m", {"f": 1}), ("s", {"y"})]
     assert backing.status()["storage"]["last_record"] == records + 1
 
 
-def test_an_empty_batch_is_nothing(node: Data, backing: Node) -> None:
+def test_an_empty_batch_writes_no_wal_record(node: Data, backing: Node) -> None:
     records = backing.status()["storage"]["last_record"]
     with node.batch(sync=True):
         node.orset("s").update([])
     assert backing.status()["storage"]["last_record"] == records
 
 
-def test_an_exception_leaves_nothing(node: Data) -> None:
+def test_an_exception_discards_the_batch(node: Data) -> None:
     node.pncounter("a").increment()
-    before = (everything(node), node.clock(), node.digest())
+    before = (all_items(node), node.clock(), node.digest())
     with pytest.raises(ZeroDivisionError), node.batch():
         node.pncounter("a").increment()
         node.bucket("default").flag("f").enable()
         _ = 1 / 0
-    assert (everything(node), node.clock(), node.digest()) == before
+    assert (all_items(node), node.clock(), node.digest()) == before
     node.pncounter("a").increment()
-    assert node.pncounter("a").value == 2, "the next write is a write of its own"
+    assert node.pncounter("a").value == 2, "the next write is not part of the failed batch"
 
 
-def failing(node: Data, how: str) -> None:
+def failing_write(node: Data, how: str) -> None:
     if how == "remove":
         node.orset("s").remove("absent")
     elif how == "field":
@@ -63,17 +63,17 @@ def failing(node: Data, how: str) -> None:
 
 
 @pytest.mark.parametrize(("how", "error"), [("remove", KeyError), ("field", FieldTypeError), ("full", CounterOverflow)])
-def test_what_fails_at_the_end_leaves_nothing(node: Data, how: str, error: type[Exception]) -> None:
+def test_a_failure_at_commit_discards_the_batch(node: Data, how: str, error: type[Exception]) -> None:
     node.map("m").lwwregister("f").set(1)
-    before = (everything(node), node.clock(), node.digest())
+    before = (all_items(node), node.clock(), node.digest())
     with pytest.raises(error), node.batch():
         node.pncounter("b").increment()
-        failing(node, how)
+        failing_write(node, how)
         node.pncounter("c").increment()
-    assert (everything(node), node.clock(), node.digest()) == before
+    assert (all_items(node), node.clock(), node.digest()) == before
 
 
-def test_operations_see_those_before_them_at_the_end(node: Data) -> None:
+def test_operations_see_earlier_operations_of_the_batch(node: Data) -> None:
     with node.batch():
         node.orset("s").add("x")
         node.orset("s").remove("x")
@@ -91,7 +91,7 @@ def test_operations_see_those_before_them_at_the_end(node: Data) -> None:
     assert not node.map("n").exists
 
 
-def test_what_is_bad_by_itself_is_refused_at_the_call(node: Data) -> None:
+def test_an_invalid_value_is_refused_at_the_call(node: Data) -> None:
     with node.batch():
         with pytest.raises(InvalidValue):
             node.lwwregister("r").set(object())
@@ -109,7 +109,7 @@ def test_an_element_too_long_for_its_row_key_is_refused_at_the_call(node: Data) 
     assert tags.value == {"z"}
 
 
-def test_what_does_not_fit_leaves_the_batch_as_it_was(open_data: Callable[..., Data]) -> None:
+def test_an_oversized_write_leaves_the_open_batch_unchanged(open_data: Callable[..., Data]) -> None:
     node = open_data(cluster={"batch_bytes_max": 100_000, "value_bytes_max": 50_000})
     with node.batch():
         node.lwwregister("a").set("x" * 45_000)
@@ -129,7 +129,7 @@ def test_a_nested_batch_joins_the_outer_one(node: Data) -> None:
     assert node.pncounter("a").value == 11
 
 
-def test_a_nested_batch_that_fails_takes_back_its_own_part(node: Data) -> None:
+def test_a_failed_nested_batch_discards_only_its_own_writes(node: Data) -> None:
     with node.batch():
         node.pncounter("a").increment()
         with pytest.raises(ZeroDivisionError), node.batch():
@@ -146,7 +146,7 @@ def test_a_nested_batch_that_fails_takes_back_its_own_part(node: Data) -> None:
 def test_a_batch_is_bound_to_one_bucket(node: Data) -> None:
     other = node.bucket("other")
     with node.batch():
-        other.pncounter("a").increment()  # the first write binds it
+        other.pncounter("a").increment()  # the first write binds the batch
         with pytest.raises(BatchMisuse):
             node.pncounter("a").increment()
     assert (other.pncounter("a").value, node.pncounter("a").value) == (1, 0)
@@ -158,7 +158,7 @@ def test_a_batch_is_bound_to_one_bucket(node: Data) -> None:
     assert node.status()["counters"]["batch_misuse"] == 3
 
 
-def test_batches_of_two_nodes_are_apart(node: Data, open_data: Callable[..., Data]) -> None:
+def test_batches_of_two_nodes_are_independent(node: Data, open_data: Callable[..., Data]) -> None:
     other = open_data()
     with node.batch():
         node.pncounter("a").increment()
@@ -169,7 +169,7 @@ def test_batches_of_two_nodes_are_apart(node: Data, open_data: Callable[..., Dat
     assert node.pncounter("a").value == 2
 
 
-def test_a_batch_is_bounded(open_data: Callable[..., Data]) -> None:
+def test_batch_size_is_limited(open_data: Callable[..., Data]) -> None:
     node = open_data(cluster={"batch_bytes_max": 100_000, "value_bytes_max": 10_000})
     before = node.digest()
     with pytest.raises(BatchTooLarge), node.batch():
@@ -183,7 +183,7 @@ def test_a_batch_is_bounded(open_data: Callable[..., Data]) -> None:
     assert node.digest() == before
     for start in range(0, 1_500, 500):
         node.orset("s").update(f"{number:060}" for number in range(start, start + 500))
-    with pytest.raises(BatchTooLarge), node.batch():  # outside a batch they go in steps
+    with pytest.raises(BatchTooLarge), node.batch():  # outside a batch, large removals are split into steps
         node.orset("s").clear()
     with pytest.raises(BatchTooLarge), node.batch():
         node.delete("s")
@@ -191,7 +191,7 @@ def test_a_batch_is_bounded(open_data: Callable[..., Data]) -> None:
     assert node.status()["counters"]["batch_too_large"] == 5
 
 
-def test_a_batch_is_used_once(node: Data) -> None:
+def test_a_batch_cannot_be_reused(node: Data) -> None:
     batch = node.batch()
     with batch:
         node.flag("f").enable()
@@ -211,7 +211,7 @@ def test_other_threads_are_not_in_the_batch(node: Data) -> None:
 
 
 def test_tasks_are_not_in_each_others_batches(node: Data) -> None:
-    """A task inherits the context in which it was made, with the batch in it; it writes on its own all the same."""
+    """A task inherits its creator's context, including the open batch, but must not write into that batch."""
     steps: list[int] = []
 
     async def alone() -> None:
@@ -261,7 +261,7 @@ def test_a_task_that_outlives_the_batch_writes_on_its_own(node: Data) -> None:
     assert node.pncounter("a").value == 1
 
 
-def test_an_inner_batch_that_failed_binds_the_outer_one_to_nothing(node: Data) -> None:
+def test_a_failed_nested_batch_does_not_bind_the_outer_one_to_its_bucket(node: Data) -> None:
     with node.batch():
         with pytest.raises(ZeroDivisionError), node.batch():
             node.bucket("elsewhere").flag("f").enable()

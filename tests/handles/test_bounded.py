@@ -16,7 +16,7 @@ def stock(request, node):
     return counter
 
 
-def test_forty_buyers_get_ten(stock):
+def test_concurrent_decrements_do_not_oversell(stock):
     def buy(_):
         try:
             stock.decrement()
@@ -29,7 +29,7 @@ def test_forty_buyers_get_ten(stock):
     assert stock.value == 0
 
 
-def test_a_refusal_takes_nothing(node, stock):
+def test_a_refused_decrement_changes_nothing(node, stock):
     with pytest.raises(Insufficient, match="holds 10") as refusal:
         stock.decrement(11)
     error = refusal.value
@@ -44,7 +44,7 @@ def test_a_refusal_takes_nothing(node, stock):
     assert (stock.value, stock.rights, "ordered" in node) == (10, {node.name: 10}, False)
 
 
-def test_a_timeout_waits_for_a_restock(stock):
+def test_a_decrement_with_a_timeout_waits_for_a_restock(stock):
     restock = Timer(0.05, stock.increment, [5])
     restock.start()
     stock.decrement(12, timeout=30)
@@ -52,9 +52,9 @@ def test_a_timeout_waits_for_a_restock(stock):
     assert stock.value == 3
 
 
-def test_a_decrement_is_on_disk_when_it_returns(open_data, place):
+def test_a_decrement_is_on_disk_when_it_returns(open_data, deployment):
     stock = open_data(durability="os").boundedcounter("stock")
-    store = place.nodes[0].local.store
+    store = deployment.nodes[0].local.store
     stock.increment(2)
     stock.decrement()
     assert store.wal.synced_record == store.wal.last_record

@@ -1,4 +1,4 @@
-"""Bulk calls: what the same single writes would do, in one batch; embedded and remote, blocking and on asyncio."""
+"""Bulk calls equal a batch of single writes: embedded and remote, blocking and asyncio."""
 
 from __future__ import annotations
 
@@ -27,16 +27,16 @@ from crdtsync.errors import (
     ValueTooLarge,
 )
 from crdtsync.rows.columns import Texts
-from tests.handles.conftest import Data, Place
+from tests.handles.conftest import Data, Deployment
 from tests.lengths import cases
 
-MOST = 2**63 - 1
+INT64_MAX = 2**63 - 1
 KEYS = ["b", "ключ", "a", "b"]
-LAID_OUT = "bключab".encode()
+PACKED_KEYS = "bключab".encode()
 
 
-class Awaited:
-    """A node or client whose bulk calls are those of its asyncio half, run to their end one by one."""
+class AsyncBulkAdapter:
+    """A blocking wrapper that routes the bulk calls of a node or client through its asyncio interface."""
 
     def __init__(self, data: Any, calls: Any, run: Callable[[Coroutine[Any, Any, Any]], Any], **where: Any) -> None:
         self._data, self._calls, self._run, self._where = data, calls, run, where
@@ -51,12 +51,12 @@ class Awaited:
         return self._run(gathered(self._calls.columns(*args, **kwargs, **self._where)))
 
     def status(self) -> Any:
-        return getattr(self._calls, "status", self._data.status)()  # the one that counts refusals
+        return getattr(self._calls, "status", self._data.status)()  # the object that counts the errors
 
-    def bucket(self, name: str) -> Awaited:
+    def bucket(self, name: str) -> AsyncBulkAdapter:
         if hasattr(self._calls, "bucket"):
-            return Awaited(self._data.bucket(name), self._calls.bucket(name), self._run)
-        return Awaited(self._data.bucket(name), self._calls, self._run, bucket=name)
+            return AsyncBulkAdapter(self._data.bucket(name), self._calls.bucket(name), self._run)
+        return AsyncBulkAdapter(self._data.bucket(name), self._calls, self._run, bucket=name)
 
 
 async def gathered(pages: AsyncIterator[Any]) -> list[Any]:
@@ -64,17 +64,17 @@ async def gathered(pages: AsyncIterator[Any]) -> list[Any]:
 
 
 @pytest.fixture(params=["blocking", "asyncio"])
-def open_data(request: pytest.FixtureRequest, place: Place) -> Callable[..., Any]:
+def open_data(request: pytest.FixtureRequest, deployment: Deployment) -> Callable[..., Any]:
     def opened(**settings: Any) -> Any:
-        data = place.open(**settings)
+        data = deployment.open(**settings)
         if request.param == "blocking":
             return data
-        run = place.stack.enter_context(asyncio.Runner()).run
-        if not place.remote:
-            return Awaited(data, place.nodes[-1].aio, run)
-        client = run(connected(place.addresses[-1]))
-        place.stack.callback(lambda: run(client.close()))
-        return Awaited(data, client, run)
+        run = deployment.stack.enter_context(asyncio.Runner()).run
+        if not deployment.remote:
+            return AsyncBulkAdapter(data, deployment.nodes[-1].aio, run)
+        client = run(connected(deployment.addresses[-1]))
+        deployment.stack.callback(lambda: run(client.close()))
+        return AsyncBulkAdapter(data, client, run)
 
     return opened
 
@@ -89,7 +89,7 @@ def node(open_data: Callable[..., Any]) -> Any:
 
 
 def texts() -> Texts:
-    return Texts(np.array([0, 1, 9, 10, 11], np.int32), LAID_OUT)
+    return Texts(np.array([0, 1, 9, 10, 11], np.int32), PACKED_KEYS)
 
 
 KEY_COLUMNS: list[Callable[[], Any]] = [
@@ -103,7 +103,7 @@ KEY_COLUMNS: list[Callable[[], Any]] = [
 ]
 
 
-def test_columns_of_keys(node: Data) -> None:
+def test_keys_may_be_any_column_type(node: Data) -> None:
     for time, column in enumerate(KEY_COLUMNS, 1):
         node.increment_many(column(), [1, 2, 3, 4])
         assert {key: node.pncounter(key).value for key in KEYS} == {"a": 3 * time, "b": 5 * time, "ключ": 2 * time}
@@ -111,28 +111,28 @@ def test_columns_of_keys(node: Data) -> None:
 
 
 @pytest.mark.skipif(not hasattr(np.dtypes, "StringDType"), reason="numpy 1 has no StringDType")
-def test_columns_of_string_dtype(node: Data) -> None:
+def test_keys_may_be_a_string_dtype_array(node: Data) -> None:
     keys = np.array(KEYS, np.dtypes.StringDType())
     node.increment_many(keys, 7)
     assert node.read_many(keys).tolist() == [14, 7, 7, 14]
 
 
-def test_columns_of_amounts(node: Data) -> None:
+def test_amounts_may_be_any_column_type(node: Data) -> None:
     for amounts in ([1, -2, 0, 4], np.array([1, -2, 0, 4], np.int8), iter([1, -2, 0, 4])):
         node.increment_many(KEYS, amounts)
     assert node.read_many(KEYS).tolist() == [15, -6, 0, 15]
-    assert not node.pncounter("a").exists, "a step of 0 is no event"
+    assert not node.pncounter("a").exists, "an increment of 0 creates no event"
     assert sum(node.clock().values()) == 9
 
 
-def test_amounts_may_be_unsigned_and_as_large_as_a_step(node: Data) -> None:
-    node.increment_many(["a", "b"], np.array([MOST, 1], np.uint64), type="gcounter")
-    assert node.read_many(["b", "a", "none"], type="gcounter").tolist() == [1, MOST, 0]
-    node.increment_many(["a", "b"], np.array([-MOST, MOST]))
-    assert (node.pncounter("a").value, node.pncounter("b").value) == (-MOST, MOST)
+def test_amounts_may_be_unsigned_and_reach_the_int64_limits(node: Data) -> None:
+    node.increment_many(["a", "b"], np.array([INT64_MAX, 1], np.uint64), type="gcounter")
+    assert node.read_many(["b", "a", "none"], type="gcounter").tolist() == [1, INT64_MAX, 0]
+    node.increment_many(["a", "b"], np.array([-INT64_MAX, INT64_MAX]))
+    assert (node.pncounter("a").value, node.pncounter("b").value) == (-INT64_MAX, INT64_MAX)
 
 
-def test_a_call_is_one_batch(node: Data, backing: Node) -> None:
+def test_a_bulk_call_is_one_batch(node: Data, backing: Node) -> None:
     records = backing.status()["storage"]["last_record"]
     node.increment_many([f"k{number}" for number in range(500)])
     assert backing.status()["storage"]["last_record"] == records + (2 if records == 0 else 1)
@@ -140,16 +140,16 @@ def test_a_call_is_one_batch(node: Data, backing: Node) -> None:
     assert backing.status()["storage"]["last_record"] == records + (2 if records == 0 else 1)
 
 
-def test_inside_a_batch_it_joins_it(place: Place) -> None:
-    node = place.open()
-    backing = place.nodes[0]
+def test_a_bulk_call_joins_an_open_batch(deployment: Deployment) -> None:
+    node = deployment.open()
+    backing = deployment.nodes[0]
     node.gcounter("first").increment()
     records = backing.status()["storage"]["last_record"]
     with node.batch():
         node.pncounter("a").increment(5)
         node.increment_many(["a", "b"], [1, 2])
         node.add_many(["s"], ["x"])
-        assert node.read_many(["a"]).tolist() == [0], "reads see the state before"
+        assert node.read_many(["a"]).tolist() == [0], "reads do not see the open batch"
     assert backing.status()["storage"]["last_record"] == records + 1
     assert node.read_many(["a", "b"]).tolist() == [6, 2]
     with pytest.raises(ZeroDivisionError), node.batch():
@@ -159,14 +159,14 @@ def test_inside_a_batch_it_joins_it(place: Place) -> None:
 
 
 @pytest.mark.parametrize("remote", [False, True])
-def test_inside_a_batch_of_asyncio_it_joins_it(remote: bool) -> None:
+def test_a_bulk_call_joins_an_open_async_batch(remote: bool) -> None:
     async def write(calls: Any, backing: Node) -> None:
         backing.gcounter("first").increment()
         records = backing.status()["storage"]["last_record"]
         async with calls.batch():
             await calls.increment_many(["a", "b"], [1, 2])
             await calls.set_many(["r"], ["x"])
-            assert (await calls.read_many(["a"])).tolist() == [0], "reads see the state before"
+            assert (await calls.read_many(["a"])).tolist() == [0], "reads do not see the open batch"
         assert backing.status()["storage"]["last_record"] == records + 1
         with pytest.raises(ZeroDivisionError):
             async with calls.batch():
@@ -188,7 +188,7 @@ def test_inside_a_batch_of_asyncio_it_joins_it(remote: bool) -> None:
 
 
 @pytest.mark.parametrize("type", ["orset", "gset"])
-def test_adding_to_sets(node: Data, type: str) -> None:
+def test_add_many_adds_to_sets(node: Data, type: str) -> None:
     node.add_many(["s", "t", "s", "s"], ["x", 1, (2, "y"), "x"], type=type)
     node.add_many(["t"], np.array([7]), type=type)
     found = node.read_many(["t", "s", "none"], type=type)
@@ -196,11 +196,11 @@ def test_adding_to_sets(node: Data, type: str) -> None:
     assert getattr(node, type)("s").value == {"x", (2, "y")}
     node.add_many(["u", "u"], [1, True], type=type)
     [mixed] = node.read_many(["u"], type=type)
-    assert sorted(map(type_name, mixed)) == ["bool", "int"], "a list, where a set would lose one"
+    assert sorted(map(type_name, mixed)) == ["bool", "int"], "returned as a list, because a set would merge 1 and True"
 
 
 @pytest.mark.parametrize("type", ["lwwregister", "mvregister"])
-def test_setting_registers(node: Data, type: str) -> None:
+def test_set_many_sets_registers(node: Data, type: str) -> None:
     values = [None, True, -1, 2**70, 1.5, "text", b"\0", {"a": [1, "x"]}, -0.0, 2**64 - 1, -(2**63), "ж" * 300]
     keys = [f"r{number}" for number in range(len(values))]
     node.set_many(keys, values, type=type)
@@ -212,7 +212,7 @@ def test_setting_registers(node: Data, type: str) -> None:
     assert getattr(node, type)("r0").value == ("second" if type == "lwwregister" else ["second"])
 
 
-def test_registers_take_arrays(node: Data) -> None:
+def test_set_many_accepts_arrays(node: Data) -> None:
     for values in (
         np.array([1, -300, 2**40]), np.array([0.5, -0.0, 1e300]), np.array([True, False, True]),
         np.array(["x", "", "ü"]), np.array([b"x", b"yy", b""]),
@@ -236,7 +236,7 @@ def dates(*texts: str, unit: str) -> Any:
 
 
 def masked(one: Any, other: Any) -> Any:
-    """The second entry is masked."""
+    """Return a masked array whose second entry is masked."""
     return np.ma.array([one, other], mask=[False, True])
 
 
@@ -259,9 +259,9 @@ BAD: list[tuple[str, type[CrdtsyncError], str, Callable[[Data], Any]]] = [
     ("bools", InvalidValue, r"amounts\[0\]", lambda node: node.increment_many(["a"], np.array([True]))),
     ("float", InvalidValue, r"amounts\[0\] \(1.0\)", lambda node: node.increment_many(["a"], np.array([1.0]))),
     ("one float", InvalidValue, "amounts is of type float", lambda node: node.increment_many(["a"], 1.5)),
-    ("step", CounterOverflow, r"amounts\[1\]", lambda node: node.increment_many(["a", "b"], [1, MOST + 1])),
-    ("u64", CounterOverflow, r"amounts\[0\]", lambda node: node.increment_many(["a"], np.array([MOST + 1], "u8"))),
-    ("i64", CounterOverflow, r"amounts\[0\]", lambda node: node.increment_many(["a"], np.array([-MOST - 1]))),
+    ("step", CounterOverflow, r"amounts\[1\]", lambda node: node.increment_many(["a", "b"], [1, INT64_MAX + 1])),
+    ("u64", CounterOverflow, r"amounts\[0\]", lambda node: node.increment_many(["a"], np.array([INT64_MAX + 1], "u8"))),
+    ("i64", CounterOverflow, r"amounts\[0\]", lambda node: node.increment_many(["a"], np.array([-INT64_MAX - 1]))),
     ("down", NegativeStep, r"amounts\[1\]", lambda node: node.increment_many(["a", "b"], [1, -1], type="gcounter")),
     ("NaN", InvalidValue, r"values\[1\] \(nan\)", lambda node: node.set_many(["a", "b"], [1.0, float("nan")])),
     ("a list", InvalidValue, r"elements\[1\]", lambda node: node.add_many(["a", "b"], ["x", ["y"]])),
@@ -293,17 +293,17 @@ def test_bad_input_is_named_and_changes_nothing(node: Data) -> None:
     assert (node.clock(), list(node.keys())) == ({}, [])
 
 
-def test_a_full_counter_leaves_nothing(node: Data) -> None:
-    node.increment_many(["full"], MOST)
+def test_a_counter_overflow_discards_the_call(node: Data) -> None:
+    node.increment_many(["full"], INT64_MAX)
     before = (node.clock(), node.digest())
     with pytest.raises(CounterOverflow):
         node.increment_many(["new", "full", "other"])
     with pytest.raises(CounterOverflow):
-        node.increment_many(["new", "new"], MOST)
+        node.increment_many(["new", "new"], INT64_MAX)
     assert (node.clock(), node.digest(), list(node.keys())) == (*before, ["full"])
 
 
-def test_too_much_for_a_batch_is_refused_whole(open_data: Callable[..., Data]) -> None:
+def test_an_oversized_call_writes_nothing_and_suggests_a_size(open_data: Callable[..., Data]) -> None:
     node = open_data(
         cluster=crdtsync.ClusterSettings(batch_bytes_max=65_536, value_bytes_max=1024, part_bytes_max=131_072)
     )
@@ -315,31 +315,31 @@ def test_too_much_for_a_batch_is_refused_whole(open_data: Callable[..., Data]) -
     ):
         with pytest.raises(BatchTooLarge, match="at a time") as caught:
             write(keys)
-        told = re.search(r"Write about ([\d,]+) at a time\.", caught.value.hint)
-        assert told is not None
-        step = int(told[1].replace(",", ""))
+        hint = re.search(r"Write about ([\d,]+) at a time\.", caught.value.hint)
+        assert hint is not None
+        step = int(hint[1].replace(",", ""))
         assert 100 < step < 2000
-        assert sum(node.clock().values()) % len(keys) == 0, "nothing is left of it"
+        assert sum(node.clock().values()) % len(keys) == 0, "the refused call wrote nothing"
         for at in range(0, len(keys), step):
             write(keys[at : at + step])
     assert int(node.read_many(keys).sum()) == len(keys)
     assert node.read_many(keys, type="lwwregister").tolist() == keys
 
 
-def test_a_sum_of_two_nodes_that_does_not_fit_is_refused_and_counted(tmp_path: Path) -> None:
+def test_an_overflowing_sum_of_two_actors_is_refused_and_counted(tmp_path: Path) -> None:
     async def main(address: str) -> None:
         async with crdtsync.aio.connect(address) as client:
             with pytest.raises(CounterOverflow, match=r"'full', keys\[1\]"):
                 await client.read_many(["a", "full"])
             assert client.status()["counters"]["counter_overflow"] == 1
 
-    for number in range(2):  # each start of a store that has left its directory once writes as an actor of its own
+    for number in range(2):  # after a backup, each incarnation writes as a new actor
         with crdtsync.open(tmp_path / "d") as node:
-            node.increment_many(["full"], MOST)
+            node.increment_many(["full"], INT64_MAX)
             node.backup(tmp_path / f"{number}.backup")
     with crdtsync.open(tmp_path / "d") as node, crdtsync.serve(node, stop_grace=0.1) as server:
         with crdtsync.connect(server.address) as client:
-            assert client.pncounter("full").value == 2 * MOST
+            assert client.pncounter("full").value == 2 * INT64_MAX
             for data in (node, client):
                 with pytest.raises(CounterOverflow, match=r"'full', keys\[1\]"):
                     data.read_many(["a", "full"])
@@ -347,23 +347,23 @@ def test_a_sum_of_two_nodes_that_does_not_fit_is_refused_and_counted(tmp_path: P
         asyncio.run(main(server.address))
 
 
-def test_scanning_columns(node: Data) -> None:
+def test_columns_scans_in_pages(node: Data) -> None:
     keys = [f"k:{number:03}" for number in range(250)]
     node.increment_many(keys[::-1], np.arange(250)[::-1])
     node.set_many(["k:010", "z"], ["text", 3])
     node.flag("k:001").enable()
     pages = list(node.columns("k:", rows=100))
-    assert [len(page.keys) for page in pages] == [100, 100, 49], "a step of 0 made no counter"
+    assert [len(page.keys) for page in pages] == [100, 100, 49], "an increment of 0 created no counter"
     assert [key for page in pages for key in page.keys.tolist()] == keys[1:]
     assert np.concatenate([page.values for page in pages]).tolist() == list(range(1, 250))
     [page] = node.columns(type="lwwregister")
     assert (page.keys.tolist(), page.values.tolist()) == (["k:010", "z"], ["text", 3])
     assert list(node.columns("none")) == []
     node.increment_many(page.keys, 9)
-    assert node.pncounter("z").value == 9, "what a scan gives is what a call takes"
+    assert node.pncounter("z").value == 9, "scanned keys are valid input to a bulk call"
 
 
-def test_buckets_are_apart(node: Data) -> None:
+def test_buckets_are_independent(node: Data) -> None:
     node.bucket("b").increment_many(["a"], 3)
     assert node.read_many(["a"]).tolist() == [0]
     assert node.bucket("b").read_many(["a"]).tolist() == [3]
@@ -374,10 +374,10 @@ def type_name(value: Any) -> str:
     return type(value).__name__
 
 
-# ---- the same as single writes
+# ---- equivalence with single writes
 
 NAMES = st.sampled_from(["a", "b", "b\x01", "c" * 255, "ü"])
-STEPS = st.integers(-3, 3) | st.sampled_from([2**40, -MOST])
+STEPS = st.integers(-3, 3) | st.sampled_from([2**40, -INT64_MAX])
 ELEMENTS = st.none() | st.booleans() | st.integers(-(2**65), 2**65) | st.floats(allow_nan=False) | st.text(max_size=40)
 WRITES = st.one_of(
     st.tuples(st.just("increment"), st.just("pncounter"), st.lists(st.tuples(NAMES, STEPS), max_size=8)),
@@ -398,7 +398,7 @@ def one_by_one(node: Any, verb: str, type: str, rows: list[tuple[str, Any]]) -> 
             getattr(getattr(node, type)(key), verb)(entry)
 
 
-def carried_out(call: Callable[..., None], *args: Any) -> str:
+def error_name(call: Callable[..., None], *args: Any) -> str:
     try:
         call(*args)
     except CrdtsyncError as error:
@@ -408,11 +408,11 @@ def carried_out(call: Callable[..., None], *args: Any) -> str:
 
 @given(writes=st.lists(WRITES, max_size=6))
 @settings(max_examples=cases(60), suppress_health_check=[HealthCheck.function_scoped_fixture])
-def test_equal_to_the_same_writes_one_by_one(writes: list[Any]) -> None:
+def test_bulk_writes_equal_single_writes(writes: list[Any]) -> None:
     with crdtsync.open(None) as bulk, crdtsync.open(None) as single:
         for verb, type, rows in writes:
-            ended = carried_out(in_bulk, bulk, verb, type, rows)
-            assert carried_out(one_by_one, single, verb, type, rows) == ended
+            bulk_error = error_name(in_bulk, bulk, verb, type, rows)
+            assert error_name(one_by_one, single, verb, type, rows) == bulk_error
         assert list(bulk.items()) == list(single.items())
         assert bulk.clock() == single.clock()
         for _, type, rows in writes:
@@ -422,7 +422,7 @@ def test_equal_to_the_same_writes_one_by_one(writes: list[Any]) -> None:
             found = [(page.keys.tolist(), page.values.tolist()) for page in bulk.columns(type=type, rows=2)]
             assert {key: value for page in found for key, value in zip(*page, strict=True)} == items
             assert all(len(page[0]) == 2 for page in found[:-1])
-        if not any(type == "lwwregister" for _, type, _ in writes):  # their stamps are of two moments
+        if not any(type == "lwwregister" for _, type, _ in writes):  # LWW timestamps differ between the nodes
             assert dict(rows_of(bulk)) == dict(rows_of(single))
 
 

@@ -1,4 +1,4 @@
-"""Consumers, and the feed's records and origins, on every kind of handle."""
+"""Consumers, and the records and origins of the change feed, embedded and remote."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def write(node: Data, *names: str) -> None:
             node.lwwregister(name).set(name)
 
 
-def test_a_snapshot_then_changes_and_both_resume_after_a_commit(node: Data) -> None:
+def test_snapshot_and_stream_both_resume_after_a_commit(node: Data) -> None:
     write(node, "a1", "a2", "a3", "a4", "b")
     node.delete("a2")
     with node.consumer("c", "a", batch_size=2) as consumer:
@@ -70,7 +70,7 @@ def test_a_commit_in_a_batch_is_atomic_with_it(node: Data) -> None:
     assert (keys_of(consumer), node.pncounter("orders").value) == ([], 1)
 
 
-def test_commits_are_invisible_and_come_to_rest(node: Data) -> None:
+def test_commits_are_invisible_and_cause_no_further_commits(node: Data) -> None:
     watcher, consumers = node.watch(), [node.consumer(name) for name in ("one", "two")]
     write(node, "k")
     clocks = []
@@ -129,7 +129,7 @@ def test_records_and_origins(node: Data, backing: Any) -> None:
     assert [change.value for change in node.consumer("bare", values=False, records=True).next(0)] == [None, None]
 
 
-def test_a_waiting_consumer_is_woken_by_changes_and_by_the_end(node: Data) -> None:
+def test_a_waiting_consumer_is_woken_by_changes_and_by_close(node: Data) -> None:
     consumer, seen, woken = node.consumer("c", snapshot=False), list[str](), threading.Event()
 
     def read() -> None:

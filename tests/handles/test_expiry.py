@@ -27,13 +27,13 @@ WRITES = {
 
 @pytest.fixture
 def unreaped(node, backing):
-    """A node whose background thread does not run: what has expired is only hidden."""
+    """Return a node whose maintenance thread is stopped, so expired keys are hidden but not removed."""
     backing._maintenance.stop()
     return node
 
 
 @pytest.mark.parametrize("type", WRITES)
-def test_an_expired_key_reads_as_absent_and_starts_afresh(unreaped, type):
+def test_an_expired_key_reads_as_absent_and_is_rewritten_from_empty(unreaped, type):
     node, handle = unreaped, getattr(unreaped, type)("k")
     empty = handle.value
     WRITES[type](handle)
@@ -61,7 +61,7 @@ def test_watchers_see_a_delete_and_the_rows_are_freed(node, backing):
     assert not rows.expiring
 
 
-def test_set_ends_a_deadline_and_other_writes_keep_it(node):
+def test_set_clears_a_deadline_and_other_writes_keep_it(node):
     node.lwwregister("r").set(1, ttl=100)
     node.map("m").update({"a": 1}, ttl=100)
     node.update_many({"many": {"a": 1}}, ttl=100)
@@ -93,7 +93,7 @@ def test_a_deadline_does_not_outlive_its_data(node):
         assert node.ttl(key) is None
 
 
-def test_a_field_expires_alone(unreaped):
+def test_a_field_expires_without_its_map(unreaped):
     record = unreaped.map("m")
     record.update({"a": 1})
     record.lwwregister("code").set(1234, ttl=0)
@@ -104,7 +104,7 @@ def test_a_field_expires_alone(unreaped):
     assert record.value == {"a": 1, "code": 1234, "inner": {"y": 2}}
 
 
-def test_bulk_and_atomic_writes_do_not_see_what_has_expired(unreaped):
+def test_bulk_and_atomic_writes_ignore_expired_values(unreaped):
     node = unreaped
     for key in "ab":
         node.pncounter(key).increment(5)
@@ -115,12 +115,12 @@ def test_bulk_and_atomic_writes_do_not_see_what_has_expired(unreaped):
     assert node.lwwregister("lease").compare_and_set(None, "you")
 
 
-def test_a_key_larger_than_a_batch_expires(open_data, place):
+def test_a_key_larger_than_a_batch_expires(open_data, deployment):
     node = open_data(cluster={"value_bytes_max": 4096, "batch_bytes_max": 16384})
     for start in range(0, 2500, 100):
         node.orset("s").update(range(start, start + 100))
     node.expire("s", 0)
-    until(lambda: place.nodes[0].status()["counters"].get("keys_expired"), 30)
+    until(lambda: deployment.nodes[0].status()["counters"].get("keys_expired"), 30)
     assert len(node.orset("s")) == 0
 
 

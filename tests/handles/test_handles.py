@@ -1,4 +1,4 @@
-"""Every handle on a single node: what it does, what it refuses, and that a refusal changes nothing."""
+"""Every handle on a single node: its operations, its errors, and that a refused call changes nothing."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from crdtsync.errors import (
 from tests.handles.conftest import Data
 from tests.system.integration.waiting import until
 
-MOST = 2**63 - 1
+INT64_MAX = 2**63 - 1
 
 
 def test_counters(node: Data) -> None:
@@ -39,10 +39,10 @@ def test_counters(node: Data) -> None:
     assert both.value == -1
 
 
-def test_a_reset_makes_room_in_a_full_counter_when_it_is_collected(tmp_path: Path) -> None:
+def test_a_full_counter_accepts_increments_after_reset_and_gc(tmp_path: Path) -> None:
     with crdtsync.open(tmp_path / "d", collect_interval=3600.0) as node:
         counter = node.pncounter("c")
-        counter.increment(MOST)
+        counter.increment(INT64_MAX)
         counter.reset()
         for step in (counter.increment, lambda: node.increment_many(["c"])):
             with pytest.raises(CounterOverflow, match="only once it is replicated and garbage-collected"):
@@ -50,24 +50,24 @@ def test_a_reset_makes_room_in_a_full_counter_when_it_is_collected(tmp_path: Pat
         assert counter.value == 0
     with crdtsync.open(tmp_path / "d", collect_interval=0.01) as node:
         until(lambda: node.status()["counters"].get("rows_collected", 0) > 0, 30.0)
-        node.pncounter("c").increment(MOST)
-        assert node.pncounter("c").value == MOST
+        node.pncounter("c").increment(INT64_MAX)
+        assert node.pncounter("c").value == INT64_MAX
 
 
-def test_counter_steps_of_nothing_and_at_the_limits(node: Data) -> None:
+def test_counter_amounts_of_zero_and_at_the_limits(node: Data) -> None:
     counter = node.pncounter("c")
     counter.increment(0)
     counter.decrement(0)
     node.gcounter("c").increment(0)
     assert node.clock() == {}
-    counter.increment(MOST)
-    counter.decrement(MOST)
+    counter.increment(INT64_MAX)
+    counter.decrement(INT64_MAX)
     assert counter.value == 0
     before = node.clock()
     for step in (lambda: counter.increment(1), lambda: counter.decrement(1)):
         with pytest.raises(CounterOverflow):
             step()
-    for step in (lambda: counter.increment(MOST + 1), lambda: counter.decrement(MOST + 1)):
+    for step in (lambda: counter.increment(INT64_MAX + 1), lambda: counter.decrement(INT64_MAX + 1)):
         with pytest.raises(CounterOverflow):
             step()
     assert (counter.value, node.clock()) == (0, before)
@@ -88,7 +88,7 @@ class Level(enum.IntEnum):
     LOW = 2
 
 
-def test_what_counts_as_a_step(node: Data) -> None:
+def test_counter_amounts_must_be_integers(node: Data) -> None:
     numpy = pytest.importorskip("numpy")
     counter = node.pncounter("c")
     counter.increment(Level.LOW)
@@ -124,11 +124,11 @@ def test_sets(node: Data) -> None:
     assert not hasattr(node.gset("s"), "discard")
 
 
-def test_elements_are_told_apart_exactly(node: Data) -> None:
-    tags, twins = node.orset("s"), [1, 1.0, True, "1", b"1", "caf\u00e9", "cafe\u0301", None, "", b"", (), ("", None)]
-    tags.update(twins)
-    assert len(tags) == len(twins)
-    assert {(type(each), each) for each in tags} == {(type(each), each) for each in twins}
+def test_elements_are_distinguished_by_type_and_bytes(node: Data) -> None:
+    tags, similar = node.orset("s"), [1, 1.0, True, "1", b"1", "caf\u00e9", "cafe\u0301", None, "", b"", (), ("", None)]
+    tags.update(similar)
+    assert len(tags) == len(similar)
+    assert {(type(each), each) for each in tags} == {(type(each), each) for each in similar}
     with pytest.raises(InvalidValue, match=r"Iterate|iterate"):
         _ = tags.value
     tags.remove(1.0)
@@ -138,7 +138,7 @@ def test_elements_are_told_apart_exactly(node: Data) -> None:
     assert tags.value == {1, "1", b"1", "caf\u00e9", "cafe\u0301", None, "", b"", (), ("", None)}
 
 
-def test_add_always_is_an_event_and_discard_of_the_absent_never(node: Data) -> None:
+def test_add_always_creates_an_event_and_a_no_op_removal_never_does(node: Data) -> None:
     tags = node.orset("s")
     tags.add("x")
     tags.add("x")
@@ -162,7 +162,7 @@ def test_elements_must_be_hashable_and_small_enough_for_a_row_key(node: Data) ->
         tags.add("x" * 65_536)
     with pytest.raises(ValueTooLarge):
         tags.update(["small", "x" * 65_536])
-    assert len(tags) == 1, "an update is all or nothing"
+    assert len(tags) == 1, "an update is atomic"
 
 
 def test_lww_register(node: Data) -> None:
@@ -278,7 +278,7 @@ def test_a_field_has_one_type(node: Data, kind: str, write: Callable[[Any], None
     assert node.status()["counters"]["field_type_error"] == 2
 
 
-def test_a_field_around_it_counts_too(node: Data) -> None:
+def test_enclosing_fields_are_type_checked_too(node: Data) -> None:
     node.map("p").lwwregister("size").set(1)
     with pytest.raises(FieldTypeError, match="size"):
         node.map("p").map("size").map("cm").lwwregister("width").set(1)
@@ -287,7 +287,7 @@ def test_a_field_around_it_counts_too(node: Data) -> None:
         node.map("p").lwwregister("box").set(1)
 
 
-def test_taking_away_never_asks_for_the_type(node: Data) -> None:
+def test_removals_do_not_check_the_field_type(node: Data) -> None:
     product = node.map("p")
     product.lwwregister("x").set(1)
     product.orset("x").discard(1)
@@ -330,7 +330,7 @@ def test_names_at_their_limits(node: Data) -> None:
         node.bucket("b" * 65)
 
 
-def test_a_cluster_may_set_narrower_bounds(open_data: Callable[..., Data]) -> None:
+def test_cluster_settings_can_lower_the_limits(open_data: Callable[..., Data]) -> None:
     node = open_data(cluster={"key_bytes_max": 10, "depth_max": 2, "value_bytes_max": 100})
     node.map("k" * 10).map("f" * 10).lwwregister("g" * 10).set("x" * 90)
     for call in (
@@ -347,7 +347,7 @@ def test_a_cluster_may_set_narrower_bounds(open_data: Callable[..., Data]) -> No
         crdtsync.open(None, name="n" * 65)
 
 
-def test_maps_nest_to_a_depth(node: Data) -> None:
+def test_map_nesting_depth_is_limited(node: Data) -> None:
     deep = node.map("m")
     for level in range(15):
         deep = deep.map("f" * 255 if level % 2 else "")
@@ -357,7 +357,7 @@ def test_maps_nest_to_a_depth(node: Data) -> None:
         deep.map("one").map("too many")
 
 
-def test_buckets_are_apart(node: Data) -> None:
+def test_buckets_are_independent(node: Data) -> None:
     flights, crew = node.bucket("flights"), node.bucket("crew")
     flights.pncounter("n").increment(2)
     crew.pncounter("n").increment(5)
@@ -368,7 +368,7 @@ def test_buckets_are_apart(node: Data) -> None:
     assert crew.digest() != flights.digest()
 
 
-def test_values_of_every_kind_come_back(node: Data) -> None:
+def test_values_of_every_type_round_trip(node: Data) -> None:
     from tests.rows.test_values import ALL_DIFFERENT, exact
 
     for number, value in enumerate(ALL_DIFFERENT):
@@ -376,7 +376,7 @@ def test_values_of_every_kind_come_back(node: Data) -> None:
         assert exact(node.lwwregister(f"v{number}").value) == exact(value)
 
 
-def test_handles_tell_what_they_are(node: Data) -> None:
+def test_handles_expose_key_path_and_repr(node: Data) -> None:
     handle = node.map("product").orset("tags")
     assert (handle.key, handle.path, repr(handle)) == ("product", ("tags",), "<orset 'product'['tags']>")
     assert "default" in repr(node.bucket("default"))

@@ -1,4 +1,4 @@
-"""Keys, items, and iteration: in order, each once, right while others write, and past the size of a slice."""
+"""Listing and iteration: ordered, without duplicates, under concurrent writes, and across slices."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from crdtsync.rows.txn import SLICE
 from tests.handles.conftest import Data, drain
 
 
-def test_keys_are_told_once_in_byte_order_while_they_are_live(node: Data) -> None:
+def test_live_keys_are_listed_once_in_byte_order(node: Data) -> None:
     names = ["b", "a", "a\x01", "ab", "a b", "\u00e9", "z", "A", "a\x01b"]
     for name in names:
         node.pncounter(name).increment()
@@ -45,8 +45,8 @@ def test_objects_that_are_larger_than_a_slice(node: Data) -> None:
     assert list(node.keys("b")) == ["big2"]
 
 
-def test_a_set_that_python_cannot_hold_spoils_no_listing(node: Data) -> None:
-    """It is a list there; only `.value` of the set itself raises."""
+def test_a_set_that_python_cannot_represent_does_not_break_listings(node: Data) -> None:
+    """Listings return such a set as a list. Only `.value` on the set's own handle raises."""
     with node.watch() as changes:
         node.orset("s").update([1, True, "x"])
         node.map("m").gset("s").update([0, 0.0])
@@ -70,8 +70,8 @@ def test_a_map_of_many_fields(node: Data) -> None:
     assert wide.value["04999"] == 5_000
 
 
-def test_iteration_while_others_write(node: Data) -> None:
-    """What stays is told exactly once; what comes or goes meanwhile may be told or not."""
+def test_iteration_under_concurrent_writes(node: Data) -> None:
+    """Stable entries appear exactly once. Entries added or removed during the iteration may or may not appear."""
     stays = {f"stays{number:04}" for number in range(2_500)}
     node.orset("s").update(stays)
     for start in range(0, 2_500, 500):
@@ -93,9 +93,9 @@ def test_iteration_while_others_write(node: Data) -> None:
     thread.start()
     try:
         for _ in range(5):
-            told = list(node.orset("s"))
-            assert len(told) == len(set(told))
-            assert {each for each in told if each.startswith("stays")} == stays
+            elements = list(node.orset("s"))
+            assert len(elements) == len(set(elements))
+            assert {each for each in elements if each.startswith("stays")} == stays
             names = list(node.keys())
             assert names == sorted(set(names))
             assert [name for name in names if len(name) == 5] == [f"k{number:04}" for number in range(2_500)]
@@ -105,8 +105,8 @@ def test_iteration_while_others_write(node: Data) -> None:
         thread.join()
 
 
-def test_the_value_of_an_object_is_of_one_state(node: Data) -> None:
-    """A token moves between two elements, batch by batch: no reader ever sees none or both."""
+def test_the_value_of_an_object_is_read_atomically(node: Data) -> None:
+    """Each batch swaps one marker element for the other, so a reader must always see exactly one of them."""
     node.orset("s").update([*range(1_500), "here"])
     stop = threading.Event()
 

@@ -1,4 +1,4 @@
-"""The ranked register and its forms, embedded and remote."""
+"""The ranked register and its max, min and first-write-wins variants, embedded and remote."""
 
 from datetime import UTC, date, datetime
 from decimal import Decimal
@@ -16,9 +16,9 @@ def objects(request, node):
 def test_the_greatest_rank_wins(objects):
     price = objects.rankedregister("price")
     assert (price.value, price.rank, price.exists) == (None, None, False)
-    for value, rank, stands in ("b", (2, 1), "b"), ("a", (1, 9), "b"), ("c", (2, 2), "c"), ("a", (2, 2), "a"):
+    for value, rank, winner in ("b", (2, 1), "b"), ("a", (1, 9), "b"), ("c", (2, 2), "c"), ("a", (2, 2), "a"):
         price.set(value, rank=rank)
-        assert price.value == objects.get("price") == stands
+        assert price.value == objects.get("price") == winner
     assert price.rank == (2, 2)
     price.clear()
     price.set("low", rank=0)

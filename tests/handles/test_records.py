@@ -71,7 +71,7 @@ def test_a_struct_is_stored_under_its_encoded_names(node):
 
 
 @pytest.mark.parametrize("kind", [DataclassProduct, ModelProduct])
-def test_a_misfit_names_the_record_and_the_field(node, kind):
+def test_a_conversion_error_names_the_record_and_the_field(node, kind):
     node.map("p").update(LAMP | {"launched": "soon"})
     with pytest.raises(InvalidValue, match=r"(?s)'p'.*launched"):
         node.map("p").to(kind)
@@ -124,7 +124,7 @@ def test_a_counter_field_is_not_overwritten(node):
     assert product.value == {"title": "Lamp", "stock": 5}
 
 
-def test_a_refusal_names_the_path_and_writes_nothing(node):
+def test_an_error_names_the_path_and_writes_nothing(node):
     with pytest.raises(InvalidValue, match=r"size.*boxes.*\[1\]"):
         node.map("p").update({"title": "Lamp", "size": {"boxes": [1, object()]}})
     with pytest.raises(InvalidKey, match=r"\['size'\]\[7\]"):
@@ -208,7 +208,7 @@ def test_an_absent_record_is_a_key_error(node):
         node.map("nope").to(dict)
 
 
-def test_an_empty_mapping_gives_way_to_a_map(node):
+def test_an_empty_mapping_is_replaced_by_a_map(node):
     node.map("m").update({"cart": {}})
     node.map("m").map("cart").pncounter("x").increment()
     assert node.get("m") == {"cart": {"x": 1}}

@@ -1,4 +1,4 @@
-"""Tokens and wait_for: where a replica stands, told and waited for."""
+"""Session tokens and `wait_for`, embedded and remote."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.handles.conftest import DEADLINE, Data
 from tests.node.listeners import listener_count
 
 
-def test_a_token_of_the_past_is_there(node: Data) -> None:
+def test_waiting_for_a_past_token_returns_at_once(node: Data) -> None:
     empty = node.token()
     node.pncounter("a").increment()
     node.bucket("b").pncounter("a").increment()
@@ -24,15 +24,15 @@ def test_a_token_of_the_past_is_there(node: Data) -> None:
     assert node.token() == node.token()
 
 
-def test_what_nobody_has_is_told_as_lost(node: Data) -> None:
-    """A node that is alone knows that nobody else can have what it lacks."""
+def test_events_that_no_node_has_raise_token_lost(node: Data) -> None:
+    """A node without peers knows that the events it lacks cannot arrive."""
     node.pncounter("a").increment()
     with pytest.raises(TokenLost):
         node.wait_for(make_token(node.name, {"default": {77: 1}}), timeout=DEADLINE)
     assert node.status()["counters"]["token_lost"] == 1
 
 
-def test_waiting_ends_when_it_comes_or_when_the_time_is_up(node: Data, backing: Node) -> None:
+def test_waiting_ends_on_arrival_or_timeout(node: Data, backing: Node) -> None:
     node.pncounter("a").increment()
     backing.sessions.lost = lambda clocks: False
     with pytest.raises(WaitTimeout, match="1 event"):
@@ -46,7 +46,7 @@ def test_waiting_ends_when_it_comes_or_when_the_time_is_up(node: Data, backing: 
     assert not thread.is_alive()
 
 
-def test_tokens_of_others_are_refused(node: Data, open_data: Callable[..., Data]) -> None:
+def test_foreign_and_malformed_tokens_are_refused(node: Data, open_data: Callable[..., Data]) -> None:
     node.pncounter("a").increment()
     other = open_data()
     other.pncounter("a").increment()

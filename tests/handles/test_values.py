@@ -14,7 +14,7 @@ from tests.handles.conftest import Data
 HASHABLE = [date(2026, 1, 31), time(9, 30), time(9, 30, tzinfo=UTC), timedelta(days=-1), frozenset({1, "a"})]
 
 
-def test_registers_and_sets_hold_them(node: Data) -> None:
+def test_registers_and_sets_hold_extended_types(node: Data) -> None:
     for value in [*HASHABLE, {1, 2}]:
         node.lwwregister("r").set(value)
         found = node.lwwregister("r").value
@@ -24,7 +24,7 @@ def test_registers_and_sets_hold_them(node: Data) -> None:
     assert np.int64(200) in node.orset("s")
 
 
-def test_a_refusal_names_the_path(node: Data) -> None:
+def test_an_error_names_the_path(node: Data) -> None:
     with pytest.raises(InvalidValue, match=r'at \["lines"\]\[1\]'):
         node.lwwregister("r").set({"lines": [1, object()]})
     with pytest.raises(InvalidValue, match=r'values\[1\].*at \["a"\]'):
@@ -32,7 +32,7 @@ def test_a_refusal_names_the_path(node: Data) -> None:
     assert list(node.keys()) == []
 
 
-def test_bulk_calls_take_them(node: Data) -> None:
+def test_bulk_calls_accept_extended_types(node: Data) -> None:
     columns = [
         (np.array(["2026-01-31", "NaT"], "M8[D]"), [date(2026, 1, 31), None]),
         (np.array(["2026-01-31T09:30", "NaT"], "M8[ns]"), [datetime(2026, 1, 31, 9, 30), None]),

@@ -1,4 +1,4 @@
-"""Watchers: what is told in the end, and from where it goes on; for coalescing and order see tests/node."""
+"""Watchers: the final state they report, and resuming from tokens. See tests/node for coalescing and order."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from tests.handles.conftest import DEADLINE, Data, drain
 
 
 def last(changes: list[Change]) -> dict[tuple[Any, ...], tuple[Any, bool]]:
-    """What was told last of each object."""
+    """Return the last reported state of each object."""
     return {(each.bucket, each.key, *each.path, each.type): (each.value, each.deleted) for each in changes}
 
 
-def test_changes_are_told_with_their_state(node: Data) -> None:
+def test_changes_carry_the_current_state(node: Data) -> None:
     node.pncounter("before").increment()
     with node.watch() as changes:
         assert changes.next(0) is None
@@ -44,10 +44,10 @@ def test_prefix_bucket_and_values(node: Data) -> None:
     node.orset("product").add("x")
     node.orset("pro").add("x")
     other.orset("product").add("y")
-    told = {name: last(drain(watcher, node)) for name, watcher in watchers.items()}
+    reported = {name: last(drain(watcher, node)) for name, watcher in watchers.items()}
     mine, short = ("default", "product", "orset"), ("default", "pro", "orset")
     theirs = ("other", "product", "orset")
-    assert told == {
+    assert reported == {
         "prefix": {mine: ({"x"}, False)}, "other": {theirs: ({"y"}, False)}, "named": {theirs: ({"y"}, False)},
         "all": {mine: ({"x"}, False), short: ({"x"}, False), theirs: ({"y"}, False)}, "bare": {mine: (None, False)},
     }  # fmt: skip
@@ -62,7 +62,7 @@ def test_prefix_bucket_and_values(node: Data) -> None:
         node.watch(after="nonsense")
 
 
-def test_resuming_from_a_token_leaves_nothing_out(node: Data) -> None:
+def test_resuming_from_a_token_skips_nothing(node: Data) -> None:
     node.pncounter("a").increment()
     token = node.token()
     node.pncounter("b").increment()
@@ -71,10 +71,10 @@ def test_resuming_from_a_token_leaves_nothing_out(node: Data) -> None:
     node.pncounter("a").increment()
     with node.watch(after=token) as changes:
         assert {change.key for change in drain(changes, node)} == {"a", "b", "s"}
-        told = changes.token
+        resume_token = changes.token
         node.flag("f").enable()
         assert {change.key for change in drain(changes, node)} == {"f"}
-    with node.watch(after=told) as changes:
+    with node.watch(after=resume_token) as changes:
         assert {change.key for change in drain(changes, node)} == {"f"}
     with node.watch(after=node.token()) as changes:
         assert drain(changes, node) == []
@@ -86,22 +86,22 @@ def test_a_token_in_the_middle_of_a_burst_repeats_rather_than_skips(node: Data) 
             with node.batch():
                 for number in range(5):
                     node.pncounter(f"c{number}").increment()
-            told = [changes.next(DEADLINE) for _ in range(stop)]
-        assert told[-1] is not None
-        with node.watch(after=told[-1].token) as changes:
+            reported = [changes.next(DEADLINE) for _ in range(stop)]
+        assert reported[-1] is not None
+        with node.watch(after=reported[-1].token) as changes:
             rest = {change.key for change in drain(changes, node)}
-        assert rest | {change.key for change in told if change} == {f"c{number}" for number in range(5)}
+        assert rest | {change.key for change in reported if change} == {f"c{number}" for number in range(5)}
         assert rest == set() if stop == 5 else rest
 
 
-def test_a_reader_that_waits_is_woken_by_changes_and_by_the_end(node: Data) -> None:
-    told: list[Change] = []
+def test_a_waiting_reader_is_woken_by_changes_and_by_close(node: Data) -> None:
+    reported: list[Change] = []
     changes = node.watch()
-    reader = threading.Thread(target=lambda: told.extend(changes))
+    reader = threading.Thread(target=lambda: reported.extend(changes))
     reader.start()
     for number in range(4):
         node.orset("s").add(number)
-    while not (told and told[-1].value == {0, 1, 2, 3}):
+    while not (reported and reported[-1].value == {0, 1, 2, 3}):
         assert reader.is_alive()
     node.close()
     reader.join(DEADLINE)

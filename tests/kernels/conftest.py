@@ -1,4 +1,4 @@
-"""Every test of the kernels runs on both implementations; a missing compiled one fails, it is not skipped."""
+"""Run each kernel test on both implementations. A missing compiled extension fails the test instead of skipping it."""
 
 from __future__ import annotations
 

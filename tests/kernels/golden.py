@@ -1,7 +1,7 @@
-"""Golden vectors of the kernels: calls and what they give, as bytes for ever.
+"""Golden vectors for the kernels: calls and their results, which must never change.
 
-`python -m tests.kernels.golden` writes a file in tests/golden once and refuses to write over it: rows on disks and on
-the wire have these bytes.  Kernels that came later have files of their own.
+`python -m tests.kernels.golden` writes the missing files in tests/golden and never overwrites one, because stored and
+replicated rows depend on these bytes. Add a new file for a new kernel.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ Case = tuple[str, list[Any]]
 
 
 def to_json(value: Any) -> Any:
-    """Bytes as {"hex": ...}, dicts as {"map": pairs}, tuples as lists, sets as sorted lists."""
+    """Convert to JSON: bytes as {"hex": ...}, dicts as {"map": pairs}, tuples as lists, sets as sorted lists."""
     if isinstance(value, bytes):
         return {"hex": value.hex()}
     if isinstance(value, dict):
@@ -28,7 +28,7 @@ def to_json(value: Any) -> Any:
 
 
 def from_json(value: Any, depth: int = 0) -> Any:
-    """Arguments again: a list of arguments, which may hold lists, which may hold rows."""
+    """Convert JSON back to arguments. The two outer levels become lists, and deeper levels (rows) become tuples."""
     if isinstance(value, dict):
         return bytes.fromhex(value["hex"]) if "hex" in value else {from_json(k): v for k, v in value["map"]}
     if isinstance(value, list):
@@ -38,7 +38,7 @@ def from_json(value: Any, depth: int = 0) -> Any:
 
 
 def images(k: Any) -> dict[str, bytes]:
-    """One image of every shape."""
+    """Return one encoded row of every shape."""
     presence, values = k.presence_add(None, 0, 1), k.values_set(None, 0, 7, b"\x01")
     cell = k.cell_add(k.cell_add(None, 1, 3, 40, 0), 1, 300, 0, 2)
     return {
@@ -60,7 +60,7 @@ def images(k: Any) -> dict[str, bytes]:
 
 
 def keyed(k: Any) -> list[list[bytes]]:
-    """Those images under keys of their kinds, in key order."""
+    """Return the rows of `images` under row keys that match their kinds, in key order."""
     tails = {0: b"o\xa1e", 1: b"v", 2: b"l", 3: b"p"}
     rows = []
     for name, image in images(k).items():
@@ -69,8 +69,8 @@ def keyed(k: Any) -> list[list[bytes]]:
     return sorted(rows)
 
 
-def later_cases(k: Any) -> list[Case]:
-    """Calls of the kernels that came with journal format 3."""
+def cell_run_cases(k: Any) -> list[Case]:
+    """Return calls of the kernels for WAL format 3."""
     shapes = images(k)
     return [
         ("cell_at", [shapes["counted"], 1, 2**40, 41, 2]),
@@ -79,8 +79,8 @@ def later_cases(k: Any) -> list[Case]:
     ]
 
 
-def part_cases(k: Any) -> list[Case]:
-    """Calls of the kernels that take parts in."""
+def chunk_cases(k: Any) -> list[Case]:
+    """Return calls of the kernels that validate and merge chunks."""
     rows, clock = keyed(k), {0: 7, 1: 300, 2: 2**33}
     mapping = sorted(range(len(IDS)), key=lambda actor: IDS[actor])
     columns = k.rows_pack([(key, image) for key, image in rows], {actor: at for at, actor in enumerate(mapping)})
@@ -101,7 +101,7 @@ def part_cases(k: Any) -> list[Case]:
 
 
 def cases(k: Any) -> list[Case]:
-    """Calls that together use every kernel of the first version."""
+    """Return calls that cover the varint, row and column kernels."""
     shapes = images(k)
     rows, clock = keyed(k), {0: 7, 1: 300, 2: 2**33}
     out: list[Case] = [("varint_encode", [value]) for value in (0, 1, 127, 128, 16_384, 2**63, 2**64 - 1)]
@@ -129,7 +129,7 @@ def cases(k: Any) -> list[Case]:
 
 
 def column_cases(k: Any, rows: list[list[bytes]], clock: dict[int, int]) -> list[Case]:
-    """Packing, unpacking and digest of all rows at once."""
+    """Return calls that pack, unpack and digest all rows at once."""
     mapping = sorted(range(len(IDS)), key=lambda actor: IDS[actor])
     positions = {actor: position for position, actor in enumerate(mapping)}
     pairs = [(key, image) for key, image in rows]
@@ -149,13 +149,13 @@ def column_cases(k: Any, rows: list[list[bytes]], clock: dict[int, int]) -> list
 
 
 def name_cases(k: Any) -> list[Case]:
-    """What the row keys of objects begin with."""
+    """Return calls that build row key prefixes from valid and invalid names."""
     names = ("a", "\u00e9\u4e16", "", "a\0b", "\ud800", "x" * 255, "x" * 256, 7)
     return [("name_prefix", [name, b"g", 255]) for name in names]
 
 
 def value_cases(k: Any) -> list[Case]:
-    """Values of the simple types, at the edges of their forms; what is too long, or needs a closer look."""
+    """Return calls that pack scalars at their encoding boundaries, oversized values and slow-path values."""
     edges = [2**bits + by for bits in (5, 7, 8, 15, 16, 31, 32, 63, 64) for by in (-1, 0, 1)]
     numbers = [0, *edges, *(-edge for edge in edges)]
     texts = ["", "abc", "\u00e9\u4e16", "x" * 31, "x" * 32, "x" * 255, "x" * 256, "\ud800"]
@@ -167,14 +167,14 @@ def value_cases(k: Any) -> list[Case]:
 
 
 def vector_cases(k: Any) -> list[Case]:
-    """Clocks side by side: equal, one behind, each ahead, an entry of 0, none at all."""
+    """Return calls on pairs of version vectors: equal, one behind, concurrent, with a zero entry, and empty."""
     clocks = [{}, {1: 5}, {1: 4, 2: 2**40}, {2**64 - 1: 1, 1: 5}, {3: 0}]
     pairs = [[dict(x), dict(y)] for x in clocks for y in clocks]
     return [(name, pair) for name in ("vector_covers", "vector_join", "vector_missing") for pair in pairs]
 
 
 def token_cases(k: Any) -> list[Case]:
-    """Tokens, and texts that are none: altered, cut off, of another alphabet."""
+    """Return calls on valid tokens and on altered, truncated and wrong-alphabet ones."""
     contents = [b"", b"\0", bytes(range(256)), b"\xfb\xff" * 20]
     tokens = [k.token_wrap(content) for content in contents]
     others = ["", "c1.", "c2" + tokens[1][2:], tokens[2][:-1], tokens[2] + "A", tokens[3].replace("-", "+"), "c1.AAAA"]
@@ -182,7 +182,7 @@ def token_cases(k: Any) -> list[Case]:
 
 
 def event_cases(k: Any) -> list[Case]:
-    """Images columns in which each event leads to one row, and some in which one leads to two."""
+    """Return calls on row columns in which every dot belongs to one row, and on some in which two rows share one."""
     register = k.row_repair(k.latest_set(None, 0, 1, 5, b"a"), k.latest_set(None, 1, 7, 6, b"b"), IDS)
     rows = [k.presence_add(None, 0, 2), register, k.cell_add(None, 1, 2, 1, 0), k.values_set(None, 0, 1, b"a")]
     both = [*rows, k.presence_add(None, 1, 7)]
@@ -195,7 +195,7 @@ def event_cases(k: Any) -> list[Case]:
 
 
 def named_cases(k: Any) -> list[Case]:
-    """Row keys by their names: system rows, a name, a longer name that starts with it."""
+    """Return calls that select row keys by name, with system rows and a name that is a prefix of another."""
     keys = [b"a\0l", b"\0E\1a\0", b"ab\0l", b"b\0ma\0l", b"a\0mf\0l"]
     return [("keys_named", [keys, names]) for names in ({}, {b"a": 1}, {b"ab": 1, b"b": 1})]
 
@@ -204,12 +204,12 @@ def main() -> None:
     from tests.laws import load
 
     k = load("pure")
-    for path, made in FILES.items():
+    for path, make_cases in FILES.items():
         if path.exists():
-            print(f"{path} is there and stays as it is")
+            print(f"{path} already exists and is left unchanged")
             continue
         vectors = []
-        for name, args in made(k):
+        for name, args in make_cases(k):
             stored = to_json(args)
             vectors.append([name, stored, to_json(getattr(k, name)(*from_json(stored)))])
         with path.open("x", encoding="ascii") as file:
@@ -218,8 +218,8 @@ def main() -> None:
 
 FILES: dict[Path, Callable[[Any], list[Case]]] = {
     GOLDEN / "kernels.json": cases,
-    GOLDEN / "kernels-runs.json": later_cases,
-    GOLDEN / "kernels-parts.json": part_cases,
+    GOLDEN / "kernels-runs.json": cell_run_cases,
+    GOLDEN / "kernels-parts.json": chunk_cases,
     GOLDEN / "kernels-names.json": name_cases,
     GOLDEN / "kernels-events.json": event_cases,
     GOLDEN / "kernels-vectors.json": vector_cases,

@@ -1,7 +1,7 @@
-"""States reached by histories: a few replicas with exact clocks write one object, exchange whole transfers and collect.
+"""Reachable row states: replicas with exact version vectors write one object, exchange full state and run GC.
 
-Each replica keeps its rows twice: as images, by the kernels under test, and as rows of the reference model, under the
-64-bit actor ids.  After every step the two must say the same.
+Each replica keeps its rows twice: encoded by the kernels under test, and as rows of the reference model, keyed by
+64-bit actor id. The two must agree after every step.
 """
 
 from __future__ import annotations
@@ -21,23 +21,23 @@ TAIL_OF = {PRESENCE: b"o\x01", VALUES: b"v", LATEST: b"l", CELL: b"p"}
 IDS = [7 * 2**60, 3, 2**64 - 1, 2**33, 1, 2**40, 5 * 2**60, 2**20] + [2**50 - 97 * n for n in range(200)]
 PAYLOADS = (b"\x01", b"\x02", b"", b"x" * 130)
 
-VERBS = ("write", "write", "write", "remove", "send", "send", "send", "collect", "restart")
+ACTIONS = ("write", "write", "write", "remove", "send", "send", "send", "collect", "restart")
 Step = tuple[str, int, int, int]
 
 
 def steps(most: int = 25) -> st.SearchStrategy[list[Step]]:
-    """Histories over three replicas: (verb, replica, other replica, number)."""
+    """Return a strategy for histories over three replicas. A step is (action, replica, other replica, number)."""
     replica = st.integers(0, 2)
-    return st.lists(st.tuples(st.sampled_from(VERBS), replica, replica, st.integers(0, 5)), max_size=most)
+    return st.lists(st.tuples(st.sampled_from(ACTIONS), replica, replica, st.integers(0, 5)), max_size=most)
 
 
 def row_key(kind: int, owner: int = 0) -> bytes:
-    """The key of the one object; of one of its cells for a counter."""
+    """Return the row key of the object under test. For a counter, it is the key of the cell of `owner`."""
     return b"k\0" + TAIL_OF[kind] + (owner.to_bytes(4, "big") if kind == CELL else b"")
 
 
 class Replica:
-    """Rows as images and as the model's rows, and the clock that is exact for both."""
+    """Encoded rows, the matching model rows, and the version vector that is exact for both."""
 
     def __init__(self, actor: int) -> None:
         self.actor = actor
@@ -57,26 +57,26 @@ class History:
         self.kernels, self.kind = kernels, kind
         self.replicas = [Replica(actor) for actor in range(3)]
         self.actors = 3
-        self.states: dict[bytes, list[bytes]] = {}  # every image a row has had anywhere
+        self.states: dict[bytes, list[bytes]] = {}  # every encoding that each row has had on any replica
         self.updates: list[tuple[bytes, bytes]] = []  # (before, after) of local operations
 
     def play(self, steps: list[Step]) -> History:
-        for verb, number, other, value in steps:
+        for action, number, other, value in steps:
             replica = self.replicas[number]
-            if verb == "write":
+            if action == "write":
                 self.write(replica, value)
-            elif verb == "remove":
+            elif action == "remove":
                 self.remove(replica)
-            elif verb == "send" and number != other:
+            elif action == "send" and number != other:
                 self.send(replica, self.replicas[other])
-            elif verb == "collect":
+            elif action == "collect":
                 self.collect(replica)
-            elif verb == "restart":
+            elif action == "restart":
                 replica.actor, self.actors = self.actors, self.actors + 1
         return self
 
     def heal(self) -> None:
-        """Everyone gets everything."""
+        """Exchange state until all replicas have converged."""
         for _ in range(2):
             for source in self.replicas:
                 for target in self.replicas:
@@ -131,7 +131,7 @@ class History:
             self.put(replica, key, new, row.touched(*dot, body))
 
     def stamp(self, replica: Replica, key: bytes, time: int) -> int:
-        """A clock that hardly moves, so that stamps often tie."""
+        """Return a timestamp from a clock that barely advances, so that timestamps often tie."""
         row = replica.rows.get(key)
         return max(time, replica.stamp_floor + 1, row.body[0] + 1 if row else 0)
 
@@ -142,10 +142,10 @@ class History:
         self.states.setdefault(key, []).append(image)
         replica.images[key], replica.rows[key] = image, row
 
-    # ---- transfers and collection ----
+    # ---- replication and garbage collection ----
 
     def send(self, source: Replica, target: Replica) -> None:
-        """A whole transfer: rows and claim at once."""
+        """Send the full state: all rows and the version vector, atomically."""
         ids_clock = target.ids_clock()
         for key, image in source.images.items():
             current = target.images.get(key)
@@ -164,7 +164,7 @@ class History:
         target.stamp_floor = max(target.stamp_floor, source.stamp_floor)
 
     def collect(self, replica: Replica) -> None:
-        """Forget dead rows that every replica has seen, once their clocks are covered here."""
+        """Drop tombstones that every replica has seen, once this replica covers all their version vectors."""
         clocks = [other.clock for other in self.replicas]
         if not all(covers(replica.clock, clock) for clock in clocks):
             return
@@ -174,10 +174,10 @@ class History:
                     replica.stamp_floor = max(replica.stamp_floor, self.kernels.row_latest(image)[0])
                 del replica.images[key], replica.rows[key]
 
-    # ---- what it all means ----
+    # ---- comparison with the model ----
 
     def as_model(self, image: bytes) -> model.Row:
-        """An image read through the kernels, as a row of the model."""
+        """Decode an encoded row with the kernels and return it as a model row."""
         ctx = {IDS[actor]: seq for actor, seq in self.kernels.row_context(image)}
         body: Any
         if self.kind == PRESENCE:
@@ -200,7 +200,7 @@ class History:
 
 
 def values_body(image: bytes) -> dict[tuple[int, int], bytes]:
-    """Live dots of a VALUES image with their payloads; no kernel gives them together."""
+    """Return the live dots of a VALUES row with their payloads. No kernel returns both together."""
     from crdtsync.kernels.pure.row_codec import decode
 
     return {(IDS[actor], seq): payload for actor, (seq, payload) in decode(image).live.items()}

@@ -1,4 +1,4 @@
-"""Kernels over columns: both are equal, and do what the single ones do, row by row."""
+"""Bulk kernels: both implementations agree with each other and with the single-row kernels."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ from tests.kernels.golden import images as golden_images
 from tests.laws import BULK, implementations, load, outcome
 from tests.lengths import cases
 
-MOST = 2**63 - 1
-PARTS = {"pure": "crdtsync.kernels.pure.bulk", "native": "crdtsync._native"}
-BOTH = [importlib.import_module(PARTS[name]) for name in implementations()]
+INT64_MAX = 2**63 - 1
+MODULES = {"pure": "crdtsync.kernels.pure.bulk", "native": "crdtsync._native"}
+BOTH = [importlib.import_module(MODULES[name]) for name in implementations()]
 ANY = st.one_of(
     st.none(), st.booleans(), st.integers(-(2**66), 2**66),
     st.sampled_from([2**64 - 1, 2**64, -(2**63), -33, -32, 127]),
@@ -33,10 +33,10 @@ ANY = st.one_of(
 
 
 def same(name: str, *args: Any) -> Any:
-    """What both kernels give."""
-    answers = [outcome(getattr(module, name), *args) for module in BOTH]
-    assert all(answer == answers[0] for answer in answers), name
-    return answers[0][1]
+    """Call a kernel in each implementation, check that they agree, and return the result."""
+    results = [outcome(getattr(module, name), *args) for module in BOTH]
+    assert all(result == results[0] for result in results), name
+    return results[0][1]
 
 
 def column(texts: list[bytes]) -> tuple[array[int], bytes]:
@@ -52,7 +52,7 @@ def test_both_have_every_kernel() -> None:
 
 @given(texts=st.lists(st.text(max_size=6) | st.sampled_from(["\ud800", "k" * 9, "ж" * 4, 7, b"x", "a\0"]), max_size=6))
 @settings(max_examples=cases(300))
-def test_texts_are_packed_as_names_are_checked(texts: list[Any]) -> None:
+def test_texts_pack_validates_like_check_name(texts: list[Any]) -> None:
     offsets, data, bad = same("texts_pack", texts, 8)
     wrong = [number for number, text in enumerate(texts) if not is_name(text)]
     assert bad == (wrong[0] if wrong else -1)
@@ -71,7 +71,7 @@ def is_name(text: Any) -> bool:
 
 @given(ends=st.lists(st.integers(-2, 12), max_size=6), data=st.binary(max_size=12) | st.text().map(str.encode))
 @settings(max_examples=cases(500))
-def test_columns_from_elsewhere_are_checked(ends: list[int], data: bytes) -> None:
+def test_texts_check_validates_external_columns(ends: list[int], data: bytes) -> None:
     bad = same("texts_check", array("q", ends), data, 4)
     if ends and bad < 0:
         pieces = [data[start:end] for start, end in pairwise(ends)]
@@ -91,21 +91,21 @@ def test_payloads_are_the_canonical_bytes(entries: list[Any], most: int) -> None
         packed = values.encode(entry, bytes_max=most)
     except CrdtsyncError:
         return
-    assert type(entry) is list or (type(entry) is int and len(packed) > 9), "else it could have been packed"
+    assert type(entry) is list or (type(entry) is int and len(packed) > 9), "the kernel should have packed it"
 
 
 NAMES = st.lists(st.sampled_from([b"a", b"b", b"ab", "ж".encode()]), max_size=8)
 
 
-class Changed:
-    """What the kernels put, over rows of which some are in layers and some below."""
+class BulkWriteRunner:
+    """Runs a bulk write kernel on rows that are split between memtables and the row table."""
 
     def __init__(self, seen: list[dict[bytes, bytes | None]], below: dict[bytes, bytes]) -> None:
         self.layers, self.known = tuple(seen), below
-        self.asked: list[bytes] = []
+        self.requested: list[bytes] = []
 
     def below(self, keys: list[bytes]) -> list[bytes | None]:
-        self.asked += keys
+        self.requested += keys
         return [self.known.get(key) for key in keys]
 
     def run(self, module: Any, name: str, code: bytes, seq: int, names: list[bytes], *given: Any) -> Any:
@@ -113,7 +113,7 @@ class Changed:
         args = (rows, self.layers, self.below, code, 3, seq)
         done = outcome(getattr(module, name), *args, *column(names), 0, len(names), *given)
         assert len(set(rows.keys)) == len(rows.keys) == len(rows.images) == len(rows.before)
-        assert self.asked == [key for key in rows.keys if not any(key in layer for layer in self.layers)]
+        assert self.requested == [key for key in rows.keys if not any(key in layer for layer in self.layers)]
         for key, before in zip(rows.keys, rows.before, strict=True):
             upper = bool(self.layers) and key in self.layers[0]
             held = [layer[key] for layer in self.layers if key in layer]
@@ -121,28 +121,30 @@ class Changed:
         return done, dict(zip(rows.keys, rows.images, strict=True)), rows.before, rows.events
 
 
-def both(name: str, code: bytes, names: list[bytes], *given: Any) -> Any:
-    """What both make of a first call on nothing, and of a second one on what the first has left, here and there."""
-    first = [Changed([], {}).run(module, name, code, 1, names, *given) for module in BOTH]
-    assert all(answer == first[0] for answer in first)
-    rows = [(key, image) for key, image in first[0][1].items() if image is not None]  # one may have got no further
-    upper: dict[bytes, bytes | None] = dict(rows[::3]) | {key: None for key, _ in rows[3::4]}  # some are gone
+def run_twice(name: str, code: bytes, names: list[bytes], *given: Any) -> Any:
+    """Run a kernel in each implementation on an empty bucket, then again on its rows spread over all storage levels."""
+    first = [BulkWriteRunner([], {}).run(module, name, code, 1, names, *given) for module in BOTH]
+    assert all(result == first[0] for result in first)
+    # the call may have stopped at a row
+    rows = [(key, image) for key, image in first[0][1].items() if image is not None]
+    # None marks a deleted row
+    upper: dict[bytes, bytes | None] = dict(rows[::3]) | {key: None for key, _ in rows[3::4]}
     lower = {key: image for key, image in rows[1::3] if image is not None}
     below = {key: image for key, image in rows[2::3] if image is not None}
-    second = [Changed([upper, lower], below).run(module, name, code, 50, names, *given) for module in BOTH]
-    assert all(answer == second[0] for answer in second)
+    second = [BulkWriteRunner([upper, lower], below).run(module, name, code, 50, names, *given) for module in BOTH]
+    assert all(result == second[0] for result in second)
     return first[0], second[0]
 
 
 @given(names=NAMES, data=st.data())
 @settings(max_examples=cases(200))
-def test_cells(names: list[bytes], data: st.DataObject) -> None:
-    amounts = st.integers(-5, 5) | st.sampled_from([MOST, -MOST, 2**62])
+def test_cells_step_agrees_with_cells_sum(names: list[bytes], data: st.DataObject) -> None:
+    amounts = st.integers(-5, 5) | st.sampled_from([INT64_MAX, -INT64_MAX, 2**62])
     steps = array("q", data.draw(st.lists(amounts, min_size=len(names), max_size=len(names))))
-    first, _ = both("cells_step", b"p", names, steps)
+    first, _ = run_twice("cells_step", b"p", names, steps)
     (kind, (stopped, events, size)), rows, before, keys = first
     assert kind == "tuple" and events <= len(keys)
-    assert not any(before), "there was nothing"
+    assert not any(before), "no row existed before"
     assert list(rows) == list(dict.fromkeys(keys))
     if stopped < 0:
         assert events == len(keys)
@@ -154,7 +156,7 @@ def test_cells(names: list[bytes], data: st.DataObject) -> None:
             assert total == sum(step for other, step in zip(names, steps, strict=True) if other == name)
 
 
-def test_a_sum_of_cells_that_does_not_fit() -> None:
+def test_cells_sum_reports_overflow() -> None:
     rows: dict[bytes, bytes | None] = {}
     for actor in (1, 2):
         put, steps = BOTH[0].BulkRows(), array("q", [1, 2**62])
@@ -167,8 +169,8 @@ def test_a_sum_of_cells_that_does_not_fit() -> None:
 
 
 @pytest.mark.parametrize("count", [1, 5, 90, 5_000, 50_000])
-def test_rows_are_found_in_layers_of_any_size(count: int) -> None:
-    """Look-ups by the layout of dicts: with indexes of one, two and four bytes, past what was there, and in chains."""
+def test_rows_are_found_in_memtables_of_any_size(count: int) -> None:
+    """Cover the dict layouts: indexes of one, two and four bytes, deleted entries, and collision chains."""
     rng = random.Random(count)
     names = [b"%d" % rng.getrandbits(40) for _ in range(count)]
     upper: dict[bytes, bytes | None] = {name + b"\0l": b"upper " + name for name in names}
@@ -177,14 +179,14 @@ def test_rows_are_found_in_layers_of_any_size(count: int) -> None:
         del upper[name + b"\0l"]
     for name in names[::5]:
         upper[name + b"\0l"] = None
-    asked = [*names, *(b"not " + name for name in names)]
-    rng.shuffle(asked)
-    rowkeys = [name + b"\0l" for name in asked]
+    requested = [*names, *(b"not " + name for name in names)]
+    rng.shuffle(requested)
+    rowkeys = [name + b"\0l" for name in requested]
     wanted = [upper[key] if key in upper else lower.get(key) for key in rowkeys]
-    assert same("images_of", (upper, lower), None, b"l", *column(asked), 0, len(asked)) == wanted
+    assert same("images_of", (upper, lower), None, b"l", *column(requested), 0, len(requested)) == wanted
     for module in BOTH:
         missed: list[bytes] = []
-        found = module.images_of(({}, lower, upper), missed.append, b"l", *column(asked), 0, len(asked))
+        found = module.images_of(({}, lower, upper), missed.append, b"l", *column(requested), 0, len(requested))
         assert found == [lower[key] if key in lower else upper.get(key) for key in rowkeys]
         assert missed == [key for key in rowkeys if key not in upper and key not in lower]
 
@@ -193,10 +195,10 @@ def test_rows_are_found_in_layers_of_any_size(count: int) -> None:
 @settings(max_examples=cases(100))
 def test_presences_and_registers(names: list[bytes], data: st.DataObject) -> None:
     payloads = data.draw(st.lists(st.binary(max_size=5), min_size=len(names), max_size=len(names)))
-    first, _ = both("presences_add", b"o", names, *column(payloads))
+    first, _ = run_twice("presences_add", b"o", names, *column(payloads))
     assert set(first[1]) == {name + b"\0o" + payload for name, payload in zip(names, payloads, strict=True)}
     for now, floor, most in ((10, 3, 2**64 - 1), (0, 2**40, 2**40 + 3), (0, 0, 1)):
-        first, _ = both("latests_set", b"l", names, *column(payloads), now, floor, most)
+        first, _ = run_twice("latests_set", b"l", names, *column(payloads), now, floor, most)
         assert set(first[1]) <= {name + b"\0l" for name in names}
         assert first[0][1][0] >= 0 or None not in first[1].values()
         layers = ({b"a\0l": None}, first[1])
@@ -206,15 +208,15 @@ def test_presences_and_registers(names: list[bytes], data: st.DataObject) -> Non
 
 
 def test_many_calls_on_the_same_rows() -> None:
-    """Places are found again after they were moved to more room, in whichever call a row was met first."""
+    """Rows are still found after the index grows, whichever call first added them."""
     names = [b"%d" % (number * number % 1500) for number in range(4000)]
     made = []
     for module, expected in itertools.product(BOTH, (0, 10, 5000)):
         rows, done, seq = module.BulkRows(expected), [], 1
         for first in range(0, 4000, 700):
             last = min(first + 700, 4000)
-            asked = (rows, ({},), None, b"p", 7, seq, *column(names), first, last, array("q", [1, -2] * 2000))
-            done.append(module.cells_step(*asked))
+            args = (rows, ({},), None, b"p", 7, seq, *column(names), first, last, array("q", [1, -2] * 2000))
+            done.append(module.cells_step(*args))
             seq += done[-1][1]
         made.append((done, rows.keys, rows.images, rows.before, rows.events))
     assert all(one == made[0] for one in made)
@@ -224,7 +226,7 @@ def test_many_calls_on_the_same_rows() -> None:
 
 
 @pytest.mark.parametrize("module", BOTH)
-def test_columns_that_contradict_themselves_are_refused(module: Any) -> None:
+def test_inconsistent_columns_are_refused(module: Any) -> None:
     ends, data = column([b"a", b"b"])
     for bad in ((array("q", [0, 9, 2]), data), (array("q", [0, -1, 2]), data), (array("q", [2, 1, 2]), data)):
         with pytest.raises(ValueError, match="offset"):
@@ -246,7 +248,7 @@ BY_KIND = {kind: [image for image in IMAGES.values() if image[0] == kind] for ki
 
 @st.composite
 def listings(draw: st.DrawFn) -> list[tuple[bytes, bytes]]:
-    """Rows in order, of some objects of every type under a few names, among them maps."""
+    """Draw sorted rows for objects of every type under a few names, including maps."""
     rows: dict[bytes, bytes] = {}
     for _ in range(draw(st.integers(0, 8))):
         name = draw(st.sampled_from([b"a", b"b", "ж".encode()]))
@@ -258,17 +260,17 @@ def listings(draw: st.DrawFn) -> list[tuple[bytes, bytes]]:
     return sorted(rows.items())
 
 
-@given(rows=listings(), most=st.integers(0, 4), whole=st.booleans())
+@given(rows=listings(), most=st.integers(0, 4), complete=st.booleans())
 @settings(max_examples=cases(300))
-def test_listings_are_gathered(rows: list[tuple[bytes, bytes]], most: int, whole: bool) -> None:
+def test_listings_are_gathered(rows: list[tuple[bytes, bytes]], most: int, complete: bool) -> None:
     for code in (b"p", b"g"):
-        offsets, data, found, used, bad = same("cells_gather", rows, code, most, whole)
+        offsets, data, found, used, bad = same("cells_gather", rows, code, most, complete)
         assert len(found) // 8 == len(offsets) // 8 - 1 <= most
         if most == 4 and bad < 0:
-            last = rows[-1][0][: rows[-1][0].index(0) + 2] if rows and not whole else b""
-            going_on = sum(key.startswith(last) for key, _ in rows) if last.endswith(code) else 0
-            assert used == len(rows) - going_on, "only a counter that may go on is left for the next call"
-        if most == 4 and whole and bad < 0:
+            last = rows[-1][0][: rows[-1][0].index(0) + 2] if rows and not complete else b""
+            incomplete = sum(key.startswith(last) for key, _ in rows) if last.endswith(code) else 0
+            assert used == len(rows) - incomplete, "only a possibly incomplete counter is left for the next call"
+        if most == 4 and complete and bad < 0:
             wanted = {key[: key.index(0)] for key, image in rows if key[key.index(0) + 1 :][:1] == code}
             assert set(texts_of(offsets, data)) <= wanted
             for name, value in zip(texts_of(offsets, data), array("q", found), strict=True):

@@ -1,4 +1,4 @@
-"""Parts taken in column by column: the same rows, the same joins, and only what is canonical passes at a glance."""
+"""Column-wise chunk kernels: the same rows and joins as row by row, and only canonical data passes the fast check."""
 
 from __future__ import annotations
 
@@ -31,18 +31,20 @@ def checked(kernels: Any, rows: list[tuple[bytes, bytes]], actors: int = 1, byte
     return kernels.part_check(len(rows), *columns, actors, STAMP_LAST, DEPTH_MAX, bytes_max)
 
 
-def is_clear(kernels: Any, key: bytes, image: bytes, bytes_max: int = BYTES_MAX) -> bool:
+def passes(kernels: Any, key: bytes, image: bytes, bytes_max: int = BYTES_MAX) -> bool:
     return checked(kernels, [(key, image)], bytes_max=bytes_max)[1] == []
 
 
-def value_is_clear(kernels: Any, value: bytes, bytes_max: int = 2**20) -> bool:
-    return is_clear(kernels, b"k\0l", kernels.latest_set(None, 0, 1, 1, value), bytes_max)
+def value_passes(kernels: Any, value: bytes, bytes_max: int = 2**20) -> bool:
+    return passes(kernels, b"k\0l", kernels.latest_set(None, 0, 1, 1, value), bytes_max)
 
 
 @pytest.mark.parametrize("kind", KINDS)
 @given(steps=steps(), names=st.lists(NAMES, min_size=1, max_size=3, unique=True))
 @settings(max_examples=cases(60))
-def test_rows_come_with_local_indexes(kernels: Any, kind: int, steps: list[Step], names: list[str]) -> None:
+def test_chunk_rows_are_mapped_to_local_actor_indexes(
+    kernels: Any, kind: int, steps: list[Step], names: list[str]
+) -> None:
     states = History(kernels, kind).play(steps).states
     rows = [(name.encode() + key[1:], images[-1]) for name in sorted(names) for key, images in states.items()]
     positions, mapping = actor_table(kernels, rows)
@@ -78,7 +80,7 @@ def test_a_merge_is_the_join_of_every_row(kernels: Any, kind: int, steps: list[S
     assert found[5] == []  # correct replicas never contradict each other
 
 
-def test_contradictions_are_seen(kernels: Any) -> None:
+def test_contradictions_are_detected(kernels: Any) -> None:
     def register(seq: int, stamp: int, value: bytes) -> bytes:
         image: bytes = kernels.latest_set(None, 0, seq, stamp, value)
         return kernels.row_repair(image, kernels.latest_set(None, 1, seq, 0, b"x"), IDS) if seq == 2 else image
@@ -103,15 +105,15 @@ def test_contradictions_are_seen(kernels: Any) -> None:
 
 
 @pytest.mark.parametrize("value", EDGES, ids=lambda value: repr(value)[:24])
-def test_plain_values_pass_in_their_canonical_form_alone(kernels: Any, value: Any) -> None:
-    assert value_is_clear(kernels, values.encode(value))
+def test_scalars_pass_only_in_canonical_form(kernels: Any, value: Any) -> None:
+    assert value_passes(kernels, values.encode(value))
     if isinstance(value, (int, str, bytes)) and not isinstance(value, bool):
         for data in longer_forms(value):
-            assert not value_is_clear(kernels, data)
+            assert not value_passes(kernels, data)
 
 
 def longer_forms(value: int | str | bytes) -> list[bytes]:
-    """What means the same in MessagePack, and more bytes than needed."""
+    """Return the non-canonical MessagePack encodings of a value."""
     plain = values.encode(value)
     forms = []
     if isinstance(value, int):
@@ -134,30 +136,30 @@ def longer_forms(value: int | str | bytes) -> list[bytes]:
 
 @given(value=st.binary(min_size=1, max_size=12) | PLAIN.map(lambda value: values.encode(value)), cut=st.integers(0, 3))
 @settings(max_examples=cases(500))
-def test_what_passes_is_canonical(kernels: Any, value: bytes, cut: int) -> None:
+def test_values_that_pass_are_canonical(kernels: Any, value: bytes, cut: int) -> None:
     for data in (value, value[: len(value) - cut], value + b"\0" * cut):
-        if data and value_is_clear(kernels, data):
+        if data and value_passes(kernels, data):
             assert values.encode(values.decode(data)) == data
 
 
-def test_what_is_doubtful_is_told(kernels: Any) -> None:
+def test_rows_that_need_a_full_check_are_reported(kernels: Any) -> None:
     flag, sale = kernels.presence_add(None, 0, 1), values.encode("sale")
-    assert is_clear(kernels, b"k\0f", flag) and is_clear(kernels, b"k\0o" + sale, flag)
-    assert is_clear(kernels, b"k\0ma\0mb\0f", flag) and not is_clear(kernels, b"k\0ma\0mb\0mc\0f", flag)
-    assert not is_clear(kernels, b"k\0o" + values.encode(("a", 1)), flag) and not is_clear(kernels, b"k\0s\xa2a", flag)
-    assert not is_clear(kernels, b"k\0o\xa1\xff", flag)
-    assert not is_clear(kernels, b"k\0o" + values.encode("x" * 70), flag)
+    assert passes(kernels, b"k\0f", flag) and passes(kernels, b"k\0o" + sale, flag)
+    assert passes(kernels, b"k\0ma\0mb\0f", flag) and not passes(kernels, b"k\0ma\0mb\0mc\0f", flag)
+    assert not passes(kernels, b"k\0o" + values.encode(("a", 1)), flag) and not passes(kernels, b"k\0s\xa2a", flag)
+    assert not passes(kernels, b"k\0o\xa1\xff", flag)
+    assert not passes(kernels, b"k\0o" + values.encode("x" * 70), flag)
     up, down = kernels.cell_add(None, 0, 1, 1, 0), kernels.cell_add(None, 0, 1, 0, 1)
-    assert is_clear(kernels, row_key(CELL), down)
-    assert is_clear(kernels, b"k\0g\0\0\0\0", up) and not is_clear(kernels, b"k\0g\0\0\0\0", down)
-    assert is_clear(kernels, row_key(LATEST), kernels.latest_set(None, 0, 1, STAMP_LAST, sale))
-    assert not is_clear(kernels, row_key(LATEST), kernels.latest_set(None, 0, 1, STAMP_LAST + 1, sale))
-    assert is_clear(kernels, row_key(LATEST), kernels.latest_set(None, 0, 1, 1, None))
-    assert is_clear(kernels, row_key(VALUES), kernels.values_set(None, 0, 1, sale))
-    assert not is_clear(kernels, row_key(VALUES), kernels.values_set(None, 0, 1, values.encode([1])))
+    assert passes(kernels, row_key(CELL), down)
+    assert passes(kernels, b"k\0g\0\0\0\0", up) and not passes(kernels, b"k\0g\0\0\0\0", down)
+    assert passes(kernels, row_key(LATEST), kernels.latest_set(None, 0, 1, STAMP_LAST, sale))
+    assert not passes(kernels, row_key(LATEST), kernels.latest_set(None, 0, 1, STAMP_LAST + 1, sale))
+    assert passes(kernels, row_key(LATEST), kernels.latest_set(None, 0, 1, 1, None))
+    assert passes(kernels, row_key(VALUES), kernels.values_set(None, 0, 1, sale))
+    assert not passes(kernels, row_key(VALUES), kernels.values_set(None, 0, 1, values.encode([1])))
 
 
-def test_keys_that_ascend_are_told_apart(kernels: Any) -> None:
+def test_ascending_key_order_is_detected(kernels: Any) -> None:
     flag, cells = kernels.presence_add(None, 0, 1), [kernels.cell_add(None, actor, 1, 1, 0) for actor in range(2)]
     names = [b"a\0f", b"ab\0f", b"ab\0oe", b"b\0f"]
     assert checked(kernels, [(name, flag) for name in names])[2:] == (b"a\0f", b"b\0f", True)

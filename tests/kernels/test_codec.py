@@ -1,4 +1,4 @@
-"""Varints and images: what is encoded is read back, and bytes that no encoder makes are refused, at every offset."""
+"""Varints and encoded rows round-trip, and malformed bytes are refused at every offset."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ U64 = st.integers(0, 2**64 - 1) | st.sampled_from([2**n + d for n in range(0, 64
 
 
 @given(value=U64)
-def test_varints_are_read_back(kernels: Any, value: int) -> None:
+def test_varints_round_trip(kernels: Any, value: int) -> None:
     data = kernels.varint_encode(value)
     assert len(data) == max(1, -(-value.bit_length() // 7))
     assert kernels.varint_decode(b"\xff" + data + b"\xff", 1) == (value, 1 + len(data))
@@ -48,7 +48,7 @@ def test_bad_varints(kernels: Any, data: bytes, offset: int, message: str) -> No
 @pytest.mark.parametrize("kind", KINDS)
 @given(steps=steps())
 @settings(max_examples=cases(60))
-def test_images_are_read_back_and_cut_images_are_refused(kernels: Any, kind: int, steps: list[Step]) -> None:
+def test_rows_round_trip_and_truncated_rows_are_refused(kernels: Any, kind: int, steps: list[Step]) -> None:
     for states in History(kernels, kind).play(steps).states.values():
         for image in states:
             check_round_trip(codec.encode, codec.decode, codec.decode(image))
@@ -60,7 +60,7 @@ def test_images_are_read_back_and_cut_images_are_refused(kernels: Any, kind: int
 
 
 def raw(*numbers: int | bytes) -> bytes:
-    """Varints and plain bytes in a row."""
+    """Concatenate integers (as varints) and raw bytes."""
     return b"".join(n if isinstance(n, bytes) else varint_encode(n) for n in numbers)
 
 
@@ -91,7 +91,7 @@ BAD_IMAGES = {
 
 
 @pytest.mark.parametrize("message", BAD_IMAGES)
-def test_bad_images_are_refused_with_what_and_where(kernels: Any, message: str) -> None:
+def test_malformed_rows_are_refused_with_reason_and_offset(kernels: Any, message: str) -> None:
     for call in (
         kernels.row_dead,
         kernels.row_log_dots,
@@ -113,11 +113,11 @@ def test_bad_images_are_refused_with_what_and_where(kernels: Any, message: str) 
         (5, 1, 10, 1, 1, 0, 0, 0),  # beyond the context
         (5, 1, 2, 2**63, 1, 0, 0, 0),
         (5, 1, 2, 1, 2**63, 0, 0, 0),
-        (5, 1, 2, 1, 1, 0, 1, 0),  # a base that nobody observed
+        (5, 1, 2, 1, 1, 0, 1, 0),  # a base with counts but no seq
         (5, 1, 2, 1, 1, 0, 0, 1),
         (5, 2, 3, 1, 1, 1, 0, 0),  # a base from an earlier incarnation
         (5, 1, 2, 1, 1, 3, 0, 0),  # a base from the future
-        (5, 1, 2, 1, 1, 2, 2, 0),  # a base that has seen more than there is
+        (5, 1, 2, 1, 1, 2, 2, 0),  # a base larger than the count
         (5, 1, 2, 1, 1, 2, 0, 2),
         (5, 1, 3, 1, 1, 2, 2**63, 0),
         (5, 1, 3, 1, 1, 2, 0, 2**63),

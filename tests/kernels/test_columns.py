@@ -1,4 +1,4 @@
-"""Rows in columns: packed, unpacked and remapped they are the same rows; and hostile columns are refused."""
+"""Rows survive packing into columns, unpacking and remapping. Malformed columns are refused."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ NAMES = st.text(st.characters(codec="utf-8", exclude_characters="\0"), min_size=
 
 
 def actor_table(kernels: Any, rows: Rows) -> tuple[dict[int, int], list[int]]:
-    """(local index -> position, position -> local index), positions in order of ids."""
+    """Return (local index -> position, position -> local index), with positions in actor id order."""
     mapping = sorted(kernels.rows_actors(rows), key=lambda actor: IDS[actor])
     return {actor: position for position, actor in enumerate(mapping)}, mapping
 
 
 def packed(kernels: Any, rows: Rows) -> tuple[int, bytes, bytes, int]:
-    """Arguments of rows_unpack."""
+    """Return the arguments for `rows_unpack`."""
     positions, mapping = actor_table(kernels, rows)
     return (len(rows), *kernels.rows_pack(rows, positions), len(mapping))
 
@@ -34,7 +34,7 @@ def packed(kernels: Any, rows: Rows) -> tuple[int, bytes, bytes, int]:
 @pytest.mark.parametrize("kind", KINDS)
 @given(steps=steps(), names=st.lists(NAMES, min_size=1, max_size=3, unique=True))
 @settings(max_examples=cases(60))
-def test_rows_travel_and_come_back(kernels: Any, kind: int, steps: list[Step], names: list[str]) -> None:
+def test_rows_round_trip_through_columns(kernels: Any, kind: int, steps: list[Step], names: list[str]) -> None:
     states = History(kernels, kind).play(steps).states
     rows = [(name.encode() + key[1:], images[-1]) for name in sorted(names) for key, images in states.items()]
     positions, mapping = actor_table(kernels, rows)
@@ -60,7 +60,7 @@ def test_an_actor_without_a_position_is_refused(kernels: Any) -> None:
         kernels.rows_remap(rows, [0, 2**32, 1])
 
 
-def test_large_contexts_are_sorted_anew(kernels: Any) -> None:
+def test_large_contexts_are_sorted_after_remapping(kernels: Any) -> None:
     image = None
     for actor in range(120):
         image = kernels.row_repair(image, kernels.values_set(None, actor, actor + 1, bytes([actor])), IDS)
@@ -76,19 +76,19 @@ def test_large_contexts_are_sorted_anew(kernels: Any) -> None:
         kernels.rows_unpack(count, keys, images, 119)
 
 
-def test_no_rows_are_no_bytes(kernels: Any) -> None:
+def test_no_rows_pack_to_empty_columns(kernels: Any) -> None:
     assert kernels.rows_pack([], {}) == (b"", b"")
     assert kernels.rows_unpack(0, b"", b"", 0) == []
     assert kernels.rows_digest([]) == 0 and kernels.rows_actors([]) == set() and kernels.rows_beyond([], {}) == -1
 
 
-def test_neighbours_share_their_prefix(kernels: Any) -> None:
+def test_adjacent_keys_are_prefix_compressed(kernels: Any) -> None:
     rows = [(b"warehouse:north:%04d\0f" % n, kernels.presence_add(None, 0, n + 1)) for n in range(100)]
     keys, images = kernels.rows_pack(rows, {0: 0})
     assert len(keys) < 100 * 7 + 20 and len(images) < 100 * 10
 
 
-# ---- hostile columns ----
+# ---- malformed columns ----
 
 GOOD_KEYS = [
     (b"k\0f", PRESENCE), (b"k\0oe", PRESENCE), (b"k\0s\0", PRESENCE), (b"k\0v", VALUES), (b"k\0l", LATEST),
@@ -119,7 +119,7 @@ def columns_of(key: bytes, image: bytes) -> tuple[bytes, bytes]:
 
 
 @pytest.mark.parametrize(("key", "kind"), GOOD_KEYS)
-def test_keys_of_the_grammar_pass_with_their_kind_alone(kernels: Any, key: bytes, kind: int) -> None:
+def test_valid_keys_pass_only_with_their_row_kind(kernels: Any, key: bytes, kind: int) -> None:
     for other in KINDS:
         keys, images = columns_of(key, image_of(kernels, other))
         if other == kind:
@@ -153,7 +153,7 @@ def test_names_are_exactly_utf8(kernels: Any, name: bytes) -> None:
         assert kernels.rows_unpack(1, keys, images, 1)[0][0] == name + b"\0f"
 
 
-def test_a_cell_lies_under_its_owner(kernels: Any) -> None:
+def test_a_cell_key_must_name_the_cell_owner(kernels: Any) -> None:
     keys, images = columns_of(row_key(CELL, 1), kernels.cell_add(None, 0, 1, 1, 0))
     with pytest.raises(ValueError, match="have different owners"):
         kernels.rows_unpack(1, keys, images, 2)
@@ -161,8 +161,8 @@ def test_a_cell_lies_under_its_owner(kernels: Any) -> None:
         kernels.keys_unpack(1, keys, 1)
 
 
-def test_a_few_bytes_do_not_unpack_into_many(kernels: Any) -> None:
-    """A shared prefix is short, so rows cannot each repeat a key of 64 KiB."""
+def test_prefix_expansion_is_bounded(kernels: Any) -> None:
+    """The shared prefix length is limited, so a few bytes per row cannot repeat a 64 KiB key."""
     long = b"k\0o" + b"e" * 60_000
     keys, images = columns_of(long, image_of(kernels, PRESENCE))
     keys += varint_encode(256) + varint_encode(1) + b"x"
@@ -186,7 +186,9 @@ def test_a_few_bytes_do_not_unpack_into_many(kernels: Any) -> None:
         (2**40, b"\x00\x03k\0f", b"\x05\x00\x01\x00\x01\x00", "varint is cut off at offset 5"),
     ],
 )
-def test_columns_that_end_early_or_late(kernels: Any, count: int, keys: bytes, images: bytes, message: str) -> None:
+def test_truncated_columns_and_trailing_bytes_are_refused(
+    kernels: Any, count: int, keys: bytes, images: bytes, message: str
+) -> None:
     with pytest.raises(ValueError, match=message):
         kernels.rows_unpack(count, keys, images, 1)
 
@@ -194,7 +196,7 @@ def test_columns_that_end_early_or_late(kernels: Any, count: int, keys: bytes, i
 # ---- reading many rows ----
 
 
-def test_the_first_row_beyond_a_clock(kernels: Any) -> None:
+def test_rows_beyond_finds_the_first_row_beyond_a_version_vector(kernels: Any) -> None:
     rows = [(b"a\0f", kernels.presence_add(None, 0, 5)), (b"b\0f", kernels.presence_add(None, 1, 2))]
     assert kernels.rows_beyond(rows, {0: 5, 1: 2}) == -1
     assert kernels.rows_beyond(rows, {0: 5, 1: 1}) == 1
@@ -202,7 +204,7 @@ def test_the_first_row_beyond_a_clock(kernels: Any) -> None:
     assert kernels.rows_actors(rows) == {0, 1}
 
 
-def test_rows_of_every_length_are_hashed_as_the_library_does(kernels: Any) -> None:
+def test_the_digest_matches_xxhash_for_every_row_length(kernels: Any) -> None:
     rng = random.Random(5)
     for size in range(300):
         key, payload = rng.randbytes(rng.choice((1, 20, size + 1))), rng.randbytes(size)
@@ -215,7 +217,7 @@ def test_rows_of_every_length_are_hashed_as_the_library_does(kernels: Any) -> No
         assert kernels.rows_digest([row, row, row]) == 3 * xxhash.xxh3_128_intdigest(hashed) % 2**128
 
 
-def test_the_digest_knows_meaning_alone(kernels: Any) -> None:
+def test_the_digest_ignores_actor_indexes_order_and_tombstones(kernels: Any) -> None:
     add, reset = kernels.cell_add, kernels.cell_reset
     one = [(row_key(CELL, 0), add(None, 0, 1, 5, 0)), (b"k\0f", kernels.presence_add(None, 0, 2))]
     other = [(b"k\0f", kernels.presence_add(None, 7, 2)), (row_key(CELL, 3), add(None, 3, 1, 5, 0))]

@@ -1,4 +1,4 @@
-"""Entries of one database: what is added is read back in the order of keys, by both kernels alike."""
+"""`Entries` returns the added pairs in key order, in both implementations."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from tests.laws import implementations
 
 KEYS = st.lists(st.binary(max_size=20) | st.sampled_from([b"", b"a" * 7, b"a" * 8, b"a" * 9, b"a" * 8 + b"\0"]))
-BEGINNINGS = st.sampled_from([b"", b"shared by all", b"\0" * 300, b"\xff" * 8])
+PREFIXES = st.sampled_from([b"", b"shared by all", b"\0" * 300, b"\xff" * 8])
 
 
 @pytest.fixture(params=implementations())
@@ -24,14 +24,14 @@ def make(request: pytest.FixtureRequest) -> Callable[[], Any]:
     ).Entries
 
 
-@given(KEYS, BEGINNINGS, st.integers(0, 50))
-def test_what_is_added_is_read_in_order_and_twice_in_the_order_of_adding(
-    keys: list[bytes], beginning: bytes, extra: int
+@given(KEYS, PREFIXES, st.integers(0, 50))
+def test_entries_are_read_in_key_order_and_duplicates_in_insertion_order(
+    keys: list[bytes], prefix: bytes, extra: int
 ) -> None:
     for which in implementations():
         module = importlib.import_module("crdtsync._native" if which == "native" else "crdtsync.kernels.pure.entries")
         entries = module.Entries()
-        pairs = [(beginning + key, b"%d" % number * extra) for number, key in enumerate(keys)]
+        pairs = [(prefix + key, b"%d" % number * extra) for number, key in enumerate(keys)]
         half = len(pairs) // 2
         entries.add(pairs[:half])
         entries.sort()
@@ -45,18 +45,18 @@ def test_what_is_added_is_read_in_order_and_twice_in_the_order_of_adding(
             assert list(entries) == [key for key, _ in expected]
         assert list(entries.pairs(half, len(pairs) + 5)) == expected[half:]
         assert list(entries.pairs(-3, half)) == expected[:half]
-        for key in (b"", beginning, *(beginning + key for key in keys), beginning + b"a" * 8, b"\xff" * 9):
+        for key in (b"", prefix, *(prefix + key for key in keys), prefix + b"a" * 8, b"\xff" * 9):
             assert entries.after(key) == sum(other <= key for other, _ in expected)
 
 
-def test_keys_alone_have_empty_values(make: Callable[[], Any]) -> None:
+def test_add_keys_stores_empty_values(make: Callable[[], Any]) -> None:
     entries = make()
     entries.add_keys([b"b", b"a"])
     entries.sort()
     assert list(entries.pairs(0, 2)) == [(b"a", b""), (b"b", b"")]
 
 
-def test_many_and_large_ones(make: Callable[[], Any]) -> None:
+def test_many_large_entries_are_sorted(make: Callable[[], Any]) -> None:
     rng = random.Random(1)
     entries, pairs = make(), {}
     for _ in range(50):
@@ -70,7 +70,7 @@ def test_many_and_large_ones(make: Callable[[], Any]) -> None:
 
 @pytest.mark.parametrize("size", [255, 256, 257, 3000])
 @pytest.mark.parametrize("width", [1, 2, 7, 9, 12])
-def test_long_ones_are_sorted_whatever_their_keys_share(make: Callable[[], Any], size: int, width: int) -> None:
+def test_long_lists_are_sorted_whatever_prefix_their_keys_share(make: Callable[[], Any], size: int, width: int) -> None:
     rng = random.Random(size * width)
     for letters in (bytes(range(256)), b"\0\xff", b"ab"):
         keys = [b"the same" + bytes(rng.choices(letters, k=rng.choice((width, width // 2)))) for _ in range(size)]
@@ -83,7 +83,7 @@ def test_long_ones_are_sorted_whatever_their_keys_share(make: Callable[[], Any],
         assert list(entries.pairs(0, size)) == expected
 
 
-def test_what_is_not_bytes_is_refused_and_nothing_of_it_stays(make: Callable[[], Any]) -> None:
+def test_non_bytes_are_refused_and_add_nothing(make: Callable[[], Any]) -> None:
     entries = make()
     for bad in ("a", None, 3):
         with pytest.raises(TypeError):

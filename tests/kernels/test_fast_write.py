@@ -1,4 +1,4 @@
-"""The store's lock, the signal that something was written, and the clock: the compiled ones and the plain ones."""
+"""The store lock, the write signal and the wall clock, in both implementations."""
 
 from __future__ import annotations
 
@@ -14,24 +14,24 @@ import pytest
 from crdtsync.kernels.pure.fast_write import Signal, Writer, wall_ms
 from tests.laws import implementations, load
 
-WAYS: dict[str, Any] = {"pure": SimpleNamespace(Signal=Signal, Writer=Writer, wall_ms=wall_ms)}
+IMPLEMENTATIONS: dict[str, Any] = {"pure": SimpleNamespace(Signal=Signal, Writer=Writer, wall_ms=wall_ms)}
 if "native" in implementations():
-    WAYS["native"] = load("native")
+    IMPLEMENTATIONS["native"] = load("native")
 
 
-@pytest.fixture(params=sorted(WAYS))
-def way(request: pytest.FixtureRequest) -> Any:
-    return WAYS[request.param]
+@pytest.fixture(params=sorted(IMPLEMENTATIONS))
+def impl(request: pytest.FixtureRequest) -> Any:
+    return IMPLEMENTATIONS[request.param]
 
 
 @pytest.fixture
-def lock(way: Any) -> Any:
-    core = SimpleNamespace(hybrid=None, appended=way.Signal(), named={}, on_change=[])
-    return way.Writer(core, 1, 1, 1, False).lock
+def lock(impl: Any) -> Any:
+    core = SimpleNamespace(hybrid=None, appended=impl.Signal(), named={}, on_change=[])
+    return impl.Writer(core, 1, 1, 1, False).lock
 
 
-def elsewhere(call: Callable[[], Any]) -> Any:
-    """What a call gives on another thread."""
+def on_other_thread(call: Callable[[], Any]) -> Any:
+    """Run a call on another thread and return its result."""
     found: list[Any] = []
     thread = threading.Thread(target=lambda: found.append(call()))
     thread.start()
@@ -39,39 +39,41 @@ def elsewhere(call: Callable[[], Any]) -> Any:
     return found[0]
 
 
-def test_the_lock_is_its_owners_as_often_as_taken(lock: Any) -> None:
+def test_the_lock_is_reentrant(lock: Any) -> None:
     assert lock.acquire() and lock.acquire(timeout=5) and lock.acquire(False)
     for _ in range(3):
-        assert lock._is_owned() and not elsewhere(lock._is_owned)
-        assert not elsewhere(lambda: lock.acquire(False)) and not elsewhere(lambda: lock.acquire(timeout=0.01))
+        assert lock._is_owned() and not on_other_thread(lock._is_owned)
+        assert not on_other_thread(lambda: lock.acquire(False)) and not on_other_thread(
+            lambda: lock.acquire(timeout=0.01)
+        )
         lock.release()
     assert not lock._is_owned()
-    assert elsewhere(lambda: (lock.acquire(False), lock.release())) == (True, None)
+    assert on_other_thread(lambda: (lock.acquire(False), lock.release())) == (True, None)
 
 
-def test_anybody_sees_whether_it_is_taken(lock: Any) -> None:
-    """Conditions want that from Python 3.14 on, where an RLock tells it, too."""
+def test_any_thread_sees_whether_the_lock_is_held(lock: Any) -> None:
+    """From Python 3.14 on, RLock has `locked()` and Condition requires it."""
     if not hasattr(lock, "locked"):
-        pytest.skip("an RLock of this Python does not tell")
+        pytest.skip("RLock has no locked() in this Python version")
     assert not lock.locked()
     with lock, lock:
-        assert lock.locked() and elsewhere(lock.locked)
+        assert lock.locked() and on_other_thread(lock.locked)
     assert not lock.locked()
 
 
-def test_nobody_else_gives_the_lock_back(lock: Any) -> None:
-    def give() -> str:
+def test_only_the_owner_can_release_the_lock(lock: Any) -> None:
+    def release() -> str:
         with pytest.raises(RuntimeError, match="un-acquired"):
             lock.release()
         return "refused"
 
-    assert give() == "refused"
+    assert release() == "refused"
     with lock:
-        assert elsewhere(give) == "refused" and lock._is_owned()
-    assert give() == "refused"
+        assert on_other_thread(release) == "refused" and lock._is_owned()
+    assert release() == "refused"
 
 
-def test_times_that_make_no_sense_are_refused(lock: Any) -> None:
+def test_invalid_timeouts_are_refused(lock: Any) -> None:
     for arguments in ((False, 1), (True, -2)):
         with pytest.raises(ValueError, match=r"timeout|blocking"):
             lock.acquire(*arguments)
@@ -86,7 +88,7 @@ def test_threads_exclude_each_other(lock: Any) -> None:
             with lock, lock:
                 inside[0] += 1
                 most[0] = max(most[0], inside[0])
-                time.sleep(0)  # lets others try
+                time.sleep(0)  # yields to the other threads
                 counted[0] += 1
                 inside[0] -= 1
 
@@ -98,25 +100,25 @@ def test_threads_exclude_each_other(lock: Any) -> None:
     assert (most[0], counted[0], lock._is_owned()) == (1, 1200, False)
 
 
-def test_a_condition_gives_all_holds_back_and_takes_them_again(lock: Any) -> None:
+def test_a_condition_releases_and_restores_a_recursive_lock(lock: Any) -> None:
     condition, ready = threading.Condition(lock), []
 
-    def tell() -> bool:
+    def notify() -> bool:
         with condition:
             ready.append(1)
             condition.notify_all()
         return True
 
     with lock, condition:
-        thread = threading.Thread(target=tell)
+        thread = threading.Thread(target=notify)
         thread.start()
         assert condition.wait_for(lambda: ready, timeout=30)
         assert lock._is_owned()
         thread.join()
-    assert not lock._is_owned() and elsewhere(lambda: (lock.acquire(False), lock.release())) == (True, None)
+    assert not lock._is_owned() and on_other_thread(lambda: (lock.acquire(False), lock.release())) == (True, None)
 
 
-def test_a_signal_ends_waiting_for_the_lock(lock: Any) -> None:
+def test_an_os_signal_interrupts_acquire(lock: Any) -> None:
     class Interrupted(Exception):
         pass
 
@@ -147,7 +149,7 @@ def test_a_signal_ends_waiting_for_the_lock(lock: Any) -> None:
     lock.release()
 
 
-def test_a_signal_that_ends_a_wait_leaves_the_lock_with_who_waited(lock: Any) -> None:
+def test_an_interrupted_condition_wait_reacquires_the_lock(lock: Any) -> None:
     class Interrupted(Exception):
         pass
 
@@ -158,7 +160,7 @@ def test_a_signal_that_ends_a_wait_leaves_the_lock_with_who_waited(lock: Any) ->
 
     def hold() -> None:
         with lock:
-            for _ in range(2):  # the second one comes while it waits for the lock
+            for _ in range(2):  # the second signal arrives while the waiter reacquires the lock
                 signal.pthread_kill(here, signal.SIGUSR1)
                 time.sleep(0.05)
 
@@ -171,28 +173,28 @@ def test_a_signal_that_ends_a_wait_leaves_the_lock_with_who_waited(lock: Any) ->
     finally:
         signal.signal(signal.SIGUSR1, before)
         holder.join()
-    assert not lock._is_owned() and elsewhere(lambda: (lock.acquire(False), lock.release())) == (True, None)
+    assert not lock._is_owned() and on_other_thread(lambda: (lock.acquire(False), lock.release())) == (True, None)
 
 
-def test_a_signal_wakes_who_waits_for_it(way: Any) -> None:
-    woken, told = way.Signal(), threading.Event()
+def test_setting_the_write_signal_wakes_its_waiter(impl: Any) -> None:
+    woken, returned = impl.Signal(), threading.Event()
 
     def wait() -> None:
         woken.wait()
-        told.set()
+        returned.set()
 
     thread = threading.Thread(target=wait)
     thread.start()
     assert not woken.up
     woken.set()
-    assert told.wait(30) and woken.up
+    assert returned.wait(30) and woken.up
     thread.join()
-    woken.wait()  # it stays until somebody clears it
+    woken.wait()  # stays set until it is cleared
     woken.clear()
     assert not woken.up
 
 
-def test_the_clock_is_the_systems(way: Any) -> None:
+def test_wall_ms_is_the_system_time(impl: Any) -> None:
     before = time.time_ns() // 1_000_000
-    now = way.wall_ms()
+    now = impl.wall_ms()
     assert before <= now <= time.time_ns() // 1_000_000

@@ -1,4 +1,4 @@
-"""The feed's kernels against plain descriptions of what they do."""
+"""The change feed kernels, compared with simple reference results."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ HEAD = b"\0\0\0\1"
 
 @pytest.fixture
 def feed(kernels: Any) -> Any:
-    """The class that holds the kernels."""
+    """Return the class that holds the feed kernels."""
     return getattr(kernels, "PrefixFilter", PrefixFilter)
 
 
@@ -53,7 +53,7 @@ def test_objects_are_listed_once(feed: Any) -> None:
             new_objects([bad], b"", False, set())
 
 
-def test_reading_the_table_stops_at_what_is_corrupt_or_too_much(feed: Any) -> None:
+def test_table_reads_stop_at_corruption_and_at_the_limits(feed: Any) -> None:
     rows = [(b"a\0mf\0l", b"one"), (b"a\0mg\0l", b"two"), (b"b\0l", b"three")]
     pairs = [(HEAD + key, encode_row(HEAD + key, key, image)) for key, image in rows]
 

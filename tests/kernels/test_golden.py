@@ -1,4 +1,4 @@
-"""The bytes of rows and columns never change: both kernels give what the golden file has said from the first."""
+"""Row and column encodings never change: both implementations reproduce the golden files."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The laws of the join, and its meaning by the reference model, on states that histories reach."""
+"""The join obeys the semilattice laws and matches the reference model on reachable states."""
 
 from __future__ import annotations
 
@@ -19,17 +19,17 @@ kinds = pytest.mark.parametrize("kind", KINDS, ids=["presence", "values", "lates
 @kinds
 @given(steps=steps(40))
 @settings(max_examples=cases(150))
-def test_every_step_means_what_the_model_says(kernels: Any, kind: int, steps: list[Step]) -> None:
+def test_every_step_matches_the_model(kernels: Any, kind: int, steps: list[Step]) -> None:
     history = History(kernels, kind).play(steps)
     history.heal()
     first = history.replicas[0]
     for other in history.replicas[1:]:
         assert history.digest(other) == history.digest(first)
-        assert live_meaning(kernels, other.images) == live_meaning(kernels, first.images)
+        assert visible_state(kernels, other.images) == visible_state(kernels, first.images)
 
 
-def live_meaning(kernels: Any, images: dict[bytes, bytes]) -> dict[bytes, Any]:
-    """What readers see of each live row; contexts may differ between replicas that have all events."""
+def visible_state(kernels: Any, images: dict[bytes, bytes]) -> dict[bytes, Any]:
+    """Return what readers see of each live row. Contexts may differ even between converged replicas."""
     read = {
         PRESENCE: kernels.row_live_dots,
         VALUES: lambda image: (kernels.row_live_dots(image), kernels.row_payloads(image)),
@@ -42,7 +42,7 @@ def live_meaning(kernels: Any, images: dict[bytes, bytes]) -> dict[bytes, Any]:
 @kinds
 @given(steps=steps(), data=st.data())
 @settings(max_examples=cases(60))
-def test_join_is_a_join(kernels: Any, kind: int, steps: list[Step], data: st.DataObject) -> None:
+def test_join_obeys_the_semilattice_laws(kernels: Any, kind: int, steps: list[Step], data: st.DataObject) -> None:
     history = History(kernels, kind).play(steps)
     for states in history.states.values():
         some = data.draw(st.lists(st.sampled_from(states), min_size=1, max_size=5))
@@ -77,7 +77,9 @@ def test_updates_inflate(kernels: Any, kind: int, steps: list[Step]) -> None:
 @kinds
 @given(steps=steps(), clock=st.dictionaries(st.integers(0, 5), st.integers(1, 8)))
 @settings(max_examples=cases(60))
-def test_joining_lists_is_joining_each(kernels: Any, kind: int, steps: list[Step], clock: dict[int, int]) -> None:
+def test_rows_join_equals_row_join_on_each_pair(
+    kernels: Any, kind: int, steps: list[Step], clock: dict[int, int]
+) -> None:
     for states in History(kernels, kind).play(steps).states.values():
         current = [None, *states]
         incoming = [*reversed(states), states[0]]
@@ -88,7 +90,7 @@ def test_joining_lists_is_joining_each(kernels: Any, kind: int, steps: list[Step
 @kinds
 @given(steps=steps())
 @settings(max_examples=cases(60))
-def test_what_a_clock_covers_changes_nothing(kernels: Any, kind: int, steps: list[Step]) -> None:
+def test_rows_covered_by_the_version_vector_change_nothing(kernels: Any, kind: int, steps: list[Step]) -> None:
     for states in History(kernels, kind).play(steps).states.values():
         for image in states:
             clock = dict(kernels.row_context(image))
@@ -101,7 +103,7 @@ def test_what_a_clock_covers_changes_nothing(kernels: Any, kind: int, steps: lis
 
 @given(steps=steps())
 @settings(max_examples=cases(100))
-def test_conflict_is_symmetric_and_means_unseen(kernels: Any, steps: list[Step]) -> None:
+def test_conflict_is_symmetric_and_means_concurrent(kernels: Any, steps: list[Step]) -> None:
     for states in History(kernels, LATEST).play(steps).states.values():
         for x in states[-4:]:
             for y in states[-4:]:

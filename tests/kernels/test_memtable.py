@@ -1,4 +1,4 @@
-"""Rows put into a layer, and looked up through layers: the compiled way and the plain one do the same."""
+"""Memtable writes and lookups give the same results in both implementations."""
 
 from __future__ import annotations
 
@@ -13,26 +13,26 @@ from crdtsync.kernels.pure.state import LayerState
 from tests.kernels.golden import IDS, images
 from tests.laws import implementations, load
 
-WAYS: dict[str, Any] = {
+IMPLEMENTATIONS: dict[str, Any] = {
     "pure": SimpleNamespace(
         layer_put=layer_put, layer_find=layer_find, layer_log=layer_log, layer_rows=layer_rows, LayerState=LayerState
     )
 }
 if "native" in implementations():
-    WAYS["native"] = load("native")
+    IMPLEMENTATIONS["native"] = load("native")
 
 
-def empty(way: Any) -> Any:
-    """The structure of a layer without rows."""
-    layer = way.LayerState()
+def empty(impl: Any) -> Any:
+    """Return an empty memtable state."""
+    layer = impl.LayerState()
     layer.rows, layer.origin, layer.log, layer._fresh, layer._ragged = {}, {}, {}, [], set()
     layer.pending = None
     return layer
 
 
-def filled(way: Any, seed: int) -> Any:
-    """A layer after some puts of rows of every kind, each upon what was there."""
-    rng, k, layer = random.Random(seed), load("pure"), empty(way)
+def filled(impl: Any, seed: int) -> Any:
+    """Return a memtable after several rounds of random puts of every row kind, each on top of the previous rows."""
+    rng, k, layer = random.Random(seed), load("pure"), empty(impl)
     shapes = list(images(k).values())
     held: dict[bytes, bytes | None] = {}
     for _ in range(6):
@@ -41,30 +41,30 @@ def filled(way: Any, seed: int) -> Any:
             image = rng.choice(shapes)
             key = b"%d %d" % (rng.randrange(8), k.row_kind(image))
             old = held.get(key)
-            whole = k.row_repair(old, image, IDS) if old is not None and k.row_kind(image) != 3 else image
-            chosen[key] = rng.choice((whole, whole, whole, None))
+            joined = k.row_repair(old, image, IDS) if old is not None and k.row_kind(image) != 3 else image
+            chosen[key] = rng.choice((joined, joined, joined, None))
         columns = list(chosen), list(chosen.values()), [held.get(key) for key in chosen]
-        way.layer_put(layer, *columns)
+        impl.layer_put(layer, *columns)
         if rng.random() < 0.7:
-            way.layer_log(layer, *columns)
+            impl.layer_log(layer, *columns)
         held |= chosen
         if rng.random() < 0.3:
-            layer.pending = {}  # as it is once the digest has been asked for
+            layer.pending = {}  # the state after the digest has been requested
     return layer
 
 
-def test_both_put_the_same() -> None:
+def test_implementations_agree_on_puts() -> None:
     for seed in range(30):
-        layers = [filled(way, seed) for way in WAYS.values()]
-        told = [
+        layers = [filled(impl, seed) for impl in IMPLEMENTATIONS.values()]
+        states = [
             (list(layer.rows.items()), layer.origin, layer.pending, layer.log, layer._ragged, layer._fresh)
             for layer in layers
         ]  # fmt: skip
-        assert all(one == told[0] for one in told) and layers[0].log
+        assert all(one == states[0] for one in states) and layers[0].log
 
 
-@pytest.mark.skipif("native" not in WAYS, reason="built without a compiler: CRDTSYNC_PURE=1")
-def test_both_find_the_same() -> None:
+@pytest.mark.skipif("native" not in IMPLEMENTATIONS, reason="built without a compiler: CRDTSYNC_PURE=1")
+def test_implementations_agree_on_lookups() -> None:
     from crdtsync import _native
 
     class Compiled(_native.BucketState):
@@ -81,29 +81,29 @@ def test_both_find_the_same() -> None:
         assert found == [b"image", None, b"below elsewhere" if dirty or frozen is not None else None]
 
 
-def test_rows_come_in_the_order_of_their_keys() -> None:
-    for way in WAYS.values():
-        layer = filled(way, 1)
+def test_rows_are_returned_in_key_order() -> None:
+    for impl in IMPLEMENTATIONS.values():
+        layer = filled(impl, 1)
         keys = sorted(layer.rows)[2:]
-        assert way.layer_rows(layer, keys) == [(key, layer.rows[key]) for key in keys]
+        assert impl.layer_rows(layer, keys) == [(key, layer.rows[key]) for key in keys]
         with pytest.raises(KeyError, match="elsewhere"):
-            way.layer_rows(layer, [keys[0], b"elsewhere"])
+            impl.layer_rows(layer, [keys[0], b"elsewhere"])
 
 
 def test_columns_of_unequal_length_are_refused() -> None:
-    for way in WAYS.values():
+    for impl in IMPLEMENTATIONS.values():
         for columns in (([b"k"], [], []), ([b"k"], [None], []), ([], [None], [None])):
-            for call in (way.layer_put, way.layer_log):
+            for call in (impl.layer_put, impl.layer_log):
                 with pytest.raises(ValueError, match="lists differ in length"):
-                    call(empty(way), *columns)
+                    call(empty(impl), *columns)
 
 
-def test_what_the_layer_has_need_not_be_told() -> None:
-    for way in WAYS.values():
-        layer = empty(way)
-        way.layer_put(layer, [b"a"], [b"1"], [None])
+def test_put_needs_no_previous_value_for_rows_in_the_memtable() -> None:
+    for impl in IMPLEMENTATIONS.values():
+        layer = empty(impl)
+        impl.layer_put(layer, [b"a"], [b"1"], [None])
         layer.pending = {}
-        way.layer_put(layer, [b"a", b"b"], [b"2", b"3"], [None, b"0"])
-        way.layer_put(layer, [b"a", b"b", b"c"], [b"4", b"5", b"6"], [None, None, None])
+        impl.layer_put(layer, [b"a", b"b"], [b"2", b"3"], [None, b"0"])
+        impl.layer_put(layer, [b"a", b"b", b"c"], [b"4", b"5", b"6"], [None, None, None])
         assert layer.pending == {b"a": b"1", b"b": b"0", b"c": None}
         assert layer.origin == {b"b": b"0"}

@@ -19,14 +19,14 @@ from crdtsync.transport.pb import data_pb2 as pb
 from tests.laws import implementations, load
 from tests.lengths import cases
 
-MOST, BYTES_MAX = 5, 100
+OPERATIONS_MAX, BYTES_MAX = 5, 100
 STEPS = st.integers(-(2**63), 2**63 - 1) | st.integers(-3, 3)
 SCALARS = st.none() | st.booleans() | st.integers(-(2**70), 2**70) | st.floats() | st.text(max_size=120) | st.binary()
 
 
 @st.composite
 def values_sent(draw: st.DrawFn) -> pb.Value:
-    """Values as callers send them, bad ones among them."""
+    """Draw values as callers send them, including invalid ones."""
     kind = draw(st.sampled_from(("integer", "text", "packed", "bytes", "binary", "nothing")))
     if kind == "integer":
         return pb.Value(integer=draw(STEPS))
@@ -58,7 +58,7 @@ def operations_sent(draw: st.DrawFn) -> pb.Operation:
 
 @st.composite
 def requests_sent(draw: st.DrawFn) -> bytes:
-    """Requests as encoders write them, and some with bytes flipped, cut off or added."""
+    """Draw serialized requests, some with bytes changed, truncated or appended."""
     request = pb.ApplyRequest(
         bucket=draw(st.sampled_from(("", "b"))), operations=draw(st.lists(operations_sent(), max_size=4)),
         request_id=draw(st.sampled_from(("", "id"))), sync=draw(st.booleans()), instance=draw(st.sampled_from((0, 9))),
@@ -73,22 +73,22 @@ def requests_sent(draw: st.DrawFn) -> bytes:
 
 
 def reader(read: Callable[..., Any], heads: dict[bytes, Any]) -> Callable[[bytes], Any]:
-    """What a kernel makes of requests, with operations and errors in a form that can be compared."""
+    """Wrap a kernel so that it returns its result and its slow-path calls in a comparable form."""
 
     def run(data: bytes) -> Any:
-        asked = []
+        slow_calls = []
 
         def other(message: bytes, head: bytes | None) -> Any:
-            asked.append((message, head))
+            slow_calls.append((message, head))
             return None if len(message) % 3 == 0 else ("asked", message)
 
-        return read(data, heads, other, MOST, BYTES_MAX), asked
+        return read(data, heads, other, OPERATIONS_MAX, BYTES_MAX), slow_calls
 
     return run
 
 
 def heads_of(*operations: tuple[str, str, int]) -> dict[bytes, Any]:
-    """Heads of operations on some keys."""
+    """Return a cache of parsed operation headers for (operation, key, argument kind) tuples."""
     found = {}
     for name, key, takes in operations:
         message = pb.Operation(place=pb.Place(key=key, type=name.partition(".")[0]), verb=name)
@@ -106,15 +106,15 @@ HEADS = heads_of(
 @pytest.mark.skipif(implementations() == ["pure"], reason="built without a compiler: CRDTSYNC_PURE=1")
 @given(data=requests_sent())
 @settings(max_examples=cases(200))
-def test_both_read_alike(data: bytes) -> None:
+def test_implementations_parse_alike(data: bytes) -> None:
     assert reader(load("native").operations_read, HEADS)(data) == reader(pure.operations_read, HEADS)(data)
 
 
 @given(data=requests_sent() | st.binary(max_size=20))
 @settings(max_examples=cases(200))
-def test_what_is_read_is_what_protobuf_reads(data: bytes) -> None:
-    """With the kernels in use: twice, as the second time the heads are known."""
-    cluster = ClusterSettings(value_bytes_max=BYTES_MAX, batch_bytes_max=MOST * 64)
+def test_parsing_matches_protobuf(data: bytes) -> None:
+    """Use the active kernels. Parse twice, because the second pass finds the headers in the cache."""
+    cluster = ClusterSettings(value_bytes_max=BYTES_MAX, batch_bytes_max=OPERATIONS_MAX * 64)
     operations = Operations(cluster, Places(cluster))
     for _ in range(2):
         found = operations.read(data)
@@ -136,7 +136,7 @@ def test_what_is_read_is_what_protobuf_reads(data: bytes) -> None:
 
 
 def test_plain_requests_are_read_without_protobuf() -> None:
-    """What the client sends is known by heart from the second time on."""
+    """From the second time on, the operation headers of a typical client request are cached."""
     cluster = ClusterSettings()
     operations = Operations(cluster, Places(cluster))
     sent = [
@@ -150,14 +150,14 @@ def test_plain_requests_are_read_without_protobuf() -> None:
     data = pb.ApplyRequest(operations=sent, request_id="id", instance=7).SerializeToString()
     first = operations.read(data)
     assert first is not None
-    operations._other = None  # type: ignore[method-assign, assignment]  # nobody is asked
+    operations._other = None  # type: ignore[method-assign, assignment]  # the slow path must not run
     assert operations.read(data) == first
     assert [argument for _, _, argument in first[1]] == [
         -5, 2**61, values.encode("é" * 40), values.encode(2**40), values.encode("x" * 70_000), None,
     ]  # fmt: skip
 
 
-def test_heads_are_forgotten_at_the_bound(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_header_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("crdtsync.service.operations.KEPT_MAX", 3)
     cluster = ClusterSettings()
     operations = Operations(cluster, Places(cluster))

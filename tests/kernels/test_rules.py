@@ -1,4 +1,4 @@
-"""Single rules of the join and of local operations, each with its counter-example."""
+"""Individual rules of the join and of local operations, each with a counterexample."""
 
 from __future__ import annotations
 
@@ -12,22 +12,22 @@ from tests.kernels.histories import IDS
 COUNT_MAX = 2**63 - 1
 
 
-# ---- the absent row: seen before, so removed and collected ----
+# ---- an absent row that was seen before has been removed and garbage-collected ----
 
 
-def test_an_absent_register_that_was_seen_stays_away(kernels: Any) -> None:
+def test_an_absent_register_that_was_seen_is_not_resurrected(kernels: Any) -> None:
     image = kernels.latest_set(kernels.latest_set(None, 0, 1, 5, b"old"), 1, 1, 9, b"new")
     assert kernels.row_join(None, image, {1: 1}, IDS) is None
     assert kernels.row_join(None, image, {0: 1}, IDS) == image
 
 
-def test_an_absent_cell_that_was_seen_stays_away(kernels: Any) -> None:
+def test_an_absent_cell_that_was_seen_is_not_resurrected(kernels: Any) -> None:
     image = kernels.cell_reset(kernels.cell_add(None, 0, 3, 5, 0), 1, 1)
     assert kernels.row_join(None, image, {0: 3}, IDS) is None
     assert kernels.row_join(None, image, {0: 2, 1: 1}, IDS) == image
 
 
-def test_an_absent_element_keeps_only_dots_not_seen(kernels: Any) -> None:
+def test_an_absent_element_keeps_only_unseen_dots(kernels: Any) -> None:
     both = kernels.row_repair(kernels.presence_add(None, 0, 4), kernels.presence_add(None, 1, 2), IDS)
     joined = kernels.row_join(None, both, {0: 4}, IDS)
     assert kernels.row_live_dots(joined) == [(1, 2)]
@@ -36,7 +36,7 @@ def test_an_absent_element_keeps_only_dots_not_seen(kernels: Any) -> None:
     assert kernels.row_payloads(kernels.row_join(None, values, {1: 2}, IDS)) == [b"a"]
 
 
-# ---- add wins, registers tie by id, counters by incarnation ----
+# ---- adds win, register ties go by actor id, counters by incarnation ----
 
 
 def test_a_concurrent_add_survives_a_removal(kernels: Any) -> None:
@@ -55,7 +55,7 @@ def test_equal_stamps_go_to_the_greater_id_not_the_greater_index(kernels: Any) -
         assert kernels.row_latest(kernels.row_repair(x, y, [3, 8]))[3] == b"one"
 
 
-def test_ids_are_looked_at_for_ties_alone(kernels: Any) -> None:
+def test_actor_ids_are_read_only_for_ties(kernels: Any) -> None:
     zero, one = kernels.latest_set(None, 0, 1, 9, b"zero"), kernels.latest_set(None, 1, 1, 10, b"one")
     assert kernels.row_latest(kernels.row_join(zero, one, {}, []))[3] == b"one"
     with pytest.raises(IndexError):
@@ -79,15 +79,15 @@ def test_a_base_from_an_earlier_incarnation_counts_as_zero(kernels: Any) -> None
         assert kernels.row_cell(joined) == (0, 2, 2, 7, 0, 0, 0, 0)
 
 
-def test_owner_resets_under_a_dot_of_its_own(kernels: Any) -> None:
+def test_a_reset_by_the_owner_advances_the_cell(kernels: Any) -> None:
     reset = kernels.cell_reset(kernels.cell_add(None, 0, 1, 5, 2), 0, 2)
     assert kernels.row_cell(reset) == (0, 1, 2, 5, 2, 2, 5, 2)
     again = kernels.cell_add(reset, 0, 3, 0, 1)
     assert kernels.row_cell_value(again) == -1 and not kernels.row_dead(again)
 
 
-def test_unequal_rows_under_one_dot_still_join_the_same_both_ways(kernels: Any) -> None:
-    """No correct node makes them; a hostile one must not keep replicas apart."""
+def test_conflicting_rows_under_one_dot_still_join_commutatively(kernels: Any) -> None:
+    """No correct node produces such rows, but a faulty one must not prevent convergence."""
     x = kernels.cell_add(kernels.cell_add(None, 0, 1, 5, 0), 0, 2, 0, 9)
     y = kernels.cell_reset(kernels.cell_add(kernels.cell_add(None, 0, 1, 7, 0), 0, 2, 0, 1), 1, 1)
     joined = kernels.row_repair(x, y, IDS)
@@ -130,7 +130,7 @@ def test_readers_refuse_other_kinds(kernels: Any) -> None:
                     read(one_of(kernels, kind))
 
 
-# ---- local operations refuse what would break a row ----
+# ---- local operations refuse to create invalid rows ----
 
 
 def test_operations_refuse_other_kinds(kernels: Any) -> None:
@@ -147,7 +147,7 @@ def test_operations_refuse_other_kinds(kernels: Any) -> None:
             call()
 
 
-def test_an_event_comes_after_what_its_row_has_seen(kernels: Any) -> None:
+def test_an_event_must_be_newer_than_its_rows_context(kernels: Any) -> None:
     for kind in range(4):
         image = one_of(kernels, kind)
         again = {
@@ -173,7 +173,7 @@ def test_a_deleted_register_does_not_expire(kernels: Any) -> None:
     assert kernels.row_latest(kernels.latest_set(None, 0, 1, 1, b"x", 5)) == (1, 0, 1, b"x", 5)
 
 
-def test_counts_end_at_2_to_the_63_less_1(kernels: Any) -> None:
+def test_counts_are_limited_to_int64_max(kernels: Any) -> None:
     full = kernels.cell_add(None, 0, 1, COUNT_MAX, COUNT_MAX)
     assert kernels.row_cell(full)[3:5] == (COUNT_MAX, COUNT_MAX)
     for up, down in ((1, 0), (0, 1), (COUNT_MAX, 0), (2**64 - 1, 0)):
@@ -184,7 +184,7 @@ def test_counts_end_at_2_to_the_63_less_1(kernels: Any) -> None:
     assert kernels.row_cell_value(reset) == 0
 
 
-def test_cell_values_reach_both_ends(kernels: Any) -> None:
+def test_cell_values_reach_both_limits(kernels: Any) -> None:
     assert kernels.row_cell_value(kernels.cell_add(None, 0, 1, COUNT_MAX, 0)) == COUNT_MAX
     assert kernels.row_cell_value(kernels.cell_add(None, 0, 1, 0, COUNT_MAX)) == -COUNT_MAX
     up = kernels.cell_reset(kernels.cell_add(None, 0, 1, COUNT_MAX, 0), 1, 1)
@@ -239,6 +239,6 @@ def test_wrong_types_are_type_errors(kernels: Any) -> None:
             call()
 
 
-def test_lists_of_two_lengths_do_not_join(kernels: Any) -> None:
+def test_lists_of_unequal_length_do_not_join(kernels: Any) -> None:
     with pytest.raises(ValueError, match="differ in length"):
         kernels.rows_join([None], [], {}, IDS)

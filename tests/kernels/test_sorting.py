@@ -1,4 +1,4 @@
-"""Sorting in turns: the compiled sorter and the plain one give the same, and keep nothing that is not theirs."""
+"""The incremental sorter: both implementations give the same order and leak no references."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def taken(sorter: Any, most: int) -> list[Any]:
 
 
 @given(keys=st.lists(st.binary(max_size=20), unique=True), most=st.integers(1, 7))
-def test_what_is_added_is_taken_in_order(sorter: Any, keys: list[bytes], most: int) -> None:
+def test_items_are_taken_in_order(sorter: Any, keys: list[bytes], most: int) -> None:
     for items in (keys, sorted(keys), [(key, 5) for key in keys]):
         order = sorter()
         order.add(items[: len(items) // 2])
@@ -39,7 +39,7 @@ def test_what_is_added_is_taken_in_order(sorter: Any, keys: list[bytes], most: i
         assert taken(order, most) == sorted(items) and order.take(1) == []
 
 
-def test_the_first_bytes_do_not_decide_alone(sorter: Any) -> None:
+def test_keys_with_a_common_prefix_are_compared_in_full(sorter: Any) -> None:
     keys = [b"", b"\0", b"\0\0", b"12345678", b"123456780", b"12345678\xff", b"\xff" * 8, b"\xff" * 9]
     order = sorter()
     order.add(keys[::-1])
@@ -54,13 +54,13 @@ def test_the_first_bytes_do_not_decide_alone(sorter: Any) -> None:
     assert order.take(100) == [b"no", *rest]
 
 
-def test_keys_are_bytes(sorter: Any) -> None:
+def test_keys_must_be_bytes(sorter: Any) -> None:
     for item in ("text", None, 3, (None, b""), ("text",)):
         with pytest.raises(TypeError):
             sorter().add([b"good", item])
 
 
-def test_items_are_let_go_of(sorter: Any) -> None:
+def test_item_references_are_released(sorter: Any) -> None:
     items = [(b"%d" % number, object()) for number in range(50)]
     before = [sys.getrefcount(item) for item in items]
     order = sorter()

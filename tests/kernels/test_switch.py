@@ -1,4 +1,4 @@
-"""The switch between the kernels: forced, found, or fallen back, and never in silence when forced."""
+"""Kernel selection: forced, detected or by fallback. A forced choice never falls back."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from tests.laws import implementations
 
 WITHOUT_NATIVE = "import sys; sys.modules['crdtsync._native'] = None\n"
-TELL = "from crdtsync import kernels; print(kernels.IMPLEMENTATION, kernels.row_join.__module__)"
+PRINT_IMPLEMENTATION = "from crdtsync import kernels; print(kernels.IMPLEMENTATION, kernels.row_join.__module__)"
 
 
 def run(code: str, forced: str) -> subprocess.CompletedProcess[str]:
@@ -20,31 +20,31 @@ def run(code: str, forced: str) -> subprocess.CompletedProcess[str]:
 
 
 def test_pure_can_be_forced() -> None:
-    assert run(TELL, "pure").stdout.split() == ["pure", "crdtsync.kernels.pure.joins"]
+    assert run(PRINT_IMPLEMENTATION, "pure").stdout.split() == ["pure", "crdtsync.kernels.pure.joins"]
 
 
 @pytest.mark.skipif("native" not in implementations(), reason="built without a compiler: CRDTSYNC_PURE=1")
 @pytest.mark.parametrize("forced", ["native", ""])
-def test_native_is_taken_when_forced_or_found(forced: str) -> None:
-    assert run(TELL, forced).stdout.split() == ["native", "crdtsync._native"]
+def test_native_is_used_when_forced_or_found(forced: str) -> None:
+    assert run(PRINT_IMPLEMENTATION, forced).stdout.split() == ["native", "crdtsync._native"]
 
 
-def test_pure_serves_when_native_is_missing() -> None:
-    assert run(WITHOUT_NATIVE + TELL, "").stdout.split() == ["pure", "crdtsync.kernels.pure.joins"]
+def test_pure_is_used_when_native_is_missing() -> None:
+    assert run(WITHOUT_NATIVE + PRINT_IMPLEMENTATION, "").stdout.split() == ["pure", "crdtsync.kernels.pure.joins"]
 
 
-def test_native_forced_and_missing_is_an_error_at_once() -> None:
+def test_forcing_a_missing_native_fails_on_import() -> None:
     done = run(WITHOUT_NATIVE + "import crdtsync.kernels", "native")
     assert done.returncode == 1
     assert "ImportError: CRDTSYNC_KERNELS=native, but the compiled kernels cannot be loaded" in done.stderr
 
 
-def test_another_name_is_an_error_at_once() -> None:
+def test_an_unknown_implementation_fails_on_import() -> None:
     done = run("import crdtsync.kernels", "fast")
     assert done.returncode == 1 and "CRDTSYNC_KERNELS must be native or pure, not 'fast'" in done.stderr
 
 
-def test_an_interpreter_without_its_lock_is_refused() -> None:
-    """Tried on 3.14 with PYTHON_GIL=0: two threads that write get each other's events."""
+def test_an_interpreter_without_the_gil_is_refused() -> None:
+    """Without the GIL (Python 3.14 with PYTHON_GIL=0), two writing threads mix up their events."""
     done = run("import sys; sys._is_gil_enabled = lambda: False\nimport crdtsync.kernels", "")
     assert done.returncode == 1 and "Set PYTHON_GIL=1" in done.stderr

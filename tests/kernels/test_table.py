@@ -1,4 +1,4 @@
-"""What checkpoints write of changed rows: both kernels say the same, and what they say is read back."""
+"""Checkpoint encoding of changed rows: both implementations agree, and their output reads back."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from tests.laws import implementations, load
 from tests.lengths import cases
 
 
-def changed(rng: random.Random) -> tuple[dict[bytes, bytes | None], dict[bytes, bytes | None]]:
-    """Rows of every shape, some with keys too long for LMDB, and what each was before: nothing, the same kind, gone."""
+def random_changes(rng: random.Random) -> tuple[dict[bytes, bytes | None], dict[bytes, bytes | None]]:
+    """Return random rows of every shape, some with keys too long for LMDB, and their previous encodings (or None)."""
     k = load("pure")
     shapes = list(images(k).values())
     rows: dict[bytes, bytes | None] = {}
@@ -33,8 +33,8 @@ def changed(rng: random.Random) -> tuple[dict[bytes, bytes | None], dict[bytes, 
     return rows, origin
 
 
-class Said(NamedTuple):
-    """TableChanges as lists, in the order in which things were said."""
+class EncodedChanges(NamedTuple):
+    """`TableChanges` as lists, in output order."""
 
     rows: list[tuple[bytes, bytes]]
     log: list[tuple[bytes, bytes]]
@@ -44,28 +44,28 @@ class Said(NamedTuple):
     alive: list[bytes]
 
 
-def said(which: str, number: int, keys: list[bytes], rows: Any, origin: Any) -> tuple[Any, Said]:
+def encode_changes(which: str, number: int, keys: list[bytes], rows: Any, origin: Any) -> tuple[Any, EncodedChanges]:
     module = importlib.import_module("crdtsync._native" if which == "native" else "crdtsync.kernels.pure.table")
     out = TableChanges(*(module.Entries() for _ in range(6)))
     counts = module.table_rows(number, [(key, rows[key]) for key in keys], origin, out, physical)
     pairs = [list(entries.pairs(0, len(entries))) for entries in out]
-    return counts, Said(pairs[0], pairs[1], pairs[2], *(list(entries) for entries in out[3:]))
+    return counts, EncodedChanges(pairs[0], pairs[1], pairs[2], *(list(entries) for entries in out[3:]))
 
 
-def test_both_say_the_same() -> None:
+def test_implementations_encode_alike() -> None:
     for seed in range(8):
         rng = random.Random(seed)
-        rows, origin = changed(rng)
+        rows, origin = random_changes(rng)
         number = rng.choice((1, 2**32 - 1))
-        answers = [said(which, number, list(rows), rows, origin) for which in implementations()]
-        assert all(answer == answers[0] for answer in answers)
+        results = [encode_changes(which, number, list(rows), rows, origin) for which in implementations()]
+        assert all(result == results[0] for result in results)
 
 
-def test_what_is_said_is_what_has_changed() -> None:
+def test_encoded_changes_match_the_changed_rows() -> None:
     rng = random.Random(7)
-    rows, origin = changed(rng)
+    rows, origin = random_changes(rng)
     for which in implementations():
-        (more, dead, size, digest), out = said(which, 9, list(rows), rows, origin)
+        (more, dead, size, digest), out = encode_changes(which, 9, list(rows), rows, origin)
         new = {key: image for key, image in rows.items() if image is not None}
         assert more == len(new) - sum(old is not None for old in origin.values())
         assert dead == sum(map(row_dead, new.values())) - sum(row_dead(old) for old in origin.values() if old)
@@ -85,8 +85,8 @@ def test_what_is_said_is_what_has_changed() -> None:
         assert len(out.marks) - len(out.alive) == dead
 
 
-def some_of(rng: random.Random, written: list[tuple[bytes, bytes]], head: int) -> list[tuple[bytes, bytes]]:
-    """Up to eight pairs; half of the time one of them is spoilt, or cut within the `head` bytes that a value needs."""
+def sample_pairs(rng: random.Random, written: list[tuple[bytes, bytes]], head: int) -> list[tuple[bytes, bytes]]:
+    """Pick up to eight pairs. Half of the time, corrupt one or truncate it within the `head` bytes of its header."""
     pairs = rng.sample(written, min(8, len(written)))
     if rng.random() < 0.5:
         at = rng.randrange(len(pairs))
@@ -97,35 +97,35 @@ def some_of(rng: random.Random, written: list[tuple[bytes, bytes]], head: int) -
     return pairs
 
 
-def answer_of(kernel: str, pairs: list[tuple[bytes, bytes]], most: int, kept: list[Any]) -> tuple[int, list[Any]]:
-    """How far a reader gets, and what it adds to `kept`; the same on all kernels."""
-    answers = []
+def read_with(kernel: str, pairs: list[tuple[bytes, bytes]], most: int, kept: list[Any]) -> tuple[int, list[Any]]:
+    """Return how far a read kernel gets and `kept` plus what it read, after checking that implementations agree."""
+    results = []
     for which in implementations():
         module = importlib.import_module("crdtsync._native" if which == "native" else "crdtsync.kernels.pure.table")
         found = list(kept)
-        answers.append((getattr(module, kernel)(pairs, most, found), found))
-    assert all(answer == answers[0] for answer in answers)
-    return answers[0]
+        results.append((getattr(module, kernel)(pairs, most, found), found))
+    assert all(result == results[0] for result in results)
+    return results[0]
 
 
-def test_both_read_the_same() -> None:
+def test_implementations_read_rows_alike() -> None:
     rng = random.Random(3)
     for _ in range(cases(60)):
-        rows, origin = changed(rng)
-        _, out = said("pure", 9, list(rows), rows, origin)
-        pairs = some_of(rng, out.rows, 6)
-        answer = answer_of("table_read", pairs, 495, [(b"kept", b"")])
+        rows, origin = random_changes(rng)
+        _, out = encode_changes("pure", 9, list(rows), rows, origin)
+        pairs = sample_pairs(rng, out.rows, 6)
+        result = read_with("table_read", pairs, 495, [(b"kept", b"")])
         good = [decode_row(*pair) if len(pair[0]) < 495 else None for pair in pairs]
         until = good.index(None) if None in good else len(good)
-        assert answer == (until, [(b"kept", b""), *good[:until]])
+        assert result == (until, [(b"kept", b""), *good[:until]])
 
 
 @pytest.mark.parametrize("which", implementations())
-def test_pairs_are_taken_up_to_a_number_and_to_a_size(which: str) -> None:
+def test_pairs_take_stops_at_the_count_and_size_limits(which: str) -> None:
     take = importlib.import_module(
         "crdtsync._native" if which == "native" else "crdtsync.kernels.pure.table"
     ).pairs_take
-    pairs = [(b"k%d" % number, b"x" * 98) for number in range(10)]  # of 100 bytes
+    pairs = [(b"k%d" % number, b"x" * 98) for number in range(10)]  # 100 bytes each
     rest = iter(pairs)
     assert take(rest, 3, 10_000) == (pairs[:3], True)
     assert take(rest, 9, 101) == (pairs[3:5], True)
@@ -135,33 +135,33 @@ def test_pairs_are_taken_up_to_a_number_and_to_a_size(which: str) -> None:
     assert take(rest, 9, 10_000) == ([], False)
 
 
-def test_both_follow_the_log_alike() -> None:
+def test_implementations_read_the_log_alike() -> None:
     rng = random.Random(4)
     for _ in range(cases(60)):
-        rows, origin = changed(rng)
-        _, out = said("pure", 9, list(rows), rows, origin)
-        pairs = some_of(rng, out.log, 4)
-        answer = answer_of("log_read", pairs, 511, [])
+        rows, origin = random_changes(rng)
+        _, out = encode_changes("pure", 9, list(rows), rows, origin)
+        pairs = sample_pairs(rng, out.log, 4)
+        result = read_with("log_read", pairs, 511, [])
         good = [decode_log(*pair) if len(pair[0]) == 16 else None for pair in pairs]
         short = [key is not None and len(key) < 511 for key in good]
         until = short.index(False) if False in short else len(good)
-        assert answer == (until, [key[4:] for key in good[:until] if key is not None])
+        assert result == (until, [key[4:] for key in good[:until] if key is not None])
 
 
-def test_both_read_one_row_alike() -> None:
+def test_implementations_read_one_row_alike() -> None:
     rng = random.Random(5)
     for _ in range(cases(60)):
-        rows, origin = changed(rng)
+        rows, origin = random_changes(rng)
         keys = [key for key, image in rows.items() if image is not None]
-        _, out = said("pure", 9, keys, rows, origin)
+        _, out = encode_changes("pure", 9, keys, rows, origin)
         at = rng.randrange(len(keys))
-        (pair,) = some_of(rng, [out.rows[at]], 6)
+        (pair,) = sample_pairs(rng, [out.rows[at]], 6)
         number = rng.choice((9, 9, 9, 10))
-        answers = [
+        results = [
             importlib.import_module(
                 "crdtsync._native" if which == "native" else "crdtsync.kernels.pure.table"
             ).row_read(number, keys[at], pair[1])
             for which in implementations()
         ]
         good = number == 9 and len(keys[at]) <= PLAIN_MAX and decode_row(out.rows[at][0], pair[1]) is not None
-        assert answers == [rows[keys[at]] if good else None] * len(answers)
+        assert results == [rows[keys[at]] if good else None] * len(results)

@@ -1,4 +1,4 @@
-"""The compiled kernels and the plain ones are equal: byte for byte, and error for error, on bytes good and bad."""
+"""The compiled and pure kernels return the same bytes and raise the same errors, on valid and invalid input."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def native() -> Any:
 
 
 def same(native: Any, name: str, *args: Any) -> Any:
-    """The result of one kernel, after both have been seen to give it."""
+    """Call a kernel in both implementations, check that they agree, and return the result."""
     plain, compiled = outcome(getattr(PURE, name), *args), outcome(getattr(native, name), *args)
     assert plain == compiled, (name, args)
     return plain[1]
@@ -36,7 +36,7 @@ def same(native: Any, name: str, *args: Any) -> Any:
 
 @st.composite
 def images(draw: st.DrawFn, kind: int | None = None) -> bytes:
-    """An image that some history reaches."""
+    """Draw a reachable encoded row."""
     kind = draw(st.sampled_from(KINDS)) if kind is None else kind
     history = History(PURE, kind).play([("write", 0, 0, 1), *draw(steps(12))])
     return draw(st.sampled_from([image for states in history.states.values() for image in states]))
@@ -44,7 +44,7 @@ def images(draw: st.DrawFn, kind: int | None = None) -> bytes:
 
 @st.composite
 def mutated(draw: st.DrawFn, good: st.SearchStrategy[bytes]) -> bytes:
-    """Good bytes with some flipped, cut off or added."""
+    """Draw valid bytes, then change, truncate or append some."""
     data = bytearray(draw(good))
     for place, byte in draw(st.lists(st.tuples(st.integers(0, len(data) - 1), st.integers(0, 255)), max_size=3)):
         data[place] = byte
@@ -53,7 +53,7 @@ def mutated(draw: st.DrawFn, good: st.SearchStrategy[bytes]) -> bytes:
 
 
 def check_all(native: Any, x: bytes, y: bytes, clock: dict[int, int]) -> None:
-    """Every kernel that reads images, on two of them."""
+    """Compare the implementations of every kernel that reads encoded rows, on `x` and `y`."""
     for name in READERS:
         same(native, name, *((x, clock) if name == "row_covered" else (x,)))
     same(native, "row_join", None, x, clock, IDS)
@@ -79,7 +79,7 @@ def check_all(native: Any, x: bytes, y: bytes, clock: dict[int, int]) -> None:
 
 @given(x=images(), y=images(), clock=CLOCKS)
 @settings(max_examples=cases(150))
-def test_equal_on_reached_states(native: Any, x: bytes, y: bytes, clock: dict[int, int]) -> None:
+def test_equal_on_reachable_states(native: Any, x: bytes, y: bytes, clock: dict[int, int]) -> None:
     check_all(native, x, y, clock)
 
 
@@ -99,25 +99,25 @@ def test_equal_on_any_bytes(native: Any, x: bytes, y: bytes) -> None:
 
 @given(x=images(), clock=CLOCKS)
 @settings(max_examples=cases(40))
-def test_equal_when_cut_at_every_byte(native: Any, x: bytes, clock: dict[int, int]) -> None:
+def test_equal_when_truncated_at_every_byte(native: Any, x: bytes, clock: dict[int, int]) -> None:
     for cut in range(len(x)):
         check_all(native, x[:cut], x, clock)
 
 
 @given(data=st.binary(max_size=12), offset=st.integers(-2, 14))
 @settings(max_examples=cases(250))
-def test_equal_on_varints(native: Any, data: bytes, offset: int) -> None:
+def test_equal_on_varint_decoding(native: Any, data: bytes, offset: int) -> None:
     same(native, "varint_decode", data, offset)
     same(native, "varint_decode", bytes(byte | 0x80 for byte in data), offset)
 
 
 @given(value=st.integers(0, 2**64 - 1))
-def test_equal_varints(native: Any, value: int) -> None:
+def test_equal_on_varint_encoding(native: Any, value: int) -> None:
     same(native, "varint_encode", value)
 
 
 @given(x=CLOCKS, y=CLOCKS | st.dictionaries(st.integers(-1, 2**64), st.integers(-1, 2**64), max_size=5))
-def test_equal_vectors(native: Any, x: dict[int, int], y: dict[int, int]) -> None:
+def test_equal_on_version_vectors(native: Any, x: dict[int, int], y: dict[int, int]) -> None:
     for name in ("vector_join", "vector_covers", "vector_missing"):
         for one, other in ((x, y), (y, x), (x, x), (x, dict(x))):
             found = same(native, name, one, other)
@@ -142,20 +142,20 @@ VALUES = (
 @settings(max_examples=cases(250))
 def test_equal_on_values(native: Any, value: Any, most: int) -> None:
     packed = same(native, "value_pack", value, most)
-    if packed is not None:  # then it is what the types' own rules say
+    if packed is not None:  # must match the general encoder
         assert packed == encode(value, bytes_max=most) == encode_element(value, bytes_max=most)
     elif type(value) in (str, bytes, bool, type(None)) or (type(value) is int and -(2**63) <= value < 2**63):
         with pytest.raises((InvalidValue, ValueTooLarge)):
             encode(value, bytes_max=most)
 
 
-def test_values_of_any_length_are_equal(native: Any) -> None:
+def test_equal_on_values_of_any_length(native: Any) -> None:
     for size in (31, 32, 255, 256, 65_535, 65_536, 70_000):
         for value in ("x" * size, "\u00e9" * (size // 2), b"x" * size):
             assert same(native, "value_pack", value, 100_000) == encode(value)
 
 
-def test_values_of_subclasses_need_a_closer_look(native: Any) -> None:
+def test_subclasses_and_other_types_take_the_slow_path(native: Any) -> None:
     class Text(str):
         __slots__ = ()
 

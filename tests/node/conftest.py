@@ -1,4 +1,4 @@
-"""Nodes for tests: in memory, and in a directory."""
+"""Node fixtures: in memory and on disk."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def node() -> Iterator[Node]:
 
 @pytest.fixture
 def open_node(tmp_path: Path) -> Iterator[Callable[..., Node]]:
-    """Opens nodes, each in a directory of its own by name, and closes them at the end."""
+    """Yield a function that opens a node in a named directory. All nodes are closed after the test."""
     opened: list[Node] = []
 
     def open_(directory: str = "a", **settings: Any) -> Node:

@@ -1,4 +1,4 @@
-"""Batches that wait for the disk; for all else see tests/handles."""
+"""Batches that wait for fsync. See tests/handles for the other batch tests."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from crdtsync.storage.wal.log import WriteAheadLog
 
 
 def test_async_batches_wait_for_the_disk(open_node: Any) -> None:
-    node = open_node(durability="os")  # nobody else syncs
+    node = open_node(durability="os")  # no background syncs
 
     async def main() -> None:
         async with node.aio.batch(sync=True):
@@ -36,8 +36,8 @@ def test_sync_batches_are_durable_when_they_return(open_node: Any) -> None:
     assert storage["synced_record"] == storage["last_record"]
 
 
-def test_async_batches_hold_no_loop_up(open_node: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    """With durability "each", too, another thread waits for the disk."""
+def test_async_batches_do_not_block_the_event_loop(open_node: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Even with durability "each", the fsync wait happens on another thread."""
     node = open_node(durability="each")
     waited, wait_durable = [], WriteAheadLog.wait_durable
 
@@ -59,8 +59,8 @@ def test_async_batches_hold_no_loop_up(open_node: Any, monkeypatch: pytest.Monke
 
 
 @pytest.mark.parametrize("with_id", [False, True])
-def test_a_recursion_without_end_leaves_a_node_that_can_be_written_to(open_node: Any, with_id: bool) -> None:
-    """Where a batch finds no room for its last calls, it was half made: in the journal, and not in memory."""
+def test_a_recursion_error_in_a_batch_leaves_the_node_writable(open_node: Any, with_id: bool) -> None:
+    """A batch that runs out of stack while committing must not end up in the WAL but missing from memory."""
     node = open_node()
 
     def visit(depth: int) -> None:

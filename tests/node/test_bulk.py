@@ -1,4 +1,4 @@
-"""Bulk calls on real nodes: checkpoints, peers, watchers, threads, the ends of processes, and how rows are found."""
+"""Bulk calls on real nodes: checkpoints, peers, watchers, threads, process crashes and row lookup."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ for number in range(1, 1 << 40):
 """
 
 
-def test_a_call_that_has_returned_outlives_its_process_whole(tmp_path: Path) -> None:
+def test_a_returned_call_survives_a_kill_atomically(tmp_path: Path) -> None:
     command = [sys.executable, "-c", CHILD, str(tmp_path / "d")]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as child:
         assert child.stdout is not None
@@ -45,11 +45,13 @@ def test_a_call_that_has_returned_outlives_its_process_whole(tmp_path: Path) -> 
         child.send_signal(signal.SIGKILL)
         returned = max([returned, *map(int, child.stdout.read().split())])
     with crdtsync.open(tmp_path / "d") as node:
-        [value] = set(node.read_many(KEYS).tolist())  # all of a call, or none of it
+        [value] = set(node.read_many(KEYS).tolist())  # each call is atomic
         assert value in (returned, returned + 1)
 
 
-def test_rows_are_found_wherever_they_are(open_node: Callable[..., Node], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rows_are_found_in_memtable_cache_and_row_table(
+    open_node: Callable[..., Node], monkeypatch: pytest.MonkeyPatch
+) -> None:
     node = open_node()
     wanted = np.zeros(len(KEYS), np.int64)
 
@@ -61,9 +63,9 @@ def test_rows_are_found_wherever_they_are(open_node: Callable[..., Node], monkey
         assert node.read_many(KEYS).tolist() == wanted.tolist()
         assert [node.pncounter(key).value for key in KEYS[::500]] == wanted[::500].tolist()
         with monkeypatch.context() as patched:
-            patched.setattr(bulk, "PROBED_MAX", 0)  # as in a bucket of many actors
+            patched.setattr(bulk, "PROBED_MAX", 0)  # as in a bucket with many actors
             assert node.read_many(KEYS).tolist() == wanted.tolist()
-        for _ in range(2):  # what is absent is remembered, too
+        for _ in range(2):  # absent keys are cached too
             assert node.read_many(["none", KEYS[0]]).tolist() == [0, wanted[0]]
             assert node.read_many(["none"], type="lwwregister").tolist() == [None]
         [page] = node.columns("key:", rows=10_000)
@@ -95,7 +97,7 @@ def test_rows_are_found_wherever_they_are(open_node: Callable[..., Node], monkey
     check_inner(node._store)
 
 
-def test_peers_hold_the_same(cluster: Any) -> None:
+def test_bulk_writes_replicate(cluster: Any) -> None:
     a, b = cluster("a", "b")
     a.increment_many(KEYS, np.arange(len(KEYS)))
     b.increment_many(KEYS, -1)
@@ -107,11 +109,11 @@ def test_peers_hold_the_same(cluster: Any) -> None:
     assert sum(map(len, b.read_many([f"tags:{number}" for number in range(7)], type="orset"))) == 500
 
 
-def test_watchers_are_told(node: Node) -> None:
+def test_watchers_see_bulk_writes(node: Node) -> None:
     with node.watch() as changes:
         node.increment_many(["a", "b", "a"], [1, 2, 3])
-        told = {(change.key, change.value) for change in (next(changes), next(changes))}
-    assert told == {("a", 4), ("b", 2)}
+        reported = {(change.key, change.value) for change in (next(changes), next(changes))}
+    assert reported == {("a", 4), ("b", 2)}
 
 
 def test_threads_write_the_same_keys(open_node: Callable[..., Node]) -> None:
@@ -127,30 +129,30 @@ def test_threads_write_the_same_keys(open_node: Callable[..., Node]) -> None:
         thread.start()
     while any(thread.is_alive() for thread in threads):
         values = node.read_many(KEYS[1:1500])
-        assert values.min() == values.max(), "no call is seen half"
+        assert values.min() == values.max(), "no call is partly visible"
     for thread in threads:
         thread.join()
     assert node.read_many(KEYS[:1501]).tolist() == [60, *[30] * 1499, 0]
 
 
-def test_durability_each_waits(open_node: Callable[..., Node]) -> None:
+def test_durability_each_waits_for_fsync(open_node: Callable[..., Node]) -> None:
     node = open_node(durability="each")
     node.increment_many(KEYS)
     storage = node.status()["storage"]
     assert storage["synced_record"] == storage["last_record"]
 
 
-def test_closed_and_forked_nodes_refuse(tmp_path: Path) -> None:
+def test_closed_and_forked_nodes_refuse_bulk_calls(tmp_path: Path) -> None:
     node = crdtsync.open(tmp_path / "d")
     node.increment_many(["a"])
     child = os.fork()
     if child == 0:
-        ended = 1
+        exit_code = 1
         try:
             node.increment_many(["a"])
         except Forked:
-            ended = 0
-        os._exit(ended)
+            exit_code = 0
+        os._exit(exit_code)
     assert os.waitpid(child, 0)[1] == 0
     node.close()
     for call in (lambda: node.increment_many(["a"]), lambda: node.read_many(["a"]), lambda: list(node.columns())):

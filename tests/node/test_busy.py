@@ -1,4 +1,4 @@
-"""What callers are told whose question finds the engine busy, or ended: whether it was taken up, and never nothing."""
+"""Calls that find the engine thread busy or stopped always end, and report whether they were started."""
 
 from __future__ import annotations
 
@@ -23,21 +23,21 @@ SECONDS = 30.0
 
 @contextmanager
 def busy(node: Node, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """The engine's thread is at something else all the while, and nobody waits for it for long."""
+    """Keep the engine thread busy, and shorten the timeout of calls to it."""
     loop = node._network._loop
-    began, go_on = threading.Event(), threading.Event()
-    ask = loop.call
-    held = threading.Thread(target=ask, args=(lambda now, wall: began.set() or go_on.wait(SECONDS),))
+    began, release = threading.Event(), threading.Event()
+    call = loop.call
+    held = threading.Thread(target=call, args=(lambda now, wall: began.set() or release.wait(SECONDS),))
     held.start()
     try:
         assert began.wait(SECONDS)
         with monkeypatch.context() as patched:
-            patched.setattr(loop, "call", lambda run, timeout=None: ask(run, 0.01))
+            patched.setattr(loop, "call", lambda run, timeout=None: call(run, 0.01))
             yield
     finally:
-        go_on.set()
+        release.set()
         held.join()
-    node.status()  # answered after all that had been asked before
+    node.status()  # returns after all earlier calls have been processed
 
 
 @pytest.fixture
@@ -46,47 +46,51 @@ def pair(open_node: Callable[..., Node]) -> tuple[Node, Node]:
     return first, open_node("b", name="b", listen="127.0.0.1:0", join=[first.address])
 
 
-def test_what_was_not_taken_up_is_never_done(pair: tuple[Node, Node], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_call_that_timed_out_in_the_queue_never_runs(
+    pair: tuple[Node, Node], monkeypatch: pytest.MonkeyPatch
+) -> None:
     _, second = pair
     with busy(second, monkeypatch):
-        for ask in (second.leave, functools.partial(second.evict, "a", force=True)):
+        for call in (second.leave, functools.partial(second.evict, "a", force=True)):
             with pytest.raises(WaitTimeout, match=r"has not started this call\. Nothing was changed"):
-                ask()
+                call()
     assert second.state == "member" and second.members()["a"]["state"] == "member"
     assert second.status()["counters"]["wait_timeout"] == 2
 
 
-def test_a_wait_for_a_token_ends_in_time(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It asks the engine whether what it waits for can still come, and would wait for that answer as well."""
-    patiences: list[float] = []
+def test_wait_for_times_out_although_the_engine_is_busy(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    """`wait_for` checks with the engine whether the events can still arrive. That call needs a short timeout too."""
+    timeouts: list[float] = []
 
     def call(run: Any, timeout: float) -> None:
-        patiences.append(timeout)
+        timeouts.append(timeout)
         raise WaitTimeout("The replication thread is busy.")
 
     with monkeypatch.context() as patched:
         patched.setattr(node._network._loop, "call", call)
         with pytest.raises(WaitTimeout, match="99 events are still missing"):
             node.wait_for(make_token(node.name, {"default": {0: 99}}), timeout=0.01)
-    assert patiences and max(patiences) <= 1.0
+    assert timeouts and max(timeouts) <= 1.0
 
 
-def test_a_first_backup_that_founds_no_cluster(node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_first_backup_that_times_out_creates_no_cluster_or_file(
+    node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     with busy(node, monkeypatch), pytest.raises(WaitTimeout, match="Nothing was changed"):
         node.backup(tmp_path / "file")
     assert node.status()["cluster"] is None and not list(tmp_path.iterdir())
 
 
-def test_what_has_begun_goes_on_and_says_so(node: Node) -> None:
-    go_on = threading.Event()
+def test_a_timeout_reports_that_a_started_call_is_still_running(node: Node) -> None:
+    release = threading.Event()
     try:
         with pytest.raises(WaitTimeout, match="The call is still running"):
-            node._network._loop.call(lambda now, wall: go_on.wait(SECONDS), 0.05)
+            node._network._loop.call(lambda now, wall: release.wait(SECONDS), 0.05)
     finally:
-        go_on.set()
+        release.set()
 
 
-def test_what_an_interrupted_caller_asked_for_is_not_done(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_queued_call_of_an_interrupted_caller_never_runs(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     done: list[float] = []
     with busy(node, monkeypatch):
         monkeypatch.setattr("crdtsync.node.engine_thread.PendingCall.wait", interrupted)
@@ -100,7 +104,7 @@ def interrupted(*_: Any) -> None:
     raise KeyboardInterrupt
 
 
-def test_the_command_line_says_the_same(pair: tuple[Node, Node], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_cli_reports_a_busy_engine(pair: tuple[Node, Node], monkeypatch: pytest.MonkeyPatch) -> None:
     _, second = pair
     with crdtsync.serve(second, serve="", admin="127.0.0.1:0") as server:
         with busy(second, monkeypatch):
@@ -109,7 +113,9 @@ def test_the_command_line_says_the_same(pair: tuple[Node, Node], monkeypatch: py
         assert "has not started this call" in done.err and "bug" not in done.err
 
 
-def test_a_join_that_nobody_can_call_off_says_so(pair: tuple[Node, Node], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_join_that_cannot_be_cancelled_reports_that_it_may_complete(
+    pair: tuple[Node, Node], monkeypatch: pytest.MonkeyPatch
+) -> None:
     first, _ = pair
     network = first._network
     with monkeypatch.context() as patched:
@@ -118,11 +124,11 @@ def test_a_join_that_nobody_can_call_off_says_so(pair: tuple[Node, Node], monkey
             first.join(["127.0.0.1:1"], timeout=0.05)
 
 
-def test_who_asks_while_the_engine_ends_is_told(node: Node) -> None:
+def test_a_call_while_the_engine_stops_raises_closed(node: Node) -> None:
     loop = node._network._loop
 
-    class Late:
-        """An inbox whose next question comes after the last look into it."""
+    class LateInbox:
+        """An inbox that receives its next call after the engine has drained it for the last time."""
 
         def __init__(self) -> None:
             self._inbox = loop._inbox
@@ -135,13 +141,13 @@ def test_who_asks_while_the_engine_ends_is_told(node: Node) -> None:
             loop.stop()
             self._inbox.put(event)
 
-    loop._inbox = Late()
+    loop._inbox = LateInbox()
     with pytest.raises(Closed):
         loop.call(lambda now, wall: None, 5.0)
 
 
-def ended(run: Callable[[], Any]) -> tuple[threading.Thread, list[CrdtsyncError]]:
-    """A thread that makes a call, and the error that it ends with."""
+def start_call(run: Callable[[], Any]) -> tuple[threading.Thread, list[CrdtsyncError]]:
+    """Start a call on a thread. Return the thread and a list that receives the call's error."""
     errors: list[CrdtsyncError] = []
 
     def work() -> None:
@@ -155,11 +161,11 @@ def ended(run: Callable[[], Any]) -> tuple[threading.Thread, list[CrdtsyncError]
     return thread, errors
 
 
-def test_who_waits_for_a_leave_is_told_when_the_node_is_closed(pair: tuple[Node, Node]) -> None:
+def test_a_pending_leave_raises_closed_when_the_node_closes(pair: tuple[Node, Node]) -> None:
     first, second = pair
     first.close()
     second.pncounter("only here").increment()
-    thread, errors = ended(second.leave)
+    thread, errors = start_call(second.leave)
     until(lambda: second.state == "leaving", SECONDS)
     second.close()
     thread.join(SECONDS)
@@ -167,12 +173,12 @@ def test_who_waits_for_a_leave_is_told_when_the_node_is_closed(pair: tuple[Node,
     assert "Nothing was changed" not in str(errors[0])
 
 
-def test_two_who_evict_the_same_member_are_both_told(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    network, asked = node._network, threading.Semaphore(0)
-    monkeypatch.setattr(network, "_ask", lambda run: asked.release())
-    threads = [ended(functools.partial(node.evict, "b")) for _ in range(2)]
+def test_concurrent_evictions_of_one_member_both_return(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    network, submitted = node._network, threading.Semaphore(0)
+    monkeypatch.setattr(network, "_ask", lambda run: submitted.release())
+    threads = [start_call(functools.partial(node.evict, "b")) for _ in range(2)]
     for _ in threads:
-        assert asked.acquire(timeout=SECONDS)
+        assert submitted.acquire(timeout=SECONDS)
     network._notify("eviction", {"node": "b", "refused": ""})
     for thread, errors in threads:
         thread.join(SECONDS)
@@ -180,7 +186,7 @@ def test_two_who_evict_the_same_member_are_both_told(node: Node, monkeypatch: py
 
 
 @pytest.mark.parametrize("where", ["_network._engine.drained", "local.refuse_writes"])
-def test_a_close_that_is_interrupted_lets_go_of_port_and_directory(
+def test_an_interrupted_close_releases_the_port_and_directory(
     open_node: Callable[..., Node], monkeypatch: pytest.MonkeyPatch, where: str
 ) -> None:
     node = open_node("a", listen="127.0.0.1:0")

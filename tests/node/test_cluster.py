@@ -1,4 +1,4 @@
-"""Real nodes in one process over loopback gRPC: convergence, tokens, watchers, joining, leaving, coming back."""
+"""Real nodes in one process over loopback gRPC: convergence, tokens, watchers, joining, leaving and rejoining."""
 
 from __future__ import annotations
 
@@ -31,16 +31,16 @@ DEADLINE = 30.0  # s
 
 
 def until(condition: Callable[[], Any], what: str = "") -> Any:
-    """Wait for a condition; its value."""
+    """Wait until a condition is truthy and return its value."""
     deadline = time.monotonic() + DEADLINE
     while not (value := condition()):
-        assert time.monotonic() < deadline, what or "this never came"
+        assert time.monotonic() < deadline, what or "the condition was never met"
         time.sleep(0.005)
     return value
 
 
 def converge(nodes: Iterable[Node]) -> None:
-    """Wait until every node holds what each of them holds now, and check that they are equal."""
+    """Wait until every node has all current writes of the others, and check that their data is equal."""
     nodes = list(nodes)
     tokens = [node.token() for node in nodes]
     for node in nodes:
@@ -62,7 +62,7 @@ def cluster(open_node: Any) -> Callable[..., list[Node]]:
     return make
 
 
-def test_three_nodes_of_all_types_agree(cluster: Any) -> None:
+def test_three_nodes_converge_on_all_types(cluster: Any) -> None:
     nodes = cluster("a", "b", "c")
     for number, node in enumerate(nodes):
         node.pncounter("stock").increment(10 ** (number + 1))
@@ -137,19 +137,19 @@ def test_random_writes_everywhere_converge(cluster: Any) -> None:
     converge(nodes)
 
 
-def test_a_batch_appears_whole_on_peers(cluster: Any) -> None:
+def test_a_batch_appears_atomically_on_peers(cluster: Any) -> None:
     a, b = cluster("a", "b")
     a.orset("s").add("here")
     b.wait_for(a.token(), timeout=DEADLINE)
     stop, torn = threading.Event(), []
 
-    def look() -> None:
+    def read() -> None:
         while not stop.is_set():
             seen = b.orset("s").value
             if len(seen & {"here", "there"}) != 1:
                 torn.append(seen)
 
-    thread = threading.Thread(target=look)
+    thread = threading.Thread(target=read)
     thread.start()
     at, other = "here", "there"
     for _ in range(200):
@@ -163,7 +163,7 @@ def test_a_batch_appears_whole_on_peers(cluster: Any) -> None:
     assert torn == []
 
 
-def test_tokens_roam(cluster: Any) -> None:
+def test_tokens_work_across_nodes(cluster: Any) -> None:
     a, b, c = cluster("a", "b", "c")
     for number in range(20):
         node = (a, b, c)[number % 3]
@@ -181,7 +181,7 @@ def test_tokens_roam(cluster: Any) -> None:
     assert "async" in c.gset("s")
 
 
-def test_a_token_from_before_the_first_peer_stays_good(open_node: Any) -> None:
+def test_a_token_from_before_the_first_peer_stays_valid(open_node: Any) -> None:
     a = open_node("a", listen="127.0.0.1:0")
     a.pncounter("c").increment(3)
     token = a.token()
@@ -196,7 +196,7 @@ def test_a_token_from_before_the_first_peer_stays_good(open_node: Any) -> None:
     assert b.pncounter("c").value == 4
 
 
-def test_watching_what_another_node_writes(cluster: Any) -> None:
+def test_a_watcher_sees_writes_from_another_node(cluster: Any) -> None:
     a, b = cluster("a", "b")
     with b.watch("product:") as changes:
         a.lwwregister("other").set(1)
@@ -219,7 +219,7 @@ def test_watching_what_another_node_writes(cluster: Any) -> None:
         assert [change.key for change in iter(lambda: changes.next(0), None) if change.key != "product:2"] == []
 
 
-def test_a_restarted_node_takes_up_where_it_was(open_node: Any) -> None:
+def test_a_restarted_node_catches_up(open_node: Any) -> None:
     a = open_node("a", listen="127.0.0.1:0")
     b = open_node("b", listen="127.0.0.1:0", join=[a.address])
     b.pncounter("c").increment(5)
@@ -234,7 +234,7 @@ def test_a_restarted_node_takes_up_where_it_was(open_node: Any) -> None:
     assert b.name in a.members()
 
 
-def test_all_restart_at_other_ports(open_node: Any) -> None:
+def test_all_nodes_can_restart_on_new_ports(open_node: Any) -> None:
     a = open_node("a", listen="127.0.0.1:0")
     others = [open_node(name, listen="127.0.0.1:0", join=[a.address]) for name in "bc"]
     a.pncounter("c").increment()
@@ -250,7 +250,7 @@ def test_all_restart_at_other_ports(open_node: Any) -> None:
     assert a.pncounter("c").value == 4
 
 
-def test_deleted_rows_are_collected(cluster: Any) -> None:
+def test_tombstones_are_garbage_collected(cluster: Any) -> None:
     nodes = cluster("a", "b", "c", collect_interval=0.1, heartbeat_interval=0.1)
     for number in range(50):
         nodes[number % 3].orset("s").add(number)
@@ -260,7 +260,7 @@ def test_deleted_rows_are_collected(cluster: Any) -> None:
     nodes[2].lwwregister("r").clear()
     converge(nodes)
     for node in nodes:
-        until(lambda node=node: node.local.store.buckets.get("default").scan(b"") == [], "dead rows are left")
+        until(lambda node=node: node.local.store.buckets.get("default").scan(b"") == [], "tombstones remain")
     token = nodes[0].token()
     nodes[0].flag("f").enable()
     converge(nodes)
@@ -270,7 +270,7 @@ def test_deleted_rows_are_collected(cluster: Any) -> None:
         assert change.key == "f"
 
 
-def test_a_token_outlives_garbage_collection_on_members_that_saw_the_deletion(cluster: Any, open_node: Any) -> None:
+def test_a_token_survives_gc_on_members_that_saw_the_deletion(cluster: Any, open_node: Any) -> None:
     from crdtsync.errors import TokenTooOld
 
     a, b = cluster("a", "b", collect_interval=0.1, heartbeat_interval=0.1)
@@ -289,7 +289,7 @@ def test_a_token_outlives_garbage_collection_on_members_that_saw_the_deletion(cl
     assert late.status()["counters"]["token_too_old"] == 1
 
 
-def test_joining_through_nobody(open_node: Any) -> None:
+def test_a_join_needs_one_reachable_address(open_node: Any) -> None:
     with pytest.raises(JoinError, match=r"127\.0\.0\.1:1 "):
         open_node("a", listen="127.0.0.1:0", join=["127.0.0.1:1"], join_timeout=0.3)
     a = open_node("b", listen="127.0.0.1:0")
@@ -298,35 +298,35 @@ def test_joining_through_nobody(open_node: Any) -> None:
     assert joined.flag("f").value
 
 
-def test_a_founder_may_be_told_to_join_by_a_name_that_leads_to_itself(open_node: Any, tmp_path: Path) -> None:
-    """As a script does that tells every node the same."""
+def test_a_founder_may_join_through_an_alias_of_its_own_address(open_node: Any, tmp_path: Path) -> None:
+    """This happens when a script passes the same join address to every node."""
     node = open_node("a", listen="127.0.0.1:0")
-    node.backup(tmp_path / "a.backup")  # founds its cluster
+    node.backup(tmp_path / "a.backup")  # founds the cluster
     assert node.join(f"localhost:{node.address.rpartition(':')[2]}", timeout=DEADLINE) == "member"
 
 
 def test_a_join_may_take_longer_than_its_timeout(open_node: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Here a bucket is asked for each time that whoever waits has looked how far it is."""
+    """The timeout applies only while there is no progress. Here each progress check allows one bucket to be pulled."""
     a = open_node("a", listen="127.0.0.1:0")
     for name in ("one", "two"):
         a.bucket(name).flag("f").enable()
-    looks, call, pull = threading.Semaphore(0), EngineLoop.call, Transfers.pull
+    checks, call, pull = threading.Semaphore(0), EngineLoop.call, Transfers.pull
 
-    def look(loop: EngineLoop, *arguments: Any) -> Any:
-        looks.release()
+    def counting_call(loop: EngineLoop, *arguments: Any) -> Any:
+        checks.release()
         return call(loop, *arguments)
 
-    def pull_after_look(transfers: Transfers, *arguments: Any) -> bool:
-        return (not transfers.joining or looks.acquire(blocking=False)) and pull(transfers, *arguments)
+    def pull_after_check(transfers: Transfers, *arguments: Any) -> bool:
+        return (not transfers.joining or checks.acquire(blocking=False)) and pull(transfers, *arguments)
 
-    monkeypatch.setattr(EngineLoop, "call", look)
-    monkeypatch.setattr(Transfers, "pull", pull_after_look)
+    monkeypatch.setattr(EngineLoop, "call", counting_call)
+    monkeypatch.setattr(Transfers, "pull", pull_after_check)
     monkeypatch.setattr(Transfers, "patience", lambda transfers: 0.5)
     b = open_node("b", listen="127.0.0.1:0", join=[a.address], join_timeout=0.5)
     assert b.bucket("one").flag("f").value and b.bucket("two").flag("f").value
 
 
-def test_a_join_that_has_stopped_ends(open_node: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_stalled_join_times_out(open_node: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     a = open_node("a", name="sponsor", listen="127.0.0.1:0")
     a.flag("f").enable()
     monkeypatch.setattr(Transfers, "pull", lambda transfers, bucket, peer: False)
@@ -359,7 +359,7 @@ def test_joiners_start_before_their_sponsor(open_node: Any) -> None:
     assert a.pncounter("c").value == 4
 
 
-def test_a_private_store_brings_its_rows(open_node: Any) -> None:
+def test_a_private_store_keeps_its_rows_when_it_joins(open_node: Any) -> None:
     a, b = open_node("a", listen="127.0.0.1:0"), open_node("b")
     a.pncounter("c").increment(1)
     b.pncounter("c").increment(10)
@@ -370,7 +370,7 @@ def test_a_private_store_brings_its_rows(open_node: Any) -> None:
     assert (a.pncounter("c").value, a.orset("s").value) == (11, {"mine"})
 
 
-def test_two_types_that_meet_on_a_field_stay_both(open_node: Any) -> None:
+def test_concurrent_types_on_one_field_are_both_kept(open_node: Any) -> None:
     a, b = open_node("a", listen="127.0.0.1:0"), open_node("b")
     a.map("m").map("in").pncounter("x").increment(2)
     b.map("m").map("in").lwwregister("x").set("two")
@@ -391,8 +391,8 @@ def test_two_types_that_meet_on_a_field_stay_both(open_node: Any) -> None:
     assert a.map("m").value == {"in": {"x": True}}
 
 
-def test_a_type_that_a_peer_removed_is_no_longer_in_the_way(cluster: Any) -> None:
-    """What this node remembers of a hot field must not outlive the field."""
+def test_a_field_type_removed_by_a_peer_is_not_cached(cluster: Any) -> None:
+    """The cached type of a frequently written field must not outlive the field."""
     a, b = cluster("a", "b")
     a.map("m").pncounter("x").increment()
     a.map("m").pncounter("x").increment()
@@ -407,13 +407,13 @@ def test_a_type_that_a_peer_removed_is_no_longer_in_the_way(cluster: Any) -> Non
     assert b.map("m").value == {"x": 2}
 
 
-def test_settings_that_differ_are_named(open_node: Any) -> None:
+def test_a_join_error_names_the_settings_that_differ(open_node: Any) -> None:
     a = open_node("a", listen="127.0.0.1:0")
     with pytest.raises(JoinError, match="depth_max"):
         open_node("b", listen="127.0.0.1:0", join=[a.address], cluster={"depth_max": 8}, join_timeout=1.0)
 
 
-def test_conflicts_are_shown(open_node: Any) -> None:
+def test_status_shows_conflicts(open_node: Any) -> None:
     a, b = open_node("a", listen="127.0.0.1:0"), open_node("b")
     a.map("m").lwwregister("price").set("1.00")
     b.map("m").lwwregister("price").set("2.00")
@@ -443,8 +443,8 @@ def test_members_of_another_cluster_are_refused(cluster: Any, open_node: Any) ->
         a.wait_for(d.token(), timeout=1)
 
 
-def test_no_member_joins_another_cluster(cluster: Any, open_node: Any) -> None:
-    """It is told at once, and changes nothing: the wait would be for what cannot come."""
+def test_a_member_cannot_join_another_cluster(cluster: Any, open_node: Any) -> None:
+    """The join fails immediately and changes nothing, because waiting could not help."""
     a, b = cluster("a", "b")
     other = open_node("c", listen="127.0.0.1:0")
     open_node("d", listen="127.0.0.1:0", join=[other.address])
@@ -455,22 +455,22 @@ def test_no_member_joins_another_cluster(cluster: Any, open_node: Any) -> None:
     assert (set(a.members()), len(other.members())) == ({"a", "b"}, 2)
 
 
-def test_leaving_in_good_order(cluster: Any) -> None:
+def test_leaving_gracefully(cluster: Any) -> None:
     a, b, c = cluster("a", "b", "c")
     c.pncounter("c").increment(7)
     c.leave(timeout=DEADLINE)
     assert c.status()["state"] == "left"
     with pytest.raises(MembershipMisuse):
         c.pncounter("c").increment()
-    assert c.pncounter("c").value == 7, "what it held can still be read"
+    assert c.pncounter("c").value == 7, "its data is still readable"
     c.close()
     until(lambda: a.members()["c"]["state"] == b.members()["c"]["state"] == "left")
     converge([a, b])
     assert a.pncounter("c").value == 7
 
 
-def test_nobody_has_left_before_another_holds_everything(cluster: Any) -> None:
-    """The only peer is gone: what was written since is nowhere else, and each call says so."""
+def test_leave_waits_until_a_peer_has_all_writes(cluster: Any) -> None:
+    """The only peer is down, so no other node has the latest write and every `leave` call times out."""
     a, b = cluster("a", "b")
     a.close()
     b.pncounter("c").increment()
@@ -480,7 +480,7 @@ def test_nobody_has_left_before_another_holds_everything(cluster: Any) -> None:
         assert b.status()["state"] == "leaving"
 
 
-def test_coming_back_after_leaving(cluster: Any, open_node: Any) -> None:
+def test_rejoining_after_leaving(cluster: Any, open_node: Any) -> None:
     a, b = cluster("a", "b")
     b.pncounter("c").increment()
     b.leave(timeout=DEADLINE)
@@ -521,14 +521,14 @@ def test_evicting_needs_a_majority(cluster: Any) -> None:
     assert a.status()["counters"]["quorum_missing"] == 1
 
 
-def test_an_evicted_node_starts_over_and_its_rescue_can_be_replayed(cluster: Any, open_node: Any) -> None:
+def test_an_evicted_node_resyncs_and_its_rescue_file_can_be_replayed(cluster: Any, open_node: Any) -> None:
     a, b = cluster("a", "b")
     a.pncounter("c").increment(5)
     b.pncounter("c").increment(2)
     a.lwwregister("r").set("cluster")
     converge([a, b])
     b.close()
-    b = open_node("b")  # alone, without a network: nobody sees these
+    b = open_node("b")  # offline, so these writes do not replicate
     b.pncounter("c").increment(30)
     b.orset("s").add("rescued")
     b.map("m").lwwregister("f").set([1])
@@ -537,7 +537,7 @@ def test_an_evicted_node_starts_over_and_its_rescue_can_be_replayed(cluster: Any
     a.evict("b", force=True)
     a.pncounter("c").increment(100)
     b = open_node("b", listen="127.0.0.1:0", join=[a.address])
-    until(lambda: b.status()["state"] == "member" and b.pncounter("c").value == 107, "it did not start over")
+    until(lambda: b.status()["state"] == "member" and b.pncounter("c").value == 107, "the full resync did not finish")
     assert "rescued" not in b.orset("s")
     [found] = b.rescue.show()
     assert [(item["key"], item["path"], item["type"], item["value"]) for item in found["objects"]] == [
@@ -553,8 +553,8 @@ def test_an_evicted_node_starts_over_and_its_rescue_can_be_replayed(cluster: Any
     assert b.rescue.show() == []
 
 
-def test_what_was_lost_unseen_is_told(cluster: Any, open_node: Any) -> None:
-    """A token names events that their author lost, with its directory, before anybody saw them."""
+def test_events_lost_before_replication_raise_token_lost(cluster: Any, open_node: Any) -> None:
+    """The token names events that their author lost before any peer received them."""
     from crdtsync.clocks.tokens import make_token, read_token
 
     a, b = cluster("a", "b", heartbeat_interval=0.1)
@@ -572,7 +572,7 @@ def test_what_was_lost_unseen_is_told(cluster: Any, open_node: Any) -> None:
         a.wait_for(make_token(a.local.store.identity.cluster(), lost), timeout=DEADLINE)
 
 
-def test_waiting_for_a_peer_that_is_away(cluster: Any) -> None:
+def test_wait_for_times_out_while_a_peer_is_down(cluster: Any) -> None:
     a, b = cluster("a", "b")
     converge([a, b])
     b.close()
@@ -583,13 +583,13 @@ def test_waiting_for_a_peer_that_is_away(cluster: Any) -> None:
         a.wait_for(token, timeout=0.6)
 
 
-def test_who_is_refused_again_and_again_fills_neither_log_nor_memory(caplog: pytest.LogCaptureFixture) -> None:
+def test_repeated_refusals_fill_neither_log_nor_memory(caplog: pytest.LogCaptureFixture) -> None:
     with crdtsync.open(None, name="a") as node:
         network = node._network
         assert network is not None
         for port in range(1000):
             for code in ("name_taken", "wrong_cluster"):
-                said = {"address": f"127.0.0.1:{port}", "code": code, "text": "no", "hint": ""}
-                network._notify("refused", said)
+                refusal = {"address": f"127.0.0.1:{port}", "code": code, "text": "no", "hint": ""}
+                network._notify("refused", refusal)
         assert 0 < len(network.refusals) <= 64 and network.refusals[-1]["address"] == "127.0.0.1:999"
     assert len([record for record in caplog.records if "refused" in record.getMessage()]) == 2

@@ -1,4 +1,4 @@
-"""The feed of an embedded node: backlogs, retention, and what only an embedded consumer shows."""
+"""The change feed of an embedded node: backlogs, retention and consumer internals."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def keys_of(consumer: Any) -> list[str]:
 
 
 @pytest.mark.parametrize("crash", [False, True])
-def test_a_token_survives_collection_and_a_restart(open_node: Any, tmp_path: Path, crash: bool) -> None:
+def test_a_token_survives_gc_and_a_restart(open_node: Any, tmp_path: Path, crash: bool) -> None:
     node = open_node(checkpoint_interval=1000.0)
     node.map("user:1").lwwregister("name").set("x")
     node.flag("other").enable()
@@ -93,7 +93,7 @@ def test_deletions_from_before_the_first_peer_are_not_skipped_on_that_peer(open_
     assert change.deleted and drain(b.watch(after=change.token)) == []
 
 
-def test_a_long_backlog_is_paged_and_outlasts_a_flood_of_writes(
+def test_a_long_backlog_is_paged_and_survives_a_flood_of_writes(
     open_node: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(watching, "PAGE", 10)
@@ -109,14 +109,14 @@ def test_a_long_backlog_is_paged_and_outlasts_a_flood_of_writes(
     assert watcher.token == node.token()
 
 
-def test_a_position_never_claims_events_that_the_node_lacks(node: Node) -> None:
-    """Else an old value that is returned here would stay the last one when the reader moves on to a fresher node."""
+def test_a_position_never_includes_events_that_the_node_lacks(node: Node) -> None:
+    """Otherwise a stale value read here would never be replaced after the reader moves to a more up-to-date node."""
     node.flag("f").enable()
     ahead = node.sessions.token_of({"default": {12345: 9}})
     assert node.sessions.read(node.watch(after=ahead).token) == {}
 
 
-def test_a_change_is_still_a_tuple_of_seven(node: Node) -> None:
+def test_a_change_is_a_tuple_of_seven_fields(node: Node) -> None:
     with node.watch() as watcher:
         node.pncounter("c").increment()
         (change,) = drain(watcher)
@@ -207,7 +207,7 @@ def test_a_waiting_consumer_skips_other_keys_without_reading_them(node: Node) ->
         assert [change.key for change in reader.read() or ()] == ["mine"]
 
 
-def test_batches_are_bounded_in_bytes_and_a_large_object_comes_once(node: Node) -> None:
+def test_batches_are_bounded_in_bytes_and_a_large_object_appears_once(node: Node) -> None:
     consumer = node.consumer("c", snapshot=False)
     for number in range(10):
         node.lwwregister(f"big{number}").set(bytes(1_000_000))
@@ -262,7 +262,7 @@ def mirror(node, index, commit=True, batches=1000):
                 consumer.commit()
 
 
-def test_a_snapshot_that_has_begun_goes_on_at_a_member_that_could_stream():
+def test_a_started_snapshot_continues_on_a_member_that_could_stream():
     settings, index = {"listen": "127.0.0.1:0", "collect_interval": 0.02, "heartbeat_interval": 0.05}, {}
     with crdtsync.open(None, **settings) as old:
         old.update_many({f"p:{number}": {"v": number} for number in range(6)})
@@ -277,7 +277,7 @@ def test_a_snapshot_that_has_begun_goes_on_at_a_member_that_could_stream():
     assert sorted(index) == [f"p:{number}" for number in range(1, 6)]
 
 
-def test_old_values_from_a_member_that_lags_are_replaced(crdtsync_cluster):
+def test_stale_values_from_a_lagging_member_are_replaced(crdtsync_cluster):
     cluster = a, b = crdtsync_cluster(2)
     mirror(a, index := {})
     a.map("p:1").update({"v": 1})
@@ -285,7 +285,7 @@ def test_old_values_from_a_member_that_lags_are_replaced(crdtsync_cluster):
     cluster.partition(0)
     a.delete("p:1")
     mirror(a, index)
-    time.sleep(0.005)  # the next timestamp
+    time.sleep(0.005)  # wait for the next timestamp
     mirror(b, index, commit=False)
     assert "p:1" in index
     cluster.heal()

@@ -1,4 +1,4 @@
-"""Expiry across nodes and restarts, and the summaries of ledgers."""
+"""Expiry across nodes and restarts, and ledger summaries."""
 
 import random
 import time
@@ -106,7 +106,7 @@ def test_a_later_value_does_not_inherit_a_concurrent_deadline(crdtsync_cluster):
     a._maintenance.stop()
     cluster.partition(0)
     a.lwwregister("k").set("temporary", ttl=0)
-    time.sleep(0.002)  # the next timestamp
+    time.sleep(0.002)  # wait for the next timestamp
     b.lwwregister("k").set("permanent")
     cluster.heal()
     cluster.wait_converged()

@@ -1,4 +1,4 @@
-"""Bounded counters in a cluster: rights move by themselves, and nothing is oversold."""
+"""Bounded counters in a cluster: rights are rebalanced automatically, and nothing is oversold."""
 
 import asyncio
 import shutil
@@ -13,7 +13,7 @@ from tests.system.integration.waiting import until
 
 
 def stocked(crdtsync_cluster, nodes, amount):
-    """A cluster whose members each hold a share of a counter."""
+    """Return a cluster whose members each hold a share of a counter, and their handles."""
     cluster = crdtsync_cluster(nodes)
     counters = [node.boundedcounter("stock") for node in cluster]
     counters[0].increment(amount)
@@ -32,7 +32,7 @@ def sell_out(counter):
         sold += 1
 
 
-def test_rights_are_spread_ahead_of_need_and_each_side_sells_its_own(crdtsync_cluster):
+def test_rights_are_spread_in_advance_and_each_partition_sells_its_share(crdtsync_cluster):
     cluster, counters = stocked(crdtsync_cluster, 3, 10)
     assert counters[0].rights == {"node0": 4, "node1": 3, "node2": 3}
     cluster.partition(0, 1, 2)
@@ -88,7 +88,7 @@ def test_a_reservation_belongs_to_its_node(crdtsync_cluster):
     b.commit(held.id)
 
 
-def test_the_end_of_a_batch_waits_for_rights(crdtsync_cluster):
+def test_a_batch_commit_waits_for_rights(crdtsync_cluster):
     (a, b), _ = stocked(crdtsync_cluster, 2, 10)
     with b.batch():
         b.boundedcounter("stock").decrement(7, timeout=30)
@@ -129,7 +129,7 @@ def test_a_deleted_counter_leaves_nothing_behind(crdtsync_cluster):
     until(lambda: not any(list(bucket.all_rows()) for bucket in rows), 30)
 
 
-def test_a_transfer_is_on_disk_before_anybody_sees_it(crdtsync_cluster):
+def test_a_rights_transfer_is_durable_before_it_is_visible(crdtsync_cluster):
     a, _ = crdtsync_cluster(2)
     store, order = a.local.store, []
     sync = store.wal.sync_under_lock
@@ -202,7 +202,7 @@ def test_a_request_that_cannot_be_met_does_not_drain_the_others(crdtsync_cluster
     b.decrement(3, timeout=0)
 
 
-def test_a_store_that_is_named_as_it_joins_keeps_its_rights(tmp_path):
+def test_a_store_renamed_at_join_keeps_its_rights(tmp_path):
     with crdtsync.open(tmp_path) as node:
         node.boundedcounter("stock").increment(3)
     with (

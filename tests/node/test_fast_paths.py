@@ -1,4 +1,4 @@
-"""The fast paths and their caches against the slow path: same rows, same journal, same values, same errors."""
+"""The fast paths and their caches match the slow path in rows, WAL contents, values and errors."""
 
 from __future__ import annotations
 
@@ -76,12 +76,12 @@ STEP = st.one_of(
 
 
 def bucket_on(store: Store) -> Bucket:
-    """The default bucket of a store that has no threads."""
+    """Return the default bucket of a store without background threads."""
     return Bucket(LocalReplica(store, store.config), "default")
 
 
 def outcome(call: Callable[[], Any]) -> str:
-    """The repr tells 1 from True, and shows the order of a dict."""
+    """Return the result or error as text. A repr distinguishes 1 from True and shows dict order."""
     try:
         return repr(call())
     except (CrdtsyncError, KeyError) as error:
@@ -100,9 +100,9 @@ class Replica:
 
     def __init__(self, store: Store, fast: bool) -> None:
         self.store, self.fast, self.bucket = store, fast, bucket_on(store)
-        self.told: list[list[bytes]] = []
+        self.notified: list[list[bytes]] = []
         self.kept: dict[tuple[tuple[str, ...], str], Any] = {}
-        store.core.on_change.append(lambda name, keys, local: self.told.append(keys))
+        store.core.on_change.append(lambda name, keys, local: self.notified.append(keys))
         if not fast:
             self.bucket.writer = mock.Mock(**{"write.return_value": 0, "write_all.return_value": 0})
 
@@ -134,7 +134,7 @@ class Replica:
         self.store.checkpoint()
 
     def freeze(self, nothing: None) -> None:
-        """A checkpoint that fails leaves its memtable frozen."""
+        """Freeze the memtable by making a checkpoint fail."""
         with mock.patch.object(self.store.core.table, "commit", side_effect=OSError("refused by the test")):
             self.store.checkpoint()
 
@@ -142,7 +142,7 @@ class Replica:
         self.store.gc.collect("default", self.store.buckets.clock("default"), 2**63)
 
     def read(self, key: str) -> None:
-        """Every way to read the key gives what a scan of the bucket means."""
+        """Check that every way of reading the key agrees with a scan of the bucket."""
         rows = self.store.buckets.get("default")
         if not self.fast or rows is None:
             return
@@ -188,13 +188,13 @@ def test_fast_and_slow_paths_agree(steps: list[Any], cache: int, on_disk: bool) 
                     expected = outcome(partial(getattr(slow, action), argument))
                 assert outcome(partial(getattr(fast, action), argument)) == expected
         assert rows_of(fast.store) == rows_of(slow.store)
-        assert {key for keys in fast.told for key in keys} == {key for keys in slow.told for key in keys}
+        assert {key for keys in fast.notified for key in keys} == {key for keys in slow.notified for key in keys}
         check_inner(fast.store)
 
 
 @COMPILED
 @pytest.mark.parametrize("fields", [1, 7, 8, 33_000])
-def test_a_record_is_journaled_as_by_the_slow_path(fields: int) -> None:
+def test_a_record_writes_the_same_wal_bytes_on_both_paths(fields: int) -> None:
     disks = []
     for fast in (True, False):
         disk = MemoryDisk()
@@ -237,7 +237,7 @@ def test_readers_share_no_mutable_value(node: crdtsync.Node) -> None:
     assert (handle.value, node.get("k"), register.value) == (record, record, [1])
 
 
-def test_a_kept_handle_follows_steps_without_the_lock_and_deadlines(node: crdtsync.Node) -> None:
+def test_a_reused_handle_sees_lock_free_increments_and_expiry(node: crdtsync.Node) -> None:
     reader, writer = node.pncounter("c"), node.pncounter("c")
     for round in range(1, 4):
         for _ in range(5):
@@ -271,7 +271,7 @@ def test_cached_values_are_refused_after_a_fork_and_a_close(open_node: Callable[
     assert all_raise(Closed)
 
 
-def test_a_damaged_row_is_reported_instead_of_left_out() -> None:
+def test_a_corrupt_row_is_reported_instead_of_skipped() -> None:
     table = MemoryMap()
     store = on_seams(MemoryDisk(), table)
     bucket = bucket_on(store)
@@ -299,7 +299,7 @@ def test_long_row_keys_and_large_maps_take_the_slow_path(open_node: Callable[...
         node.map("large")["counter"] = 5
 
 
-def test_a_record_that_does_not_fit_leaves_the_open_batch_as_it_was(node: crdtsync.Node) -> None:
+def test_an_oversized_record_leaves_the_open_batch_unchanged(node: crdtsync.Node) -> None:
     with node.batch():
         node.map("small").update({"a": 1, "b": 2})
         with pytest.raises(BatchTooLarge):

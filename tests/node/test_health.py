@@ -1,4 +1,4 @@
-"""health() and the figures of status() that operators live by."""
+"""`health()` and the operational figures in `status()`."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def test_a_node_that_is_closing_or_cannot_write_is_not_ready(node: Node) -> None
     assert node.health().ready
 
 
-def test_a_thread_that_has_ended_is_told() -> None:
+def test_a_dead_thread_is_reported() -> None:
     node = crdtsync.open(None, name="a")
     try:
         node._network._loop.stop()
@@ -52,13 +52,13 @@ def test_a_thread_that_has_ended_is_told() -> None:
         node.close()
 
 
-def test_a_busy_engine_has_its_last_figures_told(node: Node) -> None:
+def test_status_returns_cached_figures_while_the_engine_is_busy(node: Node) -> None:
     assert node.status(timeout=30.0)["engine_age"] >= 0
-    busy, go_on = threading.Event(), threading.Event()
+    busy, release = threading.Event(), threading.Event()
 
     def hold(now: float, wall: int) -> None:
         busy.set()
-        go_on.wait(30)
+        release.wait(30)
 
     held = threading.Thread(target=lambda: node._network._loop.call(hold))
     held.start()
@@ -66,12 +66,12 @@ def test_a_busy_engine_has_its_last_figures_told(node: Node) -> None:
         assert busy.wait(10)
         status = node.status(timeout=0.01)
         assert status["engine_age"] >= 0.01 and status["state"] == "member"
-        assert status["queues"]["engine_events"] >= 1, "the question that was not answered"
+        assert status["queues"]["engine_events"] >= 1, "the timed-out call is still queued"
         node._network._snapshot = {}
         with pytest.raises(WaitTimeout, match=r"busy for 0\.01 s"):
             node.status(timeout=0.01)
     finally:
-        go_on.set()
+        release.set()
         held.join()
     assert node.status(timeout=30.0)["engine_age"] < status["engine_age"] + 30
 
@@ -98,7 +98,7 @@ def test_syncs_and_checkpoints_are_timed(open_node: Callable[..., Node]) -> None
     json.dumps(status)
 
 
-def test_a_disk_that_is_gone_has_no_room(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_disk_reports_no_free_space(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     def gone() -> int:
         raise FileNotFoundError(2, "No such file or directory")
 

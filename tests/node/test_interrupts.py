@@ -1,4 +1,4 @@
-"""^C in calls of a node: no write is lost that returns afterwards, and nobody is locked out."""
+"""Interrupts, signal handlers and finalizers during node calls lose no acknowledged write and leak no lock."""
 
 from __future__ import annotations
 
@@ -21,45 +21,45 @@ from tests.node.test_cluster import until
 from tests.storage.interrupting import interrupted
 
 PACKAGE = str(Path(crdtsync.__file__).parent)
-PATIENCE = 60.0  # s
+TIMEOUT = 60.0  # s
 ROUNDS = 1500
 
 
 def test_an_interrupt_leaves_no_batch_open(node: Node) -> None:
-    """Later writes of this thread would go into it, return, and be lost."""
+    """Otherwise later writes on this thread would join that batch, return successfully, and be lost."""
 
     def batch() -> None:
         with node.batch():
             node.flag("x").enable()
 
     for point in count(1):
-        met = interrupted(point, batch, within=str(Path(handles.__file__).parent))
+        was_interrupted = interrupted(point, batch, within=str(Path(handles.__file__).parent))
         counter = node.pncounter(f"after {point}")
         counter.increment()
         assert counter.value == 1, point
-        if not met:
+        if not was_interrupted:
             assert point > 10
             return
 
 
 @pytest.mark.parametrize("few", [1, 1000])
-def test_a_change_that_was_interrupted_while_it_was_read_is_told_later(
-    node: Node, few: int, monkeypatch: pytest.MonkeyPatch
+def test_a_change_whose_read_was_interrupted_is_reported_later(
+    node: Node, slice_rows: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """By the same watcher, and to who goes on from its token; what has more than a few rows is read in slices."""
-    monkeypatch.setattr("crdtsync.node.changes.SLICE", few)
+    """Both this watcher and one resumed from its token report it. Objects over `slice_rows` rows are read in slices."""
+    monkeypatch.setattr("crdtsync.node.changes.SLICE", slice_rows)
     watcher, elements, got = node.watch(), node.orset("s"), list[Change | None]()
     for point in count(1):
         elements.update(range(3))
         got.clear()
-        met = interrupted(point, lambda: got.append(watcher.next(0)), returns=False, within=PACKAGE)
-        if not met:
+        was_interrupted = interrupted(point, lambda: got.append(watcher.next(0)), returns=False, within=PACKAGE)
+        if not was_interrupted:
             assert point > 10 and got
             return
         with node.watch(after=watcher.token) as later:
             for change in (later.next(0), watcher.next(0)):
                 assert change is not None and change.value == {0, 1, 2}, point
-        while watcher.next(0) is not None:  # it may come twice
+        while watcher.next(0) is not None:  # duplicates are allowed
             pass
 
 
@@ -83,7 +83,7 @@ def batch():
         node.pncounter("a").increment()
         node.pncounter("b").increment()
 
-def be_struck():  # a function: Python 3.13 does not count the last step of a loop to the with statement around it
+def be_struck():  # a function, because in Python 3.13 a `with` does not cover the last instruction of a loop
     while due:
         rng.choice(calls)()
 
@@ -95,7 +95,7 @@ calls = [
     lambda: node.wait_for(node.token(), 1.0), lambda: node.read_many(["a"]),
 ]
 for _ in range({ROUNDS}):
-    # CPython's own, harmless: ^C in Condition.wait may come out as "cannot release un-acquired lock".
+    # A harmless CPython quirk: ^C in Condition.wait may surface as "cannot release un-acquired lock".
     with contextlib.suppress(Struck, RuntimeError):
         due = True
         signal.setitimer(signal.ITIMER_REAL, rng.random() * 0.002 + 1e-5)
@@ -103,7 +103,7 @@ for _ in range({ROUNDS}):
     due = False
 other = threading.Thread(target=lambda: (batch(), node.sync(), node.status()), daemon=True)
 other.start()
-other.join({PATIENCE})
+other.join({TIMEOUT})
 if other.is_alive():
     print("locked out", flush=True)
     os._exit(1)
@@ -115,10 +115,10 @@ print("answered")
 
 
 @pytest.mark.skipif(sys.version_info[:2] == (3, 14), reason="its `with` may keep a lock: python/cpython#148874")
-def test_a_storm_of_interrupts_locks_nobody_out(tmp_path: Path) -> None:
-    """In a process of its own, which would hang as well."""
+def test_a_storm_of_interrupts_leaks_no_lock(tmp_path: Path) -> None:
+    """Run in a subprocess, because a failure would hang the process."""
     arguments = [sys.executable, "-W", "ignore", "-c", STORM, str(tmp_path / "a")]
-    done = subprocess.run(arguments, capture_output=True, text=True, timeout=2 * PATIENCE, check=False)
+    done = subprocess.run(arguments, capture_output=True, text=True, timeout=2 * TIMEOUT, check=False)
     assert (done.stdout, done.returncode) == ("answered\n", 0), done.stderr
 
 
@@ -127,7 +127,7 @@ import signal, sys, threading
 import crdtsync
 
 def strike(event, arguments):
-    if event == "import" and arguments[0] == "numpy.exceptions" and not struck:  # asked for by numpy's compiled part
+    if event == "import" and arguments[0] == "numpy.exceptions" and not struck:  # imported by numpy's C extension
         struck.append(True)
         signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
 
@@ -144,15 +144,15 @@ with crdtsync.open(sys.argv[1]) as node:
 """
 
 
-def test_an_interrupt_in_the_first_bulk_call_leaves_numpy_whole(tmp_path: Path) -> None:
-    """That call loads it, and numpy refuses a second try: "cannot load module more than once per process"."""
+def test_an_interrupt_in_the_first_bulk_call_leaves_numpy_usable(tmp_path: Path) -> None:
+    """That call imports numpy, which cannot be retried: "cannot load module more than once per process"."""
     command = [sys.executable, "-c", FIRST_BULK_CALL, tmp_path / "a"]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT)
     assert (done.stdout, done.stderr, done.returncode) == ("interrupted\n[2]\n", "", 0)
 
 
 def test_no_finalizer_runs_on_the_thread_that_loads_numpy() -> None:
-    """It would wait there for a lock of the caller, who waits for that thread."""
+    """A finalizer there could wait for a lock held by the caller, which is itself waiting for that thread."""
     program = """
 import gc, threading, crdtsync
 class Cycle:
@@ -168,18 +168,18 @@ with crdtsync.open(None) as node, (lock := threading.RLock()):
     assert gc.isenabled()
     gc.collect()
 """
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=PATIENCE)
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=TIMEOUT)
     assert (done.stdout, done.stderr, done.returncode) == ("finalized\n", "", 0)
 
 
-def test_the_handler_of_a_signal_may_close_the_node(open_node: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    """In the middle of a write, and while it is being closed."""
+def test_a_signal_handler_may_close_the_node(open_node: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Cover both cases: during a write, and during another `close`."""
     node = open_node("a")
     node.pncounter("c").increment()
     with node._store.lock:
         node.close()
-    until(lambda: node.closed, "closed after the write")
-    until(lambda: not any(thread.name == "crdtsync-close" for thread in threading.enumerate()), "the end of that")
+    until(lambda: node.closed, "not closed after the write")
+    until(lambda: not any(thread.name == "crdtsync-close" for thread in threading.enumerate()), "still closing")
     again = open_node("a")
     assert again.pncounter("c").value == 1
     stop = again._network.stop
@@ -189,10 +189,10 @@ def test_the_handler_of_a_signal_may_close_the_node(open_node: Any, monkeypatch:
 
 
 @pytest.mark.parametrize("thread", ["engine", "flusher", "checkpointer"])
-def test_a_finalizer_may_close_the_node_on_a_thread_of_the_node(
+def test_a_finalizer_may_close_the_node_on_a_background_thread(
     open_node: Any, thread: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Which waited for itself: the directory stayed in use for as long as the process ran."""
+    """The thread must not wait for itself, which would keep the directory locked until the process exits."""
     node = open_node("a")
     if thread == "engine":
         node._network._loop.call(lambda now, wall: node.close())
@@ -200,31 +200,31 @@ def test_a_finalizer_may_close_the_node_on_a_thread_of_the_node(
         owner, method = (node._store.wal, "prepare") if thread == "flusher" else (node._store, "checkpoint")
         monkeypatch.setattr(owner, method, node.close)
         node.pncounter("c").increment()
-    until(lambda: node.closed, "closed")
-    until(lambda: not any(thread.name == "crdtsync-close" for thread in threading.enumerate()), "the end of that")
+    until(lambda: node.closed, "not closed")
+    until(lambda: not any(thread.name == "crdtsync-close" for thread in threading.enumerate()), "still closing")
     assert open_node("a").pncounter("c").value == (thread != "engine")
 
 
 @pytest.mark.parametrize("call", ["sync", "backup"])
-def test_the_handler_of_a_signal_may_close_the_node_in_what_closing_waits_for(
+def test_a_signal_handler_may_close_the_node_during_a_sync_or_backup(
     open_node: Any, tmp_path: Path, call: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """In a sync, or a backup, which it waited for in the middle of it: for ever."""
+    """`close` waits for running syncs and backups, so calling it from inside one must not deadlock."""
     node, sync = open_node("a", flush_interval=10.0), SyncPoint.sync
     node.pncounter("c").increment()
     if call == "sync":
         monkeypatch.setattr(SyncPoint, "sync", lambda cut: (node.close(), sync(cut)))
-        node._store.flush()  # as `sync` does while another one is under way
+        node._store.flush()  # as `sync` does while another sync is running
     else:
         with suppress(Closed):
             node.backup(tmp_path / "all.backup", progress=lambda done, total: node.close())
-    until(lambda: node.closed, "closed after the call")
-    until(lambda: not any(thread.name == "crdtsync-close" for thread in threading.enumerate()), "the end of that")
+    until(lambda: node.closed, "not closed after the call")
+    until(lambda: not any(thread.name == "crdtsync-close" for thread in threading.enumerate()), "still closing")
     assert open_node("a").pncounter("c").value == 1
 
 
-def test_an_object_that_lives_as_long_as_the_program_may_close_the_node(tmp_path: Path) -> None:
-    """Python finalizes it when it has stopped all other threads, some of them in what closing waits for."""
+def test_a_finalizer_may_close_the_node_at_interpreter_exit(tmp_path: Path) -> None:
+    """Python finalizes it after stopping all other threads, possibly in the middle of work that `close` waits for."""
     program = """
 import sys, crdtsync
 class App:
@@ -237,14 +237,14 @@ app = App()
 app.node.pncounter("c").increment()
 """
     command = [sys.executable, "-c", program, tmp_path / "a"]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT)
     assert (done.stdout, done.stderr, done.returncode) == ("closed\n", "", 0)
     with crdtsync.open(tmp_path / "a") as node:
         assert node.pncounter("c").value == 1
 
 
-def test_a_finalizer_in_a_checkpoint_waits_for_nobody(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It wrote there, while who asked for the digest had the store and waited for the checkpoint."""
+def test_a_write_from_a_finalizer_in_a_checkpoint_is_refused(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A write there would deadlock with a `digest` caller that holds the store lock and waits for the checkpoint."""
     refused, take_folded = list[bool](), Memtable.take_folded
 
     def finalize(layer: Memtable, folded: int) -> None:
@@ -259,16 +259,16 @@ def test_a_finalizer_in_a_checkpoint_waits_for_nobody(node: Node, monkeypatch: p
     assert refused
 
 
-def test_the_handler_of_a_signal_does_not_wait_for_the_engine_in_the_middle_of_a_call(node: Node) -> None:
-    """Which waited for the lock of that call, and all writers as well: for ten seconds."""
-    for ask in (node.status, node.leave, lambda: node.evict("b")):
+def test_a_signal_handler_cannot_call_the_engine_under_the_store_lock(node: Node) -> None:
+    """The engine needs the lock that the interrupted call holds, so waiting for it would stall all writers."""
+    for call in (node.status, node.leave, lambda: node.evict("b")):
         with node._store.lock, pytest.raises(SignalMisuse):
-            ask()
+            call()
     assert node.status()["state"] == node.state == "member"
 
 
-def test_nothing_serves_a_node_that_is_being_closed(open_node: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nobody would stop it."""
+def test_a_closing_node_cannot_be_served(open_node: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nothing would ever stop that server."""
     node, refused = open_node(), []
     stop = node._network.stop
 

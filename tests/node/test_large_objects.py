@@ -1,4 +1,4 @@
-"""Size, truth and value of large sets and maps: no repeated scans, and no lock held throughout."""
+"""`len`, `bool` and `value` of large sets and maps neither rescan nor hold the lock throughout."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def rows_scanned() -> Iterator[list[Any]]:
 
 @contextmanager
 def between_slices(node: crdtsync.Node, write: Callable[[], None]) -> Iterator[None]:
-    """Write once, at the first pause of a long read.  A write fails there if the reader still holds the lock."""
+    """Write once, at the first pause of a long read. The write fails if the reader still holds the lock."""
     pending = [write]
     with mock.patch.object(node._store.core, "let_others_in", lambda: pending and pending.pop()()):
         yield
@@ -40,7 +40,7 @@ def between_slices(node: crdtsync.Node, write: Callable[[], None]) -> Iterator[N
 
 
 @pytest.mark.parametrize("nested", [False, True])
-def test_size_and_truth_of_a_set_are_not_scanned_again(node: crdtsync.Node, nested: bool) -> None:
+def test_len_and_bool_of_a_set_do_not_rescan(node: crdtsync.Node, nested: bool) -> None:
     ids = (node.map("m") if nested else node).orset("ids")
     ids.update(range(COUNT))
     node._store.checkpoint()
@@ -61,7 +61,7 @@ def test_size_and_truth_of_a_set_are_not_scanned_again(node: crdtsync.Node, nest
         assert (len(ids), bool(ids), rows) == (0, False, [])
 
 
-def test_a_size_counts_writes_on_both_sides_of_the_scan(node: crdtsync.Node) -> None:
+def test_len_counts_writes_on_both_sides_of_the_scan_position(node: crdtsync.Node) -> None:
     ids = node.orset("ids")
     ids.update(range(10, COUNT))
 
@@ -75,7 +75,7 @@ def test_a_size_counts_writes_on_both_sides_of_the_scan(node: crdtsync.Node) -> 
 
 
 @pytest.mark.parametrize("kind", ["set", "map", "key"])
-def test_a_large_value_is_one_state_although_others_write(node: crdtsync.Node, kind: str) -> None:
+def test_a_large_value_is_consistent_under_concurrent_writes(node: crdtsync.Node, kind: str) -> None:
     names = [f"{number:05}" for number in range(COUNT)]
     if kind == "set":
         handle: Any = node.orset("large")
@@ -94,7 +94,7 @@ def test_a_large_value_is_one_state_although_others_write(node: crdtsync.Node, k
     assert not node._store.core.on_change
 
 
-def test_truth_is_found_behind_many_tombstones(open_node: Callable[..., crdtsync.Node]) -> None:
+def test_bool_finds_an_element_among_many_tombstones(open_node: Callable[..., crdtsync.Node]) -> None:
     node = open_node(collect_interval=60.0)
     ids = node.orset("ids")
     ids.update(range(COUNT))

@@ -1,4 +1,4 @@
-"""Opening and closing: directories, threads, forks, what a closed node says, and what `import` loads."""
+"""Opening and closing: directories, threads, forks, errors of a closed node, and what `import` loads."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from crdtsync.rows import values
 from tests.node.test_cluster import until
 
 
-def test_what_was_written_is_there_again(open_node: Any) -> None:
+def test_data_survives_a_reopen(open_node: Any) -> None:
     node = open_node()
     node.pncounter("c").increment(3)
     node.map("m").orset("s").add(("x", 1))
@@ -62,14 +62,14 @@ def calls(node: Node) -> list[Any]:
 
 def test_a_closed_node_refuses_everything(open_node: Any) -> None:
     node = open_node()
-    made = calls(node)
+    node_calls = calls(node)
     listing = node.keys()
     node.close()
     node.close()
     assert node.closed
-    for call in [*made, listing.__next__]:
+    for call in [*node_calls, listing.__next__]:
         if call.__qualname__.startswith("BatchScope"):
-            continue  # a batch that was begun before is refused at its end, or its first write
+            continue  # a batch created earlier fails at its first write or on exit
         with pytest.raises(Closed):
             call()
     with pytest.raises(Closed):
@@ -77,29 +77,29 @@ def test_a_closed_node_refuses_everything(open_node: Any) -> None:
     assert "closed" in repr(node)
 
 
-def test_a_forked_child_is_told(open_node: Any) -> None:
+def test_a_forked_child_gets_forked_errors(open_node: Any) -> None:
     node = open_node()
     node.pncounter("c").increment()
-    made = calls(node)
+    node_calls = calls(node)
     reader, writer = os.pipe()
     child = os.fork()
     if child == 0:
-        said = b"no error"
+        message = b"no error"
         try:
-            for call in made:
+            for call in node_calls:
                 if call.__qualname__.startswith("BatchScope"):
                     continue
                 try:
                     call()
-                    said = b"allowed " + call.__qualname__.encode()
+                    message = b"allowed " + call.__qualname__.encode()
                     break
                 except Forked:
-                    said = b"forked"
+                    message = b"forked"
             node.close()
         except BaseException as error:
-            said = repr(error).encode()
+            message = repr(error).encode()
         finally:
-            os.write(writer, said)
+            os.write(writer, message)
             os._exit(0)
     os.waitpid(child, 0)
     os.close(writer)
@@ -176,7 +176,7 @@ def test_opening_in_async_code(tmp_path: Path) -> None:
     assert asyncio.run(main()) == 2
 
 
-def test_opening_that_is_given_up_leaves_nothing_open(tmp_path: Path) -> None:
+def test_a_cancelled_open_leaves_nothing_open(tmp_path: Path) -> None:
     async def main() -> None:
         opening = asyncio.ensure_future(crdtsync.aio.open(tmp_path / "a")._open())
         await asyncio.sleep(0)
@@ -188,7 +188,7 @@ def test_opening_that_is_given_up_leaves_nothing_open(tmp_path: Path) -> None:
             try:
                 node = await crdtsync.aio.open(tmp_path / "a")
             except StoreInUse:
-                assert time.monotonic() < deadline, "it is still open"
+                assert time.monotonic() < deadline, "the node is still open"
                 await asyncio.sleep(0.01)
             else:
                 await node.aio.close()
@@ -197,7 +197,7 @@ def test_opening_that_is_given_up_leaves_nothing_open(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_status_is_plain(open_node: Any) -> None:
+def test_status_is_json_serializable(open_node: Any) -> None:
     import json
 
     node = open_node(name="one")
@@ -209,13 +209,13 @@ def test_status_is_plain(open_node: Any) -> None:
     assert {"members", "peers", "storage", "counters", "watchers", "address", "cluster", "collection"} <= set(status)
 
 
-def test_importing_loads_no_asyncio_either() -> None:
+def test_importing_loads_no_heavy_modules() -> None:
     code = "import sys, crdtsync; print([m for m in ('asyncio', 'grpc', 'numpy', 'click', 'rich') if m in sys.modules])"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert done.stdout.strip() == "[]"
 
 
-def test_every_error_is_one_of_ours(node: Node) -> None:
+def test_an_invalid_value_raises_a_crdtsync_error_with_a_hint(node: Node) -> None:
     with pytest.raises(CrdtsyncError) as caught:
         node.lwwregister("r").set(object())
     assert "Nothing was changed" in str(caught.value)
@@ -223,7 +223,7 @@ def test_every_error_is_one_of_ours(node: Node) -> None:
 
 
 @pytest.mark.parametrize(
-    ("settings", "said"),
+    ("settings", "message"),
     [
         ({"durabilty": "each"}, "Did you mean durability"),
         ({"depth_max": 5}, 'Did you mean cluster={"depth_max"'),
@@ -236,25 +236,25 @@ def test_every_error_is_one_of_ours(node: Node) -> None:
         ({"listen": "0.0.0.0:7400", "insecure": True, "advertise": "0.0.0.0:7400"}, "advertise must say"),
     ],
 )
-def test_a_wrong_setting_is_told_by_name(settings: dict[str, Any], said: str) -> None:
-    with pytest.raises(ConfigError, match=said):
+def test_a_config_error_names_the_bad_setting(settings: dict[str, Any], message: str) -> None:
+    with pytest.raises(ConfigError, match=message):
         crdtsync.open(None, **settings)
 
 
-def test_listening_everywhere_takes_an_address_to_be_reached_at() -> None:
+def test_a_wildcard_listen_address_is_accepted_with_advertise() -> None:
     config = make_config({"listen": "0.0.0.0:7400", "advertise": "127.0.0.1:7400", "insecure": True})
     assert config.advertise == "127.0.0.1:7400"
 
 
-def test_a_closed_node_is_no_context(open_node: Any) -> None:
+def test_a_closed_node_cannot_be_entered(open_node: Any) -> None:
     node = open_node()
     node.close()
     with pytest.raises(Closed), node:
         pass
 
 
-def test_a_forked_child_is_told_while_the_parent_writes(node: Node) -> None:
-    """A thread of the parent had the lock, and no thread of the child would ever give it back."""
+def test_a_forked_child_does_not_hang_on_the_parents_lock(node: Node) -> None:
+    """A parent thread holds the store lock at the fork, and no thread in the child will ever release it."""
     node.orset("s").add(1)
     inside, leave = threading.Event(), threading.Event()
 
@@ -268,7 +268,7 @@ def test_a_forked_child_is_told_while_the_parent_writes(node: Node) -> None:
     inside.wait(30)
     child = os.fork()
     if child == 0:
-        signal.alarm(20)  # s; it ends who hangs
+        signal.alarm(20)  # s; kills the child if it hangs
         code = 1
         try:
             list(node.orset("s"))
@@ -281,7 +281,7 @@ def test_a_forked_child_is_told_while_the_parent_writes(node: Node) -> None:
     assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
 
 
-def test_opening_that_is_given_up_with_its_loop_leaves_nothing_open(tmp_path: Path) -> None:
+def test_an_open_cancelled_as_its_loop_ends_leaves_nothing_open(tmp_path: Path) -> None:
     async def main() -> None:
         opening = asyncio.ensure_future(crdtsync.aio.open(tmp_path / "a")._open())
         await asyncio.sleep(0)
@@ -295,16 +295,16 @@ def test_opening_that_is_given_up_with_its_loop_leaves_nothing_open(tmp_path: Pa
         return True
 
     asyncio.run(main())
-    until(opens, "it is still open")
+    until(opens, "the node is still open")
 
 
-def test_status_tells_of_a_value_that_cannot_be_written_out() -> None:
-    """Python writes no int of more than 4,300 digits."""
+def test_status_describes_a_value_that_cannot_be_printed() -> None:
+    """Python refuses to convert an int of more than 4,300 digits to text."""
     assert "bytes" in str(_text(values.encode(10**5000)))
 
 
-def test_closing_goes_on_when_its_task_is_cancelled(open_node: Any) -> None:
-    """Also before a thread is free for it: nobody else would close the node."""
+def test_close_completes_when_its_task_is_cancelled(open_node: Any) -> None:
+    """This holds even if no executor thread has started on it yet, because nothing else would close the node."""
     node, release = open_node(), threading.Event()
 
     async def main() -> None:

@@ -1,4 +1,4 @@
-"""Listings let writers in: under one hold of the store's lock they read no more than a slice of rows, or of bytes."""
+"""Listings do not starve writers: each hold of the store lock reads a bounded number of rows and bytes."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ FIELDS = [f"{number:05}" for number in range(5000)]
 NAMES = [f"r{number:02}" for number in range(50)]
 
 
-class Holds:
-    """The store's lock, which counts the rows that are read under each hold of it."""
+class CountingLock:
+    """A wrapper of the store lock that counts the rows and bytes read during each hold."""
 
     def __init__(self, lock: Any) -> None:
         self._lock, self._rows, self._bytes, self.most, self.most_bytes = lock, 0, 0, 0, 0
@@ -31,35 +31,35 @@ class Holds:
     def __exit__(self, *error: object) -> None:
         self._lock.__exit__(*error)
 
-    def read(self, rows: list[Row], going_on: bytes | None) -> tuple[list[Row], bytes | None]:
+    def read(self, rows: list[Row], resume_key: bytes | None) -> tuple[list[Row], bytes | None]:
         self._rows += len(rows)
         self._bytes += sum(len(key) + len(image) for key, image in rows)
         self.most, self.most_bytes = max(self.most, self._rows), max(self.most_bytes, self._bytes)
-        return rows, going_on
+        return rows, resume_key
 
 
-def watch(node: Node, monkeypatch: pytest.MonkeyPatch) -> Holds:
-    holds, scan_page = Holds(node._store.lock), Bucket.scan_page
+def instrument(node: Node, monkeypatch: pytest.MonkeyPatch) -> CountingLock:
+    lock_stats, scan_page = CountingLock(node._store.lock), Bucket.scan_page
     for owner in (node._store, node._store.core, node._store.wal):
-        monkeypatch.setattr(owner, "lock", holds)
-    monkeypatch.setattr(Bucket, "scan_page", lambda *args: holds.read(*scan_page(*args)))
-    return holds
+        monkeypatch.setattr(owner, "lock", lock_stats)
+    monkeypatch.setattr(Bucket, "scan_page", lambda *args: lock_stats.read(*scan_page(*args)))
+    return lock_stats
 
 
 @pytest.fixture
-def holds(node: Node, monkeypatch: pytest.MonkeyPatch) -> Holds:
-    """Watches a node of one large set, and one large map, among counters."""
+def lock_stats(node: Node, monkeypatch: pytest.MonkeyPatch) -> CountingLock:
+    """Fill the node with a large set, a large map and some counters, and instrument its lock."""
     node.add_many(["large"] * len(ELEMENTS), ELEMENTS)
     with node.batch():
         for name in FIELDS:
             node.map("wide").flag(name).enable()
     node.increment_many(["a", "large", "wide", "z"], [1, 2, 3, 4])
     node.gcounter("large").increment(5)
-    return watch(node, monkeypatch)
+    return instrument(node, monkeypatch)
 
 
 @pytest.mark.parametrize(
-    ("ask", "answer"),
+    ("read", "expected"),
     [
         (lambda node: pairs(node, "pncounter", 100), [("a", 1), ("large", 2), ("wide", 3), ("z", 4)]),
         (lambda node: pairs(node, "pncounter", 1), [("a", 1), ("large", 2), ("wide", 3), ("z", 4)]),
@@ -72,13 +72,15 @@ def holds(node: Node, monkeypatch: pytest.MonkeyPatch) -> Holds:
     ],
     ids=["counters", "counters one by one", "gcounters", "flags", "keys", "len of a set", "len of a map", "fields"],
 )
-def test_a_hold_reads_no_more_than_a_slice(node: Node, holds: Holds, ask: Callable[[Node], Any], answer: Any) -> None:
-    assert ask(node) == answer
-    assert 0 < holds.most <= SCAN_SLICE + 1
+def test_one_lock_hold_reads_at_most_a_slice(
+    node: Node, lock_stats: CountingLock, read: Callable[[Node], Any], expected: Any
+) -> None:
+    assert read(node) == expected
+    assert 0 < lock_stats.most <= SCAN_SLICE + 1
 
 
 @pytest.mark.parametrize(
-    ("ask", "answer"),
+    ("read", "expected"),
     [
         (lambda node: pairs(node, "pncounter", 100), [("a", 1), ("z", 2)]),
         (lambda node: [key for key, _ in pairs(node, "lwwregister", 100)], NAMES),
@@ -87,16 +89,16 @@ def test_a_hold_reads_no_more_than_a_slice(node: Node, holds: Holds, ask: Callab
     ],
     ids=["counters", "registers", "keys", "items"],
 )
-def test_a_hold_reads_few_large_values(
-    node: Node, monkeypatch: pytest.MonkeyPatch, ask: Callable[[Node], Any], answer: Any
+def test_one_lock_hold_reads_few_large_values(
+    node: Node, monkeypatch: pytest.MonkeyPatch, read: Callable[[Node], Any], expected: Any
 ) -> None:
     node.increment_many(["a", "z"], [1, 2])
     for name in NAMES:
         node.lwwregister(name).set(b"x" * 10_000)
     monkeypatch.setattr(bucket, "READ_BYTES_MAX", 50_000)
-    holds = watch(node, monkeypatch)
-    assert ask(node) == answer
-    assert 0 < holds.most_bytes < 80_000  # one value more than that, and the last one once again, as it may go on
+    lock_stats = instrument(node, monkeypatch)
+    assert read(node) == expected
+    assert 0 < lock_stats.most_bytes < 80_000  # the limit, one value over it, and a reread of the last
 
 
 def pairs(node: Node, type: str, rows: int) -> list[tuple[str, int]]:

@@ -1,4 +1,4 @@
-"""The engine's thread and its inbox, over a transport and an engine that do nothing."""
+"""The engine thread and its inbox, with a stub transport and engine."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ LINK, DEADLINE = 1, 10.0  # s
 
 
 class SlowToPause:
-    """A transport whose `pause` takes effect only after the engine has taken everything in."""
+    """A transport whose `pause` takes effect only after the engine has drained its inbox."""
 
     def __init__(self) -> None:
         self.during_pause: Any = None
@@ -32,7 +32,7 @@ class SlowToPause:
         self.resumed.set()
 
 
-def test_a_link_is_not_left_paused_when_the_engine_catches_up_before_the_pause() -> None:
+def test_a_link_is_not_left_paused_when_the_engine_catches_up_first() -> None:
     transport: Any = SlowToPause()
     loop = EngineLoop(transport, Counter())
     engine = Mock(next_wakeup=lambda: time.monotonic() + DEADLINE, take_effects=list)

@@ -1,4 +1,4 @@
-"""`batch(request_id=...)`: a retry is told what the first try did, and does nothing."""
+"""Idempotency keys (`batch(request_id=...)`): a retry changes nothing and returns the first attempt's result."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ from crdtsync.storage.idempotency_table import DIGEST_BYTES
 
 
 def sell(node: Node, id: str, number: int = 1) -> Any:
-    """An order, as an application writes it; gives the scope that tells how it ended."""
+    """Write an order as an application would, and return the finished batch."""
     with node.batch(request_id=id) as batch:
         node.pncounter("stock").decrement(number)
         node.orset("orders").add(id)
     return batch
 
 
-def test_a_retry_changes_nothing_and_gives_the_first_token(node: Node) -> None:
+def test_a_retry_changes_nothing_and_returns_the_first_token(node: Node) -> None:
     first = sell(node, "order-1")
     node.pncounter("stock").increment(10)
     again = sell(node, "order-1")
@@ -122,15 +122,15 @@ def test_empty_batches_have_ids_too(node: Node) -> None:
     assert not batch.repeated and batch.token == node.bucket("default").token()
 
 
-def test_an_exception_leaves_no_id(node: Node) -> None:
+def test_a_failed_batch_does_not_record_its_id(node: Node) -> None:
     with pytest.raises(ZeroDivisionError), node.batch(request_id="a") as batch:
         node.flag("f").enable()
         _ = 1 / 0
     with pytest.raises(KeyError), node.batch(request_id="a"):
         node.orset("s").remove("absent")
-    for ask in (lambda: batch.repeated, lambda: batch.token):
+    for read in (lambda: batch.repeated, lambda: batch.token):
         with pytest.raises(BatchMisuse, match="not ended successfully"):
-            ask()
+            read()
     with node.batch(request_id="a") as batch:
         node.flag("f").enable()
         with pytest.raises(BatchMisuse):
@@ -139,7 +139,7 @@ def test_an_exception_leaves_no_id(node: Node) -> None:
 
 
 @pytest.mark.parametrize("id", ["", "x" * 65, "é" * 33, "a\0b", "\ud800", 7, b"a"])
-def test_ids_that_are_none(node: Node, id: Any) -> None:
+def test_invalid_ids_are_refused(node: Node, id: Any) -> None:
     with pytest.raises(InvalidKey, match="request id"):
         node.batch(request_id=id)
     assert node.status()["counters"]["invalid_key"] == 1
@@ -156,21 +156,21 @@ def test_nested_batches(node: Node) -> None:
     assert node.gcounter("n").value == 1
 
 
-def test_of_threads_that_come_with_one_id_one_writes(node: Node) -> None:
-    ready, ended = threading.Barrier(6), []
+def test_concurrent_batches_with_one_id_apply_once(node: Node) -> None:
+    ready, batches = threading.Barrier(6), []
 
     def work() -> None:
         ready.wait(10)
-        ended.extend(sell(node, f"order-{turn}") for turn in range(20))
+        batches.extend(sell(node, f"order-{turn}") for turn in range(20))
 
     threads = [threading.Thread(target=work) for _ in range(6)]
     for thread in threads:
         thread.start()
     for thread in threads:
         thread.join()
-    assert sum(not batch.repeated for batch in ended) == 20
+    assert sum(not batch.repeated for batch in batches) == 20
     assert node.pncounter("stock").value == -20
-    assert len({batch.token for batch in ended}) == 20
+    assert len({batch.token for batch in batches}) == 20
 
 
 def test_async_batches_have_ids_too(node: Node) -> None:
@@ -183,7 +183,7 @@ def test_async_batches_have_ids_too(node: Node) -> None:
     assert node.gcounter("n").value == 1
 
 
-def test_bounds_are_settings() -> None:
+def test_requests_kept_limits_the_remembered_ids() -> None:
     with crdtsync.open(None, requests_kept=2) as node:
         for id in ("a", "b", "c"):
             sell(node, id)
@@ -192,7 +192,7 @@ def test_bounds_are_settings() -> None:
 
 
 @pytest.mark.parametrize("durability", ["each", "os"])
-def test_a_repeat_waits_for_the_disk_as_the_first_try_does(open_node: Callable[..., Node], durability: str) -> None:
+def test_a_retry_waits_for_fsync_like_the_first_attempt(open_node: Callable[..., Node], durability: str) -> None:
     node = open_node(durability=durability)
     assert not sell(node, "a").repeated
     assert sell(node, "a").repeated
@@ -221,7 +221,7 @@ def test_a_token_of_a_batch_waits_for_that_batch(open_node: Callable[..., Node])
         alone.wait_for(later, timeout=0.01)
 
 
-def test_nothing_is_answered_after_the_end(node: Node) -> None:
+def test_a_retry_on_a_closed_node_raises_closed(node: Node) -> None:
     sell(node, "a")
     scope = node.batch(request_id="a")
     node.close()
@@ -232,8 +232,8 @@ def test_nothing_is_answered_after_the_end(node: Node) -> None:
 
 
 @pytest.mark.parametrize("count", [0, 1, 15, 16, 17, 65_535, 65_536])
-def test_the_digest_of_a_request_is_that_of_its_operations_one_by_one(count: int) -> None:
-    """Stores hold digests from before: an upgrade between two tries must not look like other operations."""
+def test_the_request_digest_hashes_the_operations_in_sequence(count: int) -> None:
+    """Digests are stored, so a retry after an upgrade must produce the same digest as the first attempt."""
     place = top("k", BY_NAME["orset"].code)
     operations: list[Operation] = [(VERBS["orset.add"], place, b"\xcd" + n.to_bytes(2, "big")) for n in range(count)]
     digest = blake2b(digest_size=DIGEST_BYTES)

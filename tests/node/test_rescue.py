@@ -1,4 +1,4 @@
-"""Rescue files: when they may be replayed, and what stands beside what afterwards."""
+"""Rescue files: when they may be replayed, and how replayed values merge with existing ones."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from tests.node.test_cluster import converge, until
 from tests.storage.helpers import add, bucket_of, increment, open_store, publish, pull, set_values
 
 NAME = rescue_name(1, 1)
-FORGETFUL = {"collect_interval": 0.01, "max_clock_skew_warn": 0.01, "max_clock_skew_alarm": 0.02}  # of marks, above all
+FAST_GC = {"collect_interval": 0.01, "max_clock_skew_warn": 0.01, "max_clock_skew_alarm": 0.02}  # drops marks early
 
 
 def put_rescue(node: Node, *elements: str) -> None:
-    """A rescue file with elements of a set, each in a part of its own."""
+    """Write a rescue file with set elements, one per chunk."""
     other = open_store(seed=7, name="other")
     publish(other)
     for element in elements:
@@ -29,8 +29,8 @@ def put_rescue(node: Node, *elements: str) -> None:
 
 
 @pytest.mark.parametrize("state", [states.STARTING_OVER, states.JOINING, states.LEAVING, states.LEFT])
-def test_a_replay_is_a_write_and_waits_for_a_node_that_takes_them(open_node: Any, state: str) -> None:
-    """What a leaver wrote after it had asked to go would be nowhere else, and a joiner has no event of its own."""
+def test_a_replay_is_refused_in_states_that_refuse_writes(open_node: Any, state: str) -> None:
+    """Writes of a leaving node would not replicate, and a joining node must not create events."""
     node = open_node()
     put_rescue(node, "rescued")
     core = node.local.engine.ctx
@@ -42,12 +42,12 @@ def test_a_replay_is_a_write_and_waits_for_a_node_that_takes_them(open_node: Any
     core.state = states.MEMBER
     assert node.status()["counters"][refused.value.counter] == 2
     assert node.orset("s").value == set()
-    assert node.rescue.names() == [NAME], "it is kept for later"
+    assert node.rescue.names() == [NAME], "the file is kept for later"
     assert node.rescue.replay(NAME) == {"applied": 1, "skipped": 0}
     assert node.orset("s").value == {"rescued"}
 
 
-def test_a_replay_that_stops_between_parts_says_so_and_goes_on(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_replay_stopped_between_chunks_reports_it_and_resumes(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     put_rescue(node, "first", "second")
     core, replay_part = node.local.engine.ctx, node.rescue._replay_part
 
@@ -65,10 +65,8 @@ def test_a_replay_that_stops_between_parts_says_so_and_goes_on(node: Node, monke
     assert node.orset("s").value == {"first", "second"}
 
 
-def test_what_a_stopped_replay_has_written_is_not_written_again(
-    open_node: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    node = open_node(**FORGETFUL)
+def test_a_resumed_replay_skips_chunks_already_written(open_node: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    node = open_node(**FAST_GC)
     put_rescue(node, "first", "second")
     core, replay_part = node.local.engine.ctx, node.rescue._replay_part
 
@@ -89,7 +87,7 @@ def test_what_a_stopped_replay_has_written_is_not_written_again(
 
 
 def put_counters(node: Node, *names: str) -> None:
-    """A rescue file with one step of each of some counters, each in a part of its own."""
+    """Write a rescue file with one increment of each named counter, one per chunk."""
     other = open_store(seed=7, name="other")
     publish(other)
     for name in names:
@@ -103,53 +101,53 @@ def collected(node: Node, rows: int) -> bool:
 
 
 def collect_all(node: Node) -> None:
-    """Until everything has been collected that may be: the register that is deleted last goes last."""
+    """Wait until GC has removed all it can, by deleting a sentinel register that is collected last."""
     before = node.status()["counters"].get("rows_collected", 0)
     node.lwwregister("last").set(1)
     node.lwwregister("last").clear()
-    until(lambda: collected(node, before + 1), "nothing is collected")
+    until(lambda: collected(node, before + 1), "nothing was collected")
 
 
 def test_two_replays_of_one_file_count_once(open_node: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    """An operator whose call has timed out asks again, and the marks of the first replay are collected meanwhile."""
-    node = open_node(**FORGETFUL)
+    """An operator retries a call that timed out, and meanwhile GC removes the progress marks of the first replay."""
+    node = open_node(**FAST_GC)
     put_counters(node, "a", "b")
-    replay_part, arrived, answers = node.rescue._replay_part, threading.Event(), []
+    replay_part, arrived, results = node.rescue._replay_part, threading.Event(), []
 
     def replay() -> None:
         try:
-            answers.append(node.rescue.replay(NAME))
-        except MembershipMisuse:  # there is no such file any more
-            answers.append(None)
+            results.append(node.rescue.replay(NAME))
+        except MembershipMisuse:  # the file no longer exists
+            results.append(None)
 
     second = threading.Thread(target=replay)
 
     def held(*arguments: Any) -> None:
         if threading.current_thread() is second:
             arrived.set()
-            until(lambda: collected(node, 2), "the marks stay")
+            until(lambda: collected(node, 2), "the marks were not collected")
         elif second.ident is None:
             second.start()
-            arrived.wait(0.3)  # s; it never comes here
+            arrived.wait(0.3)  # s; expected to time out
         replay_part(*arguments)
 
     monkeypatch.setattr(node.rescue, "_replay_part", held)
     replay()
     second.join()
-    assert answers == [{"applied": 2, "skipped": 0}, None]
+    assert results == [{"applied": 2, "skipped": 0}, None]
     assert (node.pncounter("a").value, node.pncounter("b").value) == (1, 1)
 
 
 @pytest.mark.parametrize("error", [KeyboardInterrupt(), DiskFull("no room")], ids=["interrupt", "full disk"])
-def test_an_interrupted_replay_goes_on_with_the_rest(
+def test_an_interrupted_replay_resumes_with_the_rest(
     open_node: Any, monkeypatch: pytest.MonkeyPatch, error: BaseException
 ) -> None:
-    """Also where the disk has no room for a file of the rest: its marks stay for as long as the whole one."""
-    node = open_node(**FORGETFUL)
+    """If the disk is too full to write a file with the remainder, the marks last as long as the original file."""
+    node = open_node(**FAST_GC)
     put_counters(node, "a", "b")
     replay_part = node.rescue._replay_part
 
-    def then_end(*arguments: Any) -> None:
+    def then_fail(*arguments: Any) -> None:
         replay_part(*arguments)
         raise error
 
@@ -158,7 +156,7 @@ def test_an_interrupted_replay_goes_on_with_the_rest(
 
     monkeypatch.setattr(node.rescue, "_mark_life", 0.0)
     with monkeypatch.context() as patched, pytest.raises(type(error)):
-        patched.setattr(node.rescue, "_replay_part", then_end)
+        patched.setattr(node.rescue, "_replay_part", then_fail)
         if isinstance(error, DiskFull):
             patched.setattr(node._store.core.disk, "write", full)
         node.rescue.replay(NAME)
@@ -168,7 +166,7 @@ def test_an_interrupted_replay_goes_on_with_the_rest(
 
 
 def write_unseen(node: Node, register: str, *values: str) -> None:
-    """Values of an mvregister, each by a member of its own that only this node has met."""
+    """Write concurrent mvregister values, each from a separate member that only this node has synced with."""
     for seed, value in enumerate(values, 20):
         other = open_store(seed=seed, name=value)
         publish(other, cluster=node._store.identity.cluster())
@@ -176,8 +174,8 @@ def write_unseen(node: Node, register: str, *values: str) -> None:
         pull(node._store, other)
 
 
-def start_over(open_node: Any, a: Node, alone: Any) -> Node:
-    """Node b, back after it was evicted; `alone` is what it did before that, while nobody heard it."""
+def evict_and_resync(open_node: Any, a: Node, alone: Any) -> Node:
+    """Return node b after an eviction and a full resync. `alone(b)` makes its offline writes before the eviction."""
     b = open_node("b", name="b", listen="127.0.0.1:0", join=[a.address])
     a.mvregister("r").set("known")
     converge([a, b])
@@ -188,32 +186,32 @@ def start_over(open_node: Any, a: Node, alone: Any) -> Node:
     until(lambda: a.status()["reachable"] == [])
     a.evict("b", force=True)
     b = open_node("b", listen="127.0.0.1:0", join=[a.address])
-    until(lambda: b.status()["state"] == "member" and b.rescue.names(), "it did not start over")
+    until(lambda: b.status()["state"] == "member" and b.rescue.names(), "the full resync did not finish")
     return b
 
 
-def test_rescued_values_stand_beside_each_other_and_beside_what_the_node_wrote_since(open_node: Any) -> None:
+def test_rescued_values_are_concurrent_with_each_other_and_later_writes(open_node: Any) -> None:
     a = open_node("a", name="a", listen="127.0.0.1:0")
-    b = start_over(open_node, a, lambda node: write_unseen(node, "r", "one", "two", "three"))
+    b = evict_and_resync(open_node, a, lambda node: write_unseen(node, "r", "one", "two", "three"))
     [found] = b.rescue.show()
     assert [item["value"] for item in found["objects"]] == [["one", "two", "known", "three"]]
     b.mvregister("r").set("since")
     assert b.rescue.replay(found["name"]) == {"applied": 3, "skipped": 0}
     converge([a, b])
     assert a.mvregister("r").value == b.mvregister("r").value == ["one", "two", "since", "three"], (
-        "what the cluster knew and has overwritten stays so"
+        "a value that the cluster has overwritten stays overwritten"
     )
 
 
-def test_a_replay_takes_a_new_actor_only_for_what_stands_beside_a_value_of_its_own(open_node: Any) -> None:
-    """Every clock names every actor, for ever."""
+def test_a_replay_adds_no_actor_unless_it_conflicts_with_its_own_value(open_node: Any) -> None:
+    """Actors are costly, because each one stays in the version vectors forever."""
     a = open_node("a", name="a", listen="127.0.0.1:0")
 
     def alone(node: Node) -> None:
         for register in ("r", "s", "t"):
             node.mvregister(register).set("rescued")
 
-    b = start_over(open_node, a, alone)
+    b = evict_and_resync(open_node, a, alone)
     b.mvregister("other").set(1)
     actors = len(b.clock())
     [name] = b.rescue.names()
@@ -222,12 +220,12 @@ def test_a_replay_takes_a_new_actor_only_for_what_stands_beside_a_value_of_its_o
     assert b.mvregister("r").value == ["known", "rescued"]
 
 
-def test_a_replay_that_stops_between_values_of_a_register_goes_on_with_the_rest(
+def test_a_replay_stopped_between_register_values_resumes_with_the_rest(
     open_node: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What has been written and resolved since must not come back."""
+    """A value that was replayed and then overwritten must not reappear."""
     a = open_node("a", name="a", listen="127.0.0.1:0")
-    b = start_over(open_node, a, lambda node: write_unseen(node, "r", "one", "two"))
+    b = evict_and_resync(open_node, a, lambda node: write_unseen(node, "r", "one", "two"))
     core, replay_part = b.local.engine.ctx, b.rescue._replay_part
 
     def then_leave(*arguments: Any) -> None:
@@ -242,14 +240,14 @@ def test_a_replay_that_stops_between_values_of_a_register_goes_on_with_the_rest(
     core.state = states.MEMBER
     [first] = set(b.mvregister("r").value) - {"known"}
     b.mvregister("r").set("resolved")
-    b.rescue.settle()  # as the next start would
+    b.rescue.settle()  # as a restart would
     assert [item["value"] for item in b.rescue.show()[0]["objects"]] == [[({"one", "two"} - {first}).pop()]]
     b.rescue.replay(name)
     assert set(b.mvregister("r").value) == {"resolved", "one", "two"} - {first}
 
 
-def test_a_private_store_cannot_write_beside_its_own_value_and_says_so(node: Node) -> None:
-    """It has one actor until it is published; a file can only have been copied there."""
+def test_a_private_store_refuses_a_replay_concurrent_with_its_own_value(node: Node) -> None:
+    """A private store has one actor until it is published. It can only have a rescue file that was copied there."""
     other = open_store(seed=7, name="other")
     publish(other)
     other.transact("default", lambda txn: set_values(txn, "r", "rescued"))

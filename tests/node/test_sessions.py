@@ -1,4 +1,4 @@
-"""Tokens and wait_for on one node; across nodes see test_cluster."""
+"""Session tokens and `wait_for` on one node. See test_cluster for several nodes."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ from crdtsync.node.aio import WakeEvent
 from tests.node.listeners import listener_count
 
 
-def future(node: Node, more: int = 1) -> str:
-    """A token of `more` events beyond what the node has."""
+def future_token(node: Node, more: int = 1) -> str:
+    """Return a token that is `more` events ahead of the node."""
     clock = dict(node.clock()) or {0: 0}
     actor = next(iter(clock))
     return make_token(node.name, {"default": {actor: clock[actor] + more}})
 
 
-def test_what_nobody_has_is_told_as_lost(node: Node) -> None:
-    """A node that is alone knows that nobody else can have what it lacks."""
+def test_events_that_no_node_has_raise_token_lost(node: Node) -> None:
+    """A node without peers knows that the events it lacks cannot arrive."""
     node.pncounter("a").increment()
-    for token in (future(node), make_token(node.name, {"default": {77: 1}})):
+    for token in (future_token(node), make_token(node.name, {"default": {77: 1}})):
         with pytest.raises(TokenLost):
             node.wait_for(token, timeout=30)
         with pytest.raises(TokenLost):
@@ -34,26 +34,26 @@ def test_what_nobody_has_is_told_as_lost(node: Node) -> None:
     assert node.status()["counters"]["token_lost"] == 4
 
 
-def test_waiting_has_an_end(node: Node) -> None:
+def test_waiting_times_out(node: Node) -> None:
     node.pncounter("a").increment()
     node.sessions.lost = lambda clocks: False
     with pytest.raises(WaitTimeout, match="3 events"):
-        node.wait_for(future(node, 3), timeout=0.01)
+        node.wait_for(future_token(node, 3), timeout=0.01)
     with pytest.raises(WaitTimeout, match="3 events"):
-        asyncio.run(node.aio.wait_for(future(node, 3), timeout=0.01))
+        asyncio.run(node.aio.wait_for(future_token(node, 3), timeout=0.01))
     assert node.status()["counters"]["wait_timeout"] == 2
 
 
-def test_waiters_are_woken_by_what_comes(node: Node) -> None:
+def test_waiters_wake_when_their_events_arrive(node: Node) -> None:
     node.pncounter("a").increment()
     node.sessions.lost = lambda clocks: False
-    token = future(node, 3)
+    token = future_token(node, 3)
     waiters = [threading.Thread(target=node.wait_for, args=(token, 30.0)) for _ in range(3)]
     for thread in waiters:
         thread.start()
 
     async def main() -> None:
-        waiting = [asyncio.create_task(node.aio.wait_for(future(node, n), timeout=30)) for n in (1, 2)]
+        waiting = [asyncio.create_task(node.aio.wait_for(future_token(node, n), timeout=30)) for n in (1, 2)]
         await asyncio.sleep(0)
         node.pncounter("a").increment()
         await node.aio.run(node.pncounter("a").increment)
@@ -68,11 +68,11 @@ def test_waiters_are_woken_by_what_comes(node: Node) -> None:
     assert listener_count(node) == 0
 
 
-def test_a_waiter_hears_of_the_end(node: Node) -> None:
+def test_a_waiter_gets_closed_when_the_node_closes(node: Node) -> None:
     errors: list[Exception] = []
     node.pncounter("a").increment()
     node.sessions.lost = lambda clocks: False
-    token = future(node)
+    token = future_token(node)
 
     def wait() -> None:
         try:
@@ -115,15 +115,15 @@ def test_mangled_tokens_are_refused(node: Node) -> None:
             read_token(made, (node.name,))
 
 
-def test_tokens_carry_their_clocks() -> None:
+def test_tokens_round_trip_their_version_vectors() -> None:
     clocks = {"b": {2**64 - 1: 2**63, 5: 1}, "a": {0: 7}}
     assert read_token(make_token(9, clocks), (9,)) == clocks
     assert make_token(9, clocks) == make_token(9, {"a": {0: 7}, "b": {5: 1, 2**64 - 1: 2**63}})
     assert read_token(make_token("name", {}), (9, "name")) == {}
 
 
-def test_a_cancellation_that_comes_with_a_change_counts() -> None:
-    """wait_for of Python 3.11 swallowed it: time-outs were lost while the node was written to."""
+def test_a_cancellation_that_coincides_with_a_change_is_not_lost() -> None:
+    """In Python 3.11, `asyncio.wait_for` swallows such a cancellation, which would lose timeouts during writes."""
 
     async def main() -> None:
         wake = WakeEvent(asyncio.get_running_loop())
@@ -137,14 +137,14 @@ def test_a_cancellation_that_comes_with_a_change_counts() -> None:
     asyncio.run(main())
 
 
-def test_a_token_from_before_the_first_cluster_is_held_while_that_is_founded(node: Node) -> None:
+def test_an_earlier_token_stays_satisfied_while_the_cluster_is_founded(node: Node) -> None:
     node.pncounter("a").increment()
     wanted = node.sessions.read(node.token())
-    node._store.identity.publish(8)  # the actor of all before gets its id
+    node._store.identity.publish(8)  # assigns an id to the actor of the earlier writes
     assert node.sessions.held(wanted) and not node.sessions.missing(wanted)
 
 
-def test_a_closed_node_waits_for_no_token(node: Node) -> None:
+def test_wait_for_on_a_closed_node_raises_closed(node: Node) -> None:
     node.pncounter("a").increment()
     token = node.token()
     node.close()

@@ -1,4 +1,4 @@
-"""Counters that are written again and again: threads, batches, watchers, forks, ends of nodes and of processes."""
+"""The fast path for repeated counter increments, with threads, batches, watchers, forks, closes and kills."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ import sys, mmap
 import crdtsync
 node = crdtsync.open(sys.argv[1], journal_mapped=sys.argv[3] == "mapped")
 file = open(sys.argv[2], "r+b")
-told = mmap.mmap(file.fileno(), 8)
-view = memoryview(told).cast("Q")
+progress = mmap.mmap(file.fileno(), 8)
+view = memoryview(progress).cast("Q")
 counter, other = node.pncounter("hot"), node.pncounter("other")
 for number in range(1, 1 << 40):
     counter.increment()
@@ -37,20 +37,20 @@ for number in range(1, 1 << 40):
 
 
 @pytest.mark.parametrize("journal", ["mapped", "plain"])
-def test_a_step_that_has_returned_outlives_its_process(journal: str, tmp_path: Path) -> None:
+def test_a_returned_increment_survives_a_kill(journal: str, tmp_path: Path) -> None:
     for turn in range(3):
-        told = tmp_path / f"told-{turn}"
-        told.write_bytes(bytes(8))
-        args = [sys.executable, "-c", CHILD, str(tmp_path / f"d-{turn}"), str(told), journal]
+        progress = tmp_path / f"progress-{turn}"
+        progress.write_bytes(bytes(8))
+        args = [sys.executable, "-c", CHILD, str(tmp_path / f"d-{turn}"), str(progress), journal]
         with subprocess.Popen(args, stdout=subprocess.PIPE) as child:
             assert child.stdout is not None and child.stdout.readline() == b"going\n"
             time.sleep(0.05 * turn)
             child.send_signal(signal.SIGKILL)
-        with told.open("r+b") as file, mmap(file.fileno(), 8) as view:
+        with progress.open("r+b") as file, mmap(file.fileno(), 8) as view:
             (returned,) = struct.unpack("Q", view[:])
         with crdtsync.open(tmp_path / f"d-{turn}") as node:
             assert node.pncounter("hot").value in (returned, returned + 1)
-            # What came before the last step of "hot" is there, too.
+            # Writes made before the last increment of "hot" survive too.
             assert node.pncounter("other").value in (returned // 5000, returned // 5000 - 1, (returned + 1) // 5000)
 
 
@@ -70,14 +70,14 @@ def test_threads_share_a_counter(tmp_path: Path) -> None:
             seen.append(node.pncounter("c").value)
         assert node.pncounter("c").value == 160_000
         assert sum(node.clock().values()) == 160_000
-        # Of two looks, one after the other, the later shows no less, but for steps down that came between.
+        # Successive reads never decrease, except for at most one decrement per thread.
         assert all(later >= earlier - 4 for earlier, later in pairwise(seen))
         digest = node.digest()
     with crdtsync.open(tmp_path / "d") as node:
         assert node.pncounter("c").value == 160_000 and node.digest() == digest
 
 
-def test_a_batch_takes_no_short_way() -> None:
+def test_a_batch_does_not_use_the_fast_path() -> None:
     with crdtsync.open(None) as node:
         counter = node.gcounter("c")
         for _ in range(5):
@@ -92,7 +92,7 @@ def test_a_batch_takes_no_short_way() -> None:
         assert counter.value == 16
 
 
-def test_the_bound_of_a_cell_holds() -> None:
+def test_the_fast_path_detects_overflow() -> None:
     with crdtsync.open(None) as node:
         counter = node.pncounter("c")
         for _ in range(4):
@@ -107,7 +107,7 @@ def test_the_bound_of_a_cell_holds() -> None:
         assert node.status()["counters"]["counter_overflow"] == 2
 
 
-def test_who_watches_is_told_soon() -> None:
+def test_a_watcher_sees_the_last_increment_promptly() -> None:
     with crdtsync.open(None) as node:
         counter = node.pncounter("c")
         with node.watch() as watcher:
@@ -121,7 +121,7 @@ def test_who_watches_is_told_soon() -> None:
 
 
 @pytest.mark.parametrize("durability", ["group", "each", "os"])
-def test_every_durability_keeps_the_steps(durability: str, tmp_path: Path) -> None:
+def test_every_durability_mode_keeps_the_increments(durability: str, tmp_path: Path) -> None:
     node = crdtsync.open(tmp_path / "d", durability=durability)
     counter = node.pncounter("c")
     for _ in range(300):
@@ -135,7 +135,7 @@ def test_every_durability_keeps_the_steps(durability: str, tmp_path: Path) -> No
         assert again.pncounter("c").value == 300
 
 
-def test_a_forked_child_steps_nowhere(tmp_path: Path) -> None:
+def test_a_forked_child_cannot_increment(tmp_path: Path) -> None:
     with crdtsync.open(tmp_path / "d") as node:
         counter = node.pncounter("c")
         for _ in range(100):
@@ -146,12 +146,12 @@ def test_a_forked_child_steps_nowhere(tmp_path: Path) -> None:
             try:
                 for _ in range(100):
                     counter.increment()
-                said = b"stepped"
+                outcome = b"stepped"
             except Forked:
-                said = b"forked"
+                outcome = b"forked"
             except BaseException as error:
-                said = repr(error).encode()
-            os.write(writer, said)
+                outcome = repr(error).encode()
+            os.write(writer, outcome)
             os._exit(0)
         os.waitpid(child, 0)
         assert os.read(reader, 100) == b"forked"

@@ -1,4 +1,4 @@
-"""Watchers on one node: what is told, in what order, coalesced, resumed, and when a reader is too slow."""
+"""Watchers on one node: order, coalescing, resuming and slow readers."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ from tests.storage.helpers import PART, add, open_store, publish
 
 
 def drain(watcher: Any) -> list[Change]:
-    """Everything that is there to be told now."""
-    told = []
+    """Return all changes that are available now."""
+    reported = []
     while (change := watcher.next(0)) is not None:
-        told.append(change)
-    return told
+        reported.append(change)
+    return reported
 
 
 def seen(changes: list[Change]) -> list[tuple[Any, ...]]:
     return [(change.key, *change.path, change.type, change.value, change.deleted) for change in changes]
 
 
-def test_changes_are_told_with_their_state(node: Node) -> None:
+def test_changes_carry_the_current_state(node: Node) -> None:
     node.pncounter("before").increment()
     with node.watch() as changes:
         assert changes.next(0) is None
@@ -65,9 +65,11 @@ def test_prefix_bucket_and_values(node: Node) -> None:
     node.orset("product").add("x")
     node.orset("pro").add("x")
     other.orset("product").add("y")
-    told = {name: [(change.bucket, change.key, change.value) for change in drain(w)] for name, w in watchers.items()}
+    reported = {
+        name: [(change.bucket, change.key, change.value) for change in drain(w)] for name, w in watchers.items()
+    }
     mine, short, theirs = ("default", "product", {"x"}), ("default", "pro", {"x"}), ("other", "product", {"y"})
-    assert told == {
+    assert reported == {
         "prefix": [mine], "other": [theirs], "named": [theirs], "all": [mine, short, theirs],
         "bare": [("default", "product", None)],
     }  # fmt: skip
@@ -80,44 +82,44 @@ def test_prefix_bucket_and_values(node: Node) -> None:
         node.watch(after="nonsense")
 
 
-def test_the_token_moves_on_past_what_is_not_watched(node: Node) -> None:
-    """So a watcher of a quiet prefix can be resumed from where it stands, and not from where it began."""
+def test_the_token_advances_past_unwatched_keys(node: Node) -> None:
+    """A watcher of a quiet prefix can then resume from its current position instead of its starting point."""
     with node.watch("quiet") as changes:
         node.pncounter("busy").increment()
         assert changes.token == node.token()
         node.pncounter("quiet").increment()
-        assert changes.token != node.token(), "that has not been told yet"
+        assert changes.token != node.token(), "that change has not been reported yet"
         assert [change.token for change in drain(changes)] == [node.token()]
 
 
-def test_the_token_does_not_run_ahead_of_a_long_transfer_that_is_being_told(open_node: Any) -> None:
-    """Its clock is there at once, and its rows are told slice by slice: between two of them nothing waits here."""
+def test_the_token_does_not_run_ahead_of_a_partly_reported_snapshot(open_node: Any) -> None:
+    """The version vector is installed at once, but rows are reported in slices with an empty queue between them."""
     node, server = open_node(slice_rows=2), open_store(seed=2, name="server")
     publish(server)
     server.transact("default", lambda txn: [add(txn, f"k{number}", 1) for number in range(7)])
-    store, told, tokens = node._store, list[str](), list[tuple[int, str]]()
+    store, reported, tokens = node._store, list[str](), list[tuple[int, str]]()
     store.identity.publish(server.identity.cluster())
     clock = server.buckets.clock("default")
     part, after = server.deltas.scan("default", b"", PART)
     store.staging.add("default", clock, store.applier.decode("default", part), after)
     with node.watch() as changes:
 
-        def look() -> None:
-            told.extend(change.key for change in drain(changes))
-            tokens.append((len(told), changes.token))
+        def poll() -> None:
+            reported.extend(change.key for change in drain(changes))
+            tokens.append((len(reported), changes.token))
 
-        store.core.let_others_in = look
+        store.core.let_others_in = poll
         store.installer.finish("default", [], clock, {}, 0)
-        look()
-    assert told == [f"k{number}" for number in range(7)]
-    assert any(0 < count < 7 for count, _ in tokens), "it was told in several slices"
+        poll()
+    assert reported == [f"k{number}" for number in range(7)]
+    assert any(0 < count < 7 for count, _ in tokens), "the snapshot was reported in several slices"
     for count, token in tokens:
         with node.watch(after=token) as resumed:
-            assert {*told[:count], *(change.key for change in drain(resumed))} == set(told)
+            assert {*reported[:count], *(change.key for change in drain(resumed))} == set(reported)
     assert tokens[-1][1] == node.token()
 
 
-def test_changes_during_the_telling_are_told_afterwards(node: Node) -> None:
+def test_changes_made_during_delivery_are_reported_afterwards(node: Node) -> None:
     with node.watch() as changes:
         for name in "abc":
             node.pncounter(name).increment()
@@ -131,7 +133,7 @@ def test_changes_during_the_telling_are_told_afterwards(node: Node) -> None:
 
 
 @pytest.mark.parametrize("values", [True, False])
-def test_writers_get_in_while_a_large_set_is_read_and_one_state_of_it_is_told(
+def test_a_large_set_is_read_consistently_without_blocking_writers(
     open_node: Any, monkeypatch: pytest.MonkeyPatch, values: bool
 ) -> None:
     monkeypatch.setattr(chunked_read, "SCAN_SLICE", SLICE)
@@ -143,7 +145,7 @@ def test_writers_get_in_while_a_large_set_is_read_and_one_state_of_it_is_told(
         large.add(last)
 
     def move() -> None:
-        """One element goes where nobody has looked yet, and another one comes where somebody has."""
+        """Remove an element ahead of the scan position and add one behind it."""
         moved.append(f"-{len(moved):04}")
         with node.batch():
             large.discard(moved[-2] if moved[1:] else last)
@@ -153,7 +155,7 @@ def test_writers_get_in_while_a_large_set_is_read_and_one_state_of_it_is_told(
         writer = threading.Thread(target=move)
         writer.start()
         writer.join(30)
-        assert not writer.is_alive(), "a writer waits until all is read"
+        assert not writer.is_alive(), "the read blocks writers"
 
     with node.watch(values=values) as changes:
         large.add(last)
@@ -163,10 +165,10 @@ def test_writers_get_in_while_a_large_set_is_read_and_one_state_of_it_is_told(
         assert change is not None and len(moved) >= 3
         assert not change.deleted
         assert not values or (len(change.value) == 3 * SLICE + 1 and moved[-1] in change.value)
-        assert [change.key for change in drain(changes)] == ["s"], "it has changed since"
+        assert [change.key for change in drain(changes)] == ["s"], "the set has changed since"
 
 
-def test_a_slow_reader_is_told_so_and_can_resume(open_node: Any) -> None:
+def test_a_slow_reader_gets_slow_consumer_and_can_resume(open_node: Any) -> None:
     node = open_node(watch_pending_max=10)
     with node.watch() as changes:
         node.pncounter("first").increment()
@@ -184,16 +186,16 @@ def test_a_slow_reader_is_told_so_and_can_resume(open_node: Any) -> None:
 
 def test_a_reader_waits_and_ends_with_the_node(open_node: Any) -> None:
     node = open_node()
-    told: list[Change] = []
+    reported: list[Change] = []
     changes = node.watch()
-    reader = threading.Thread(target=lambda: told.extend(changes))
+    reader = threading.Thread(target=lambda: reported.extend(changes))
     reader.start()
     writers = [threading.Thread(target=lambda n=n: node.orset("s").add(n)) for n in range(4)]
     for thread in writers:
         thread.start()
     for thread in writers:
         thread.join()
-    while not (told and told[-1].value == {0, 1, 2, 3}):
+    while not (reported and reported[-1].value == {0, 1, 2, 3}):
         assert reader.is_alive()
     node.close()
     reader.join(30)
@@ -202,16 +204,16 @@ def test_a_reader_waits_and_ends_with_the_node(open_node: Any) -> None:
     assert changes.next() is None
 
 
-@pytest.mark.filterwarnings("ignore::DeprecationWarning")  # of forking with threads: that is what is tested
-def test_a_forked_child_is_told_at_once(node: Node) -> None:
-    """Also when a thread that the child does not have holds the store's lock, which nobody then releases."""
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")  # warns about forking with threads, which is tested
+def test_a_forked_child_gets_forked_errors_at_once(node: Node) -> None:
+    """This holds even if a parent thread holds the store lock, which the child can never release."""
     watcher = node.watch()
-    held, go_on = threading.Event(), threading.Event()
+    held, release = threading.Event(), threading.Event()
 
     def hold() -> None:
         with node._store.lock:
             held.set()
-            go_on.wait(30)
+            release.wait(30)
 
     holding = threading.Thread(target=hold)
     holding.start()
@@ -219,18 +221,18 @@ def test_a_forked_child_is_told_at_once(node: Node) -> None:
     child = os.fork()
     if child == 0:
         signal.signal(signal.SIGALRM, signal.SIG_DFL)
-        signal.alarm(10)  # else it might wait for ever
-        told = 0
+        signal.alarm(10)  # kills the child if it hangs
+        reported = 0
         try:
             with watcher:
-                for ask in (watcher.next, lambda: watcher.token):
+                for call in (watcher.next, lambda: watcher.token):
                     try:
-                        ask()
+                        call()
                     except Forked:
-                        told += 1
+                        reported += 1
         finally:
-            os._exit(told)
-    go_on.set()
+            os._exit(reported)
+    release.set()
     holding.join()
     assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 2
     node.pncounter("c").increment()
@@ -239,17 +241,17 @@ def test_a_forked_child_is_told_at_once(node: Node) -> None:
 
 def test_watching_in_async_code(node: Node) -> None:
     async def main() -> list[Change]:
-        told = []
+        reported = []
         async with node.aio.watch("k") as changes:
             asyncio.get_running_loop().call_later(0.01, node.pncounter("k1").increment)
             async for change in changes:
-                told.append(change)
-                if len(told) == 1:
+                reported.append(change)
+                if len(reported) == 1:
                     threading.Thread(target=node.pncounter("k2").increment).start()
                 else:
                     break
-            assert changes.token == told[-1].token
-        return told
+            assert changes.token == reported[-1].token
+        return reported
 
     assert [(change.key, change.value) for change in asyncio.run(main())] == [("k1", 1), ("k2", 1)]
     assert node.status()["watchers"] == []
@@ -278,22 +280,22 @@ def test_many_async_watchers_end_with_the_node(open_node: Any) -> None:
     assert asyncio.run(main()) == [["f"]] * 50
 
 
-def test_no_watcher_no_listener(node: Node) -> None:
+def test_closing_the_last_watcher_removes_the_listener(node: Node) -> None:
     with node.watch():
         assert listener_count(node) == 1
     assert listener_count(node) == 0
     assert node.local.store.core.on_change == []
 
 
-def test_nobody_begins_to_watch_as_the_node_ends(node: Node) -> None:
-    """Such a watcher would wait for ever."""
+def test_watching_a_closing_node_raises_closed(node: Node) -> None:
+    """Such a watcher would wait forever."""
     node.notifier.close()
     with pytest.raises(Closed):
         node.watch()
 
 
-def test_an_object_that_is_damaged_holds_nothing_up(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It is told when it has been mended."""
+def test_a_corrupt_object_does_not_block_other_changes(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The corrupt object is reported once it has been repaired."""
     watcher = node.watch()
     node.flag("a").enable()
     node.flag("b").enable()
@@ -311,10 +313,10 @@ def test_an_object_that_is_damaged_holds_nothing_up(node: Node, monkeypatch: pyt
     assert change is not None and change.key == "b"
 
 
-def test_a_watcher_that_the_collector_ends_while_a_change_is_told_keeps_it_from_nobody(node: Node) -> None:
-    """Neither from another watcher, nor from a long transfer, which hears of writes in the same way."""
+def test_a_watcher_closed_during_notification_does_not_affect_others(node: Node) -> None:
+    """A finalizer may close a watcher mid-notification. Other watchers and snapshot transfers still get the change."""
 
-    def ends() -> None:
+    def add_self_closing_watcher() -> None:
         watcher = node.watch()
 
         def end() -> None:
@@ -323,13 +325,13 @@ def test_a_watcher_that_the_collector_ends_while_a_change_is_told_keeps_it_from_
 
         watcher.wake = end
 
-    ends()
+    add_self_closing_watcher()
     stays = node.watch()
     node.pncounter("c").increment()
     assert stays.pending == 1
     stays.close()
-    ends()
-    heard: list[bytes] = []
-    node.local.store.core.on_change.append(lambda _, changed, __: heard.extend(changed))
+    add_self_closing_watcher()
+    notified: list[bytes] = []
+    node.local.store.core.on_change.append(lambda _, changed, __: notified.extend(changed))
     node.pncounter("c").increment()
-    assert len(heard) == 1
+    assert len(notified) == 1
