@@ -42,7 +42,7 @@ def test_an_interrupt_leaves_no_batch_open(node: Node) -> None:
             return
 
 
-@pytest.mark.parametrize("few", [1, 1000])
+@pytest.mark.parametrize("slice_rows", [1, 1000])
 def test_a_change_whose_read_was_interrupted_is_reported_later(
     node: Node, slice_rows: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
