@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import random
+import re
+import socket
 import threading
 import time
 from collections.abc import Callable, Iterable
@@ -290,12 +292,15 @@ def test_a_token_survives_gc_on_members_that_saw_the_deletion(cluster: Any, open
 
 
 def test_a_join_needs_one_reachable_address(open_node: Any) -> None:
-    with pytest.raises(JoinError, match=r"127\.0\.0\.1:1 "):
-        open_node("a", listen="127.0.0.1:0", join=["127.0.0.1:1"], join_timeout=0.3)
-    a = open_node("b", listen="127.0.0.1:0")
-    a.flag("f").enable()
-    joined = open_node("a", listen="127.0.0.1:0", join=["127.0.0.1:1", a.address], join_timeout=DEADLINE)
-    assert joined.flag("f").value
+    with socket.socket() as unused:  # bound but not listening, so connections are refused
+        unused.bind(("127.0.0.1", 0))
+        refusing = f"127.0.0.1:{unused.getsockname()[1]}"
+        with pytest.raises(JoinError, match=re.escape(f"{refusing} ")):
+            open_node("a", listen="127.0.0.1:0", join=[refusing], join_timeout=0.3)
+        a = open_node("b", listen="127.0.0.1:0")
+        a.flag("f").enable()
+        joined = open_node("a", listen="127.0.0.1:0", join=[refusing, a.address], join_timeout=DEADLINE)
+        assert joined.flag("f").value
 
 
 def test_a_founder_may_join_through_an_alias_of_its_own_address(open_node: Any, tmp_path: Path) -> None:
@@ -336,8 +341,6 @@ def test_a_stalled_join_times_out(open_node: Any, monkeypatch: pytest.MonkeyPatc
 
 
 def test_joiners_start_before_their_sponsor(open_node: Any) -> None:
-    import socket
-
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         port = probe.getsockname()[1]
