@@ -156,7 +156,7 @@ def test_objects_larger_than_a_message_round_trip(run: Run, served: Process, tmp
 
 
 @pytest.mark.parametrize(
-    ("line", "told"),
+    ("line", "message"),
     [
         ("{", "Not JSON"),
         ("[1]", "JSON array to such lines, use jq"),
@@ -202,7 +202,7 @@ def test_invalid_utf8_is_rejected(run: Run, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "told"),
+    ("text", "message"),
     [
         ("", "first row"),
         ("key,key\n", "first row"),
