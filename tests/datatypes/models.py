@@ -1,8 +1,8 @@
-"""Reference models of the extension types, on plain values: they know nothing of rows, contexts or joins.
+"""Reference models of the extension types. They use plain values, with no rows, causal contexts or joins.
 
-An object is a set of *slots*.  An operation writes entries to slots, replacing those that its author has seen, or
-empties slots (None).  `visible` is {slot: the entries that nothing has replaced or removed}.  A model says which slots
-an operation writes (none: it must make no event), and what the visible entries mean.
+An object is a set of *slots*. An operation writes entries to slots, replacing those that its author has seen, or clears
+slots by writing None. `visible` maps each slot to its entries that have not been replaced or removed. A model defines
+which slots an operation writes (if none, it must create no event) and the value of the visible entries.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ Slots = dict[Any, Any]
 
 
 class Caller(NamedTuple):
-    """Who runs an operation, and when."""
+    """The node that runs an operation, and the time at which it does."""
 
     node: str
     now: int  # microseconds
@@ -31,9 +31,9 @@ class Refused(Exception):
 
 
 class Model(Protocol):
-    """One type."""
+    """The reference model of one type."""
 
-    arguments: dict[str, Callable[[random.Random], Any]]  # by the second half of a verb's name
+    arguments: dict[str, Callable[[random.Random], Any]]  # argument generators by operation name, without the type
 
     def effect(self, verb: str, argument: Any, visible: Visible, caller: Caller) -> Slots: ...
 
@@ -41,7 +41,7 @@ class Model(Protocol):
 
 
 def instant(rng: random.Random) -> Any:
-    """One of a few times in the past of every replica, so that ties are common."""
+    """Pick one of a few times in every replica's past, so that ties are common."""
     return times.datetime_of(-rng.randint(1, 4) * 10**6)
 
 
@@ -50,11 +50,13 @@ def instant_or_now(rng: random.Random) -> Any:
 
 
 class Ranked:
-    """The four ranked registers: one slot of (rank, value).  Values and numeric ranks are below 128, where the order
-    of their encodings is that of the numbers."""
+    """Model of the four ranked registers: one slot of (rank, value).
+
+    Values and numeric ranks stay below 128, where their encodings sort in numeric order.
+    """
 
     def __init__(self, best: Callable[..., Any], rank: Callable[[random.Random], Any] | None) -> None:
-        """Without `rank` a value is its own rank."""
+        """Create the model. If `rank` is None, each value is its own rank."""
         self.best, self.paired = best, rank is not None
         self.arguments: dict[str, Callable[[random.Random], Any]] = {"clear": lambda rng: None}
         if rank is None:
@@ -73,7 +75,7 @@ class Ranked:
             value, rank = argument[0]["value"], argument[0].get("rank", argument[0]["value"])
         else:
             value, rank = argument if self.paired else (argument, argument)
-        if rank is None:  # a first write, now
+        if rank is None:  # a first-write-wins write at the current time
             return {} if winner else {"": (times.datetime_of(caller.now), value)}
         if winner is None or self.best(rank, winner[0]) != winner[0]:
             return {"": (rank, value)}
@@ -85,7 +87,7 @@ class Ranked:
 
 
 class Ledger:
-    """Slot None holds counts (time, level); the slot of an id holds its versions (revision, time, amount)."""
+    """Model of a ledger. Slot None holds counts (time, level); each id's slot holds (revision, time, amount)."""
 
     def __init__(self) -> None:
         self.arguments: dict[str, Callable[[random.Random], Any]] = {
@@ -116,7 +118,7 @@ class Ledger:
         return level + sum(amount for _, at, amount in movements.values() if at > counted_at)
 
     def _read(self, visible: Visible) -> tuple[Any, dict[str, Any]]:
-        """The latest count, and of each id the version that was revised most often, then the earliest."""
+        """Return the latest count, and each id's winning version: highest revision, then earliest time."""
         movements = {
             id: min(versions, key=lambda version: (-version[0], version[1], -version[2]))
             for id, versions in visible.items()
@@ -126,7 +128,10 @@ class Ledger:
 
 
 class Bounded:
-    """A slot for each step (node, amount).  test_bounded_laws.py has transfers and reservations."""
+    """Model of a bounded counter: one slot of (node, amount) per step.
+
+    Transfers and reservations are covered by test_bounded_laws.py.
+    """
 
     def __init__(self) -> None:
         self.arguments: dict[str, Callable[[random.Random], Any]] = {

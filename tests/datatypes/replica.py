@@ -1,6 +1,7 @@
-"""A replica in memory for tests of the data types: rows in a dict, exact clocks, joins by the kernels.
+"""An in-memory replica for data type tests: rows in a dict, exact version vectors, and the kernels' joins.
 
-It meets the Txn and Scanner protocols; actors are small numbers that all replicas share, so rows travel as they are.
+It implements the Txn and Scanner protocols. All replicas share the same small actor numbers, so rows need no
+translation between them.
 """
 
 from __future__ import annotations
@@ -21,23 +22,23 @@ from crdtsync.rows.keys import Place
 from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import ARGUMENTS, ELEMENT, VALUE, Verb
 
-IDS = list(range(16))  # actor index -> id: the same here
-SENT_KEPT = 8  # states that a network may still deliver
+IDS = list(range(16))  # actor index -> actor id; identical in these tests
+SENT_KEPT = 8  # number of recently sent states that can still be delivered
 
 
 class Replica:
-    """One bucket of one replica; `now` is its wall clock, for stamps and in microseconds: tests may set it."""
+    """One bucket of one replica. Tests may set `now`, the wall clock in microseconds that stamps are based on."""
 
     def __init__(self, actor: int) -> None:
         self.actor, self.node, self.now = actor, f"n{actor}", 1000
         self.clock: dict[int, int] = {}
         self.rows: dict[bytes, bytes] = {}
-        self.events: list[tuple[int, int]] = []  # every event made here
-        self.heard: dict[int, dict[int, int]] = {}  # actor -> the clock of its replica, as last merged
+        self.events: list[tuple[int, int]] = []  # every event created by this replica
+        self.heard: dict[int, dict[int, int]] = {}  # actor -> its replica's version vector at the last merge
         self.stamp_floor = self.collected = 0
 
     def do(self, verb: Verb, place: Place, argument: Any = None) -> Any:
-        """One operation, all or nothing; on a key with deadlines, as a node runs it."""
+        """Run one operation atomically, applying expiry as a node does if the key has deadlines."""
 
         def run(txn: Replica) -> Any:
             if not any(not row_dead(image) for _, image in txn.scan(expiry.HEAD + place.name.encode() + b"\0")):
@@ -48,7 +49,7 @@ class Replica:
         return self.transact(run)
 
     def call(self, verb: Verb, place: Place, argument: Any = None) -> Any:
-        """As `do`, with an argument that is not encoded yet."""
+        """Like `do`, but encode the argument first."""
         if verb.takes == ARGUMENTS:
             return self.do(verb, place, [values.encode(each) for each in argument])
         return self.do(verb, place, values.encode(argument) if verb.takes in (VALUE, ELEMENT) else argument)
@@ -68,11 +69,11 @@ class Replica:
         return {rowkey: image for rowkey, image in sorted(self.rows.items()) if not row_dead(image)}
 
     def meaning(self) -> dict[bytes, Any]:
-        """The live rows without their contexts, which depend on what was collected when."""
+        """Return the live rows without their causal contexts, which depend on the timing of garbage collection."""
         return {rowkey: row_meaning(image, IDS.__getitem__) for rowkey, image in self.live().items()}
 
     def copy(self) -> Replica:
-        """The present state, to be merged later."""
+        """Return a copy of the current state, to be merged later."""
         state = copy.copy(self)
         state.rows, state.clock, state.heard = dict(self.rows), dict(self.clock), dict(self.heard)
         state.events = list(self.events)
@@ -89,7 +90,7 @@ class Replica:
     __hash__ = None  # type: ignore[assignment]
 
     def merge(self, other: Replica) -> None:
-        """Take in the whole state of another replica."""
+        """Merge the full state of another replica."""
         for rowkey, image in other.rows.items():
             joined = row_join(self.rows.get(rowkey), image, self.clock, IDS)
             if joined is not None:
@@ -132,18 +133,18 @@ class Replica:
         return self.now
 
     def sync_before_publishing(self) -> None:
-        """There is no disk."""
+        """Do nothing, because there is no disk."""
 
 
 class Network:
-    """Replicas whose states reach each other late, out of order, repeatedly or never: any partition."""
+    """Replicas whose states reach each other late, out of order, repeatedly or never, which covers any partition."""
 
     def __init__(self, rng: random.Random, count: int) -> None:
         self.rng, self.replicas = rng, [Replica(actor) for actor in range(1, count + 1)]
         self._sent: list[Replica] = []
 
     def step(self, collect: bool = True) -> None:
-        """One replica sends its state, and one receives a state that was sent recently."""
+        """Have one random replica send its state, and one receive a recently sent state."""
         self._sent = [*self._sent[-SENT_KEPT:], self.rng.choice(self.replicas).copy()]
         receiver = self.rng.choice(self.replicas)
         receiver.merge(self.rng.choice(self._sent))
@@ -151,7 +152,7 @@ class Network:
             receiver.collect(replica.actor for replica in self.replicas)
 
     def converge(self) -> None:
-        """All replicas exchange their states and collect every tombstone; then the old states arrive once more."""
+        """Exchange all states, garbage-collect every tombstone, and then redeliver the old states."""
         for receiver, sender in 2 * list(permutations(self.replicas, 2)):
             receiver.merge(sender)
         for replica in self.replicas:

@@ -17,11 +17,11 @@ from tests.laws import seeds
 
 PLACES = [keys.top("stock", bounded.CODE), keys.top("item", keys.MAP).inside("stock", bounded.CODE)]
 STEPS = 250
-TTL = 20  # microseconds, of which a step takes up to 4
+TTL = 20  # microseconds; a step advances the clock by up to 4
 
 
 class Shop:
-    """Replicas that sell from one counter, and a record of what their callers were told."""
+    """Replicas that sell from one counter, and a record of the operations that they acknowledged."""
 
     def __init__(self, seed: int) -> None:
         self.rng, self.place = random.Random(seed), PLACES[seed % 2]
@@ -56,7 +56,7 @@ class Shop:
         self.sold += amount
 
     def reserve(self, replica: Replica) -> None:
-        """Under one of a few ids, so that some are repeated; an id names its node and amount."""
+        """Reserve under one of a few ids, so that some ids repeat. An id includes its node and amount."""
         amount = self.rng.randint(1, 3)
         key = replica.node, f"{replica.node}-{amount}-{self.rng.randrange(6)}"
         replica.call(bounded.RESERVE, self.place, (key[1], amount, TTL / 1e6))
@@ -90,7 +90,7 @@ class Shop:
         return key in self.open and self.open[key][1] > replica.now
 
     def upkeep(self, replica: Replica) -> None:
-        """The background job, with any opinion about who is reachable."""
+        """Run the background job with a random view of which members are reachable."""
         for rowkey, _ in replica.scan(reservations.HEAD):
             if reservations.owner_of(rowkey) == replica.node:
                 reservations.expire(replica, rowkey)
@@ -124,11 +124,11 @@ def test_sales_never_exceed_increments(seed: int) -> None:
         shop.upkeep(replica)
     shop.network.converge()
     for replica in shop.network.replicas:
-        assert replica.value(shop.place) == shop.added - shop.sold, "expired reservations have come back"
+        assert replica.value(shop.place) == shop.added - shop.sold, "expired reservations must be returned to the stock"
         assert shop.accounts(replica).reserved.total() == 0
 
 
-def test_the_histories_sell_out_and_move_rights() -> None:
+def test_random_histories_sell_out_and_transfer_rights() -> None:
     shop = Shop(0)
     for _ in range(2 * STEPS):
         shop.step()
@@ -136,14 +136,14 @@ def test_the_histories_sell_out_and_move_rights() -> None:
 
 
 @pytest.mark.parametrize("seed", seeds(30))
-def test_any_node_can_sell_all_that_is_left(seed: int) -> None:
+def test_any_node_can_sell_the_remaining_stock(seed: int) -> None:
     shop = Shop(seed)
     for _ in range(STEPS // 2):
         shop.step()
     seller, replicas = shop.network.replicas[0], shop.network.replicas
     shop.increment(replicas[-1])
     for replica in replicas:
-        replica.now = 10**9  # all reservations and requests have run out
+        replica.now = 10**9  # all reservations and requests have expired
         shop.upkeep(replica)
     shop.network.converge()
     left = shop.added - shop.sold
@@ -173,7 +173,7 @@ def test_a_counter_that_is_deleted_after_all_sales_leaves_no_rows(seed: int) -> 
     shop = Shop(seed)
     for _ in range(STEPS // 2):
         shop.step()
-    for replica in shop.network.replicas:  # a release that raced with the deletion would survive, as an increment does
+    for replica in shop.network.replicas:  # a release concurrent with the deletion would survive, like an increment
         replica.now += TTL
         shop.upkeep(replica)
     shop.network.converge()

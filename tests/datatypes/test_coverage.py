@@ -1,4 +1,4 @@
-"""A type cannot enter the registry without being written by the laws and by the simulator."""
+"""Every registered type must be exercised by the law tests and by the simulator."""
 
 from __future__ import annotations
 
@@ -17,9 +17,11 @@ from tests.datatypes import test_laws
 from tests.datatypes.replica import Network
 from tests.datatypes.test_extension_laws import random_history
 
-pytestmark = pytest.mark.skipif(kernels.IMPLEMENTATION != "native", reason="what is covered is the same on both")
+pytestmark = pytest.mark.skipif(
+    kernels.IMPLEMENTATION != "native", reason="coverage does not depend on the kernel implementation"
+)
 
-# (type name, whether it is a map field).  A map has no rows of its own.
+# (type name, whether it is a map field). A map has no rows of its own.
 USER_TYPES = {(name, nested) for name in BY_NAME.keys() - {"map"} for nested in (False, True)}
 ALL_TYPES = USER_TYPES | {(info.name, False) for info in TYPES.values() if info.system}
 
@@ -30,7 +32,7 @@ def types_of(rowkeys: Iterable[bytes]) -> set[tuple[str, bool]]:
 
 def test_every_type_is_compared_with_a_model() -> None:
     author, rng = test_laws.Author(1), random.Random(0)
-    history: list[test_laws.Done] = []
+    history: list[test_laws.Operation] = []
     for _ in range(400):
         test_laws.act(author, history, rng)
     test_laws.check(author, history)
@@ -45,7 +47,7 @@ def test_every_type_is_in_the_convergence_laws() -> None:
     )
 
 
-def test_the_simulators_usual_seeds_write_every_type(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_default_simulator_seeds_write_every_type(monkeypatch: pytest.MonkeyPatch) -> None:
     rowkeys: set[bytes] = set()
     written = Checkers.written
 

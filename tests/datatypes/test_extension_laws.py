@@ -1,4 +1,4 @@
-"""What the extension types promise, stated without a model of their operations, and convergence of all types."""
+"""The guarantees of the extension types, checked without a reference model, and convergence of all types."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ MAP = keys.top("key", keys.MAP)
 
 
 def place_of(code: bytes, seed: int) -> keys.Place:
-    """A key of its own for even seeds, a field for odd ones."""
+    """Return a top-level key for even seeds and a map field for odd ones."""
     return MAP.inside("field", code) if seed % 2 else keys.top("key", code)
 
 
@@ -59,7 +59,7 @@ def test_an_id_counts_once_and_a_count_supersedes_earlier_movements(seed: int) -
     level += sum(amount for _, amount, at in movements if at > counted_at)
     assert [replica.value(place) for replica in network.replicas] == [level] * 3
 
-    for replica in network.replicas:  # all fold at once, each up to another time; then the movements come again
+    for replica in network.replicas:  # concurrent folds up to different times, then redelivery of the movements
         replica.now = 10**9
         replica.call(ledger.FOLD, place, (rng.randrange(20), None))
     network.converge()
@@ -91,7 +91,7 @@ WRITES = [
 
 @pytest.mark.parametrize("seed", seeds(150))
 def test_expiry_never_removes_a_later_concurrent_write(seed: int) -> None:
-    """Whoever has the greater actor, whatever the writer had seen, and however far ahead the remover's clock is."""
+    """This holds for any actor order, whatever the writer had seen, and however far ahead the remover's clock is."""
     rng = random.Random(seed)
     network, (verb, old, new, survivor) = Network(rng, 3), WRITES[seed % len(WRITES)]
     place = place_of(next(info.code for info in TYPES.values() if verb in info.verbs), seed)
@@ -132,7 +132,7 @@ def test_a_deadline_does_not_pass_to_a_later_concurrent_value(seed: int) -> None
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_the_latest_of_concurrent_deadlines_holds_and_frees_all_rows(seed: int) -> None:
+def test_latest_concurrent_deadline_wins_and_frees_all_rows(seed: int) -> None:
     rng = random.Random(seed)
     network, (verb, old, _, _) = Network(rng, 3), WRITES[seed % len(WRITES)]
     place = place_of(next(info.code for info in TYPES.values() if verb in info.verbs), seed)
@@ -157,7 +157,7 @@ CHOICES = (*workload.CHOICES, *extended.CHOICES)
 
 
 def random_history(network: Network, steps: int, collect: bool) -> None:
-    """The simulator's operations and background jobs at random replicas, with gossip in between."""
+    """Run the simulator's operations and background jobs on random replicas, with gossip in between."""
     rng, members = network.rng, [replica.node for replica in network.replicas]
     for _ in range(steps):
         replica, choice = rng.choice(network.replicas), rng.choice(CHOICES)
@@ -181,7 +181,7 @@ def test_replicas_converge_with_deletes_and_garbage_collection(seed: int) -> Non
 
 
 @pytest.mark.parametrize("seed", seeds(12))
-def test_states_join_to_the_same_in_any_order(seed: int) -> None:
+def test_join_result_does_not_depend_on_order(seed: int) -> None:
     rng = random.Random(seed)
     network, states = Network(rng, 3), []
     for _ in range(4):

@@ -1,4 +1,4 @@
-"""Which features a row needs, and how a refusal names them."""
+"""The features that a row requires, and the error raised when a member lacks one."""
 
 from __future__ import annotations
 

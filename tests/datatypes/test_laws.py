@@ -1,9 +1,11 @@
-"""One harness for every type: on states reached by histories, what a replica shows is a function of the operations it
-has seen and of what each of them had seen, computed here from plain sets and sums that know nothing of rows.
-That holds with deletes, with states that arrive late or twice, and while tombstones are garbage-collected.
+"""Model-based tests of every data type on random histories.
 
-And the laws: merging is commutative, associative and idempotent, an operation only adds to what is known, and whatever
-changes nothing makes no event.
+A replica's value must be a function of the operations that it has seen and of their causal pasts. The reference
+computes it from plain sets and sums, without rows. This must hold with deletes, with states that arrive late or twice,
+and while tombstones are garbage-collected.
+
+The algebraic laws are tested too: merging is commutative, associative and idempotent, an operation only grows the
+state, and an operation that changes nothing creates no event.
 """
 
 from __future__ import annotations
@@ -29,8 +31,8 @@ SCHEDULES = seeds(270)
 STEPS = 70
 
 
-class Done(NamedTuple):
-    """One operation in the history: what was done and what its author had seen."""
+class Operation(NamedTuple):
+    """One operation in the history, with the operations that its author had seen."""
 
     number: int
     stamps: dict[bytes, tuple[int, int]]  # of each register it touched: (stamp, actor)
@@ -57,11 +59,11 @@ class Author:
         self.seen |= other.seen
 
 
-# ---- the reference: the value of an object from the operations on it ---------------------------------------------
+# ---- the reference: an object's value, computed from its operations
 
 
-def covers(later: Done, earlier: Done) -> bool:
-    """Whether `later` takes back what `earlier` did, had it seen it."""
+def covers(later: Operation, earlier: Operation) -> bool:
+    """Return whether `later` had seen `earlier` and overwrites or removes it."""
     if earlier.number not in later.seen:
         return False
     prefix = earlier.place.prefix
@@ -82,37 +84,39 @@ def covers(later: Done, earlier: Done) -> bool:
     ) or (later.verb in ("mvregister.set", "mvregister.resolve"))
 
 
-def surviving(history: list[Done], place: keys.Place) -> list[tuple[Done, Any]]:
-    """The writes to one object that nothing has taken back, with what is left of their argument."""
+def surviving(history: list[Operation], place: keys.Place) -> list[tuple[Operation, Any]]:
+    """Return the writes to an object that have not been removed, each with the remaining part of its argument."""
     left = []
-    for done in history:
-        if done.place.prefix != place.prefix or not VERBS[done.verb].writes:
+    for op in history:
+        if op.place.prefix != place.prefix or not VERBS[op.verb].writes:
             continue
-        takers = [later for later in history if covers(later, done)]
-        if isinstance(done.argument, list):
-            # A removal takes one element of an update, everything else takes all of it.
-            gone = {later.argument for later in takers if later.verb in ("orset.discard", "orset.remove")}
-            if len(gone) < len(takers) and any(later.verb not in ("orset.discard", "orset.remove") for later in takers):
+        removers = [later for later in history if covers(later, op)]
+        if isinstance(op.argument, list):
+            # An element removal removes one element of an update; any other removal removes all of it.
+            gone = {later.argument for later in removers if later.verb in ("orset.discard", "orset.remove")}
+            if len(gone) < len(removers) and any(
+                later.verb not in ("orset.discard", "orset.remove") for later in removers
+            ):
                 continue
-            left.append((done, [element for element in done.argument if element not in gone]))
-        elif not takers:
-            left.append((done, done.argument))
+            left.append((op, [element for element in op.argument if element not in gone]))
+        elif not removers:
+            left.append((op, op.argument))
     return left
 
 
-def visible(history: list[Done], place: keys.Place) -> Visible:
-    """The entries in the slots of an extension type that nothing has replaced or removed."""
+def visible(history: list[Operation], place: keys.Place) -> Visible:
+    """Return the entries in an extension type's slots that have not been replaced or removed."""
     found: Visible = {}
-    for done in history:
-        if done.place.prefix == place.prefix and not any(covers(later, done) for later in history):
-            after = [later for later in history if later.place.prefix == place.prefix and done.number in later.seen]
-            for slot, entry in done.slots.items():
+    for op in history:
+        if op.place.prefix == place.prefix and not any(covers(later, op) for later in history):
+            after = [later for later in history if later.place.prefix == place.prefix and op.number in later.seen]
+            for slot, entry in op.slots.items():
                 if entry is not None and not any(slot in later.slots for later in after):
                     found.setdefault(slot, []).append(entry)
     return found
 
 
-def expected(history: list[Done], place: keys.Place) -> Any:
+def expected(history: list[Operation], place: keys.Place) -> Any:
     name = TYPES[place.code].name
     if keys.is_extension(place.code):
         return MODELS[name].value(visible(history, place))
@@ -126,10 +130,10 @@ def expected(history: list[Done], place: keys.Place) -> Any:
     if name == "mvregister":
         return [values.load(payload) for payload in sorted({payload for _, payload in writes})]
     assert name == "lwwregister", f"{name} has no reference"
-    # Of all writes and deletions the one with the greatest stamp decides, whatever its author had seen.
-    touching = [done for done in history if place.prefix in done.stamps]
-    decided = max(touching, key=lambda done: done.stamps[place.prefix], default=None)
-    return values.load(decided.argument) if decided and decided.verb == "lwwregister.set" else None
+    # The write or deletion with the greatest stamp wins, regardless of what its author had seen.
+    touching = [op for op in history if place.prefix in op.stamps]
+    winner = max(touching, key=lambda op: op.stamps[place.prefix], default=None)
+    return values.load(winner.argument) if winner and winner.verb == "lwwregister.set" else None
 
 
 # ---- random histories ----------------------------------------------------------------------------------------------
@@ -148,7 +152,7 @@ PLACES = [
     M.inside("", lwwregister.CODE),
 ]
 ELEMENTS = [values.encode(element) for element in ("", "a", 1, b"\0", ("t", None))]
-TAKERS: list[tuple[Verb, keys.Place, Any]] = [
+REMOVALS: list[tuple[Verb, keys.Place, Any]] = [
     (map.REMOVE, M, b"orset"),
     (map.REMOVE, M, b"pncounter"),
     (map.REMOVE, M, b"ledger"),
@@ -160,7 +164,7 @@ TAKERS: list[tuple[Verb, keys.Place, Any]] = [
 ]
 
 
-# Verbs that the reference knows under the name of another one.
+# Operations that the reference treats as another operation.
 SYNONYMS = {
     "gcounter.add_and_get": "gcounter.increment",
     "pncounter.add_and_get": "pncounter.add",
@@ -171,9 +175,9 @@ MEMBERS = range(1, 4)
 
 
 def operation(rng: random.Random, places: Sequence[keys.Place]) -> tuple[Verb, keys.Place, Any]:
-    """The argument of an extension type's verb is not encoded yet."""
+    """Pick a random (operation, place, argument). Arguments for extension types are not encoded."""
     if rng.random() < 0.1:
-        return rng.choice(TAKERS)
+        return rng.choice(REMOVALS)
     place = rng.choice(places)
     info = TYPES[place.code]
     if keys.is_extension(place.code):
@@ -192,7 +196,7 @@ def operation(rng: random.Random, places: Sequence[keys.Place]) -> tuple[Verb, k
     return verb, place, rng.choice(ELEMENTS) if place.code in (b"o", b"s", b"v") else None
 
 
-def act(author: Author, history: list[Done], rng: random.Random, places: Sequence[keys.Place] = PLACES) -> None:
+def act(author: Author, history: list[Operation], rng: random.Random, places: Sequence[keys.Place] = PLACES) -> None:
     verb, place, argument = operation(rng, places)
     replica = author.replica
     replica.now += rng.choice([0, 0, 1, 500, -500])
@@ -207,12 +211,12 @@ def act(author: Author, history: list[Done], rng: random.Random, places: Sequenc
         assert replica.rows == before[0], "a change without an event"
         return
     number, name = len(history), SYNONYMS.get(verb.name, verb.name)
-    history.append(Done(number, stamps(replica, before[0]), place, name, argument, author.seen, slots))
+    history.append(Operation(number, stamps(replica, before[0]), place, name, argument, author.seen, slots))
     author.seen |= {number}
 
 
 def act_on_core_type(replica: Replica, verb: Verb, place: keys.Place, argument: Any) -> Any:
-    """Returns the argument in the form that the reference takes."""
+    """Run an operation on a core type, and return its argument in the form that the reference expects."""
     shown = replica.value(place) if verb.returns else None  # `check` has compared it with the reference
     try:
         result = replica.do(verb, place, argument)
@@ -228,10 +232,10 @@ def act_on_core_type(replica: Replica, verb: Verb, place: keys.Place, argument: 
     return [argument] if verb in (gset.ADD, orset.ADD) else argument
 
 
-def act_on_extension(author: Author, history: list[Done], verb: Verb, place: keys.Place, argument: Any) -> Slots:
-    """Returns the slots that the model says it writes."""
+def act_on_extension(author: Author, history: list[Operation], verb: Verb, place: keys.Place, argument: Any) -> Slots:
+    """Run an operation on an extension type, and return the slots that the model expects it to write."""
     replica, (type_name, _, name) = author.replica, verb.name.partition(".")
-    seen = [done for done in history if done.number in author.seen]
+    seen = [op for op in history if op.number in author.seen]
     caller = Caller(replica.node, replica.now, len(history))
     try:
         slots = MODELS[type_name].effect(name, argument, visible(seen, place), caller)
@@ -244,24 +248,24 @@ def act_on_extension(author: Author, history: list[Done], verb: Verb, place: key
 
 
 def stamps(replica: Replica, before: dict[bytes, bytes]) -> dict[bytes, tuple[int, int]]:
-    """Stamps are the only thing that the reference reads off rows: which one a register gets is its author's choice."""
+    """Return the stamps of changed registers. The author picks them, so the reference must read them from rows."""
     changed = [(rowkey, image) for rowkey, image in replica.rows.items() if before.get(rowkey) != image]
     return {rowkey: row_latest(image)[:2] for rowkey, image in changed if row_kind(image) == LATEST}
 
 
-def check(author: Author, history: list[Done], places: Sequence[keys.Place] = PLACES) -> None:
-    seen = [done for done in history if done.number in author.seen]
+def check(author: Author, history: list[Operation], places: Sequence[keys.Place] = PLACES) -> None:
+    seen = [op for op in history if op.number in author.seen]
     for place in places:
         assert author.replica.value(place) == expected(seen, place), (place.prefix, seen)
 
 
 @pytest.mark.parametrize("seed", SCHEDULES)
-def test_a_replica_shows_what_its_operations_mean(seed: int) -> None:
+def test_replica_value_matches_the_reference_model(seed: int) -> None:
     rng = random.Random(seed)
     authors = [Author(actor) for actor in MEMBERS]
-    history: list[Done] = []
+    history: list[Operation] = []
     sent: list[Author] = []  # old states, which may arrive at any time
-    # Few objects, so that operations meet; each object is among them in some seed.
+    # Use few objects so that operations conflict. Every object is used by some seed.
     places = [PLACES[seed % len(PLACES)], *rng.sample(PLACES, rng.choice([1, 3, 15]))]
     for _ in range(STEPS):
         author = rng.choice(authors)
@@ -287,7 +291,7 @@ def test_a_replica_shows_what_its_operations_mean(seed: int) -> None:
 def test_merging_is_a_join(seed: int) -> None:
     rng = random.Random(seed)
     authors = [Author(actor) for actor in range(1, 4)]
-    history: list[Done] = []
+    history: list[Operation] = []
     for _ in range(40):
         author = rng.choice(authors)
         act(author, history, rng)
@@ -309,9 +313,9 @@ def test_merging_is_a_join(seed: int) -> None:
     assert merged(a, b, b, a, b) == merged(a, b)
 
 
-def test_what_changes_nothing_makes_no_event() -> None:
+def test_no_op_creates_no_event() -> None:
     replica = Replica(1)
-    nothing = [
+    no_ops = [
         (orset.DISCARD, orset, ELEMENTS[1]),
         (orset.CLEAR, orset, None),
         (pncounter.RESET, pncounter, None),
@@ -323,7 +327,7 @@ def test_what_changes_nothing_makes_no_event() -> None:
         (DELETE, map, None),
     ]
     for round_ in range(2):
-        for verb, module, argument in nothing:
+        for verb, module, argument in no_ops:
             replica.do(verb, keys.top("k", module.CODE), argument)
         assert len(replica.events) == round_ * 2
         place = keys.top("k", pncounter.CODE)
@@ -333,7 +337,7 @@ def test_what_changes_nothing_makes_no_event() -> None:
             assert len(replica.events) == 2
 
 
-def test_resolving_to_the_value_that_stands_alone_makes_no_event() -> None:
+def test_resolving_to_the_only_value_creates_no_event() -> None:
     place, one, two = keys.top("k", mvregister.CODE), Replica(1), Replica(2)
     for replica, value in ((one, 1), (two, 2)):
         replica.do(mvregister.SET, place, values.encode(value))
@@ -346,7 +350,7 @@ def test_resolving_to_the_value_that_stands_alone_makes_no_event() -> None:
     assert len(one.events) == events
 
 
-def test_equal_values_written_concurrently_are_one() -> None:
+def test_equal_concurrent_values_are_deduplicated() -> None:
     place, one, two = keys.top("k", mvregister.CODE), Replica(1), Replica(2)
     for replica in (one, two):
         replica.do(mvregister.SET, place, values.encode("same"))
@@ -354,7 +358,7 @@ def test_equal_values_written_concurrently_are_one() -> None:
     assert one.value(place) == ["same"]
 
 
-def test_two_types_that_meet_on_a_field_are_shown_by_type() -> None:
+def test_field_with_concurrent_types_is_shown_by_type() -> None:
     one, two = Replica(1), Replica(2)
     one.do(pncounter.ADD, M.inside("x", pncounter.CODE), 2)
     two.do(lwwregister.SET, M.inside("x", lwwregister.CODE), values.encode("two"))
@@ -363,7 +367,7 @@ def test_two_types_that_meet_on_a_field_are_shown_by_type() -> None:
     assert one.value(M) == {"x": {"lwwregister": "two", "pncounter": 2}, "y": True}
 
 
-def test_a_gset_in_a_deleted_object_goes_and_can_come_back() -> None:
+def test_deleted_gset_is_emptied_and_can_be_reused() -> None:
     replica, place = Replica(1), keys.top("k", gset.CODE)
     replica.do(gset.ADD, place, ELEMENTS[1])
     replica.do(DELETE, place)
@@ -372,7 +376,7 @@ def test_a_gset_in_a_deleted_object_goes_and_can_come_back() -> None:
     assert replica.value(place) == {"a"}
 
 
-def test_a_gcounter_in_a_removed_field_starts_again() -> None:
+def test_removing_a_gcounter_field_keeps_concurrent_increments() -> None:
     one, two = Replica(1), Replica(2)
     place = M.inside("hits", gcounter.CODE)
     one.do(gcounter.INCREMENT, place, 5)
@@ -381,4 +385,4 @@ def test_a_gcounter_in_a_removed_field_starts_again() -> None:
     one.do(map.REMOVE, M, b"hits")
     assert one.value(M) == {}
     one.merge(two)
-    assert one.value(M) == {"hits": 7}, "what the remover had not seen stays"
+    assert one.value(M) == {"hits": 7}, "an increment concurrent with the removal must survive"

@@ -98,7 +98,7 @@ CONVERTED = [
 
 
 @pytest.mark.parametrize(("value", "plain"), CONVERTED, ids=[type(plain).__name__ for _, plain in CONVERTED])
-def test_a_value_has_the_bytes_of_its_plain_form(value: Any, plain: Any) -> None:
+def test_value_encodes_like_its_plain_form(value: Any, plain: Any) -> None:
     assert values.encode(value) == values.encode(plain)
     assert values.encode({"in": [value]}) == values.encode({"in": [plain]})
 
@@ -129,7 +129,7 @@ if np.finfo(np.longdouble).nmant > 52:
 
 
 @pytest.mark.parametrize("value", LOSSY, ids=lambda value: type(value).__name__)
-def test_what_would_not_read_back_is_refused_with_its_path(value: Any) -> None:
+def test_lossy_value_is_rejected_with_its_path(value: Any) -> None:
     with pytest.raises(InvalidValue, match=r'at \["lines"\]\[0\]\["price"\]'):
         values.encode(Order([Line("a", value)]))
 

@@ -1,4 +1,4 @@
-"""The JSON form of values: everything storable comes back exactly, everything else is refused with a reason."""
+"""The JSON form of values: every storable value round-trips exactly, and invalid input is rejected."""
 
 from __future__ import annotations
 
@@ -30,14 +30,14 @@ VALUES = st.recursive(
 
 
 @given(VALUES)
-def test_every_value_comes_back_exactly(value: Any) -> None:
+def test_every_value_round_trips_exactly(value: Any) -> None:
     text = jsonform.dumps(value)
     assert "\n" not in text
     payload = values.encode(value, 64, 2**24)
     assert values.encode(jsonform.loads(text), 64, 2**24) == payload
 
 
-def test_integers_that_have_too_many_digits_come_back() -> None:
+def test_very_large_integers_round_trip() -> None:
     for value in (10**3999, -(10**5000), 2**13_000, 2**20_000 - 1):
         assert jsonform.loads(jsonform.dumps(value)) == value
 
@@ -62,7 +62,7 @@ def test_integers_that_have_too_many_digits_come_back() -> None:
         (timedelta(seconds=-0.5), '{"$timedelta":"-PT0.5S"}'),
     ],
 )
-def test_forms_are_these(value: Any, text: str) -> None:
+def test_json_form_of_each_type_is_fixed(value: Any, text: str) -> None:
     assert jsonform.dumps(value) == text
 
 
@@ -83,17 +83,17 @@ def test_other_spellings_of_times_durations_and_sets_are_read() -> None:
         '{"$timedelta":"P9999999999D"}', '{"$timedelta":30}',
     ],
 )  # fmt: skip
-def test_what_is_no_value_is_refused(text: str) -> None:
+def test_invalid_text_is_rejected(text: str) -> None:
     with pytest.raises(InvalidValue):
         jsonform.loads(text)
 
 
-def test_output_is_json_for_others() -> None:
+def test_output_is_standard_json() -> None:
     assert json.loads(jsonform.dumps({"a": [1, {"b": (2,)}]})) == {"a": [1, {"b": {"$tuple": [2]}}]}
 
 
 @pytest.mark.parametrize("depth", [300, 900, 3_000, 100_000])
 @pytest.mark.parametrize(("left", "right"), [("[", "]"), ('{"a":', "}"), ('{"$tuple":[', "]}")])
-def test_what_is_nested_too_deeply_is_refused(depth: int, left: str, right: str) -> None:
+def test_excessive_nesting_is_rejected(depth: int, left: str, right: str) -> None:
     with pytest.raises(InvalidValue, match=r"Invalid value|nests too deep"):
         values.encode(jsonform.loads(left * depth + "1" + right * depth), 64, 2**24)

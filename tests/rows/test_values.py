@@ -1,4 +1,4 @@
-"""Canonical values: equal bytes exactly for equal type and content, and nothing else gets in."""
+"""Canonical value encoding: bytes are equal exactly when type and content are, and anything else is rejected."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ anything = st.recursive(
 
 
 def exact(value: Any) -> Any:
-    """A stand-in that is equal exactly when type and content are."""
+    """Return a comparison key that is equal exactly when the values' types and contents are."""
     if isinstance(value, list | tuple):
         return (type(value), [exact(item) for item in value])
     if isinstance(value, dict):
@@ -63,7 +63,7 @@ def exact(value: Any) -> Any:
 
 @settings(max_examples=cases(300))
 @given(anything)
-def test_a_value_comes_back_exactly(value: Any) -> None:
+def test_value_round_trips_exactly(value: Any) -> None:
     packed = values.encode(value)
     assert exact(values.decode(packed)) == exact(value)
     assert exact(values.load(packed)) == exact(value)
@@ -71,7 +71,7 @@ def test_a_value_comes_back_exactly(value: Any) -> None:
 
 @settings(max_examples=cases(300))
 @given(anything, anything)
-def test_equal_values_and_only_they_have_equal_bytes(one: Any, other: Any) -> None:
+def test_encodings_are_equal_exactly_when_values_are(one: Any, other: Any) -> None:
     assert (values.encode(one) == values.encode(other)) == (repr(exact(one)) == repr(exact(other)))
 
 
@@ -157,7 +157,7 @@ ALL_DIFFERENT = [
 ]
 
 
-def test_twins_are_told_apart() -> None:
+def test_similar_values_have_distinct_encodings() -> None:
     packed = [values.encode(value) for value in ALL_DIFFERENT]
     assert len(set(packed)) == len(ALL_DIFFERENT)
 
@@ -213,7 +213,7 @@ REFUSED = [
 
 
 @pytest.mark.parametrize("value", REFUSED, ids=lambda value: f"{type(value).__name__}")
-def test_what_cannot_be_stored_is_a_type_error(value: Any) -> None:
+def test_unstorable_value_raises_invalid_value(value: Any) -> None:
     with pytest.raises(InvalidValue):
         values.encode(value)
 
@@ -302,7 +302,7 @@ def test_depth_is_bounded_and_a_cycle_is_too_deep() -> None:
         values.encode_element(deep)
 
 
-def test_size_is_bounded_also_for_values_that_share_their_parts() -> None:
+def test_size_limit_also_applies_to_values_with_shared_references() -> None:
     assert len(values.encode("x" * 95, bytes_max=97)) == 97
     for value in ("x" * 96, b"x" * 96, ["x" * 96], {"x" * 96: 1}, 1 << 800, Decimal(10**100), list(range(100))):
         with pytest.raises(ValueTooLarge):
@@ -363,6 +363,6 @@ NOT_CANONICAL = [
 
 
 @pytest.mark.parametrize("data", NOT_CANONICAL, ids=lambda data: data[:8].hex())
-def test_bytes_that_encode_would_not_make_are_refused(data: bytes) -> None:
+def test_non_canonical_bytes_are_rejected(data: bytes) -> None:
     with pytest.raises(ValueError):
         values.decode(data)

@@ -1,4 +1,4 @@
-"""The harness itself: statistics, schedules, judging, comparing, results as files, the report, the command."""
+"""The benchmark harness: statistics, schedules, targets, comparisons, result files, reports and the command."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from crdtsync.devtools.bench.results import load, save
 from crdtsync.devtools.bench.sample import Task
 from crdtsync.devtools.bench.targets import verdicts
 from crdtsync.errors import ConfigError, EnvironmentFault
-from tests.devtools.bench import made
+from tests.devtools.bench import synthetic
 
 FIVE = (100.0, 110.0, 120.0, 130.0, 200.0)
 
@@ -38,7 +38,7 @@ def test_summary_is_median_extremes_and_quartiles() -> None:
 @pytest.mark.parametrize(
     ("before", "after", "higher", "verdict"),
     [
-        ([100.0] * 5, [104.0] * 5, True, "same"),  # within the least band
+        ([100.0] * 5, [104.0] * 5, True, "same"),  # within the minimum noise band
         ([100.0] * 5, [110.0] * 5, True, "better"),
         ([100.0] * 5, [110.0] * 5, False, "worse"),
         ([100.0] * 5, [80.0] * 5, True, "worse"),
@@ -47,7 +47,7 @@ def test_summary_is_median_extremes_and_quartiles() -> None:
         ([0.0] * 3, [1.0] * 3, False, "worse"),
     ],
 )
-def test_differences_count_beyond_the_noise_of_both_runs(
+def test_difference_must_exceed_the_noise_of_both_runs(
     before: list[float], after: list[float], higher: bool, verdict: str
 ) -> None:
     assert stats.difference(before, after, higher).verdict == verdict
@@ -60,8 +60,8 @@ def test_arrivals_are_the_same_for_a_seed_and_near_the_rate() -> None:
     assert 4500 < len(first) < 5500
 
 
-class Clock:
-    """A clock that moves when somebody sleeps, in place of the one of pacing."""
+class FakeClock:
+    """A fake `time.perf_counter` that advances only on `time.sleep`."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.now = 100.0
@@ -73,25 +73,25 @@ class Clock:
 
 
 def test_waiting_behind_a_slow_operation_counts_as_response_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    clock = Clock(monkeypatch)
+    clock = FakeClock(monkeypatch)
     slow = itertools.chain([1.0], itertools.repeat(0.0001))
     paced = OpenLoop(rate=100, seconds=10, seed=1)
     paced.run(lambda: clock.sleep(next(slow)))
     figures = paced.figures()
-    assert figures["service_p95"] == pytest.approx(0.1, rel=0.01)  # nine hundred quick ones
-    assert figures["response_p95"] > 400  # ms: those that were due within the slow one's second
+    assert figures["service_p95"] == pytest.approx(0.1, rel=0.01)  # about 900 operations are fast
+    assert figures["response_p95"] > 400  # ms: operations that were due during the slow one
     assert paced.faults() == []  # it caught up
 
 
 def test_a_load_that_falls_behind_is_invalid(monkeypatch: pytest.MonkeyPatch) -> None:
-    clock = Clock(monkeypatch)
+    clock = FakeClock(monkeypatch)
     paced = OpenLoop(rate=100, seconds=5, seed=1)
-    paced.run(lambda: clock.sleep(0.02))  # twice of what fits
+    paced.run(lambda: clock.sleep(0.02))  # twice the time available per operation
     assert paced.faults() and "behind its schedule" in paced.faults()[0]
     assert behind_schedule(0.04, 0.1) == [] != behind_schedule(0.06, 0.1)
 
 
-def test_histograms_survive_their_text() -> None:
+def test_histograms_round_trip_through_text() -> None:
     histogram = histograms.empty()
     for value in (0, 1000, 2000, 10**18):
         histograms.record(histogram, value)
@@ -100,8 +100,8 @@ def test_histograms_survive_their_text() -> None:
     assert again.get_value_at_percentile(50) == histogram.get_value_at_percentile(50) == 1000
 
 
-def test_results_survive_their_file(tmp_path: Path) -> None:
-    run = made.run({"crdtsync": made.measured(FIVE), "peer": made.measured(FIVE)})
+def test_results_round_trip_through_a_file(tmp_path: Path) -> None:
+    run = synthetic.run({"crdtsync": synthetic.measured(FIVE), "peer": synthetic.measured(FIVE)})
     save(run, tmp_path / "deep" / "a.json")
     assert load(tmp_path / "deep" / "a.json") == run
     for name, text in (("b.json", "{}"), ("c.json", "\xff"), ("d.json", '{"format": 2}')):
@@ -114,8 +114,8 @@ def test_results_survive_their_file(tmp_path: Path) -> None:
         load(tmp_path / "e.json")
 
 
-def test_targets_are_judged_on_medians() -> None:
-    run = made.run({"crdtsync": made.measured(FIVE), "peer": made.measured([250.0] * 5)})
+def test_targets_are_evaluated_on_medians() -> None:
+    run = synthetic.run({"crdtsync": synthetic.measured(FIVE), "peer": synthetic.measured([250.0] * 5)})
     first, second = verdicts([run])
     assert (first.id, first.figure, first.met, first.wanted) == ("P1", 120.0, "yes", ">= 100 1/s")
     assert (second.id, second.peer_figure, second.met) == ("P2", 250.0, "no")
@@ -125,33 +125,33 @@ def test_targets_are_judged_on_medians() -> None:
 @pytest.mark.parametrize(
     ("ours", "peer", "reason"),
     [
-        (made.measured(FIVE), None, "peer was skipped, not installed"),
-        (made.measured(FIVE, right=False), made.measured(FIVE), "wrong results"),
-        (made.measured(FIVE), made.measured(FIVE, right=False), "wrong results"),
-        (made.measured(FIVE, faults=["the load fell behind"]), made.measured(FIVE), "fell behind"),
-        (made.measured(FIVE[:3]), made.measured(FIVE[:3]), "3 of 5 required repetitions"),
+        (synthetic.measured(FIVE), None, "peer was skipped, not installed"),
+        (synthetic.measured(FIVE, right=False), synthetic.measured(FIVE), "wrong results"),
+        (synthetic.measured(FIVE), synthetic.measured(FIVE, right=False), "wrong results"),
+        (synthetic.measured(FIVE, faults=["the load fell behind"]), synthetic.measured(FIVE), "fell behind"),
+        (synthetic.measured(FIVE[:3]), synthetic.measured(FIVE[:3]), "3 of 5 required repetitions"),
     ],
 )
-def test_what_does_not_count_is_not_judged(ours: Any, peer: Any, reason: str) -> None:
-    run = made.run({"crdtsync": ours} | ({"peer": peer} if peer else {}))
+def test_invalid_results_are_not_evaluated(ours: Any, peer: Any, reason: str) -> None:
+    run = synthetic.run({"crdtsync": ours} | ({"peer": peer} if peer else {}))
     (row,) = (each for each in verdicts([run]) if each.id == "P2")
     assert row.met.startswith("not judged: ") and reason in row.met
 
 
-def test_targets_of_a_size_are_judged_at_that_size() -> None:
-    target = msgspec.structs.replace(made.TARGETS[1], size="full")
-    run = made.run({"crdtsync": made.measured(FIVE)}, (target,))
+def test_target_with_a_size_is_evaluated_only_at_that_size() -> None:
+    target = msgspec.structs.replace(synthetic.TARGETS[1], size="full")
+    run = synthetic.run({"crdtsync": synthetic.measured(FIVE)}, (target,))
     assert [row.met for row in verdicts([run])] == ["not judged: needs size full, but the run has size quick"]
     run.size = "full"
     assert [row.met for row in verdicts([run])] == ["yes"]
 
 
-def test_a_large_sample_stands_beside_the_default_runs_and_judges_what_is_about_its_size(tmp_path: Path) -> None:
-    large = msgspec.structs.replace(made.TARGETS[1], id="P3", size="full", repetitions=1)
-    targets = (*made.TARGETS[1:], large)
+def test_full_size_run_is_reported_beside_default_runs_for_its_targets(tmp_path: Path) -> None:
+    large = msgspec.structs.replace(synthetic.TARGETS[1], id="P3", size="full", repetitions=1)
+    targets = (*synthetic.TARGETS[1:], large)
     usual, once = (
-        made.run({"crdtsync": made.measured(FIVE)}, targets),
-        made.run({"crdtsync": made.measured([7.0])}, targets),
+        synthetic.run({"crdtsync": synthetic.measured(FIVE)}, targets),
+        synthetic.run({"crdtsync": synthetic.measured([7.0])}, targets),
     )
     usual.size, once.size = "default", "full"
     for number, run in enumerate((usual, once)):
@@ -161,47 +161,53 @@ def test_a_large_sample_stands_beside_the_default_runs_and_judges_what_is_about_
         ("P1", 120.0, "default", "yes"), ("P3", 7.0, "full", "no"),
     ]  # fmt: skip
     text = markdown(runs)
-    assert "(`made`, size full, one sample)" in text and "### Made up, size full (`made`)" in text
+    assert "(`synthetic`, size full, one sample)" in text and "### Made up, size full (`synthetic`)" in text
     assert "made (1)" in text and "indicative only" not in text
     assert {row.met for row in verdicts([once]) if row.id == "P1"} == {"not judged: 1 of 5 required repetitions"}
-    once.repetitions, once.systems["crdtsync"] = 5, made.measured([7.0] * 5)  # as often as the usual run, and longer
+    once.repetitions, once.systems["crdtsync"] = (
+        5,
+        synthetic.measured([7.0] * 5),
+    )  # as many repetitions, at a larger size
     assert {row.figure for row in verdicts([usual, once])} == {7.0}
 
 
-def test_runs_of_different_things_are_not_compared() -> None:
-    before, after = made.run({"crdtsync": made.measured(FIVE)}), made.run({"crdtsync": made.measured(FIVE)})
+def test_runs_with_different_parameters_are_not_compared() -> None:
+    before, after = (
+        synthetic.run({"crdtsync": synthetic.measured(FIVE)}),
+        synthetic.run({"crdtsync": synthetic.measured(FIVE)}),
+    )
     assert {each.difference.verdict for each in compare(before, after)} == {"same"}
     after.params = {"seconds": 2.0}
     with pytest.raises(ConfigError, match=r"seconds is 1\.0 in one run and 2\.0"):
         list(compare(before, after))
-    late = made.run({"crdtsync": made.measured(FIVE, faults=["late"]), "peer": made.measured(FIVE)})
-    before.systems["peer"] = made.measured(FIVE)
+    late = synthetic.run({"crdtsync": synthetic.measured(FIVE, faults=["late"]), "peer": synthetic.measured(FIVE)})
+    before.systems["peer"] = synthetic.measured(FIVE)
     assert {each.system for each in compare(before, late)} == {"peer"}
     assert list(uncounted(late)) == ["made: crdtsync does not count: late"]
 
 
-def test_report_tells_of_a_busy_machine_during_the_large_runs_alone() -> None:
-    usual, large = (made.run({"crdtsync": made.measured(FIVE)}) for _ in range(2))
+def test_busy_machine_warning_names_only_the_affected_size() -> None:
+    usual, large = (synthetic.run({"crdtsync": synthetic.measured(FIVE)}) for _ in range(2))
     large.size, large.started, large.machine["load_before"] = "full", "2026-01-02T00:00:00+00:00", 4.0
     (warning,) = (line for line in markdown([usual, large]).splitlines() if "busy with other things" in line)
     assert warning.startswith("Measured at size full") and "4.0" in warning
 
 
-def test_report_says_what_was_measured_and_how() -> None:
-    run = made.run({"crdtsync": made.measured(FIVE), "peer": made.measured(FIVE, right=False)})
-    assert "busy with other things" not in markdown([run])  # that it is busy at the end comes of the run
+def test_report_describes_the_measurements_and_conditions() -> None:
+    run = synthetic.run({"crdtsync": synthetic.measured(FIVE), "peer": synthetic.measured(FIVE, right=False)})
+    assert "busy with other things" not in markdown([run])  # the run itself causes the high load at its end
     run.machine["load_before"] = 1.5
-    text, whole = markdown([run]), page([run])
+    text, html = markdown([run]), page([run])
     for part in ("load average", "trust ratios within one run", "WRONG", "seed 1", "Closed loop", "'made up'"):
         assert part.lower() in text.lower()
     assert "| System / one | 1.0 | none | none | 120 [100, 200] 1/s |" in text
-    assert whole.count("<svg") == whole.count("</svg>") >= 2
-    assert "sums &lt;right&gt;" in whole and "<right>" not in whole
-    assert "http" not in whole.replace("http://www.w3.org/2000/svg", "")  # nothing is loaded from elsewhere
+    assert html.count("<svg") == html.count("</svg>") >= 2
+    assert "sums &lt;right&gt;" in html and "<right>" not in html
+    assert "http" not in html.replace("http://www.w3.org/2000/svg", "")  # the page loads no external resources
 
 
 def test_last_run_of_each_workload_is_reported(tmp_path: Path) -> None:
-    older, newer = (made.run({"crdtsync": made.measured(FIVE)}, seed=seed) for seed in (1, 2))
+    older, newer = (synthetic.run({"crdtsync": synthetic.measured(FIVE)}, seed=seed) for seed in (1, 2))
     newer.started = "2026-02-01T00:00:00+00:00"
     save(newer, tmp_path / "a.json")
     save(older, tmp_path / "b.json")
@@ -210,36 +216,34 @@ def test_last_run_of_each_workload_is_reported(tmp_path: Path) -> None:
         latest(tmp_path / "deep" if (tmp_path / "deep").mkdir() is None else tmp_path)
 
 
-def test_a_run_that_ended_early_hides_no_whole_one(tmp_path: Path) -> None:
-    whole, part = (made.run({"crdtsync": made.measured(FIVE)}, seed=seed) for seed in (1, 2))
+def test_interrupted_run_does_not_hide_a_complete_one(tmp_path: Path) -> None:
+    complete, part = (synthetic.run({"crdtsync": synthetic.measured(FIVE)}, seed=seed) for seed in (1, 2))
     part.started, part.ended, part.commit = "2026-02-01T00:00:00+00:00", runner.INTERRUPTED, "abd+"
     save(part, tmp_path / "a.json")
     assert [run.seed for run in latest(tmp_path)] == [2]
-    assert "commit abd+." in markdown([part]) and "commits abc, abd+." in markdown([whole, part])
-    save(whole, tmp_path / "b.json")
+    assert "commit abd+." in markdown([part]) and "commits abc, abd+." in markdown([complete, part])
+    save(complete, tmp_path / "b.json")
     assert [run.seed for run in latest(tmp_path)] == [1]
 
 
 def test_command_compares_and_reports(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    save(made.run({"crdtsync": made.measured([100.0] * 5)}), tmp_path / "a" / "1.json")
-    save(made.run({"crdtsync": made.measured([50.0] * 5)}), tmp_path / "b" / "1.json")
+    save(synthetic.run({"crdtsync": synthetic.measured([100.0] * 5)}), tmp_path / "a" / "1.json")
+    save(synthetic.run({"crdtsync": synthetic.measured([50.0] * 5)}), tmp_path / "b" / "1.json")
     before, after = str(tmp_path / "a"), str(tmp_path / "b" / "1.json")
     assert main(["bench", "compare", before, after, "--output", "ndjson"]) == 1
     rows = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
     assert [(row["figure"], row["verdict"]) for row in rows] == [("rate", "worse"), ("wait_p99", "same")]
     assert main(["bench", "compare", before, before]) == 0
-    save(made.run({"crdtsync": made.measured([100.0] * 5, right=False)}), tmp_path / "c" / "1.json")
+    save(synthetic.run({"crdtsync": synthetic.measured([100.0] * 5, right=False)}), tmp_path / "c" / "1.json")
     assert main(["bench", "compare", before, str(tmp_path / "c")]) == 2
-    told = capsys.readouterr().err
-    assert (
-        "crdtsync does not count: its results were wrong" in told and "no system with valid results in common" in told
-    )
+    err = capsys.readouterr().err
+    assert "crdtsync does not count: its results were wrong" in err and "no system with valid results in common" in err
     assert main(["bench", "report", before]) == 0
     assert (tmp_path / "a" / "report.html").read_text().startswith("<!doctype html>")
     assert "P1" in capsys.readouterr().err
 
 
-def test_parameters_from_the_command_line_keep_their_kind() -> None:
+def test_command_line_parameters_keep_their_type() -> None:
     params: workload.Params = {"keys": 5, "seconds": 1.0, "kind": "set"}
     assert workload.with_changes(params, {"keys": "7", "kind": "map"}) == {"keys": 7, "seconds": 1.0, "kind": "map"}
     with pytest.raises(ConfigError, match="no parameter 'key'; it has keys, kind, seconds"):
@@ -256,7 +260,7 @@ def test_parameters_from_the_command_line_keep_their_kind() -> None:
         (("title", "= ["), "bad.toml"),
     ],
 )
-def test_bad_workloads_are_refused_by_name(tmp_path: Path, change: tuple[str, str], complaint: str) -> None:
+def test_invalid_workload_error_names_the_file(tmp_path: Path, change: tuple[str, str], complaint: str) -> None:
     text = (workload.PACKAGED / "hot-counters.toml").read_text()
     (tmp_path / "bad.toml").write_text(text.replace(*change, 1))
     with pytest.raises(ConfigError, match=complaint) as raised:
@@ -274,36 +278,36 @@ def test_unknown_names_are_refused(tmp_path: Path, capsys: pytest.CaptureFixture
     assert not list(tmp_path.iterdir())
 
 
-def test_peers_that_are_not_there_are_skipped_with_a_reason(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_peer_systems_are_skipped_with_a_reason(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("importlib.util.find_spec", lambda name: None)
     found = workload.find("hot-counters")
-    said: list[str] = []
+    messages: list[str] = []
     plan = runner.Plan(params=found.at("quick"), systems=("loro", "redis"), repetitions=1, warm_up=0)
-    run = runner.run(found, plan, said.append)
+    run = runner.run(found, plan, messages.append)
     assert run.skipped == {"loro": "the package loro is not installed", "redis": "the package redis is not installed"}
-    assert "hot-counters: loro is skipped: the package loro is not installed" in said
+    assert "hot-counters: loro is skipped: the package loro is not installed" in messages
 
 
-def test_unsynced_is_not_judged_against_synced() -> None:
-    peer = made.measured(FIVE)
+def test_unsynced_writes_are_not_compared_with_synced_ones() -> None:
+    peer = synthetic.measured(FIVE)
     peer.keeps = "disk"
-    run = made.run({"crdtsync": made.measured(FIVE), "peer": peer})
+    run = synthetic.run({"crdtsync": synthetic.measured(FIVE), "peer": peer})
     assert [row.met for row in verdicts([run]) if row.id == "P2"] == ["not judged: peer has stronger durability"]
     run.systems["crdtsync"].keeps = "disk"
     assert [row.met for row in verdicts([run]) if row.id == "P2"] == ["yes"]
 
 
 def test_sweeps_are_plotted_over_their_points() -> None:
-    ours = made.measured(FIVE)
+    ours = synthetic.measured(FIVE)
     for each in ours.samples:
         each.figures = {f"rate@{point}": each.figures["rate"] * point for point in (1, 1000, 10)}
-    run = made.run({"crdtsync": ours}, ())
+    run = synthetic.run({"crdtsync": ours}, ())
     (line,) = sweep(run, "rate").values()
     assert [(point, each.median) for point, each in line] == [(1, 120), (10, 1200), (1000, 120_000)]
     assert "<polyline" in page([run]) and "rate at 1000" in markdown([run])
 
 
-def test_interrupted_and_late_runs_keep_what_was_measured(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_interrupted_and_timed_out_runs_keep_their_samples(monkeypatch: pytest.MonkeyPatch) -> None:
     found = workload.find("hot-counters")
     taken: list[str] = []
 
@@ -311,7 +315,7 @@ def test_interrupted_and_late_runs_keep_what_was_measured(monkeypatch: pytest.Mo
         if len(taken) == 3:
             raise KeyboardInterrupt
         taken.append(task.system)
-        return made.sample(1.0)
+        return synthetic.sample(1.0)
 
     monkeypatch.setattr(runner, "process", process)
     monkeypatch.setattr(runner, "adapter", lambda name: Embedded)
@@ -324,40 +328,40 @@ def test_interrupted_and_late_runs_keep_what_was_measured(monkeypatch: pytest.Mo
     assert (taken, late.ended, late.systems) == ([], runner.TIME_IS_UP, {})
 
 
-def test_what_a_sample_has_started_ends_with_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Also when it takes too long: the processes of its session are gone before the next sample begins."""
+def test_processes_started_by_a_sample_end_with_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Even after a timeout, the processes in the sample's session are gone before the next sample starts."""
     monkeypatch.setenv("BENCH_SAMPLE_OF", str(tmp_path))
     task = Task("visibility", "crdtsync-pair", {"rate": 10.0, "seconds": 60.0, "warm_up": 0.0, "probe_every": 5},
                 str(tmp_path / "late"), seed=1)  # fmt: skip
     with pytest.raises(EnvironmentFault, match="took more than 3 s"):
         runner.process(task, 3)
     mark = f"BENCH_SAMPLE_OF={tmp_path}".encode()
-    left = {path.parent.name for path in Path("/proc").glob("[0-9]*/environ") if mark in readable(path)}
+    left = {path.parent.name for path in Path("/proc").glob("[0-9]*/environ") if mark in read_proc_file(path)}
     assert left <= {str(os.getpid())}
 
 
-def readable(path: Path) -> bytes:
-    """A file of /proc, empty when its process has gone."""
+def read_proc_file(path: Path) -> bytes:
+    """Read a /proc file, or return b"" if its process has exited."""
     try:
         return path.read_bytes()
     except OSError:
         return b""
 
 
-def test_readme_has_the_table_in_the_form_that_the_tool_writes() -> None:
+def test_readme_table_matches_the_generated_format() -> None:
     text = (Path(__file__).parents[3] / "README.md").read_text()
     table = text.partition(BEGIN)[2].partition(END)[0]
-    table = re.sub(r"`, size full, \w+ samples?\)", "`)", table)  # said where such a run is what judges a target
+    table = re.sub(r"`, size full, \w+ samples?\)", "`)", table)  # added where a full-size run decides a target
     written = block([]).partition(BEGIN)[2].partition(END)[0]
     rows, wanted = (
         [line.split(" | ") for line in each.splitlines() if line.startswith("|")] for each in (table, written)
     )
-    assert rows and [row[:3] for row in rows] == [row[:3] for row in wanted]  # the same targets, head and all
+    assert rows and [row[:3] for row in rows] == [row[:3] for row in wanted]  # the same header and targets
     assert {len(row) for row in rows if "---" not in row[0]} == {len(rows[0])}
     assert all(row[-1].rstrip(" |") in ("yes", "no") or "not judged: " in row[-1] for row in rows[2:])
 
 
-def test_table_is_put_between_its_marks(tmp_path: Path) -> None:
+def test_table_is_written_between_its_markers(tmp_path: Path) -> None:
     document = tmp_path / "a.md"
     document.write_text(f"before\n{BEGIN}\nold\n{END}\nafter\n")
     put_block(document, [])

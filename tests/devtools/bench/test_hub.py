@@ -22,7 +22,7 @@ def test_group_has_every_hub_target() -> None:
     assert {target.id for each in chosen(("hub",), "default") for target in each.targets} == {"H1", "H2", "H3", "H4"}
 
 
-def test_absent_servers_are_named(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_missing_servers_are_reported(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(postgres_server, "binaries", lambda: None)
     monkeypatch.setenv("DEBEZIUM_PYTHON", str(tmp_path / "python"))
     assert "PostgreSQL is not installed" in adapter("hub-postgres-redis").missing()

@@ -1,4 +1,4 @@
-"""The hottest kernels cost no more instructions than is noted: a guard that no busy machine blurs."""
+"""The hottest kernels stay within their recorded instruction counts, which machine load does not affect."""
 
 from __future__ import annotations
 
@@ -7,19 +7,19 @@ import pytest
 from benchmarks.micro import instructions
 
 
-def test_hottest_kernels_cost_no_more_than_is_noted() -> None:
-    """When a change is meant to cost more: python -m benchmarks.micro.instructions --write, with a line in CHANGELOG"""
+def test_hottest_kernels_stay_within_their_baseline() -> None:
+    """To accept a higher cost, run `python -m benchmarks.micro.instructions --write` and note it in the changelog."""
     if reason := instructions.missing():
         pytest.skip(reason)
     before = instructions.baseline(instructions.build())
     if not before:
-        pytest.skip(f"no counts are noted for {instructions.build()}")
+        pytest.skip(f"no baseline is recorded for {instructions.build()}")
     assert instructions.regressions(before, instructions.count()) == []
 
 
-def test_rise_beyond_the_band_is_told() -> None:
+def test_increase_beyond_the_tolerance_is_reported() -> None:
     before = dict.fromkeys(instructions.HOTTEST, 1000)
     assert instructions.regressions(before, {**before, "cell_add": 1090, "row_join": 500}) == []
-    (told,) = instructions.regressions(before, {**before, "cell_add": 1101})
-    assert told == "cell_add: 1,101 instructions per call, baseline 1,000"
+    (message,) = instructions.regressions(before, {**before, "cell_add": 1101})
+    assert message == "cell_add: 1,101 instructions per call, baseline 1,000"
     assert instructions.regressions({}, before) == []

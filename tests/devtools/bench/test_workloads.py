@@ -1,4 +1,4 @@
-"""Every workload, at its smallest: it runs on crdtsync, its checks hold, and they fail when something is lost."""
+"""Every workload at its smallest size: it runs on crdtsync, and its checks pass but detect lost data."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from crdtsync.errors import EnvironmentFault
 
 ALL = [workload.find(name) for name in workload.names()]
 IDS = [each.name for each in ALL]
-# This process gives back what tests before have left, so its memory may shrink.
+# Memory figures are included because this process may shrink as it frees what earlier tests left.
 MAY_BE_ZERO = {
     "behind", "fairness", "rounds", "memory", "memory_mb", "memory_growth_mb", "written_mb",
     "rested_mb", "checkpoints", "new_checkpoints", "over_checkpoints", "rounds_of", "pulls_of_last", "failed_of_last",
@@ -40,16 +40,16 @@ def test_workload_fits_its_driver_and_its_targets(found: workload.Workload) -> N
     for target in found.targets:
         assert target.system in found.systems
         assert {target.figure, target.peer_figure or target.figure} <= module.UNITS.keys()
-        assert not target.relative or kept(found, target.system, target.figure) >= kept(
+        assert not target.relative or durability_rank(found, target.system, target.figure) >= durability_rank(
             found, target.peer, target.peer_figure or target.figure
-        ), "nothing that is not synced stands against what is"
+        ), "a target must not compare against a peer with stronger durability"
         assert not target.peer or target.peer in found.systems
         assert target.bound in ("ratio", "figure") and target.size in ("", *workload.SIZES)
         assert target.least is not None or target.most is not None
 
 
-def kept(found: workload.Workload, system: str, figure: str) -> int:
-    """What the writes of a figure survive, as a place in KEEPS."""
+def durability_rank(found: workload.Workload, system: str, figure: str) -> int:
+    """Return the durability of the writes behind a figure, as an index into KEEPS."""
     synced = driver(found.driver).UNITS[figure].synced
     return len(KEEPS) - 1 if synced else KEEPS.index(adapter(system).keeps)
 
@@ -61,9 +61,9 @@ def test_every_driver_and_adapter_is_used() -> None:
 
 @pytest.mark.parametrize("found", {each.driver: each for each in ALL}.values(), ids=lambda found: found.name)
 def test_driver_measures_and_checks(found: workload.Workload, tmp_path: Path) -> None:
-    """In this process: what a process of its own adds is tested once, below.  Peers, too, as far as they are there.
+    """Run each driver in this process, on crdtsync and on every installed peer system.
 
-    Debezium takes long to start, so it has a `long` test in test_hub.py.
+    Running in a subprocess is tested once, below. Debezium starts slowly, so it has a `long` test in test_hub.py.
     """
     module = driver(found.driver)
     for system in (name for name in found.systems if name != "debezium" and not adapter(name).missing()):
@@ -78,9 +78,7 @@ def test_driver_measures_and_checks(found: workload.Workload, tmp_path: Path) ->
         assert sample.expected is None or adapter(system).survives_kill
 
 
-def test_killed_process_is_verified_and_the_command_writes_it_down(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_command_verifies_after_a_kill_and_saves_the_result(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     code = main(
         ["bench", "run", "hot-counters", "--size", "quick", "--system", "crdtsync", "--repetitions", "1", "--warm-up",
          "0", "--seed", "5", "--out", str(tmp_path), "--directory", str(tmp_path / "new" / "disk")]
@@ -98,7 +96,7 @@ def test_killed_process_is_verified_and_the_command_writes_it_down(
     assert found["machine"]["cores"] and found["versions"]["python"] and found["command"]
 
 
-def test_lost_increment_is_seen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_lost_increment_is_detected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     real = Embedded.run_increments
     monkeypatch.setattr(Embedded, "run_increments", lambda self, rounds: real(self, rounds) + 1)
     found = workload.find("hot-counters")
@@ -109,8 +107,8 @@ def test_lost_increment_is_seen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
 
 
 @pytest.mark.skipif(bool(RedisJoined.missing()), reason=RedisJoined.missing())
-def test_redis_is_sent_its_backlog_and_no_copy_of_all(tmp_path: Path) -> None:
-    """A peer that was made to copy everything would flatter us; one that lacks something must not pass."""
+def test_redis_catches_up_from_its_backlog_without_a_full_sync(tmp_path: Path) -> None:
+    """A full sync would make Redis look unfairly slow. A replica that is missing data must fail the check."""
     system = RedisJoined(tmp_path)
     try:
         with system.replica("away") as replica:
@@ -118,8 +116,8 @@ def test_redis_is_sent_its_backlog_and_no_copy_of_all(tmp_path: Path) -> None:
             system.wait_for(replica)
         system.fill(300, "bytes", 2)
         with system.replica("away") as replica:
-            told = system.client.info("stats")
-            assert (told["sync_full"], told["sync_partial_ok"]) == (1, 1)
+            stats = system.client.info("stats")
+            assert (stats["sync_full"], stats["sync_partial_ok"]) == (1, 1)
             assert system.equal(replica)
             replica.replicaof("no", "one")
             system.fill(1, "digits", 3)
@@ -128,7 +126,7 @@ def test_redis_is_sent_its_backlog_and_no_copy_of_all(tmp_path: Path) -> None:
         system.close()
 
 
-def test_loss_over_a_kill_is_seen(tmp_path: Path) -> None:
+def test_data_loss_after_a_kill_is_detected(tmp_path: Path) -> None:
     found = workload.find("hot-counters")
     task = Task(found.driver, "crdtsync", found.at("quick"), str(tmp_path), seed=1, expected={"total": 7})
     assert not all(check.ok for check in runner.process(task, 60).checks)
@@ -150,11 +148,11 @@ def test_system_that_fails_does_not_stop_the_others(
     run = load(next(tmp_path.iterdir()))
     assert run.skipped == {"crdtsync": "it failed: The disk is gone."}
     assert run.systems["fdatasync"].values("rate") == [1.0]
-    assert main([*command, "1"]) == 5  # a check fails: worse than no result
+    assert main([*command, "1"]) == 5  # a failed check is worse than a missing result
     assert "WRONG: it is right" in capsys.readouterr().err
 
 
-def test_a_failure_takes_no_earlier_samples_away(
+def test_failure_keeps_earlier_samples(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def fake(task: Task, timeout: float) -> Sample:
@@ -174,7 +172,7 @@ def test_a_failure_takes_no_earlier_samples_away(
         assert "crdtsync-each was skipped, it failed: The disk is gone." in capsys.readouterr().err
 
 
-def test_process_that_fails_tells_why(tmp_path: Path) -> None:
+def test_failed_sample_process_reports_the_cause(tmp_path: Path) -> None:
     task = Task("counting", "crdtsync", {"seconds": 0.1, "warm_up": 0.0}, str(tmp_path), seed=1)
     broken = msgspec.structs.replace(task, system="oracle")
     with pytest.raises(EnvironmentFault, match="oracle") as raised:

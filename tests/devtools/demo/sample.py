@@ -1,4 +1,4 @@
-"""A handful of flights made up by hand, with every special case in them, as a file like the real one."""
+"""A few synthetic flights that cover every special case, in the format of the real file."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ FLIGHTS = [
     "1 1 558 600 -2 UA 10 N1 LGA IAH 220",  # early; N1 at a second airport
     "1 1 NA 700 NA AA 1 NA LGA ORD NA",  # cancelled, aircraft never known
     "1 2 NA 600 NA AA 2 N3 JFK ORD NA",  # cancelled, aircraft known
-    "1 2 600 600 0 AA 3 N3 JFK ORD NA",  # on time; landed elsewhere, so without time in the air
+    "1 2 600 600 0 AA 3 N3 JFK ORD NA",  # on time; diverted, so it has no air time
     "1 2 801 700 61 UA 11 N2 EWR ORD 90",
     "2 1 500 500 0 UA 12 N2 EWR ORD 91",
     "2 1 715 610 65 UA 2 N1 LGA IAH 230",
@@ -40,7 +40,7 @@ def records() -> list[dict[str, str]]:
 
 
 def write_zip(path: Path, heading: list[str] = HEADING, member: str = "flights.csv") -> Path:
-    """The flights as the package ships them, in an order that is not the replay's."""
+    """Write the flights in the package's format, in an order that differs from the replay order."""
     text = io.StringIO()
     writer = csv.DictWriter(text, heading, extrasaction="ignore")
     writer.writeheader()

@@ -1,4 +1,4 @@
-"""The comparison: finds a wrong number, a missing name, a name too many, and registers that differ between replicas."""
+"""The demo's comparison finds wrong numbers, missing and extra names, and registers that differ between replicas."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from crdtsync.devtools.demo.expected import Sections, expect
 from tests.devtools.demo.sample import records
 
 
-def shown(expected: Sections) -> Sections:
-    """What a right replica shows: of several possible registers, the last."""
+def correct_results(expected: Sections) -> Sections:
+    """Return what a correct replica shows. Where a register has several valid values, pick the last."""
     right = deepcopy(expected)
     for name, values in right.items():
         if name.endswith("last departure") or name == "last departure per aircraft":
@@ -22,7 +22,7 @@ def shown(expected: Sections) -> Sections:
 
 def test_equal_replicas_have_no_difference() -> None:
     expected, _ = expect(records())
-    result = compare(expected, {"EWR": shown(expected), "JFK": shown(expected)})
+    result = compare(expected, {"EWR": correct_results(expected), "JFK": correct_results(expected)})
     assert result.differences == 0 and result.examples == []
     assert result.compared == 2 * sum(map(len, expected.values()))
     united = next(line for line in result.lines if (line.section, line.name) == ("flights per carrier", "UA"))
@@ -44,12 +44,12 @@ def test_equal_replicas_have_no_difference() -> None:
 )
 def test_each_kind_of_difference_is_found(section: str, name: str, value: object, differences: int) -> None:
     expected, _ = expect(records())
-    wrong = shown(expected)
+    wrong = correct_results(expected)
     if value is None:
         del wrong[section][name]
     else:
         wrong.setdefault(section, {})[name] = value
-    result = compare(expected, {"EWR": wrong, "JFK": shown(expected)})
+    result = compare(expected, {"EWR": wrong, "JFK": correct_results(expected)})
     assert result.differences == differences
     assert f"{section}, {name}" in result.examples[0]
     assert sum(line.differences for line in result.lines) == differences

@@ -1,4 +1,4 @@
-"""The answers from the file alone: worked out by hand for a handful of flights, and known figures of the real table."""
+"""Expected results computed from the file alone, checked on a few sample flights and on the real table's totals."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from crdtsync.devtools.demo import expected, flights
 from tests.devtools.demo.sample import records
 
 
-def test_every_section_by_hand() -> None:
+def test_every_section_of_the_sample_flights() -> None:
     sections, facts = expected.expect(records())
     assert sections == {
         "flights per carrier": {"UA": 6, "AA": 3},
@@ -67,7 +67,7 @@ def test_the_first_rows_are_the_earliest() -> None:
     }
 
 
-def test_a_late_flight_counts_above_an_hour_only() -> None:
+def test_only_delays_over_an_hour_count_as_late() -> None:
     assert all(int(record["dep_delay"]) != 60 for record in records() if record["dep_delay"] != "NA")
     on_the_hour = [{**records()[0], "dep_delay": "60"}, {**records()[1], "dep_delay": "61"}]
     sections, _ = expected.expect(on_the_hour)
@@ -75,7 +75,7 @@ def test_a_late_flight_counts_above_an_hour_only() -> None:
 
 
 @pytest.mark.long
-def test_the_real_table_has_the_figures_that_are_known_of_it() -> None:
+def test_real_table_matches_its_known_totals() -> None:
     try:
         path = flights.data_file()
     except Exception:

@@ -1,4 +1,4 @@
-"""The reader of the flights: order, shares, missing fields, and what it says when the file is missing or not one."""
+"""The flight reader: order, per-airport shares, missing fields, and errors for a missing or invalid file."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from crdtsync.errors import EnvironmentFault
 from tests.devtools.demo.sample import FLIGHTS, HEADING, write_zip
 
 
-def test_an_airports_flights_come_in_the_order_of_the_replay(tmp_path: Path) -> None:
+def test_flights_of_an_airport_are_in_replay_order(tmp_path: Path) -> None:
     found = flights.flights_of("EWR", write_zip(tmp_path / "f.zip"), 10)
     assert [(f.month, f.day, f.scheduled, f.number) for f in found] == [
         (1, 1, 515, 1545), (1, 1, 2245, 9), (1, 2, 700, 11), (2, 1, 500, 12),
@@ -53,7 +53,7 @@ def test_without_the_package_the_error_says_how_to_get_it(monkeypatch: pytest.Mo
 
 
 @pytest.mark.parametrize("damage", ["not a zip", "other member", "other columns"])
-def test_a_file_that_is_not_the_table_is_named(tmp_path: Path, damage: str) -> None:
+def test_invalid_flights_file_is_reported(tmp_path: Path, damage: str) -> None:
     path = tmp_path / "f.zip"
     if damage == "not a zip":
         path.write_bytes(b"year,month")

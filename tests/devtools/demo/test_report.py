@@ -1,4 +1,4 @@
-"""The report and the screen: what they show of a run, and that a difference is said in words."""
+"""The demo's final report and progress display, including how they describe differences."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from crdtsync.devtools.demo.outcome import Outcome, Recovery
 from crdtsync.devtools.demo.report import print_report
 from crdtsync.devtools.demo.screen import AirportProgress, PlainScreen, Rates, make_screen
 from tests.devtools.demo.sample import records
-from tests.devtools.demo.test_compare import shown
+from tests.devtools.demo.test_compare import correct_results
 
 
 def outcome(wrong: bool = False, digests: tuple[str, str] = ("abc", "abc")) -> Outcome:
     expected, facts = expect(records())
-    found = {"EWR": shown(expected), "JFK": shown(expected)}
+    found = {"EWR": correct_results(expected), "JFK": correct_results(expected)}
     if wrong:
         found["JFK"]["flights per carrier"]["UA"] = 7
     reports = {
@@ -25,7 +25,7 @@ def outcome(wrong: bool = False, digests: tuple[str, str] = ("abc", "abc")) -> O
     return Outcome(9, 3.0, 0.25, [Recovery("JFK since its restart", 12, 1.5)], reports, compare(expected, found), facts)
 
 
-def test_an_equal_run(capsys: pytest.CaptureFixture[str]) -> None:
+def test_report_of_a_matching_run(capsys: pytest.CaptureFixture[str]) -> None:
     run = outcome()
     assert run.equal
     print_report(run)
@@ -38,7 +38,7 @@ def test_an_equal_run(capsys: pytest.CaptureFixture[str]) -> None:
     assert "DIFFERENCE" not in text and "\x1b" not in text
 
 
-def test_a_wrong_number_is_said_in_words(capsys: pytest.CaptureFixture[str]) -> None:
+def test_report_describes_a_wrong_number(capsys: pytest.CaptureFixture[str]) -> None:
     run = outcome(wrong=True)
     assert not run.equal
     print_report(run)
@@ -47,7 +47,7 @@ def test_a_wrong_number_is_said_in_words(capsys: pytest.CaptureFixture[str]) -> 
     assert "NOT EQUAL: 1 differences." in text
 
 
-def test_digests_that_differ_are_a_difference(capsys: pytest.CaptureFixture[str]) -> None:
+def test_differing_digests_fail_the_run(capsys: pytest.CaptureFixture[str]) -> None:
     run = outcome(digests=("abc", "abd"))
     assert not run.equal
     print_report(run)
@@ -58,7 +58,7 @@ def test_a_run_without_reports_is_not_equal() -> None:
     assert not Outcome(9).equal
 
 
-def test_without_a_terminal_there_are_plain_lines(capsys: pytest.CaptureFixture[str]) -> None:
+def test_progress_uses_plain_lines_without_a_terminal(capsys: pytest.CaptureFixture[str]) -> None:
     screen = make_screen()
     assert isinstance(screen, PlainScreen)
     with screen:
@@ -70,7 +70,7 @@ def test_without_a_terminal_there_are_plain_lines(capsys: pytest.CaptureFixture[
     assert "EWR 500/1,000" in shown.err and "behind 7" in shown.err and "killed" in shown.err
 
 
-def test_rates_follow_the_last_seconds(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rates_use_a_window_of_recent_seconds(monkeypatch: pytest.MonkeyPatch) -> None:
     now = [0.0]
     monkeypatch.setattr("crdtsync.devtools.demo.screen.time.monotonic", lambda: now[0])
     rates = Rates()

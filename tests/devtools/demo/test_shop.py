@@ -67,7 +67,7 @@ def test_any_difference_fails(change):
 
 
 @pytest.mark.parametrize("arguments", ["shop --lines 0", "shop --lines 5 --full", "--rows 5 shop", "shops"])
-def test_wrong_usage(arguments):
+def test_usage_error_exits_2(arguments):
     assert main(["demo", *arguments.split()]) == 2
 
 

@@ -1,5 +1,6 @@
-"""A bench after Maelstrom: nodes as processes that speak its protocol, clients, a network with faults, and judges.
+"""A test harness modelled on Maelstrom: node processes that speak its protocol, clients, a faulty network and checkers.
 
-`bench` runs nodes and carries their messages, `workloads` says what clients ask, `checkers` judges the history, and is
-stricter than the original: all final reads are equal, on every node, nothing lost, nothing twice, nothing invented.
+`bench` runs the nodes and routes their messages, `workloads` generates client requests, and `checkers` validates the
+history. The checkers are stricter than Maelstrom's: final reads must be equal on all nodes, with nothing lost,
+duplicated or invented.
 """

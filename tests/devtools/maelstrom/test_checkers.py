@@ -1,4 +1,4 @@
-"""The judges are judged: histories that are right pass, each kind of fault is told."""
+"""Tests of the checkers: valid histories pass, and each kind of fault is reported."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def read(value: object, node: str = "n1", final: bool = True) -> Op:
     return Op(node, "read", value, OK, final)
 
 
-def test_sets_that_are_right() -> None:
+def test_valid_set_history_passes() -> None:
     history = [add(1), add(2, INFO), add(3, FAIL), read([], final=False), read([1, 2]), read([2, 1], "n2")]
     assert check_set(history, ["n1", "n2"]) == []
 
@@ -32,7 +32,7 @@ def test_sets_that_are_right() -> None:
         ([read([1, 2], final=False), read([1]), read([1], "n2")], "no more"),
     ],
 )
-def test_sets_that_are_not(reads: list[Op], fault: str) -> None:
+def test_invalid_set_history_is_reported(reads: list[Op], fault: str) -> None:
     assert any(fault in line for line in check_set([add(1), add(2, INFO), *reads], ["n1", "n2"]))
 
 
@@ -48,7 +48,7 @@ def test_acceptable_sums(steps: list[Op], sums: set[int]) -> None:
     assert acceptable(steps) == sums
 
 
-def test_counters() -> None:
+def test_counter_checker_reports_each_fault() -> None:
     steps = [add(2), add(3), add(1, INFO)]
     assert check_counter([*steps, read(6), read(6, "n2")], ["n1", "n2"]) == []
     assert any("differ" in line for line in check_counter([*steps, read(5), read(6, "n2")], ["n1", "n2"]))
@@ -73,6 +73,6 @@ def test_ids_and_availability() -> None:
         ("g-counter", {"type": "error", "code": "12", "text": ""}),
     ],
 )
-def test_malformed_answers(workload: str, answer: dict[str, object]) -> None:
+def test_malformed_responses_are_detected(workload: str, answer: dict[str, object]) -> None:
     assert malformed(workload, {"type": "read"}, answer)
     assert not malformed("pn-counter", {"type": "read"}, {"type": "read_ok", "value": -1, "in_reply_to": 1})

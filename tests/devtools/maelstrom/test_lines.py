@@ -1,4 +1,4 @@
-"""Links over messages that are late, swapped or lost: frames come in order, once, or the link ends."""
+"""Links over delayed, reordered or lost messages deliver each frame once and in order, or else close."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from tests.transport.support import Owner, part, small
 NODES = ["n1", "n2", "n3"]
 
 
-class Post:
-    """Delivers messages between transports after a random while, some twice, some never."""
+class FakeNetwork:
+    """Delivers messages between transports after a random delay, duplicating some and dropping others."""
 
     def __init__(self, loss: float, seed: int = 1) -> None:
         self.loss, self.rng, self.silent = loss, random.Random(seed), False
@@ -49,28 +49,28 @@ class Post:
 
 
 @pytest.fixture
-def post() -> Iterator[Callable[[float], Post]]:
-    made: list[Post] = []
+def make_network() -> Iterator[Callable[[float], FakeNetwork]]:
+    networks: list[FakeNetwork] = []
 
-    def make(loss: float) -> Post:
-        made.append(Post(loss))
-        return made[-1]
+    def make(loss: float) -> FakeNetwork:
+        networks.append(FakeNetwork(loss))
+        return networks[-1]
 
     yield make
-    for each in made:
+    for each in networks:
         each.close()
 
 
 def until(condition: Callable[[], Any]) -> None:
     end = time.monotonic() + 20
     while not condition():
-        assert time.monotonic() < end, "never"
+        assert time.monotonic() < end, "timed out"
         time.sleep(0.005)
 
 
 @pytest.mark.parametrize("loss", [0.0, 0.3])
-def test_frames_come_in_order_and_once(post: Callable[[float], Post], loss: float) -> None:
-    net = post(loss)
+def test_frames_arrive_in_order_and_once(make_network: Callable[[float], FakeNetwork], loss: float) -> None:
+    net = make_network(loss)
     (a, ours), (_, theirs) = net.join("n1"), net.join("n2")
     a.connect(net.addresses.of("n2"))
     until(lambda: ours.ups and theirs.ups)
@@ -85,22 +85,22 @@ def test_frames_come_in_order_and_once(post: Callable[[float], Post], loss: floa
     assert a.counters["frames_resent"] > 0 or not loss
 
 
-def test_what_is_paused_waits(post: Callable[[float], Post]) -> None:
-    net = post(0.0)
+def test_paused_link_holds_frames_until_resumed(make_network: Callable[[float], FakeNetwork]) -> None:
+    net = make_network(0.0)
     (a, ours), (b, theirs) = net.join("n1"), net.join("n2")
     a.connect(net.addresses.of("n2"))
     until(lambda: ours.ups and theirs.ups)
-    there = theirs.ups[0][0]
-    b.pause(there)
+    peer_link = theirs.ups[0][0]
+    b.pause(peer_link)
     a.send(ours.ups[0][0], small(1))
-    until(lambda: net.ends["n2"][0]._by_number[there].ahead)
-    assert there not in theirs.got
-    b.resume(there)
-    assert theirs.got[there] == [small(1)]
+    until(lambda: net.ends["n2"][0]._by_number[peer_link].ahead)
+    assert peer_link not in theirs.got
+    b.resume(peer_link)
+    assert theirs.got[peer_link] == [small(1)]
 
 
-def test_a_silent_side_ends_the_link(post: Callable[[float], Post]) -> None:
-    net = post(0.0)
+def test_unresponsive_peer_closes_the_link(make_network: Callable[[float], FakeNetwork]) -> None:
+    net = make_network(0.0)
     (a, ours), (_, theirs) = net.join("n1", keepalive_timeout=0.3), net.join("n2")
     a.connect(net.addresses.of("n2"))
     until(lambda: ours.ups and theirs.ups)
@@ -108,25 +108,25 @@ def test_a_silent_side_ends_the_link(post: Callable[[float], Post]) -> None:
     a.send(ours.ups[0][0], small(1))
     until(lambda: ours.downs)
     assert not a.send(ours.ups[0][0], small(2))
-    net.silent = False  # the other side still has its end: it is told that it is gone
+    net.silent = False  # the peer's end is still open; its next send reveals that the link is closed
     net.ends["n2"][0].send(theirs.ups[0][0], small(3))
     until(lambda: theirs.downs)
 
 
-def test_bad_dials_are_events(post: Callable[[float], Post]) -> None:
-    net = post(0.0)
+def test_failed_dials_are_reported_as_events(make_network: Callable[[float], FakeNetwork]) -> None:
+    net = make_network(0.0)
     a, ours = net.join("n1", connect_timeout=0.2)
-    nobody, absent = "127.0.0.1:9", net.addresses.of("n3")
-    for address, counter in (("nonsense", "config_error"), (nobody, "connects_failed"), (absent, "connects_failed")):
-        before, told = a.counters[counter], len(ours.failures)
+    unknown, absent = "127.0.0.1:9", net.addresses.of("n3")
+    for address, counter in (("nonsense", "config_error"), (unknown, "connects_failed"), (absent, "connects_failed")):
+        before, reported = a.counters[counter], len(ours.failures)
         a.connect(address)
-        until(lambda told=told: len(ours.failures) > told)
+        until(lambda reported=reported: len(ours.failures) > reported)
         assert ours.failures[-1][0] == address and a.counters[counter] == before + 1
     assert not a.send(99, small(1))
 
 
-def test_bad_frames_end_the_link(post: Callable[[float], Post]) -> None:
-    net = post(0.0)
+def test_bad_frames_close_the_link(make_network: Callable[[float], FakeNetwork]) -> None:
+    net = make_network(0.0)
     (a, ours), (b, theirs) = net.join("n1"), net.join("n2")
     a.connect(net.addresses.of("n2"))
     until(lambda: ours.ups and theirs.ups)

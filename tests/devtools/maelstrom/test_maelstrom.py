@@ -1,4 +1,4 @@
-"""Clusters of `crdtsync maelstrom` under partitions and latency: every workload, judged."""
+"""Every workload passes its checker on a `crdtsync maelstrom` cluster under partitions and latency."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from .bench import Bench
 from .checkers import Op, available, check_counter, check_ids, check_set
 
 Check = Callable[[list[Op], list[str]], list[str]]
-WORKLOADS: dict[str, tuple[workloads.Ask, Check]] = {
+WORKLOADS: dict[str, tuple[workloads.RequestFactory, Check]] = {
     "g-set": (workloads.grow_set, check_set),
     "broadcast": (workloads.broadcast, check_set),
     "g-counter": (workloads.grow_counter, check_counter),
@@ -35,38 +35,38 @@ def make(tmp_path: Path) -> Iterator[Callable[..., Bench]]:
         bench.stop()
 
 
-def judge(bench: Bench, rng: random.Random, seconds: float, rate: float, cuts: int) -> list[Op]:
-    ask, check = WORKLOADS[bench.workload]
-    history = workloads.run(bench, ask, seconds, rate, cuts, rng)
+def run_and_check(bench: Bench, rng: random.Random, seconds: float, rate: float, cuts: int) -> list[Op]:
+    make_request, check = WORKLOADS[bench.workload]
+    history = workloads.run(bench, make_request, seconds, rate, cuts, rng)
     assert bench.malformed == []
     assert check(history, list(bench.nodes)) == []
-    assert available(history) == 1.0, "a local write waits for nobody"
+    assert available(history) == 1.0, "a local write must not wait for other nodes"
     return history
 
 
 @pytest.mark.parametrize("name", WORKLOADS)
-def test_every_workload(make: Callable[..., Bench], name: str) -> None:
+def test_workload_passes_under_a_partition(make: Callable[..., Bench], name: str) -> None:
     rng = random.Random(7)
     bench = make(name, 3, rng, latency=0.01)
     empty = workloads.request(bench, "c1", "n1", {"type": "read"}).value
     assert empty == {"unique-ids": None, "g-counter": 0, "pn-counter": 0}.get(name, [])
-    judge(bench, rng, 1.5, 20, 1)
+    run_and_check(bench, rng, 1.5, 20, 1)
     assert bench.network.counts["cut off"] > 0
 
 
-def test_other_requests(make: Callable[..., Bench]) -> None:
+def test_echo_works_and_invalid_requests_get_error_codes(make: Callable[..., Bench]) -> None:
     bench = make("echo", 1, random.Random(1))
-    assert bench.ask("c1", "n1", {"type": "echo", "echo": [1, "x"]})["echo"] == [1, "x"]
-    assert bench.ask("c1", "n1", {"type": "echo"})["code"] == 12
+    assert bench.call("c1", "n1", {"type": "echo", "echo": [1, "x"]})["echo"] == [1, "x"]
+    assert bench.call("c1", "n1", {"type": "echo"})["code"] == 12
     for foreign in ("read", "nonsense", ["echo"]):
-        assert bench.ask("c1", "n1", {"type": foreign})["code"] == 10
+        assert bench.call("c1", "n1", {"type": foreign})["code"] == 10
     assert bench.malformed == []
 
 
-def test_topology(make: Callable[..., Bench]) -> None:
+def test_topology_is_accepted(make: Callable[..., Bench]) -> None:
     bench = make("broadcast", 1, random.Random(1))
-    bench.ask("c1", "n1", {"type": "topology", "topology": {"n1": []}})
-    assert bench.ask("c1", "n1", {"type": "broadcast"})["code"] == 12
+    bench.call("c1", "n1", {"type": "topology", "topology": {"n1": []}})
+    assert bench.call("c1", "n1", {"type": "broadcast"})["code"] == 12
     assert bench.malformed == []
 
 
@@ -75,10 +75,10 @@ def test_topology(make: Callable[..., Bench]) -> None:
 @pytest.mark.parametrize("name", WORKLOADS)
 @pytest.mark.parametrize("faults", [{"latency": 0.1}, {"latency": 0.02, "loss": 0.2}], ids=["late", "lossy"])
 def test_long_runs(make: Callable[..., Bench], name: str, faults: dict[str, float], capsys) -> None:
-    """Five nodes, a minute, flip-flop partitions: Maelstrom's own conditions, and loss besides."""
+    """Five nodes for one minute with alternating partitions: Maelstrom's own conditions, plus message loss."""
     rng = random.Random(11)
     bench = make(name, 5, rng, **faults)
-    history = judge(bench, rng, 60.0, 5, 3)
+    history = run_and_check(bench, rng, 60.0, 5, 3)
     with capsys.disabled():
         between = bench.network.counts["between nodes"]
         print(f"\n  {name} {faults}: {len(history)} requests, {between / len(history):.1f} messages each, "

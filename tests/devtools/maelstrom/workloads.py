@@ -1,5 +1,8 @@
-"""What clients ask, one beside each node, and how a run goes: requests while the network is cut now and then, then
-healing, quiet, and a last read of every node."""
+"""Client request generators, and the schedule of a run.
+
+Each node has one client. Clients send requests while the network is repeatedly partitioned. The network then heals, and
+once the nodes agree, every node is read one last time.
+"""
 
 from __future__ import annotations
 
@@ -13,10 +16,10 @@ from typing import Any
 from .bench import Bench
 from .checkers import FAIL, INFO, OK, Op
 
-INDEFINITE = (0, 13)  # error codes after which a request may have been carried out
+INDEFINITE = (0, 13)  # error codes that leave the request's outcome unknown
 QUIET_MAX = 30.0  # s that nodes may take to agree after the network has healed
 
-Ask = Callable[[random.Random], dict[str, Any]]
+RequestFactory = Callable[[random.Random], dict[str, Any]]
 _elements = itertools.count()
 
 
@@ -41,46 +44,48 @@ def unique_ids(rng: random.Random) -> dict[str, Any]:
 
 
 class Client(threading.Thread):
-    """One client: asks its node until it is told to stop."""
+    """A client thread that sends requests to one node until it is stopped."""
 
-    def __init__(self, bench: Bench, node: str, ask: Ask, rate: float, seed: int) -> None:
+    def __init__(self, bench: Bench, node: str, make_request: RequestFactory, rate: float, seed: int) -> None:
         super().__init__()
-        self.bench, self.node, self.ask, self.rate = bench, node, ask, rate
+        self.bench, self.node, self.make_request, self.rate = bench, node, make_request, rate
         self.rng = random.Random(f"{node}:{seed}")
         self.history: list[Op] = []
         self.stopping = threading.Event()
 
     def run(self) -> None:
         while not self.stopping.wait(self.rng.expovariate(self.rate)):
-            self.history.append(request(self.bench, f"c-{self.node}", self.node, self.ask(self.rng)))
+            self.history.append(request(self.bench, f"c-{self.node}", self.node, self.make_request(self.rng)))
 
 
 def request(bench: Bench, client: str, node: str, body: dict[str, Any], final: bool = False) -> Op:
-    """One request as an operation of the history."""
+    """Send one request and return it as an operation of the history."""
     kind = {"broadcast": "add"}.get(body["type"], body["type"])
     value = body.get("element", body.get("delta", body.get("message")))
     try:
-        answer = bench.ask(client, node, body)
+        response = bench.call(client, node, body)
     except TimeoutError:
         return Op(node, kind, value, FAIL if kind == "read" else INFO, final)
-    if answer["type"] == "error":
-        return Op(node, kind, value, INFO if answer["code"] in INDEFINITE else FAIL, final)
+    if response["type"] == "error":
+        return Op(node, kind, value, INFO if response["code"] in INDEFINITE else FAIL, final)
     if kind == "read":
-        value = answer.get("messages", answer.get("value"))
+        value = response.get("messages", response.get("value"))
     elif kind == "generate":
-        value = answer["id"]
+        value = response["id"]
     return Op(node, kind, value, OK, final)
 
 
-def run(bench: Bench, ask: Ask, seconds: float, rate: float, cuts: int, rng: random.Random) -> list[Op]:
-    """A whole run."""
-    clients = [Client(bench, node, ask, rate, rng.randrange(2**32)) for node in bench.nodes]
+def run(
+    bench: Bench, make_request: RequestFactory, seconds: float, rate: float, cuts: int, rng: random.Random
+) -> list[Op]:
+    """Run a workload for `seconds` with `cuts` partitions, and return the history."""
+    clients = [Client(bench, node, make_request, rate, rng.randrange(2**32)) for node in bench.nodes]
     for client in clients:
         client.start()
-    for number in range(2 * cuts + 1):  # whole, cut, whole, cut ... whole
+    for number in range(2 * cuts + 1):  # alternate healed and partitioned, starting and ending healed
         one = rng.sample(sorted(bench.nodes), rng.randrange(1, len(bench.nodes))) if number % 2 else ()
         bench.network.sides = dict.fromkeys(one, 1)
-        time.sleep(seconds / (2 * cuts + 1))  # how long the fault lasts is part of the plan
+        time.sleep(seconds / (2 * cuts + 1))  # the duration of each phase, not a wait for a condition
     for client in clients:
         client.stopping.set()
     for client in clients:
@@ -93,7 +98,7 @@ def run(bench: Bench, ask: Ask, seconds: float, rate: float, cuts: int, rng: ran
 
 
 def _await_quiet(bench: Bench) -> None:
-    """Until all nodes say the same, or for QUIET_MAX seconds: what they say then is judged."""
+    """Wait until all nodes return the same value, or for at most QUIET_MAX seconds."""
     end = time.monotonic() + QUIET_MAX
     while time.monotonic() < end:
         values = [request(bench, "c-quiet", node, {"type": "read"}).value for node in bench.nodes]

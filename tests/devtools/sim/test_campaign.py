@@ -1,4 +1,4 @@
-"""A campaign counts what its seeds met, in one process or in several, and keeps the figures."""
+"""A campaign totals the faults of its seeds, in one process or several, and saves a report."""
 
 from __future__ import annotations
 
@@ -16,11 +16,13 @@ from crdtsync.devtools.sim.campaign import FAULTS, Report, campaign
 from crdtsync.devtools.sim.plan import draw, without
 from tests.devtools.sim.test_planted_bugs import skip_a_delta
 
-pytestmark = pytest.mark.skipif(kernels.IMPLEMENTATION != "native", reason="what is counted is the same on both")
+pytestmark = pytest.mark.skipif(
+    kernels.IMPLEMENTATION != "native", reason="the counts do not depend on the kernel implementation"
+)
 
 
 @pytest.mark.long
-def test_the_figures_are_those_of_the_seeds(tmp_path, capsys) -> None:
+def test_report_totals_match_the_individual_seeds(tmp_path, capsys) -> None:
     assert program.main(["--seeds", "3..6", "--report", str(tmp_path)]) == 0
     report = msgspec.json.decode((tmp_path / "campaign.json").read_bytes(), type=Report)
     verdicts = [run(seed) for seed in range(3, 7)]
@@ -34,15 +36,15 @@ def test_the_figures_are_those_of_the_seeds(tmp_path, capsys) -> None:
     assert (tmp_path / "campaign.txt").read_text() == capsys.readouterr().out
 
 
-def test_a_campaign_goes_on_where_it_ended(tmp_path, capsys) -> None:
-    """With the same figures as in one go; but not with other code, or other troubles."""
+def test_campaign_resumes_where_it_stopped(tmp_path, capsys) -> None:
+    """The totals match those of a single run. Resuming with a different first seed or options is rejected."""
     parts = ["--report", str(tmp_path), "--resume"]
     for seeds in ("3..3", "3..4", "3..4"):
         assert program.main(["--seeds", seeds, *parts]) == 0
     found = msgspec.json.decode((tmp_path / "campaign.json").read_bytes(), type=Report)
-    whole = campaign(3, 4, draw)
-    found.processor_seconds = whole.processor_seconds = 0.0
-    assert found == whole and (found.seeds, len(found.traces)) == (2, 2)
+    single_run = campaign(3, 4, draw)
+    found.processor_seconds = single_run.processor_seconds = 0.0
+    assert found == single_run and (found.seeds, len(found.traces)) == (2, 2)
     others = {"begins with seed 3": ["--seeds", "4..7"], "the options differ": ["--seeds", "3..7", "--without", "kill"]}
     for named, arguments in others.items():
         with pytest.raises(SystemExit):
@@ -50,7 +52,7 @@ def test_a_campaign_goes_on_where_it_ended(tmp_path, capsys) -> None:
         assert named in capsys.readouterr().err
 
 
-def test_a_report_by_which_nothing_can_be_known_again_is_not_gone_on_with(tmp_path, capsys) -> None:
+def test_report_from_an_older_version_cannot_be_resumed(tmp_path, capsys) -> None:
     (tmp_path / "campaign.json").write_text('{"first": 3, "last": 4, "seeds": 2, "met": {"kill": 1}}')
     with pytest.raises(SystemExit):
         program.main(["--seeds", "3..4", "--report", str(tmp_path), "--resume"])
@@ -58,22 +60,22 @@ def test_a_report_by_which_nothing_can_be_known_again_is_not_gone_on_with(tmp_pa
 
 
 @pytest.mark.long
-def test_two_processes_find_the_same_as_one() -> None:
+def test_parallel_campaign_matches_a_serial_one() -> None:
     one, two = campaign(1, 3, draw), campaign(1, 3, draw, jobs=2)
     one.processor_seconds = two.processor_seconds = 0.0
     assert one == two
 
 
-def test_a_failure_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_seeds_are_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     skip_a_delta(monkeypatch)
     report = campaign(0, 3, draw)
     assert report.failed and f"{len(report.failed)} failed" in report.text()
 
 
-def test_a_seed_that_failed_runs_again_when_the_campaign_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its judge may have been mended."""
-    with monkeypatch.context() as hasty:
-        hasty.setattr(runner, "SETTLE_MAX", 0.0)
+def test_failed_seed_is_rerun_on_resume(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The checker that failed it may have been fixed since."""
+    with monkeypatch.context() as patch:
+        patch.setattr(runner, "SETTLE_MAX", 0.0)
         report = campaign(5, 5, draw)
     assert list(report.failed) == ["5"]
     report = campaign(5, 6, draw, previous=report)
@@ -82,13 +84,13 @@ def test_a_seed_that_failed_runs_again_when_the_campaign_goes_on(monkeypatch: py
 
 
 def test_a_seed_without_a_fault_does_not_count() -> None:
-    def calm(seed: int):
+    def fault_free(seed: int):
         plan = draw(seed)
         for name in ("loss", "doubled", "reordered", "breaks", "late", "stale", *plan.rates):
             plan = without(plan, name)
         return plan
 
-    report = campaign(0, 0, calm)
+    report = campaign(0, 0, fault_free)
     assert report.without_faults == [0] and not FAULTS & set(report.met)
 
 
@@ -106,14 +108,14 @@ def test_a_seed_without_a_fault_does_not_count() -> None:
         (["--case", __file__], "is not a case"),
     ],
 )
-def test_what_cannot_be_run_is_refused_by_name(arguments: list[str], named: str, capsys) -> None:
-    with pytest.raises(SystemExit) as ended:
+def test_invalid_arguments_are_named_in_the_error(arguments: list[str], named: str, capsys) -> None:
+    with pytest.raises(SystemExit) as exited:
         program.main(arguments)
-    assert ended.value.code == 2 and named in capsys.readouterr().err
+    assert exited.value.code == 2 and named in capsys.readouterr().err
 
 
-def test_the_module_runs_seeds_side_by_side() -> None:
-    """As people start it: then its own module has no name by which other processes could find what is in it."""
+def test_module_entry_point_runs_seeds_in_parallel() -> None:
+    """Under `python -m` the module is `__main__`, so worker processes cannot import its contents by that name."""
     args = [sys.executable, "-m", "crdtsync.sim", "--seeds", "0..1", "--jobs", "2", "--without", "power"]
     done = subprocess.run(args, capture_output=True, text=True, timeout=120)
     assert done.returncode == 0 and "seeds 0 to 1: " in done.stdout, done.stderr

@@ -1,4 +1,4 @@
-"""The same seed gives the same run: here, and in another process with another order of hashes."""
+"""The same seed gives the same run, in this process and in one with a different hash seed."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def test_seeds_differ() -> None:
     assert len({run(seed).trace_hash for seed in SEEDS}) == len(SEEDS)
 
 
-def test_plans_cover_the_field() -> None:
+def test_plans_cover_all_cluster_sizes_and_faults() -> None:
     plans = [draw(seed) for seed in range(2_000)]
     assert {plan.nodes for plan in plans} == {3, 4, 5, 7}
     assert all(plan.operations >= 300 for plan in plans)

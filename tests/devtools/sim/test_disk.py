@@ -1,4 +1,4 @@
-"""The simulated disk keeps what was synced, doubts what was not, and fails when told to."""
+"""The simulated disk keeps synced data, may lose unsynced data, and fails on demand."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from crdtsync.storage.table.kv import Changes
 
 
 @pytest.mark.parametrize("seed", range(50))
-def test_power_keeps_what_was_synced_and_doubts_the_rest(seed: int) -> None:
+def test_power_cut_keeps_synced_data_and_may_lose_the_rest(seed: int) -> None:
     disk = SimDisk(random.Random(seed))
     segment = disk.create("a", 4 * SECTOR)
     segment.write(0, b"x" * SECTOR)
@@ -31,7 +31,7 @@ def test_power_keeps_what_was_synced_and_doubts_the_rest(seed: int) -> None:
     assert content[3 * SECTOR :] == bytes(SECTOR)
 
 
-def test_a_sync_makes_nothing_durable_that_came_after_it_had_begun() -> None:
+def test_sync_does_not_cover_writes_made_after_it_started() -> None:
     found = set()
     for seed in range(20):
         disk = SimDisk(random.Random(seed))
@@ -44,7 +44,7 @@ def test_a_sync_makes_nothing_durable_that_came_after_it_had_begun() -> None:
     assert found == {b"1\0", b"12"}
 
 
-def test_every_outcome_of_an_unsynced_write_is_met() -> None:
+def test_every_outcome_of_an_unsynced_write_occurs() -> None:
     found = set()
     for seed in range(100):
         disk = SimDisk(random.Random(seed))
@@ -55,7 +55,7 @@ def test_every_outcome_of_an_unsynced_write_is_met() -> None:
     assert found == {("all", "all"), ("none", "none"), ("all", "none"), ("none", "all")}
 
 
-def test_the_write_that_a_process_ends_in_may_be_half_done() -> None:
+def test_write_interrupted_by_a_kill_may_be_partial() -> None:
     found = set()
     for seed in range(100):
         disk = SimDisk(random.Random(seed))
@@ -76,7 +76,7 @@ def test_a_killed_process_loses_nothing_it_wrote() -> None:
     assert disk.read("a") == b"\0\0abc" + bytes(5)
 
 
-def test_a_process_that_is_gone_writes_no_more() -> None:
+def test_crashed_process_cannot_write() -> None:
     disk = SimDisk(random.Random(1))
     segment = disk.create("a", 10)
     disk.crash()
@@ -84,8 +84,8 @@ def test_a_process_that_is_gone_writes_no_more() -> None:
         segment.write(0, b"late")
 
 
-def test_what_a_process_does_while_it_ends_reaches_no_disk() -> None:
-    """Code that puts ^C off until it has written everything puts the end off as well."""
+def test_writes_after_the_crash_point_do_not_reach_the_disk() -> None:
+    """Code that defers Ctrl-C until it has finished writing defers the simulated crash too."""
     disk = SimDisk(random.Random(1))
     segment = disk.create("a", 10)
     disk.end_after(1, power=False)
@@ -103,7 +103,7 @@ def test_what_a_process_does_while_it_ends_reaches_no_disk() -> None:
     assert not disk.map.databases().get("rows")
 
 
-def test_power_goes_at_the_chosen_operation() -> None:
+def test_power_fails_at_the_chosen_operation() -> None:
     for steps in range(1, 6):
         disk = SimDisk(random.Random(1))
         segment = disk.create("a", 10)
@@ -129,7 +129,7 @@ def test_a_full_disk_refuses_and_recovers() -> None:
     assert disk.map.snapshot().get("rows", b"k") == b"v"
 
 
-def test_a_failed_sync_says_so_and_leaves_the_bytes_in_doubt() -> None:
+def test_failed_sync_raises_and_leaves_the_data_unsynced() -> None:
     disk = SimDisk(random.Random(1))
     segment = disk.create("a", 10)
     segment.write(0, b"1")
@@ -140,7 +140,7 @@ def test_a_failed_sync_says_so_and_leaves_the_bytes_in_doubt() -> None:
 
 
 @pytest.mark.parametrize("synced", [False, True])
-def test_a_flip_is_a_torn_tail_only_until_a_mark_tells_of_the_sync(synced: bool) -> None:
+def test_bit_flip_looks_like_a_torn_tail_until_a_sync_mark_follows(synced: bool) -> None:
     disk = SimDisk(random.Random(1))
     store = Store.open(None, node_config(draw(1), "n", "127.0.0.1:1", ()), disk=disk, maps=lambda: disk.map)
     store.transact("default", lambda txn: pncounter.ADD.run(txn, top("stock", pncounter.CODE), 1))

@@ -1,4 +1,4 @@
-"""Bugs planted in the extension types, records and expiry: the simulator's usual seeds must find each soon."""
+"""Bugs injected into the extension types, records and expiry. The simulator must find each within a few seeds."""
 
 from __future__ import annotations
 
@@ -18,7 +18,9 @@ from crdtsync.devtools.sim.stock import StockAudit
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.txn import Txn
 
-pytestmark = pytest.mark.skipif(kernels.IMPLEMENTATION != "native", reason="what finds bugs is the same on both")
+pytestmark = pytest.mark.skipif(
+    kernels.IMPLEMENTATION != "native", reason="the checkers do not depend on the kernel implementation"
+)
 Patch = pytest.MonkeyPatch
 
 
@@ -35,7 +37,7 @@ def give_too_many_rights(patch: Patch) -> None:
 
 
 def oversell_unnoticed_by_each_node(patch: Patch) -> None:
-    """Only the count of acknowledged sales is left to find it."""
+    """Disable the per-node audit, so that only the total of acknowledged sales can reveal the bug."""
     give_rights_and_keep_them(patch)
     patch.setattr(StockAudit, "check", lambda *arguments: None)
 
@@ -47,12 +49,12 @@ def publish_before_the_sync(patch: Patch) -> None:
 def release_without_giving_back(patch: Patch) -> None:
     end, book = reservations._end, escrow.book
 
-    def forgetful(*arguments: Any) -> None:
+    def buggy_end(*arguments: Any) -> None:
         with patch.context() as inner:
             inner.setattr(escrow, "book", lambda *given: None if given[2] == escrow.OWN else book(*given))
             end(*arguments)
 
-    patch.setattr(reservations, "_end", forgetful)
+    patch.setattr(reservations, "_end", buggy_end)
 
 
 def stamp_expiry_by_the_wall_clock(patch: Patch) -> None:
@@ -91,7 +93,7 @@ def mostly_extended(seed: int) -> Plan:
 
 
 def many_power_cuts(seed: int) -> Plan:
-    """Quick messages and frequent power cuts, and nothing that excuses an overdraft."""
+    """Return a plan with fast messages, frequent power cuts and no fault that would excuse an overdraft."""
     plan = mostly_extended(seed)
     plan.weather, plan.rates = type(plan.weather)(delay=(0.0005, 0.003)), {"power": 10 / plan.duration}
     return plan

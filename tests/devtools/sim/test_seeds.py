@@ -1,4 +1,4 @@
-"""Seeds of the simulated world, and those that have failed before."""
+"""Simulator runs over a range of seeds, and over the regression seeds in seeds.txt."""
 
 from __future__ import annotations
 
@@ -14,37 +14,37 @@ from tests.lengths import ALL_CASES, cases
 
 SEEDS = 200 if ALL_CASES and kernels.IMPLEMENTATION == "native" else 50  # the pure kernels are many times slower
 CHUNK = 50
-TROUBLE = Path(__file__).with_name("seeds.txt")
+REGRESSION_FILE = Path(__file__).with_name("seeds.txt")
 OPERATIONS_MIN, NODES_MIN = 300, 3
 
 
-def failed_before() -> list[int]:
-    lines = TROUBLE.read_text(encoding="utf-8").splitlines()
+def regression_seeds() -> list[int]:
+    lines = REGRESSION_FILE.read_text(encoding="utf-8").splitlines()
     return [int(line.split("#")[0]) for line in lines if line.split("#")[0].strip()]
 
 
 @pytest.mark.parametrize("first", range(0, SEEDS, CHUNK))
-def test_seeds(first: int) -> None:
-    met: Counter[str] = Counter()
+def test_seeds_pass_and_cover_the_main_faults(first: int) -> None:
+    faults: Counter[str] = Counter()
     for seed in range(first, first + CHUNK):
         verdict = run(seed)
         assert verdict.ok, "\n".join([*verdict.tail, verdict.summary()])
         assert verdict.operations >= OPERATIONS_MIN and verdict.nodes >= NODES_MIN, verdict.summary()
-        met.update(verdict.counters)
+        faults.update(verdict.counters)
     for fault in ("message lost", "message doubled", "message reordered", "cut in halves", "power", "kill", "join"):
-        assert met[fault], f"no seed from {first} to {first + CHUNK} met: {fault}"
+        assert faults[fault], f"no seed from {first} to {first + CHUNK} injected: {fault}"
 
 
-# The latest of them: the older a seed, the less of the schedule that failed is left in today's run of it.
-@pytest.mark.parametrize("seed", failed_before()[-cases(len(failed_before())) :])
-def test_seeds_that_have_failed_before(seed: int) -> None:
+# Only the most recent ones: the older a seed, the less its current run resembles the schedule that failed.
+@pytest.mark.parametrize("seed", regression_seeds()[-cases(len(regression_seeds())) :])
+def test_regression_seeds_pass(seed: int) -> None:
     verdict = run(seed, plan=basic(seed))
     assert verdict.ok, "\n".join([*verdict.tail, verdict.summary()])
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("first", range(100_000, 120_000, 500))
-def test_many_more_seeds(first: int) -> None:
+def test_many_more_seeds_pass(first: int) -> None:
     for seed in range(first, first + 500):
         verdict = run(seed)
         assert verdict.ok, "\n".join([*verdict.tail, verdict.summary()])

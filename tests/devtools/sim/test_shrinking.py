@@ -1,4 +1,4 @@
-"""A seed that fails becomes a small case that fails in the same way, and can be kept and run again."""
+"""A failing seed shrinks to a small case that fails in the same way, and that can be saved and replayed."""
 
 from __future__ import annotations
 
@@ -14,7 +14,9 @@ from crdtsync.devtools.sim.shrink import Case, kind_of, shrink, simpler
 from tests.devtools.sim.test_planted_bugs import skip_a_delta
 from tests.lengths import cases
 
-pytestmark = pytest.mark.skipif(kernels.IMPLEMENTATION != "native", reason="shrinking is the same on both")
+pytestmark = pytest.mark.skipif(
+    kernels.IMPLEMENTATION != "native", reason="shrinking does not depend on the kernel implementation"
+)
 
 
 @pytest.mark.timeout(600)
@@ -33,20 +35,20 @@ def test_a_failing_seed_is_shrunk(monkeypatch: pytest.MonkeyPatch) -> None:
     assert not verdict.ok and kind_of(verdict.problem) == kind_of(case.problem) == "meaning"
 
 
-def test_a_clean_seed_is_left_alone() -> None:
+def test_passing_seed_is_not_shrunk() -> None:
     assert shrink(0) is None
 
 
-def test_simpler_plans_have_less() -> None:
+def test_simpler_plans_differ_from_the_original() -> None:
     for seed in range(50):
         plan = draw(seed)
         steps = dict(simpler(plan))
         assert steps and plan not in steps.values()
 
 
-def test_every_trouble_can_be_left_out() -> None:
+def test_every_fault_can_be_disabled() -> None:
     drawn = {name for seed in range(2_000) for name, rate in draw(seed).rates.items() if rate}
-    assert drawn == INJECTED, "what can go wrong does, in some seed"
+    assert drawn == INJECTED, "every fault must occur in some seed"
     for name in INJECTED:
         assert hasattr(Nemesis, "_" + name.replace(" ", "_"))
     for name in WEATHER:
@@ -57,7 +59,7 @@ def test_every_trouble_can_be_left_out() -> None:
         assert name not in CLOCKS or {*plan.skews, *plan.drifts} <= {0.0, 1.0, *draw(3).skews, *draw(3).drifts}
 
 
-def test_the_command(tmp_path, capsys) -> None:
+def test_command_selects_faults_shrinks_and_replays_cases(tmp_path, capsys) -> None:
     assert program.main(["--seed", "2", "--only", "loss"]) == 0
     assert "ok" in capsys.readouterr().out
     with pytest.raises(SystemExit, match="Unknown fault 'rain'"):

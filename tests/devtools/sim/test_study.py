@@ -1,4 +1,4 @@
-"""The scale study at a small size: it ends, agrees, repeats itself, and says what it found."""
+"""The scale study at a small size: it terminates, converges, is deterministic and writes its results."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from crdtsync.devtools.sim.study import FILE, Figures, Study, measure
 COMMAND = ["--nodes", "3,5", "--loss", "0,20", "--seconds", "1", "--seed", "3", "--report"]
 
 
-def plain(run: Figures) -> Figures:
+def without_cpu_time(run: Figures) -> Figures:
     return msgspec.structs.replace(run, processor_seconds=0.0)
 
 
-def test_ten_nodes_agree_and_hardly_a_row_is_sent_twice() -> None:
+def test_ten_nodes_converge_with_little_redundant_traffic() -> None:
     run = measure(1, 10, 0.05, 2.0)
     assert run.agreed and run.rounds is not None and run.burst is not None and run.partition is not None
     assert run.rounds <= 10
@@ -26,17 +26,17 @@ def test_ten_nodes_agree_and_hardly_a_row_is_sent_twice() -> None:
     assert run.messages > 0 and run.bytes > run.messages
 
 
-def test_every_node_arrives_and_only_lost_messages_make_pulls_fail() -> None:
-    whole, lossy = (measure(1, 10, loss, 2.0, recovery=False) for loss in (0.0, 0.3))
-    for run in (whole, lossy):
+def test_every_node_converges_and_pulls_fail_only_under_loss() -> None:
+    lossless, lossy = (measure(1, 10, loss, 2.0, recovery=False) for loss in (0.0, 0.3))
+    for run in (lossless, lossy):
         rounds = [each.rounds for each in run.arrivals]
         assert len(rounds) == 10 and rounds == sorted(rounds) and rounds[-1] == run.rounds
-    assert not any(each.pulls_failed for each in whole.arrivals)
+    assert not any(each.pulls_failed for each in lossless.arrivals)
     assert any(each.pulls_failed for each in lossy.arrivals)
 
 
-def test_a_run_repeats_itself() -> None:
-    assert plain(measure(2, 10, 0.2, 1.0)) == plain(measure(2, 10, 0.2, 1.0))
+def test_run_is_deterministic() -> None:
+    assert without_cpu_time(measure(2, 10, 0.2, 1.0)) == without_cpu_time(measure(2, 10, 0.2, 1.0))
 
 
 def test_the_command_writes_figures_and_plots(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -51,7 +51,7 @@ def test_the_command_writes_figures_and_plots(tmp_path: Path, capsys: pytest.Cap
 
 
 @pytest.mark.parametrize("arguments", [["--nodes", "x"], ["--nodes", "1"], ["--nodes", "10", "--loss", "100"]])
-def test_what_makes_no_study_is_refused(arguments: list[str]) -> None:
+def test_invalid_study_arguments_are_rejected(arguments: list[str]) -> None:
     with pytest.raises(SystemExit) as refused:
         main(arguments)
     assert refused.value.code == 2

@@ -1,4 +1,4 @@
-"""Runs that nobody has measured, for tests of what is done with runs."""
+"""Synthetic benchmark results, for testing the code that evaluates and reports runs."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ TARGETS = (
 
 
 def sample(rate: float, right: bool = True, faults: Sequence[str] = ()) -> Sample:
-    """One sample."""
+    """Build one sample."""
     histogram = histograms.empty()
     for wait in range(1, 100):
         histograms.record(histogram, wait * 1000)
@@ -27,13 +27,13 @@ def sample(rate: float, right: bool = True, faults: Sequence[str] = ()) -> Sampl
 
 
 def measured(rates: Sequence[float], right: bool = True, faults: Sequence[str] = ()) -> Measured:
-    """One system; the last sample is the one that may be wrong or late."""
+    """Build one system's results. `right` and `faults` apply only to the last sample."""
     samples = [sample(rate) for rate in rates[:-1]] + [sample(rates[-1], right, faults)]
     return Measured("System | one", "1.0", "none", "none", samples)
 
 
 def run(systems: dict[str, Measured], targets: tuple[Target, ...] = TARGETS, seed: int = 1) -> Run:
-    """A run of these systems."""
+    """Build a run of these systems."""
     workload = Workload(
         name="made", title="Made up", stands_for="Nothing.", driver="counting", systems=("crdtsync", "peer"),
         loop="closed", targets=targets,
