@@ -1,4 +1,4 @@
-"""Shared by all tests: says which kernels run, and refuses to run without the compiled ones unless told to."""
+"""Setup for all tests: blocks outside connections, and requires the compiled kernels unless pure ones are selected."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from crdtsync import kernels
 from tests.dialer import FakeDialer
 from tests.lengths import cases
 
-# No test judges time: machines are busy with other things, too.
+# No Hypothesis deadlines, because test machines are often under other load.
 hypothesis.settings.register_profile("crdtsync", deadline=None, max_examples=cases(100))
 hypothesis.settings.load_profile("crdtsync")
 
 
-# gRPC's own fork handlers kill one forked child in three where other threads are in a call, with a segmentation fault.
+# gRPC's fork handlers crash about one forked child in three with a segfault if other threads are in a call.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
 
@@ -46,7 +46,7 @@ def pytest_report_header() -> str:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Generator[None, object, object]:
-    """Thousands of tests and their modules stay to the end: the garbage collector need not go through them."""
+    """Exclude the collected tests and their modules, which live until exit, from garbage collection."""
     gc.disable()
     try:
         return (yield)
@@ -56,12 +56,12 @@ def pytest_collection() -> Generator[None, object, object]:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    # A shell lets what it starts in the background ignore ^C, and so would every process that a test sends one to.
+    # A shell starts background jobs with SIGINT ignored, and the subprocesses that tests interrupt would inherit that.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     wanted = os.environ.get("CRDTSYNC_KERNELS") or "native"
     if wanted != kernels.IMPLEMENTATION:
         raise pytest.UsageError(
-            f"The {wanted} kernels were wanted, the {kernels.IMPLEMENTATION} ones are loaded.  "
+            f"The {wanted} kernels were requested, but the {kernels.IMPLEMENTATION} ones are loaded. "
             "Build them with `make env`, or run on the pure ones with CRDTSYNC_KERNELS=pure."
         )

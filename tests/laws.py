@@ -1,4 +1,4 @@
-"""Laws of joins and codecs, stated once, and both implementations of the kernels to hold them against."""
+"""Shared checks of the join and codec laws, and loaders for both implementations of the kernels."""
 
 from __future__ import annotations
 
@@ -12,11 +12,12 @@ from crdtsync import kernels
 from tests.lengths import cases
 
 State = TypeVar("State")
-SHARED = {"decode_slots", "encode_log", "encode_row"}  # plain Python for both
-# These take more than values, or fill what they get: test_requests.py, test_table.py, test_memtable.py, test_bulk.py
-OTHERWISE = {"operations_read", "table_rows", "layer_find", "layer_log", "layer_put", "layer_rows",
+SHARED = {"decode_slots", "encode_log", "encode_row"}  # plain Python in both implementations
+# These kernels take stateful arguments or modify them, so they have their own tests in test_requests.py, test_table.py,
+# test_memtable.py and test_bulk.py.
+STATEFUL = {"operations_read", "table_rows", "layer_find", "layer_log", "layer_put", "layer_rows",
              "log_read", "pairs_take", "row_read", "table_read", "wall_ms"}  # fmt: skip
-OTHERWISE |= {name for name in kernels.__all__ if name.startswith("fast_")}  # decorators: test_fast_paths.py
+STATEFUL |= {name for name in kernels.__all__ if name.startswith("fast_")}  # decorators: test_fast_paths.py
 BULK = {
     "cells_gather",
     "cells_step",
@@ -30,7 +31,7 @@ BULK = {
     "texts_check",
     "texts_pack",
 }
-KERNELS = sorted(name for name in kernels.__all__ if name.islower() and name not in SHARED | OTHERWISE | BULK)
+KERNELS = sorted(name for name in kernels.__all__ if name.islower() and name not in SHARED | STATEFUL | BULK)
 PURE_PARTS = (
     "varint",
     "vectors",
@@ -47,17 +48,17 @@ PURE_PARTS = (
 
 
 def implementations() -> list[str]:
-    """Kernels to test: both, unless this is a build without a compiler."""
+    """Return the kernel implementations to test: both, unless this is a build without a compiler."""
     return ["pure"] if os.environ.get("CRDTSYNC_PURE", "0") not in ("", "0") else ["pure", "native"]
 
 
 def seeds(count: int) -> range:
-    """Seeds of random histories: as `cases`, and a fifth of those on the pure kernels, which are much slower."""
+    """Return seeds for random histories, scaled by `cases`. The much slower pure kernels get a fifth as many."""
     return range(cases(count if kernels.IMPLEMENTATION == "native" else count // 5))
 
 
 def load(name: str) -> Any:
-    """One implementation, whatever CRDTSYNC_KERNELS says.  ImportError when the compiled one is not there."""
+    """Load an implementation, ignoring CRDTSYNC_KERNELS. Raise ImportError if the compiled one is not built."""
     if name == "native":
         return importlib.import_module("crdtsync._native")
     parts = [importlib.import_module(f"crdtsync.kernels.pure.{part}") for part in PURE_PARTS]
@@ -65,7 +66,7 @@ def load(name: str) -> Any:
 
 
 def outcome(call: Callable[..., Any], *args: Any) -> tuple[str, Any]:
-    """What a call gives or raises, in a form that can be compared."""
+    """Return a call's result or error in a comparable form."""
     try:
         result = call(*args)
     except (ValueError, TypeError, OverflowError, LookupError) as error:
@@ -74,13 +75,13 @@ def outcome(call: Callable[..., Any], *args: Any) -> tuple[str, Any]:
 
 
 def check_join_laws(join: Callable[[State, State], State], states: Sequence[State]) -> None:
-    """Commutative, associative, idempotent, and inflating both sides, on all triples of `states`."""
+    """Assert that `join` is commutative, associative, idempotent and inflationary on all triples of `states`."""
     for x in states:
         assert join(x, x) == x, "not idempotent"
         for y in states:
             xy = join(x, y)
             assert xy == join(y, x), "not commutative"
-            assert join(x, xy) == xy == join(xy, y), "does not inflate"
+            assert join(x, xy) == xy == join(xy, y), "not inflationary"
             for z in states:
                 assert join(xy, z) == join(x, join(y, z)), "not associative"
 
@@ -88,7 +89,7 @@ def check_join_laws(join: Callable[[State, State], State], states: Sequence[Stat
 def check_any_order(
     join: Callable[[State, State], State], states: Sequence[State], orders: Iterable[Sequence[int]]
 ) -> None:
-    """Every order of `states`, with repetitions, joins to the same."""
+    """Assert that joining `states` in each of `orders`, which may repeat states, gives the same result."""
     results = []
     for order in orders:
         joined = states[order[0]]
@@ -99,7 +100,7 @@ def check_any_order(
 
 
 def check_round_trip(encode: Callable[[Any], bytes], decode: Callable[[bytes], Any], value: Any) -> None:
-    """What is decoded is what was encoded, and encodes to the same bytes."""
+    """Assert that `value` survives a round trip and re-encodes to the same bytes."""
     data = encode(value)
     assert decode(data) == value
     assert encode(decode(data)) == data

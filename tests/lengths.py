@@ -1,4 +1,4 @@
-"""How many cases a random test draws: all in `make test-long`, which sets ALL_CASES=1, and a third in `make test`."""
+"""Scales random tests: `make test-long` sets ALL_CASES=1 and runs all cases, and `make test` runs a third."""
 
 from __future__ import annotations
 
@@ -8,5 +8,5 @@ ALL_CASES = os.environ.get("ALL_CASES") == "1"
 
 
 def cases(count: int) -> int:
-    """So many of `count` cases are drawn in this run."""
+    """Return how many of `count` cases to run."""
     return count if ALL_CASES else max(1, count // 3)

@@ -1,4 +1,4 @@
-"""`import crdtsync` is light: what a service embeds must not load what only servers, benches or terminals use."""
+"""`import crdtsync` must not load the heavy dependencies that only servers, benchmarks or the CLI use."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def test_import_loads_nothing_heavy() -> None:
     assert done.stdout.strip() == "[]"
 
 
-def test_names_load_when_they_are_asked_for() -> None:
+def test_public_names_load_lazily() -> None:
     code = (
         "import sys, crdtsync; before = 'crdtsync.node' in sys.modules; crdtsync.open;"
         "print(before, 'crdtsync.node' in sys.modules, {'aio', *crdtsync.__all__} <= set(dir(crdtsync)))"

@@ -48,9 +48,9 @@ async def main() -> None:
 def test_mypy_rejects_exactly_the_mistakes(tmp_path):
     (tmp_path / "program.py").write_text(PROGRAM)
     command = [sys.executable, "-m", "mypy", str(tmp_path / "program.py")]
-    said = subprocess.run(command, cwd=Path(__file__).parent.parent, capture_output=True, text=True).stdout
-    rejected = {int(line.split(":")[1]) for line in said.splitlines() if ": error:" in line}
-    assert rejected == {number for number, line in enumerate(PROGRAM.splitlines(), 1) if "# rejected" in line}, said
+    output = subprocess.run(command, cwd=Path(__file__).parent.parent, capture_output=True, text=True).stdout
+    rejected = {int(line.split(":")[1]) for line in output.splitlines() if ": error:" in line}
+    assert rejected == {number for number, line in enumerate(PROGRAM.splitlines(), 1) if "# rejected" in line}, output
 
 
 @pytest.mark.parametrize(

@@ -1,1 +1,1 @@
-"""Tests of the system as a whole: the protocol model, faults, fuzzing and floods."""
+"""System tests: the protocol model, fault injection, fuzzing and floods."""

@@ -1,1 +1,1 @@
-"""Callers who mean harm: floods, silence and slowness at every port of a node in a process of its own."""
+"""Denial-of-service tests: floods, idle connections and slow senders on every port of a node subprocess."""

@@ -1,6 +1,6 @@
-"""The node that is attacked: `python -m tests.system.floods.victim DIR [CA CERT KEY]`.
+"""The node under test: `python -m tests.system.floods.victim DIR [CA CERT KEY]`.
 
-Says its addresses as a line of JSON, then answers each line on stdin with what it holds and what it costs.
+It prints its addresses as one JSON line, then answers each line on stdin with its contents and resource use.
 """
 
 from __future__ import annotations
@@ -17,31 +17,31 @@ from crdtsync.transport import descriptors
 from tests.system.floods.wire import many_files
 
 SETTINGS: dict[str, Any] = {"connect_timeout": 2.0, "keepalive_interval": 2.0, "keepalive_timeout": 2.0}
-SERVED: dict[str, Any] = {
+SERVER_SETTINGS: dict[str, Any] = {
     "handshake_timeout": 2.0, "keepalive_interval": 2.0, "keepalive_timeout": 2.0, "connections_max": 20_000,
     "watchers_max": 64, "stall_max": 5.0,
 }  # fmt: skip
 
 
-trim = getattr(ctypes.CDLL(None), "malloc_trim", lambda pad: 0)  # of glibc
+trim = getattr(ctypes.CDLL(None), "malloc_trim", lambda pad: 0)  # glibc only
 
 
 def main(directory: str, *files: str) -> None:
     many_files()
-    descriptors.LISTENERS = 1  # only one port is attacked at a time
+    descriptors.LISTENERS = 1  # only one port is flooded at a time
     tls = dict(zip(("tls_ca", "tls_cert", "tls_key"), files, strict=False))
     with (
         crdtsync.open(
             directory, name="victim", listen="127.0.0.1:0", connections_max=20_000, **SETTINGS, **tls
         ) as node,
-        crdtsync.serve(node, admin="127.0.0.1:0", **SERVED) as server,
+        crdtsync.serve(node, admin="127.0.0.1:0", **SERVER_SETTINGS) as server,
     ):
         print(json.dumps({"node": node.address, "data": server.address, "admin": server.admin_address}), flush=True)
         process = psutil.Process()
         for _ in sys.stdin:
-            trim(0)  # what was let go of is not what it costs
+            trim(0)  # keep freed memory out of the RSS
             status = node.status()
-            held = {
+            stats = {
                 "keys": [key for key in node.keys("") if key != "honest"],
                 "buckets": node.buckets(),
                 "watches": sum(service["watches"] for service in status["service"]),
@@ -51,7 +51,7 @@ def main(directory: str, *files: str) -> None:
                 "rss": process.memory_info().rss,
                 "files": process.num_fds(),
             }
-            print(json.dumps(held), flush=True)
+            print(json.dumps(stats), flush=True)
 
 
 if __name__ == "__main__":

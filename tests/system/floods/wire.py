@@ -1,4 +1,4 @@
-"""HTTP/2 as bytes: as much of it as it takes to misuse it."""
+"""Just enough raw HTTP/2 to send malformed and abusive traffic."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from crdtsync.transport.descriptors import raise_limit
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 DATA, HEADERS, RST_STREAM, SETTINGS, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = 0, 1, 3, 4, 6, 7, 8, 9
 END_STREAM, END_HEADERS, ACK = 1, 4, 1
-ENOUGH = 60.0  # s that a server has to react
+REACTION_TIMEOUT = 60.0  # seconds that the server has to react
 Connect = Callable[[], socket.socket]
 
 
 def many_files() -> None:
-    """Let this process open as many files as the attacks take; only root may where the hard limit is lower."""
+    """Raise this process's open file limit for the floods. Only root can exceed the hard limit."""
     try:
         resource.setrlimit(resource.RLIMIT_NOFILE, (100_000, 100_000))
     except (OSError, ValueError):
@@ -34,12 +34,12 @@ HELLO = PREFACE + frame(SETTINGS, 0, 0)
 
 
 def header(name: str, value: str) -> bytes:
-    """A literal header without indexing or Huffman coding; both below 127 bytes."""
+    """Encode a literal header without indexing or Huffman coding. Name and value must be under 127 bytes."""
     return b"\0" + bytes((len(name),)) + name.encode() + bytes((len(value),)) + value.encode()
 
 
 def call(path: str) -> bytes:
-    """The header block of a gRPC call."""
+    """Return the header block of a gRPC call."""
     pairs = {":method": "POST", ":scheme": "http", ":path": path, ":authority": "x", "te": "trailers",
              "content-type": "application/grpc"}  # fmt: skip
     return b"".join(header(name, value) for name, value in pairs.items())
@@ -59,7 +59,7 @@ def encrypted(address: str, context: ssl.SSLContext, name: str) -> Connect:
 
 
 def push(line: socket.socket, data: bytes) -> bool:
-    """Send; False when the other side has had enough."""
+    """Send `data`. Return False if the other side has closed the connection or stopped reading."""
     try:
         line.sendall(data)
     except OSError:
@@ -68,9 +68,9 @@ def push(line: socket.socket, data: bytes) -> bool:
 
 
 def frames(line: socket.socket) -> Iterator[tuple[int, int, bytes]]:
-    """(kind, flags, payload) of what comes, until the other side hangs up or is silent for too long."""
+    """Yield (kind, flags, payload) for each frame received, until the connection closes or times out."""
     data = b""
-    line.settimeout(ENOUGH)
+    line.settimeout(REACTION_TIMEOUT)
     with contextlib.suppress(OSError):
         while more := line.recv(1 << 16):
             data += more
@@ -80,8 +80,8 @@ def frames(line: socket.socket) -> Iterator[tuple[int, int, bytes]]:
 
 
 def hung_up(line: socket.socket) -> bool:
-    """Wait until the other side ends the connection; False when it does not within ENOUGH seconds."""
-    deadline = time.monotonic() + ENOUGH
+    """Wait for the other side to close the connection. Return False if it does not within REACTION_TIMEOUT."""
+    deadline = time.monotonic() + REACTION_TIMEOUT
     line.settimeout(1.0)
     while time.monotonic() < deadline:
         try:

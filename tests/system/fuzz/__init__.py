@@ -1,11 +1,11 @@
-"""Fuzzing of every decoder: what is not well formed ends in the one error that is meant for it, nothing else.
+"""Fuzzing of every decoder: malformed input must raise the decoder's documented error and no other.
 
-    python -m tests.system.fuzz --target image --count 1000000 --seed 7     one campaign; a failure is written to corpus/
-    python -m tests.system.fuzz --count 100000                              all targets, one after another
+    python -m tests.system.fuzz --target image --count 1000000 --seed 7     one target; a failure is saved in corpus/
+    python -m tests.system.fuzz --count 100000                              all targets in turn
 
-    python -m tests.system.fuzz.guided --seconds 300                        the same, led by coverage (atheris)
+    python -m tests.system.fuzz.guided --seconds 300                        coverage-guided, with atheris
 
-`targets` says what is fuzzed and what may come of it, `seeds` gathers well-formed inputs from a simulated cluster,
-`mutate` spoils them.  Inputs that have failed before stay in corpus/, named TARGET-DIGEST, those that reach
-something that no other does in TARGET.txt, a line each (base64); all are tried on every run, and spoilt further.
+`targets` defines the targets and their allowed errors, `seeds` collects valid inputs from a simulated cluster, and
+`mutate` mutates them. corpus/ holds inputs that once failed, named TARGET-DIGEST, and inputs that add coverage, in
+TARGET.txt (base64, one per line). Every run tries all of them and mutates them further.
 """

@@ -1,4 +1,4 @@
-"""A campaign: a target, spoilt inputs by the thousand, and what to do with one that it does not survive."""
+"""Runs a fuzz target on mutated inputs, and maintains the corpus."""
 
 from __future__ import annotations
 
@@ -17,29 +17,29 @@ CORPUS = Path(__file__).with_name("corpus")
 
 
 class Failure(NamedTuple):
-    """An input that a target did not survive as it should."""
+    """An input on which a target raised an unexpected error."""
 
     data: bytes
     error: BaseException
 
 
-def known(target: str) -> list[bytes]:
-    """Inputs that are kept: those that have failed before, and those that reach something that no other does."""
+def load_corpus(target: str) -> list[bytes]:
+    """Return a target's corpus: inputs that once failed, and inputs that add coverage."""
     failed = [path.read_bytes() for path in sorted(CORPUS.glob(f"{target}-*"))]
-    reaching = CORPUS / f"{target}.txt"
-    return failed + ([base64.b64decode(line) for line in reaching.read_text().split()] if reaching.exists() else [])
+    coverage = CORPUS / f"{target}.txt"
+    return failed + ([base64.b64decode(line) for line in coverage.read_text().split()] if coverage.exists() else [])
 
 
-def remember(target: str, inputs: Iterable[bytes]) -> None:
-    """Keep inputs that together reach all that is known to be reached, in place of those before."""
+def save_corpus(target: str, inputs: Iterable[bytes]) -> None:
+    """Replace a target's coverage corpus with `inputs`."""
     lines = sorted(base64.b64encode(data).decode() for data in inputs if data)
     (CORPUS / f"{target}.txt").write_text("\n".join(lines) + "\n")
 
 
 def campaign(name: str, count: int, seed: int) -> Failure | None:
-    """Try the target on its seeds, on what has failed before, and on `count` spoilt inputs; the first failure."""
+    """Run a target on its seeds, its corpus and its share of `count` mutated inputs. Return the first failure."""
     target, rng = TARGETS[name], random.Random(f"{name}:{seed}")
-    pool = list(each(target.seeds())) + known(name)
+    pool = list(each(target.seeds())) + load_corpus(name)
     for data in pool:
         if failure := attempt(name, data):
             return failure
@@ -50,7 +50,7 @@ def campaign(name: str, count: int, seed: int) -> Failure | None:
 
 
 def attempt(name: str, data: bytes) -> Failure | None:
-    """One input."""
+    """Run a target on one input, and return the failure, if any."""
     try:
         TARGETS[name].run(data)
     except BaseException as error:
@@ -60,8 +60,8 @@ def attempt(name: str, data: bytes) -> Failure | None:
     return None
 
 
-def keep(name: str, data: bytes) -> Path:
-    """Write an input that has failed to the corpus."""
+def save_failure(name: str, data: bytes) -> Path:
+    """Save a failing input in the corpus and return its path."""
     path = CORPUS / f"{name}-{hashlib.sha256(data).hexdigest()[:12]}"
     path.write_bytes(data)
     return path

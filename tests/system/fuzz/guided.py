@@ -1,9 +1,9 @@
-"""Fuzzing that follows what the code does: atheris keeps inputs that reach something new, and spoils those further.
+"""Coverage-guided fuzzing: atheris keeps the inputs that reach new code and mutates them further.
 
     pip install atheris && python -m tests.system.fuzz.guided --seconds 300 [--target image]
 
-It sees the Python code, the pure kernels among it; targets hold the compiled ones against those.  What it has found to
-be worth keeping goes into corpus/TARGET.txt, from which every other run of the targets begins, too.
+Only Python code is instrumented. That includes the pure kernels, which the targets compare with the compiled ones.
+The minimized corpus is written to corpus/TARGET.txt, which also seeds every other run of the targets.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ import sys
 import tempfile
 from pathlib import Path
 
-LENGTH_MAX = 2048  # bytes of an input
+LENGTH_MAX = 2048  # bytes per input
 CHILD = "--child"
 
 
 def fuzz(target: str, arguments: list[str]) -> None:
-    """Run libFuzzer in this process, which ends with it.  The first argument is a command that does the same."""
+    """Run libFuzzer, which exits this process when done. `arguments[0]` is a command that runs it again."""
     import atheris
 
     with atheris.instrument_imports(include=["crdtsync", "tests.laws", "tests.system.fuzz"]):
@@ -29,25 +29,25 @@ def fuzz(target: str, arguments: list[str]) -> None:
 
 
 def guided(target: str, seconds: int, place: Path) -> bool:
-    """Fuzz one target, and keep the fewest inputs that reach all that was reached; whether it was clean."""
-    from .campaign import keep, known, remember
+    """Fuzz one target and save its minimized corpus. Return True if no input failed."""
+    from .campaign import load_corpus, save_corpus, save_failure
     from .seeds import each
     from .targets import TARGETS
 
-    found, fewest = place / "found", place / "fewest"
-    for directory in (found, fewest):
+    found, minimized = place / "found", place / "fewest"
+    for directory in (found, minimized):
         directory.mkdir()
-    for number, data in enumerate([*each(TARGETS[target].seeds()), *known(target)]):
+    for number, data in enumerate([*each(TARGETS[target].seeds()), *load_corpus(target)]):
         (found / str(number)).write_bytes(data[:LENGTH_MAX])
-    command = place / "fuzz"  # libFuzzer calls itself when it merges
+    command = place / "fuzz"  # libFuzzer re-executes itself to merge
     command.write_text(f'#!/bin/sh\nexec "{sys.executable}" -m tests.system.fuzz.guided {CHILD} {target} "$0" "$@"\n')
     command.chmod(0o755)
     child, length = [str(command), f"-artifact_prefix={place}/failed-"], f"-max_len={LENGTH_MAX}"
     clean = subprocess.run([*child, f"-max_total_time={seconds}", length, str(found)], check=False).returncode == 0
     for path in place.glob("failed-*"):
-        print(f"{target}: FAILED, kept as {keep(target, path.read_bytes())}", flush=True)
-    subprocess.run([*child, "-merge=1", length, str(fewest), str(found)], check=True)
-    remember(target, [path.read_bytes() for path in fewest.iterdir()])
+        print(f"{target}: FAILED, saved as {save_failure(target, path.read_bytes())}", flush=True)
+    subprocess.run([*child, "-merge=1", length, str(minimized), str(found)], check=True)
+    save_corpus(target, [path.read_bytes() for path in minimized.iterdir()])
     return clean
 
 
@@ -57,8 +57,8 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         prog="python -m tests.system.fuzz.guided", description="Fuzz the decoders with atheris."
     )
-    parser.add_argument("--target", choices=sorted(TARGETS), action="append", help="only this one; may be repeated")
-    parser.add_argument("--seconds", type=int, default=60, help="for each target")
+    parser.add_argument("--target", choices=sorted(TARGETS), action="append", help="target to fuzz; may be repeated")
+    parser.add_argument("--seconds", type=int, default=60, help="time per target")
     chosen = parser.parse_args()
     clean = True
     for target in chosen.target or TARGETS:

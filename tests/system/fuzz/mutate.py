@@ -1,4 +1,4 @@
-"""Spoils bytes: a few random edits of a well-formed input, of the kinds that decoders are known to stumble over."""
+"""The mutator: applies a few random edits, of kinds that tend to break decoders, to a valid input."""
 
 from __future__ import annotations
 
@@ -7,17 +7,17 @@ from collections.abc import Callable, Sequence
 
 NUMBERS = (0, 1, 0x7F, 0x80, 0xFF, 0x100, 0x7FFF, 0xFFFF, 0x7FFFFFFF, 0x80000000, 0xFFFFFFFF, 2**53, 2**63 - 1, 2**63)
 EDITS_MAX = 6
-GROWTH_MAX = 4096  # bytes: what is spoilt stays small, and a campaign quick
+GROWTH_MAX = 4096  # bytes; small inputs keep a campaign fast
 
 Edit = Callable[[bytearray, random.Random, Sequence[bytes]], None]
 
 
 def mutate(data: bytes, rng: random.Random, others: Sequence[bytes]) -> bytes:
-    """`data` with one to EDITS_MAX edits; `others` are inputs to borrow pieces from."""
-    spoilt = bytearray(data)
+    """Return `data` with one to EDITS_MAX edits. `others` are inputs to splice from."""
+    mutated = bytearray(data)
     for _ in range(rng.randint(1, EDITS_MAX)):
-        rng.choice(EDITS)(spoilt, rng, others)
-    return bytes(spoilt[: len(data) + GROWTH_MAX])
+        rng.choice(EDITS)(mutated, rng, others)
+    return bytes(mutated[: len(data) + GROWTH_MAX])
 
 
 def _at(data: bytearray, rng: random.Random) -> int:

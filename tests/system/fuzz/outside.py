@@ -1,6 +1,6 @@
-"""What comes from outside a cluster: files that people name, answers of nodes to clients, certificates, HTTP, lines.
+"""Fuzz targets for input from outside the cluster: files, replies to clients, certificates, HTTP and Maelstrom.
 
-Each target takes bytes and raises only what it should not: refusals by typed errors are as they should be.
+Each target takes bytes and suppresses the typed errors that are expected, so any exception is a failure.
 """
 
 from __future__ import annotations
@@ -59,8 +59,8 @@ GOLDEN = Path(__file__).parents[2] / "golden" / "backup-v1"
 
 
 @cache
-def place() -> Path:
-    """A directory for inputs that must be files; in memory where that is possible, and gone with the process."""
+def scratch_dir() -> Path:
+    """Return a directory for inputs that must be files. It is in memory if possible, and is removed at exit."""
     memory = Path("/dev/shm")
     made = tempfile.TemporaryDirectory(prefix="crdtsync-fuzz-", dir=memory if os.access(memory, os.W_OK) else None)
     _kept.append(made)
@@ -71,8 +71,8 @@ _kept: list[Any] = []
 
 
 @contextmanager
-def refused(*kinds: type[BaseException]) -> Iterator[None]:
-    """Errors of these kinds are as they should be, if their texts can be written to a log."""
+def allowed(*kinds: type[BaseException]) -> Iterator[None]:
+    """Suppress errors of these types, after checking that their message can be logged."""
     try:
         yield
     except kinds as error:
@@ -83,22 +83,22 @@ def refused(*kinds: type[BaseException]) -> Iterator[None]:
 
 
 def backup(data: bytes) -> None:
-    """A backup file, as it is and with its checksums made good, to its end; then beside the full one as a chain."""
-    path, full = place() / "it.backup", place() / "full.backup"
+    """Read a backup file, as given and with corrected checksums, then verify it in a chain after a full backup."""
+    path, full = scratch_dir() / "it.backup", scratch_dir() / "full.backup"
     if not full.exists():
         shutil.copy(GOLDEN / "full.backup", full)
-    for content in (data, resealed(data)):
+    for content in (data, with_valid_checksums(data)):
         path.write_bytes(content)
-        with refused(BackupDamaged, UnsupportedFormat), Backup(path) as opened:
+        with allowed(BackupDamaged, UnsupportedFormat), Backup(path) as opened:
             for _ in opened.parts():
                 pass
             opened.summary()
-        with refused(BackupDamaged, BackupMismatch, UnsupportedFormat):
+        with allowed(BackupDamaged, BackupMismatch, UnsupportedFormat):
             verify([full, path])
 
 
-def resealed(data: bytes) -> bytes:
-    """The records of a backup with checksums that fit: what follows the checksum is to be reached, too."""
+def with_valid_checksums(data: bytes) -> bytes:
+    """Recompute the checksums of a backup's records, so that the fuzzer reaches the code behind the check."""
     framed, at, crc = data[:8], 8, 0
     while at + framing.HEAD.size <= len(data):
         length, _, kind, flags = framing.HEAD.unpack_from(data, at)
@@ -114,16 +114,16 @@ def backups() -> list[bytes]:
 
 
 def ndjson(data: bytes) -> None:
-    """An import file of objects."""
-    with refused(InvalidValue):
+    """Parse an NDJSON import file."""
+    with allowed(InvalidValue):
         for line in Source(io.BytesIO(data), "it").ndjson():
             jsonform.dumps(line.object.value)
 
 
 def csv(data: bytes) -> None:
-    """An import file of cells: with the columns of an export, and a table with a row for each key."""
+    """Parse a CSV import file, both in the export layout and as a wide table with one row per key."""
     for wide in (None, Wide("key", "p:", True)):
-        with refused(InvalidValue):
+        with allowed(InvalidValue):
             source = Source(io.BytesIO(data), "it")
             head = source.head()
             check_head(head, wide)
@@ -147,14 +147,14 @@ def _ndjsons() -> list[bytes]:
 def _csvs() -> list[bytes]:
     return [
         b'key,field,type,value\r\nk,,gcounter,3\r\n"a""b",f,lwwregister,"{""x"": [1, 2.5]}"\r\ns,,orset,text\r\n',
-        b"\xef\xbb\xbfkey,field,type,value\nk,\"\"\"\"\"\",flag,true\nm,,mvregister,\"a\r\nb\"\n",
-        b"key,name,price\n1,Widget,12.5\n2,\"Two, or so\",\n3,null,{}\n",
+        b'\xef\xbb\xbfkey,field,type,value\nk,"""""",flag,true\nm,,mvregister,"a\r\nb"\n',
+        b'key,name,price\n1,Widget,12.5\n2,"Two, or so",\n3,null,{}\n',
     ]
 
 
 def json_form(data: bytes) -> None:
-    """The JSON form of values: what is read is written, and read as the same again."""
-    with refused(InvalidValue):
+    """Check that any value parsed from the JSON form survives a round trip."""
+    with allowed(InvalidValue):
         try:
             text = data.decode()
         except UnicodeDecodeError:
@@ -169,11 +169,11 @@ def _values() -> list[bytes]:
 
 
 def resume(data: bytes) -> None:
-    """The file that says where an import or export stands."""
-    path = place() / "position"
+    """Load the checkpoint file of an import or export."""
+    path = scratch_dir() / "position"
     path.write_bytes(data)
     for kind in (checkpoint.ImportPosition, checkpoint.ExportPosition):
-        with refused(InvalidValue):
+        with allowed(InvalidValue):
             checkpoint.load(path, kind)
 
 
@@ -185,15 +185,15 @@ def _positions() -> list[bytes]:
 
 
 def settings_file(data: bytes) -> None:
-    """A TOML file of settings, as `crdtsync start --config` and `crdtsync config check` read it."""
-    path = place() / "it.toml"
+    """Load a TOML settings file, as `crdtsync start --config` and `crdtsync config check` do."""
+    path = scratch_dir() / "it.toml"
     path.write_bytes(data)
     for error in problems(gather(path)):
         str(error)
 
 
 def environment(data: bytes) -> None:
-    """Variables: NAME=value, with NUL between them as the system has it."""
+    """Load settings from NUL-separated NAME=value pairs, as environment variables and as flags."""
     text = os.fsdecode(data)
     pairs = [pair.partition("=") for pair in text.split("\0")]
     given = gather(None, {name: value for name, _, value in pairs})
@@ -227,15 +227,15 @@ def _variables() -> list[bytes]:
 
 
 def certificate(data: bytes) -> None:
-    """The three files of a node in one, parted by NUL: authority, certificate, key."""
+    """Load a node's CA, certificate and key files, which are separated by NUL in the input."""
     texts = [*data.split(b"\0"), b"", b"", b""][:3]
-    paths = [place() / name for name in ("ca.crt", "it.crt", "it.key")]
+    paths = [scratch_dir() / name for name in ("ca.crt", "it.crt", "it.key")]
     for path, text in zip(paths, texts, strict=True):
         path.write_bytes(text)
         path.chmod(0o600)
-    with refused(CertificateError):
+    with allowed(CertificateError):
         load(Paths(*map(str, paths)))
-    with refused(CertificateError):
+    with allowed(CertificateError):
         inspect(paths)
 
 
@@ -245,12 +245,12 @@ def _certificates() -> list[bytes]:
 
 
 def identity(data: bytes) -> None:
-    """URIs of a certificate, a line each: one that is ours is written in one way."""
+    """Parse certificate URIs, one per line. An identity URI must have exactly one spelling."""
     uris = data.decode("utf-8", "surrogateescape").split("\n")
     for uri in uris:
         found = parse_uri(uri)
         assert found is None or found.uri == uri
-    with refused(CrdtsyncError):
+    with allowed(CrdtsyncError):
         identity_of(uris)
 
 
@@ -259,7 +259,7 @@ def _identities() -> list[bytes]:
     return ["\n".join(named).encode(), *(one.encode() for one in named)]
 
 
-# ---- what nodes answer to clients ------------------------------------------------------------------------------------
+# ---- replies to clients ----------------------------------------------------------------------------------------------
 
 REPLIES: tuple[type[Any], ...] = (
     pb.Error, pb.ReadResponse, pb.ScanResponse, pb.WatchResponse, pb.ApplyResponse, pb.DescribeResponse,
@@ -267,7 +267,7 @@ REPLIES: tuple[type[Any], ...] = (
 )  # fmt: skip
 
 
-class Failed:
+class FakeRpcError:
     """A gRPC error with a trailer."""
 
     def __init__(self, trailer: bytes) -> None:
@@ -284,13 +284,13 @@ class Failed:
 
 
 def reply(data: bytes) -> None:
-    """An answer: the first byte says of which kind."""
+    """Decode a reply to a client. The first byte selects the message type."""
     kind, data = REPLIES[data[0] % len(REPLIES)] if data else REPLIES[0], data[1:]
     if kind is pb.Error:
-        with refused(BadFrame):
-            error = failures.failed(Failed(data)).error
+        with allowed(BadFrame):
+            error = failures.failed(FakeRpcError(data)).error
             assert error is None or isinstance(error, CrdtsyncError | KeyError)
-    with refused(BadFrame, ValueTooLarge, InvalidValue):
+    with allowed(BadFrame, ValueTooLarge, InvalidValue):
         message = decode.read(kind, data)
         if isinstance(message, pb.Value):
             decode.value_of(message)
@@ -329,11 +329,11 @@ def _replies() -> list[bytes]:
 # ---- HTTP and Maelstrom ----------------------------------------------------------------------------------------------
 
 
-class Wire:
-    """A connection whose other side has said all that it says."""
+class FakeSocket:
+    """A fake socket that holds a complete request and records the response."""
 
     def __init__(self, data: bytes) -> None:
-        self._data, self.said = data, b""
+        self._data, self.sent = data, b""
 
     def makefile(self, *_: Any) -> io.BytesIO:
         return io.BytesIO(self._data)
@@ -342,7 +342,7 @@ class Wire:
         pass
 
     def sendall(self, data: bytes) -> None:
-        self.said += bytes(data)
+        self.sent += bytes(data)
 
 
 @cache
@@ -350,16 +350,16 @@ def _metrics() -> Any:
     node = crdtsync.open(None)
     _kept.append(node)
     server = MetricsServer(node, "127.0.0.1:0")
-    server._registry = CollectorRegistry()  # the pages' figures are not what is fuzzed
+    server._registry = CollectorRegistry()  # the metric values are not under test
     return SimpleNamespace(answer=server._answer)
 
 
 def http(data: bytes) -> None:
-    """A request for metrics: answered, refused, or not answered at all, but no bug."""
-    wire = Wire(data)
+    """Handle a metrics request. It may be answered, rejected or ignored, but must not cause a 500."""
+    wire = FakeSocket(data)
     with mock.patch("crdtsync.web.metrics.server.log"):
         _Handler(wire, ("127.0.0.1", 1), _metrics())  # type: ignore[arg-type]
-    assert b" 500 " not in wire.said.partition(b"\r\n")[0], wire.said
+    assert b" 500 " not in wire.sent.partition(b"\r\n")[0], wire.sent
 
 
 def _requests() -> list[bytes]:
@@ -372,8 +372,8 @@ def _requests() -> list[bytes]:
     ]  # fmt: skip
 
 
-class Silent:
-    """Events of a transport that nobody listens to."""
+class NullListener:
+    """A transport listener that ignores all events."""
 
     def link_up(self, *_: Any) -> None: ...
     def link_down(self, *_: Any) -> None: ...
@@ -388,12 +388,12 @@ def _program() -> Program:
     _kept.append(program.node)
     addresses = lines.Addresses(["n1", "n2"])
     program.transport = lines.LineTransport(program.node.config, program.wire.send, addresses, "n1")
-    program.transport.events, program.transport._started = Silent(), True  # type: ignore[assignment]
+    program.transport.events, program.transport._started = NullListener(), True  # type: ignore[assignment]
     return program
 
 
 def maelstrom(data: bytes) -> None:
-    """Lines of a Maelstrom network, to a node that has been initialised; their length says for which workload."""
+    """Feed Maelstrom messages to an initialised node. The input's length selects the workload."""
     program, out = _program(), io.BytesIO()
     program.workload = sorted(WORKLOADS)[len(data) % len(WORKLOADS)]
     program._opening = mock.Mock()
@@ -402,7 +402,7 @@ def maelstrom(data: bytes) -> None:
         for line in data.splitlines(keepends=True):
             program.take(line)
     for line in out.getvalue().splitlines():
-        assert msgspec.json.decode(line)["body"].get("code") != 13, line  # 13: a crash
+        assert msgspec.json.decode(line)["body"].get("code") != 13, line  # Maelstrom's code for a crash
     for name in list(program.transport._lines)[:-8]:  # type: ignore[union-attr]
         program.transport._forget(program.transport._lines[name])  # type: ignore[union-attr]
 

@@ -1,4 +1,4 @@
-"""Well-formed inputs for every target, gathered from one simulated cluster: real frames, rows and journal segments."""
+"""Valid inputs for the targets: real frames, rows and WAL segments, collected from one simulated cluster."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ from crdtsync.storage.sync.rescue_file import encode_rescue
 from crdtsync.storage.table.encoding import physical
 from crdtsync.transport.wire import encode
 
-SEED = 3  # of a simulated world with every kind of message
-OF_A_KIND = 12  # frames kept of each kind of message
+SEED = 3  # this simulation sends every message type
+FRAMES_PER_TYPE = 12  # frames kept per message type
 SEGMENTS = 4
 SEGMENT_BYTES = 4096
 VALUES = (
@@ -31,7 +31,7 @@ VALUES = (
 
 
 class Harvest:
-    """What one simulated run has said and stored."""
+    """The frames, chunks and WAL segments of one simulation run."""
 
     def __init__(self) -> None:
         self.frames: list[bytes] = []
@@ -42,7 +42,7 @@ class Harvest:
     def frame(self, message: Message) -> bytes:
         data = encode(message)
         self._kinds[type(message)] += 1
-        if self._kinds[type(message)] <= OF_A_KIND:
+        if self._kinds[type(message)] <= FRAMES_PER_TYPE:
             self.frames.append(data)
         if isinstance(message, Part) and message.rows.count and len(self.parts) < 200:
             self.parts.append(message.rows)
@@ -51,7 +51,7 @@ class Harvest:
 
 @lru_cache(maxsize=1)
 def harvest() -> Harvest:
-    """The run, made once."""
+    """Run the simulation once and return what it produced."""
     found, disks = Harvest(), []
     opened = SimDisk.__init__
 
@@ -71,7 +71,7 @@ def harvest() -> Harvest:
 
 
 def rows() -> list[tuple[bytes, bytes]]:
-    """Rows as a receiver unpacks them."""
+    """Return the rows of the collected chunks, as a receiver unpacks them."""
     return [
         row
         for part in harvest().parts
@@ -88,7 +88,7 @@ def row_keys() -> list[bytes]:
 
 
 def stored_rows() -> list[bytes]:
-    """Key and value of the row table, the length of the key first."""
+    """Return row table entries, each as key length, key and value."""
     stored = []
     for rowkey, image in rows():
         key = physical(1, rowkey)
@@ -109,10 +109,10 @@ def payloads() -> list[bytes]:
 
 
 def sealed(body: bytes) -> bytes:
-    """A body behind a checksum that fits: what follows the checksum is to be reached, too."""
+    """Prefix a rescue file body with a valid checksum, so that the fuzzer reaches the code behind the check."""
     return b"CRDTRSC1" + zlib.crc32(body).to_bytes(4, "little") + body
 
 
 def each(items: list[bytes]) -> Iterator[bytes]:
-    """The distinct ones."""
+    """Yield the items without duplicates."""
     yield from dict.fromkeys(items)

@@ -1,4 +1,4 @@
-"""A served node without its sockets: the methods of both services called with whatever bytes, and what came of it."""
+"""The fuzz target for requests: calls the Data and Admin handlers with arbitrary bytes, without sockets."""
 
 from __future__ import annotations
 
@@ -21,25 +21,25 @@ from crdtsync.transport.pb import admin_pb2 as admin
 from crdtsync.transport.pb import data_pb2 as pb
 from tests.service.caller import add, operation, place, value
 
-PATIENCE = 0.02  # s that a call may wait for what does not come
+CALL_TIMEOUT = 0.02  # seconds that a call may block
 METHODS = (
     "apply", "read", "scan", "watch", "wait_for", "position", "describe", "apply_stream",
     "status", "members", "join", "leave", "evict", "list_rescue", "replay_rescue", "drop_rescue", "backup", "restore",
     "stop",
 )  # fmt: skip
-STREAMS = ("apply_stream", "restore")  # of requests: each has its length before it, two bytes
-CALLS_MAX = 2_000  # of one node, whose state must stay small
-SHAKEN = ("leave", "evict", "restore")  # after these the node may be another one
+STREAMS = ("apply_stream", "restore")  # request streams; each request has a two-byte length prefix
+CALLS_MAX = 2_000  # per node, to keep its state small
+DISRUPTIVE = ("leave", "evict", "restore")  # these may change the node's identity
 
 
 class Context:
-    """What a handler sees of its call: requests to read, a caller who goes after the first answer, little time."""
+    """A fake gRPC context with given requests, a short deadline, and a caller that leaves at the first response."""
 
     def __init__(self, requests: list[bytes]) -> None:
         self._requests = iter(requests)
 
     def time_remaining(self) -> float:
-        return PATIENCE
+        return CALL_TIMEOUT
 
     async def read(self) -> Any:
         return next(self._requests, grpc.aio.EOF)
@@ -48,8 +48,8 @@ class Context:
         raise ConnectionError("the caller has gone")
 
 
-class Served:
-    """One node, its services, and a loop to run them on."""
+class ServedNode:
+    """A node, its services and an event loop to run them on."""
 
     def __init__(self) -> None:
         self.loop, self.calls = asyncio.new_event_loop(), 0
@@ -64,13 +64,13 @@ class Served:
         self._methods = {name: getattr(data, name, None) or getattr(operators, name) for name in METHODS}
 
     def call(self, name: str, data: bytes) -> None:
-        """Call a method; raises what would end the call with INTERNAL, or be no error of ours."""
+        """Call a method. Raise if the error is not a crdtsync error, or would end the call with INTERNAL."""
         self.calls += 1
         streams = name in STREAMS
         context = Context(split(data) if streams else [])
         work = self._methods[name](context) if streams else self._methods[name](data, context)
         try:
-            self.loop.run_until_complete(asyncio.wait_for(work, PATIENCE * 5))
+            self.loop.run_until_complete(asyncio.wait_for(work, CALL_TIMEOUT * 5))
         except (TimeoutError, CallerGone):
             pass
         except (CrdtsyncError, Absent) as error:
@@ -86,25 +86,25 @@ class Served:
         self.loop.close()
 
 
-_served: list[Served] = []
+_served: list[ServedNode] = []
 
 
 def request(data: bytes) -> None:
-    """One call: the first byte is the method's number."""
+    """Make one call. The first byte selects the method."""
     name = METHODS[data[0] % len(METHODS)] if data else METHODS[0]
     if _served and _served[0].calls >= CALLS_MAX:
         _served.pop().close()
     if not _served:
-        _served.append(Served())
+        _served.append(ServedNode())
     try:
         _served[0].call(name, data[1:])
     finally:
-        if name in SHAKEN:
+        if name in DISRUPTIVE:
             _served.pop().close()
 
 
 def split(data: bytes) -> list[bytes]:
-    """The requests of a stream."""
+    """Split a stream's input into its length-prefixed requests."""
     requests = []
     while data:
         size = int.from_bytes(data[:2], "big")
@@ -114,7 +114,7 @@ def split(data: bytes) -> list[bytes]:
 
 
 def requests() -> list[bytes]:
-    """A well-formed one of every method, and several of those that take much."""
+    """Return a valid request for every method, and several for the methods with many options."""
     token = make_token("fuzzed", {"default": {0: 1}})
     every = [
         operation("gcounter.increment", "g", argument=2), operation("orset.add", "s", argument="x"),
@@ -158,5 +158,5 @@ def requests() -> list[bytes]:
 
 
 def joined(requests: list[bytes]) -> bytes:
-    """The requests of a stream in one."""
+    """Concatenate a stream's requests with length prefixes."""
     return b"".join(len(each).to_bytes(2, "big") + each for each in requests)

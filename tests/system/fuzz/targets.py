@@ -1,7 +1,7 @@
-"""What is fuzzed: a decoder, the inputs to begin with, and the errors that may come of it.
+"""The fuzz targets, each with its decoder, its seed inputs and its allowed errors.
 
-A target is a function of bytes.  It returns nothing and raises only what it is meant to; where two decoders read the
-same bytes, the compiled and the pure one, it also asserts that they say the same.
+A target takes bytes and suppresses the allowed errors, so any exception is a failure. Where a decoder has a compiled
+and a pure implementation, the target also asserts that they agree.
 """
 
 from __future__ import annotations
@@ -34,35 +34,35 @@ READERS = (
     "row_cell_value",
 )  # fmt: skip
 PURE, COMPILED = load("pure"), load(implementations()[-1])
-REFUSALS = ("ValueError", "OverflowError")  # what kernels may raise for bytes that are not well formed
+ALLOWED_ERRORS = ("ValueError", "OverflowError")  # allowed kernel errors for malformed bytes
 
 
 class Target(NamedTuple):
-    """One decoder."""
+    """A fuzz target and its seed inputs."""
 
     run: Callable[[bytes], None]
     seeds: Callable[[], list[bytes]]
-    share: float = 1.0  # of a campaign's inputs: those that take milliseconds get fewer
+    share: float = 1.0  # fraction of a campaign's input count; slow targets get less
 
 
 def same(name: str, *arguments: Any) -> Any:
-    """What a kernel gives, None when it refuses; the same on both implementations, down to the error's text."""
+    """Assert that both implementations of a kernel agree, even on error text. Return the result, or None on error."""
     compiled, plain = outcome(getattr(COMPILED, name), *arguments), outcome(getattr(PURE, name), *arguments)
     assert compiled == plain, f"{name}{arguments}: compiled {compiled}, pure {plain}"
     kind, result = compiled
-    assert kind in REFUSALS or not kind.endswith("Error"), f"{name}{arguments}: {kind}: {result}"
-    return None if kind in REFUSALS else result
+    assert kind in ALLOWED_ERRORS or not kind.endswith("Error"), f"{name}{arguments}: {kind}: {result}"
+    return None if kind in ALLOWED_ERRORS else result
 
 
 def image(data: bytes) -> None:
-    """Every reader of a row image."""
+    """Run every reader of an encoded row."""
     for name in READERS:
         same(name, data)
     same("row_covered", data, {0: 5, 1: 2**63})
 
 
 def join(data: bytes) -> None:
-    """Two images: the length of the first comes first."""
+    """Join two encoded rows. The input starts with the length of the first."""
     size = int.from_bytes(data[:2], "big")
     first, second = data[2 : 2 + size], data[2 + size :]
     ids = list(range(100, 400))
@@ -78,7 +78,7 @@ def _pairs() -> list[bytes]:
 
 
 def columns(data: bytes) -> None:
-    """The columns of a part, then all that is done with its rows before they are joined."""
+    """Unpack a chunk's columns, then run every step that precedes the join of its rows."""
     part = _part(data)
     rows = same("rows_unpack", part.count, part.keys, part.images, len(part.actors))
     if rows is not None:
@@ -94,7 +94,7 @@ def columns(data: bytes) -> None:
 
 
 def _part(data: bytes) -> PackedRows:
-    """Number of actors (1 byte), of rows (2), bytes of the keys (2), keys, images: whatever the bytes, it is a part."""
+    """Build a chunk from any bytes: actor count (1 byte), row count (2), size of the keys (2), keys, encoded rows."""
     actors, count, size = data[:1], int.from_bytes(data[1:3], "big"), int.from_bytes(data[3:5], "big")
     table = tuple(range(100, 100 + int.from_bytes(actors, "big")))
     return PackedRows(table, count, data[5 : 5 + size], data[5 + size :])
@@ -110,7 +110,7 @@ def _parts() -> list[bytes]:
 
 
 def frame(data: bytes) -> None:
-    """Frames between nodes."""
+    """Decode a replication frame."""
     try:
         decode_all(data)
     except BadFrame:
@@ -118,7 +118,7 @@ def frame(data: bytes) -> None:
 
 
 def journal(data: bytes) -> None:
-    """One segment of a journal, header and records, as recovery reads it."""
+    """Read one WAL segment, header and records, as recovery does."""
     header = decode_header(data)
     decode_record(data, 80, 1, 0)
     synced_after(data, 80, 1)
@@ -132,7 +132,7 @@ def journal(data: bytes) -> None:
 
 
 def table(data: bytes) -> None:
-    """Rows, log entries and records of the row table: a key and a value."""
+    """Decode a key and value from the row table as a row, a log entry and a metadata record."""
     size = int.from_bytes(data[:2], "big")
     key, value = data[2 : 2 + size], data[2 + size :]
     if len(key) < 5:
@@ -147,7 +147,7 @@ def table(data: bytes) -> None:
 
 
 def value(data: bytes) -> None:
-    """Stored values: refused, or exactly what encoding gives again."""
+    """Check that a stored value is either rejected or re-encodes to the same bytes."""
     try:
         found = values.decode(data)
     except ValueError:
@@ -156,7 +156,7 @@ def value(data: bytes) -> None:
 
 
 def token(data: bytes) -> None:
-    """Tokens."""
+    """Parse a token."""
     try:
         read_token(data.decode("latin-1"), (5, "node-a"))
     except InvalidToken:
@@ -164,19 +164,19 @@ def token(data: bytes) -> None:
 
 
 def rowkey(data: bytes) -> None:
-    """Row keys that the kernels let through can be read."""
+    """Check that any row key that the kernels accept can be parsed."""
     if same("keys_unpack", 1, _framed(data), 8) is not None:
         parsed = keys.parse(data)
         assert data.startswith(parsed.prefix) and keys.object_prefix(data) == parsed.prefix
 
 
 def _framed(key: bytes) -> bytes:
-    """A column of one row key (FORMAT.md, "Columns")."""
+    """Return a key column that holds one row key (see docs/reference/store-format.md)."""
     return bytes(PURE.varint_encode(0) + PURE.varint_encode(len(key)) + key)
 
 
 def rescue(data: bytes) -> None:
-    """Rescue files, with and without a checksum that fits."""
+    """Decode a rescue file, as given and with a valid checksum."""
     for content in (data, seeds.sealed(data[12:])):
         try:
             for part in decode_rescue(content).parts:
@@ -186,7 +186,7 @@ def rescue(data: bytes) -> None:
 
 
 def config(data: bytes) -> None:
-    """Settings, as they come from a file."""
+    """Build a configuration from a TOML file."""
     try:
         plain = msgspec.toml.decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):

@@ -1,1 +1,1 @@
-"""Bad inputs of every kind: each a typed error, a named counter, and no state change."""
+"""Bad input of every kind must raise a typed error, increment a named counter and leave the state unchanged."""

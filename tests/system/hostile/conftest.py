@@ -1,4 +1,4 @@
-"""A node with data and an honest peer, and a liar among its members."""
+"""Fixtures: a cluster of a node with data, an honest peer and a misbehaving member."""
 
 from __future__ import annotations
 
@@ -11,20 +11,20 @@ from crdtsync import Node
 from tests.system.hostile.liar import Liar
 from tests.system.hostile.watch import DEADLINE
 
-PATIENT = {"suspect_phi": 1e6, "listen": "127.0.0.1:0"}  # a liar sends no heartbeats
+LENIENT = {"suspect_phi": 1e6, "listen": "127.0.0.1:0"}  # `Liar` sends no heartbeats
 
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[Node]:
-    with crdtsync.open(None, name="a", **PATIENT) as node:
+    with crdtsync.open(None, name="a", **LENIENT) as node:
         yield node
 
 
 @pytest.fixture(scope="module")
 def friend(node: Node) -> Iterator[Node]:
-    with crdtsync.open(None, name="b", join=[node.address], **PATIENT) as friend:
+    with crdtsync.open(None, name="b", join=[node.address], **LENIENT) as friend:
         friend.orset("s").add("y")
-        node.orset("s").add("x")  # from here on under an actor that peers know
+        node.orset("s").add("x")  # from here on, it writes under an actor that peers know
         node.gcounter("g").increment(5)
         node.pncounter("p").increment(5)
         node.lwwregister("r").set("mine")

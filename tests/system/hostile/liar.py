@@ -1,4 +1,4 @@
-"""A client that speaks the protocol well enough to be let in, and then lies."""
+"""A fake peer that follows the protocol well enough to join a cluster, and then sends invalid messages."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ BUCKET = "default"
 
 
 class Liar:
-    """One hostile node, linked over loopback to the node under attack."""
+    """A misbehaving peer, connected over loopback to the node under test."""
 
-    ACTOR = 0xBAD << 52 | 1  # what it writes under
+    ACTOR = 0xBAD << 52 | 1  # the actor of its writes
 
     def __init__(self, node: Node, name: str = "liar") -> None:
         self.node, self.name = node, name
@@ -39,38 +39,38 @@ class Liar:
     def close(self) -> None:
         self.transport.stop()
 
-    # -- talking
+    # -- sending and receiving
     def dial(self) -> m.Hello:
-        """A fresh link; the node's Hello."""
+        """Open a new link and return the node's Hello."""
         ups = len(self.owner.ups)
         self.transport.connect(self.node.address)
         until(lambda: len(self.owner.ups) > ups, DEADLINE)
         self.link = self.owner.ups[-1][0]
-        return self.hear(m.Hello)
+        return self.expect(m.Hello)
 
     def send(self, message: m.Message) -> None:
         assert self.transport.send(self.link, message)
 
     def post(self, frame: bytes) -> None:
-        """Bytes that no encoder made, as a frame of their own: what waits for a link leaves joined into one."""
+        """Send raw bytes as a separate frame. Drain the outbox first, because queued frames are coalesced."""
         link = self.transport._links[self.link]
         until(lambda: link.outbox.queued_bytes == 0, DEADLINE)
         link.post(frame)
 
-    def heard(self, kind: type[M], wanted: Callable[[M], bool] = lambda message: True) -> list[M]:
+    def received(self, kind: type[M], wanted: Callable[[M], bool] = lambda message: True) -> list[M]:
         return [x for x in list(self.owner.got.get(self.link, ())) if isinstance(x, kind) and wanted(x)]
 
-    def hear(self, kind: type[M], wanted: Callable[[M], bool] = lambda message: True) -> M:
-        """Wait for a message of a kind on this link."""
-        until(lambda: self.heard(kind, wanted), DEADLINE)
-        return self.heard(kind, wanted)[0]
+    def expect(self, kind: type[M], wanted: Callable[[M], bool] = lambda message: True) -> M:
+        """Wait for a matching message on the current link, and return it."""
+        until(lambda: self.received(kind, wanted), DEADLINE)
+        return self.received(kind, wanted)[0]
 
     def is_down(self) -> bool:
         return self.link not in self.owner.links()
 
-    # -- being let in
+    # -- joining
     def hello(self, **lies: Any) -> m.Hello:
-        """Its Hello; fields by name replace what is right."""
+        """Return a valid Hello, with the fields in `lies` overridden."""
         self.start += 1
         cluster = self.node.local.store.identity.cluster() if self.members else 0
         plain: dict[str, Any] = {
@@ -82,24 +82,24 @@ class Liar:
         return m.Hello(**(plain | lies))
 
     def join(self) -> Liar:
-        """Become a member; the link is ready and both sides have announced."""
+        """Join the cluster. On return, the link is ready and both sides have sent an announcement."""
         self.dial()
         self.send(self.hello())
         self.send(m.JoinRequest(node=self.name, address=""))
-        self.members = self.hear(m.JoinAccept).members
+        self.members = self.expect(m.JoinAccept).members
         self.send(m.JoinDone(node=self.name, epoch=self.epoch()))
         mine = lambda update: any(r.node == self.name and r.state == MEMBER for r in update.members)  # noqa: E731
-        record = self.hear(m.MembersUpdate, mine).members[0]
+        record = self.expect(m.MembersUpdate, mine).members[0]
         self.members = (*(r for r in self.members if r.node != self.name), record)
         self.announce()
         return self
 
     def epoch(self) -> int:
-        """Of its own record."""
+        """Return the epoch of this peer's member record."""
         return next(record.epoch for record in self.members if record.node == self.name)
 
-    def again(self) -> Liar:
-        """A fresh link of a member, ready."""
+    def reconnect(self) -> Liar:
+        """Open a new link as a member, and wait until the node reports this peer as reachable."""
         self.dial()
         self.send(self.hello())
         self.announce()
@@ -107,9 +107,9 @@ class Liar:
         return self
 
     def ready(self) -> Liar:
-        """On a link that stands: what the node has ended, it has ended before it tells of it."""
+        """Reconnect if the link is down. The node closes a link before it reports the peer as unreachable."""
         until(lambda: self.is_down() or self.name in self.node.status()["reachable"], DEADLINE)
-        return self.again() if self.is_down() or not self.link else self
+        return self.reconnect() if self.is_down() or not self.link else self
 
     def announce(self, **lies: Any) -> None:
         self.seq += 1
@@ -119,13 +119,13 @@ class Liar:
         }  # fmt: skip
         self.send(m.Announce(**(plain | lies)))
 
-    # -- transfers
+    # -- deltas
     def clock(self, bucket: str = BUCKET) -> m.Clock:
-        """The node's own clock: where an honest push would begin."""
+        """Return the node's version vector, which is the base of a valid push."""
         return self.node.local.store.buckets.clock(bucket)
 
     def part(self, rows: PackedRows = NO_ROWS, target: m.Clock | None = None, **lies: Any) -> m.Part:
-        """A push that is right but for what is passed.  `target` is joined into the node's clock."""
+        """Return a valid push, except for the given overrides. `target` is merged over the base version vector."""
         base = lies.get("base", self.clock(lies.get("bucket", BUCKET)))
         plain: dict[str, Any] = {
             "transfer": next(self._transfers), "bucket": BUCKET, "push": True, "node": self.name, "start": self.start,
@@ -134,17 +134,17 @@ class Liar:
         return m.Part(**(plain | lies))
 
     def push(self, rows: PackedRows = NO_ROWS, target: m.Clock | None = None, **lies: Any) -> m.Message:
-        """Send it; the node's answer, a Credit or an Abort."""
+        """Send a push and return the node's reply, a Credit or an Abort."""
         part = self.part(rows, target, **lies)
         self.send(part)
         return self.answer(part.transfer)
 
     def answer(self, transfer: int) -> m.Message:
         kinds = (m.Credit, m.Abort)
-        found = lambda: [x for kind in kinds for x in self.heard(kind, lambda x: x.push and x.transfer == transfer)]  # noqa: E731
+        found = lambda: [x for kind in kinds for x in self.received(kind, lambda x: x.push and x.transfer == transfer)]  # noqa: E731
         until(lambda: bool(found()), DEADLINE)
         return found()[0]
 
     def next_dot(self) -> int:
-        """The seq of its next event, in the node's eyes."""
+        """Return the sequence number that the node expects for this peer's next event."""
         return self.clock().get(self.ACTOR, 0) + 1

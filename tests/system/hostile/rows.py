@@ -1,4 +1,4 @@
-"""Rows put together byte by byte, so that they can say what no kernel would."""
+"""Builds encoded rows byte by byte, so that tests can make rows that no kernel would produce."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def latest(context: Dots, actor: int, seq: int, stamp: int, payload: bytes, flag
 
 
 def cell(context: Dots, *numbers: int) -> bytes:
-    """owner, start, seq, p, n, base_seq, base_p, base_n"""
+    """Encode a counter cell. `numbers` are owner, start, seq, p, n, base_seq, base_p and base_n."""
     return b"\3" + dots(context) + b"".join(map(varint, numbers))
 
 

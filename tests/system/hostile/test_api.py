@@ -1,4 +1,4 @@
-"""Bad calls: keys, values, names, steps, depth, batches, tokens (list (d), items 1, 2 and 4)."""
+"""Invalid API calls: bad keys, values, names, counter amounts, nesting, batches, tokens and settings."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ from crdtsync.errors import (
     NegativeStep,
     ValueTooLarge,
 )
-from tests.system.hostile.watch import refusal
+from tests.system.hostile.watch import assert_rejected
 
 STEP_MAX = 2**63 - 1
 
@@ -62,7 +62,7 @@ def cyclic() -> list[Any]:
 
 
 def wide() -> Any:
-    """Small in memory, 4^16 items when written out."""
+    """Return a value that is small in memory but has 4^16 items when encoded."""
     value: Any = 1
     for _ in range(16):
         value = [value] * 4
@@ -117,7 +117,7 @@ NAMES: list[Case] = [
     ("watch of a bad bucket", InvalidKey, lambda n: n.watch(bucket="b" * 65)),
     ("delete of an unknown type", InvalidValue, lambda n: n.delete("s", "blob")),
     ("remove of a bad field", InvalidKey, lambda n: n.map("m").remove("\0")),
-    ("a bad field asked for", InvalidKey, lambda n: "\0" in n.map("m")),
+    ("membership test of a bad field", InvalidKey, lambda n: "\0" in n.map("m")),
     ("a map deeper than the bound", InvalidKey, lambda n: deep_map(n, 17)),
 ]  # fmt: skip
 
@@ -137,7 +137,7 @@ BAD_VALUES: list[tuple[str, type[CrdtsyncError], Any]] = [
     ("int keys", InvalidValue, {1: 2}),
     ("one level too deep", InvalidValue, nested(17)),
     ("100000 levels", InvalidValue, nested(100_000)),
-    ("itself", InvalidValue, cyclic()),
+    ("a cyclic list", InvalidValue, cyclic()),
     ("1 MiB of text", ValueTooLarge, "x" * MIB),
     ("1 MiB of bytes", ValueTooLarge, b"x" * MIB),
     ("1 MiB inside", ValueTooLarge, [b"x" * MIB]),
@@ -152,7 +152,7 @@ VALUES: list[Case] = [
     ("element: a list", InvalidValue, lambda n: n.orset("s").add([1])),
     ("element: a dict in a tuple", InvalidValue, lambda n: n.gset("t").add(({},))),
     ("element: over 64 KiB", ValueTooLarge, lambda n: n.orset("s").add("x" * 65_536)),
-    ("element asked for", InvalidValue, lambda n: [1] in n.orset("s")),
+    ("membership test of a bad element", InvalidValue, lambda n: [1] in n.orset("s")),
     ("one bad element of many", InvalidValue, lambda n: n.orset("s").update([1, 2, math.nan])),
     ("resolve with a bad value", InvalidValue, lambda n: n.mvregister("v").resolve(math.nan)),
     ("discard of a bad element", InvalidValue, lambda n: n.orset("s").discard([1])),
@@ -251,14 +251,14 @@ TOKENS: list[Case] = [
     ("seq 0", InvalidToken, lambda n: wait(n, make_token(n.name, {"default": {1: 0}}))),
     ("seq -1", InvalidToken, lambda n: wait(n, make_token(n.name, {"default": {1: -1}}))),
     ("actor -1", InvalidToken, lambda n: wait(n, make_token(n.name, {"default": {-1: 1}}))),
-    ("watch after no token", InvalidToken, lambda n: n.watch(after="hello")),
+    ("watch after an invalid token", InvalidToken, lambda n: n.watch(after="hello")),
     *((f"cut at {at}", InvalidToken, lambda n, at=at: wait(n, own_token(n)[:at])) for at in range(0, 20, 3)),
     ("one character altered", InvalidToken, lambda n: wait(n, own_token(n)[:-2] + "__")),
 ]
 
 MEMBERSHIP: list[Case] = [
-    ("leave alone", MembershipMisuse, lambda n: n.leave(timeout=0)),
-    ("evict nobody", MembershipMisuse, lambda n: n.evict("nobody")),
+    ("leave without a cluster", MembershipMisuse, lambda n: n.leave(timeout=0)),
+    ("evict an unknown node", MembershipMisuse, lambda n: n.evict("nobody")),
     ("evict by a name of 64 KiB", MembershipMisuse, lambda n: n.evict("x" * 65_536)),
     ("evict itself", MembershipMisuse, lambda n: n.evict(n.name, force=True)),
 ]
@@ -268,13 +268,13 @@ CASES = [*NAMES, *VALUES, *COUNTERS, *FIELDS_AND_BATCHES, *TOKENS, *MEMBERSHIP]
 
 @pytest.mark.parametrize(("error", "call"), [case[1:] for case in CASES], ids=[case[0] for case in CASES])
 def test_bad_call(node: Node, error: type[CrdtsyncError], call: Call) -> None:
-    with refusal(node, error("").counter), pytest.raises(error) as raised:
+    with assert_rejected(node, error("").counter), pytest.raises(error) as raised:
         call(node)
     assert type(raised.value) is error
-    assert len(str(raised.value)) < 1000, "an error does not repeat what is too large"
+    assert len(str(raised.value)) < 1000, "the message must not quote oversized input"
 
 
-def test_a_refusal_counts_once(node: Node) -> None:
+def test_rejected_call_is_counted_once(node: Node) -> None:
     for error, call in ((InvalidKey, NAMES[0][2]), (BatchTooLarge, FIELDS_AND_BATCHES[-1][2]),
                         (CounterOverflow, COUNTERS[-2][2]), (InvalidToken, TOKENS[0][2])):  # fmt: skip
         name = error("").counter
@@ -287,7 +287,7 @@ def test_a_refusal_counts_once(node: Node) -> None:
 GOOD_NAMES = ["x" * 255, "a/b", "..", "a\nb", "\u00e9", "e\u0301", " ", "\x7f", "crdtsync", "\U0001f40d" * 63]
 
 
-def test_strange_but_good_names_are_kept_apart(node: Node) -> None:
+def test_unusual_valid_names_stay_distinct(node: Node) -> None:
     for number, name in enumerate(GOOD_NAMES):
         node.lwwregister(name).set(number)
         node.map("names").lwwregister(name).set(number)
@@ -296,7 +296,7 @@ def test_strange_but_good_names_are_kept_apart(node: Node) -> None:
     assert set(GOOD_NAMES) <= set(node.keys())
 
 
-def test_limits_themselves_are_allowed(node: Node) -> None:
+def test_values_exactly_at_the_limits_are_accepted(node: Node) -> None:
     node.lwwregister("limit").set(b"x" * (MIB - 5))
     node.lwwregister("depth").set(nested(16))
     assert node.lwwregister("depth").value == nested(16)
@@ -322,29 +322,29 @@ def test_too_many_buckets() -> None:
     with crdtsync.open(None, buckets_max=2) as node:
         node.flag("x").enable()
         node.bucket("b").flag("x").enable()
-        with refusal(node, "value_too_large"), pytest.raises(ValueTooLarge):
+        with assert_rejected(node, "value_too_large"), pytest.raises(ValueTooLarge):
             node.bucket("c").flag("x").enable()
 
 
-def test_too_many_starts_that_write() -> None:
-    """Members would refuse a clock with one more actor, and nothing of the bucket would travel any more."""
+def test_write_beyond_the_actor_limit_is_rejected() -> None:
+    """Peers would reject a version vector with one more actor, and the bucket would stop replicating."""
     with crdtsync.open(None, actors_per_part_max=3) as node:
         node.flag("x").enable()
         node.bucket("b").flag("x").enable()
         for bucket in ("b", "full"):
             node.local.store.applier.apply(bucket, [], {5: 1, 6: 1, 7: 1}, {}, 0)
-        with refusal(node, "actors_exhausted"), pytest.raises(ActorsExhausted):
+        with assert_rejected(node, "actors_exhausted"), pytest.raises(ActorsExhausted):
             node.bucket("full").flag("x").enable()
         full = node.bucket("full")
         for batch in (full.batch(), full.batch(request_id="r")):
-            with refusal(node, "actors_exhausted"), pytest.raises(ActorsExhausted), batch:
+            with assert_rejected(node, "actors_exhausted"), pytest.raises(ActorsExhausted), batch:
                 full.pncounter("c").increment()
-        node.bucket("b").flag("y").enable()  # this start is in its clock already
+        node.bucket("b").flag("y").enable()  # this incarnation is already in its version vector
         assert node.status()["buckets"]["full"]["actors_left"] == 0
 
 
-def test_a_batch_does_not_follow_into_a_thread(node: Node) -> None:
-    """What a thread started inside a batch writes is its own; it does not join, or break, the batch."""
+def test_batch_is_not_inherited_by_a_new_thread(node: Node) -> None:
+    """A thread started inside a batch writes independently. It neither joins nor breaks the batch."""
     with node.batch():
         node.flag("batched").enable()
         thread = threading.Thread(target=lambda: node.flag("on its own").enable())
@@ -355,11 +355,11 @@ def test_a_batch_does_not_follow_into_a_thread(node: Node) -> None:
 
 
 @pytest.mark.parametrize("ahead", [0, 1, 10**9])
-def test_a_local_clock_beyond_all_stamps(ahead: int) -> None:
+def test_local_clock_beyond_the_last_timestamp_rejects_writes(ahead: int) -> None:
     with crdtsync.open(None) as node:
         node.lwwregister("r").set("before")
         node.local.store.core.hybrid._now_ms = lambda: (STAMP_LAST >> 16) + 1 + ahead
-        with refusal(node, "clock_exhausted"), pytest.raises(OverflowError):
+        with assert_rejected(node, "clock_exhausted"), pytest.raises(OverflowError):
             node.lwwregister("r").set("after")
         assert node.lwwregister("r").value == "before"
 
@@ -373,7 +373,7 @@ BAD_SETTINGS: list[tuple[str, type[CrdtsyncError], dict[str, Any]]] = [
     ("infinite", ConfigError, {"pull_interval": math.inf}),
     ("unknown durability", ConfigError, {"durability": "never"}),
     ("batch above part", ConfigError, {"cluster": {"batch_bytes_max": 8 * MIB}}),
-    ("part aimed above its bound", ConfigError, {"part_bytes": 32 * MIB}),
+    ("part_bytes above its limit", ConfigError, {"part_bytes": 32 * MIB}),
     ("value above batch", ConfigError, {"cluster": {"value_bytes_max": 3 * MIB}}),
     ("unknown cluster setting", ConfigError, {"cluster": {"colour": 1}}),
     ("port 65536", ConfigError, {"listen": "127.0.0.1:65536"}),
@@ -381,7 +381,7 @@ BAD_SETTINGS: list[tuple[str, type[CrdtsyncError], dict[str, Any]]] = [
     ("a port that is no number", ConfigError, {"listen": "127.0.0.1:\u0661"}),
     ("negative port", ConfigError, {"listen": "127.0.0.1:-1"}),
     ("all interfaces", InsecureAddress, {"listen": "0.0.0.0:0"}),
-    ("a name that may be anywhere", InsecureAddress, {"listen": "example.invalid:1"}),
+    ("a host name that is not loopback", InsecureAddress, {"listen": "example.invalid:1"}),
     ("looks like loopback", InsecureAddress, {"listen": "127.0.0.1.example:1"}),
     ("join without listen", ConfigError, {"join": ["127.0.0.1:1"]}),
     ("join at a public address", InsecureAddress, {"listen": "127.0.0.1:0", "join": ["192.0.2.1:1"]}),
@@ -393,7 +393,7 @@ BAD_SETTINGS: list[tuple[str, type[CrdtsyncError], dict[str, Any]]] = [
 
 @pytest.mark.parametrize(("error", "settings"), [case[1:] for case in BAD_SETTINGS], ids=[c[0] for c in BAD_SETTINGS])
 def test_bad_setting(error: type[CrdtsyncError], settings: dict[str, Any], tmp_path: Any) -> None:
-    """There is no node to count on; but nothing is left behind either."""
+    """There is no node whose counter could be checked, but the directory must remain usable."""
     with pytest.raises(error):
         crdtsync.open(tmp_path / "a", **settings)
     crdtsync.open(tmp_path / "a").close()

@@ -1,4 +1,4 @@
-"""Stamps and clocks (list (d), item 4): what lies ahead can be overwritten, what leaves no room is refused."""
+"""Extreme timestamps and wall clocks: a future timestamp can be overwritten, unless it is the last possible one."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from crdtsync.replication import messages as m
 from crdtsync.rows.values import encode
 from tests.system.hostile.liar import Liar
 from tests.system.hostile.rows import columns, latest
-from tests.system.hostile.watch import DEADLINE, counters, refusal, works
+from tests.system.hostile.watch import DEADLINE, assert_rejected, assert_working, counters
 from tests.system.integration.waiting import until
 
 YEAR = 365 * 86_400_000  # ms
 
 
 def push_stamp(liar: Liar, name: str, stamp: int) -> m.Message:
-    """A register of that name, written by the liar under `stamp`."""
+    """Push a write to the LWW register `name` with the timestamp `stamp`."""
     seq = liar.next_dot()
     row = (name.encode() + b"\0l", latest([(0, seq)], 0, seq, stamp, encode("liar's")))
     return liar.push(columns([row], (Liar.ACTOR,)), {Liar.ACTOR: seq})
@@ -35,11 +35,11 @@ def now_ms() -> int:
     1,
     0xFFFF,
     pytest.param(stamp_of_ms(now_ms()) | 0xFFFF, id="a full logical counter"),
-    pytest.param(stamp_of_ms(now_ms() + 10 * YEAR), id="now and 10 years"),
-    pytest.param(stamp_of_ms(now_ms() + 10 * YEAR) | 0xFFFF, id="the same with a full counter"),
+    pytest.param(stamp_of_ms(now_ms() + 10 * YEAR), id="10 years ahead"),
+    pytest.param(stamp_of_ms(now_ms() + 10 * YEAR) | 0xFFFF, id="10 years ahead with a full counter"),
     pytest.param(STAMP_LAST - 2, id="two before the last"),
 ])  # fmt: skip
-def test_a_stamp_that_can_be_overwritten(node: Node, friend: Node, liar: Liar, stamp: int) -> None:
+def test_extreme_timestamp_can_be_overwritten(node: Node, friend: Node, liar: Liar, stamp: int) -> None:
     liar.ready()
     name = f"r{stamp}"
     assert isinstance(push_stamp(liar, name, stamp), m.Credit)
@@ -54,7 +54,7 @@ def test_a_stamp_that_can_be_overwritten(node: Node, friend: Node, liar: Liar, s
     assert node.digest() == friend.digest()
 
 
-def test_a_stamp_far_ahead_is_counted(node: Node, liar: Liar) -> None:
+def test_far_future_timestamp_is_counted(node: Node, liar: Liar) -> None:
     liar.ready()
     before = counters(node).get("clock_skew_stamps", 0)
     assert isinstance(push_stamp(liar, "ahead", stamp_of_ms(now_ms() + 10 * YEAR)), m.Credit)
@@ -63,18 +63,18 @@ def test_a_stamp_far_ahead_is_counted(node: Node, liar: Liar) -> None:
     assert counters(node)["clock_skew_stamps"] == before + 1
 
 
-def test_the_last_stamp_there_is(node: Node, liar: Liar) -> None:
-    """It can be taken in, since it is below what is refused; writing after it is a typed error, here and everywhere."""
+def test_largest_timestamp_is_accepted_but_cannot_be_overwritten(node: Node, liar: Liar) -> None:
+    """The largest valid timestamp is accepted, but any later write to that register raises a typed error."""
     liar.ready()
     assert isinstance(push_stamp(liar, "last", STAMP_LAST), m.Credit)
     for write in (lambda: node.lwwregister("last").set(1), node.lwwregister("last").clear, lambda: node.delete("last")):
-        with refusal(node, "clock_exhausted"), pytest.raises(ClockExhausted):
+        with assert_rejected(node, "clock_exhausted"), pytest.raises(ClockExhausted):
             write()
     assert node.lwwregister("last").value == "liar's"
     node.lwwregister("another").set("as ever")
 
 
-def test_a_foreign_clock_drives_no_other_register(node: Node, liar: Liar) -> None:
+def test_future_timestamp_does_not_affect_other_registers(node: Node, liar: Liar) -> None:
     from crdtsync.kernels import row_latest
 
     liar.ready()
@@ -85,9 +85,9 @@ def test_a_foreign_clock_drives_no_other_register(node: Node, liar: Liar) -> Non
 
 
 @pytest.mark.parametrize("wall_ms", [0, 1, 2**63 - 1], ids=["0", "1", "2^63 - 1"])
-def test_a_wall_clock_far_off(node: Node, liar: Liar, wall_ms: int) -> None:
+def test_skewed_peer_wall_clock_raises_an_alarm(node: Node, liar: Liar, wall_ms: int) -> None:
     liar.ready()
-    with refusal(node, "clock_skew_alarm"):
+    with assert_rejected(node, "clock_skew_alarm"):
         liar.announce(wall_ms=wall_ms)
         until(lambda: node.status()["peers"]["liar"]["skew_alarm"], DEADLINE)
-    works(node)
+    assert_working(node)

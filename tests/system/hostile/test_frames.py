@@ -1,4 +1,4 @@
-"""Bytes that are no frames, on the link of a member (list (d), item 1): the link ends, and nothing else does."""
+"""A malformed frame from a member closes its link and affects nothing else."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from crdtsync.transport.pb import replication_pb2 as pb
 from crdtsync.transport.wire import encode
 from tests.system.hostile.liar import Liar
 from tests.system.hostile.rows import columns, presence, varint
-from tests.system.hostile.watch import DEADLINE, refusal, state, works
+from tests.system.hostile.watch import DEADLINE, assert_rejected, assert_working, state
 from tests.system.integration.waiting import until
 
 BIG = 2**63
@@ -27,12 +27,12 @@ def field(number: int, *pieces: bytes) -> bytes:
 
 
 def framed(**body: Any) -> bytes:
-    """A frame of one message, by the name of its field."""
+    """Return a frame with one message, given as a keyword named after its field."""
     return pb.Frame(messages=[pb.Message(**body)]).SerializeToString()
 
 
 def raw(kind: int, data: bytes) -> bytes:
-    """A frame of one message whose body is `data`."""
+    """Return a frame with one message whose body is `data`."""
     return field(1, field(kind, data))
 
 
@@ -53,7 +53,7 @@ def record(**fields: Any) -> Any:
 
 
 def nested(depth: int) -> bytes:
-    return b"\x0b" * depth + b"\x0c" * depth  # groups: the one shape that nests without lengths
+    return b"\x0b" * depth + b"\x0c" * depth  # only groups nest without length prefixes
 
 
 PART, BYE = 8, 14
@@ -68,12 +68,12 @@ FRAMES: list[tuple[str, bytes]] = [
     ("a length beyond the end", b"\x0a\x7f"),
     ("a length of 2^31", b"\x0a" + varint(2**31)),
     ("a length of 2^63", b"\x0a" + varint(2**63) + bytes(100)),
-    ("a number that does not end", b"\x0a" + b"\xff" * 11),
+    ("an unterminated varint", b"\x0a" + b"\xff" * 11),
     ("200 groups deep", raw(PART, nested(200))),
     ("100000 groups deep", raw(PART, nested(100_000))),
-    ("a group that ends nowhere", raw(PART, b"\x0b")),
-    ("text where a message is due", raw(PART, field(8, b"hello"))),
-    ("a number where text is due", raw(PART, b"\x10\x01" + b"\x12\xff")),
+    ("an unterminated group", raw(PART, b"\x0b")),
+    ("text instead of a message", raw(PART, field(8, b"hello"))),
+    ("a number instead of text", raw(PART, b"\x10\x01" + b"\x12\xff")),
     ("an odd number of actor bytes", raw(PART, field(10, field(1, b"1234567")))),
     ("10^6 empty messages", field(1, b"") * 10**6),
     ("10^6 empty records", raw(13, field(1, b"") * 10**6)),
@@ -82,7 +82,7 @@ FRAMES: list[tuple[str, bytes]] = [
     ("text with a surrogate", raw(BYE, field(1, b"\xed\xa0\x80"))),
     ("a node's name that is not UTF-8", raw(PART, field(4, b"\xff"))),
     ("a reason of 64 KiB", framed(bye=pb.Bye(reason="x" * 65_536))),
-    ("a state that is none", framed(members_update=pb.MembersUpdate(members=[record(state=9)]))),
+    ("an unknown state", framed(members_update=pb.MembersUpdate(members=[record(state=9)]))),
     ("no state", framed(members_update=pb.MembersUpdate(members=[record(state=0)]))),
     ("a negative state", framed(members_update=pb.MembersUpdate(members=[record(state=-1)]))),
     ("a member twice", framed(members_update=pb.MembersUpdate(members=[record(), record()]))),
@@ -91,7 +91,7 @@ FRAMES: list[tuple[str, bytes]] = [
     ("a member's name with NUL", framed(members_update=pb.MembersUpdate(members=[record(node="a\0b")]))),
     ("a member's address of 64 KiB", framed(members_update=pb.MembersUpdate(members=[record(address="x" * 65_536)]))),
     ("an epoch of 2^63", framed(members_update=pb.MembersUpdate(members=[record(epoch=BIG)]))),
-    ("a start of 2^64 - 1", framed(members_update=pb.MembersUpdate(members=[record(start=2**64 - 1)]))),
+    ("an incarnation of 2^64 - 1", framed(members_update=pb.MembersUpdate(members=[record(start=2**64 - 1)]))),
     ("10^5 members", framed(members_update=pb.MembersUpdate(members=[record(node=f"n{k}") for k in range(100_000)]))),
     ("more actors than seqs", part(target=clock([1, 2], [1]))),
     ("an actor twice", part(target=clock([1, 1], [1, 2]))),
@@ -105,8 +105,8 @@ FRAMES: list[tuple[str, bytes]] = [
     ("10^6 row actors", part(rows=pb.PackedRows(actors=range(1, 10**6), count=1, keys=b"xxxx", images=b"xxxx"))),
     ("2^63 rows in a byte", part(rows=pb.PackedRows(actors=[1], count=BIG, keys=b"x", images=b"x"))),
     ("2^40 rows in a byte", part(rows=pb.PackedRows(actors=[1], count=2**40, keys=b"x", images=b"x"))),
-    ("a part's number of 2^63", part(number=BIG)),
-    ("a part's start of 2^63", part(start=BIG)),
+    ("a chunk's number of 2^63", part(number=BIG)),
+    ("a chunk's incarnation of 2^63", part(start=BIG)),
     ("no bucket", part(bucket="")),
     ("a bucket's name of 65 bytes", part(bucket="b" * 65)),
     ("a bucket's name with NUL", part(bucket="a\0b")),
@@ -116,9 +116,9 @@ FRAMES: list[tuple[str, bytes]] = [
     ("a wall clock of 2^64 - 1", announce(wall_ms=2**64 - 1)),
     ("an announcement's number of 2^63", announce(seq=BIG)),
     ("an abort's code of 64 KiB", framed(abort=pb.Abort(code="x" * 65_536))),
-    ("a credit for part 2^63", framed(credit=pb.Credit(number=BIG))),
+    ("a credit for chunk 2^63", framed(credit=pb.Credit(number=BIG))),
     ("a setting twice", framed(hello=pb.Hello(node="x", state=1, settings=[pb.Setting(name="a")] * 2))),
-    ("protocols upside down", framed(hello=pb.Hello(node="x", state=1, protocol_min=2, protocol_max=1))),
+    ("an inverted protocol range", framed(hello=pb.Hello(node="x", state=1, protocol_min=2, protocol_max=1))),
     ("a good message before a bad one", encode(m.Bye(reason="closing")) + field(1, b"")),
 ]  # fmt: skip
 
@@ -126,37 +126,37 @@ FRAMES: list[tuple[str, bytes]] = [
 @pytest.mark.parametrize("frame", [frame for _, frame in FRAMES], ids=[what for what, _ in FRAMES])
 def test_bad_frame(node: Node, liar: Liar, frame: bytes) -> None:
     liar.ready()
-    with refusal(node, "bad_frame"):
+    with assert_rejected(node, "bad_frame"):
         liar.post(frame)
         until(liar.is_down, DEADLINE)
 
 
-def test_a_frame_cut_at_every_byte(node: Node, liar: Liar) -> None:
+def test_frame_truncated_at_any_byte_closes_the_link(node: Node, liar: Liar) -> None:
     liar.ready()
     seq = liar.next_dot()
     rows = columns([(b"s\0o\xa1z", presence([(0, seq)], [(0, seq)]))], (Liar.ACTOR,))
-    whole = encode(liar.part(rows, {Liar.ACTOR: seq}))
+    frame = encode(liar.part(rows, {Liar.ACTOR: seq}))
     before = state(node)
-    for at in range(len(whole)):
-        liar.dial()  # each costs its link; the others, a greeting one among them, go on
-        liar.post(whole[:at])
+    for at in range(len(frame)):
+        liar.dial()  # each one closes only its own link, even during a handshake
+        liar.post(frame[:at])
         until(liar.is_down, DEADLINE)
     assert state(node) == before
-    works(node)
+    assert_working(node)
 
 
-def test_a_frame_beyond_the_bound(node: Node, liar: Liar) -> None:
-    """Refused by name, on both sides."""
+def test_oversized_frame_is_rejected_by_the_node(node: Node, liar: Liar) -> None:
+    """Both sides count the rejection, and the sender learns which limit it exceeded."""
     liar.ready()
-    with refusal(node, "oversized_frame"):
+    with assert_rejected(node, "oversized_frame"):
         liar.post(bytes(16 * MIB + 1))
         until(liar.is_down, DEADLINE)
     assert "message_bytes_max" in liar.owner.downs[-1][1]
     assert liar.transport.copy_counters()["frames_refused"] == 1
 
 
-def test_a_frame_beyond_all_bounds(node: Node, liar: Liar) -> None:
-    """From twice the bound on gRPC itself refuses it, looks at no byte of it, and tells the sender alone why."""
+def test_frame_over_twice_the_limit_is_rejected_by_grpc(node: Node, liar: Liar) -> None:
+    """From twice the limit, gRPC itself rejects the frame unread and reports the reason only to the sender."""
     liar.ready()
     before, refused = state(node), liar.transport.copy_counters().get("frames_refused", 0)
     liar.post(bytes(40 * MIB))
@@ -165,26 +165,26 @@ def test_a_frame_beyond_all_bounds(node: Node, liar: Liar) -> None:
     assert liar.transport.copy_counters()["frames_refused"] == refused + 1
     until(lambda: "liar" not in node.status()["reachable"], DEADLINE)
     assert state(node) == before
-    works(node)
+    assert_working(node)
 
 
 STRAYS: list[tuple[str, str, Callable[[Liar], m.Message]]] = [
-    ("a part that nobody asked for", "unknown_transfer", lambda liar: liar.part(push=False)),
-    ("a repair that nobody asked for", "unknown_repair", lambda liar: m.RepairReply(
+    ("an unsolicited chunk", "unknown_transfer", lambda liar: liar.part(push=False)),
+    ("an unsolicited repair reply", "unknown_repair", lambda liar: m.RepairReply(
         bucket="default", clock={}, keys=columns([], ()), rows=columns([], ()))),
     ("a request for impossible keys", "bad_transfer", lambda liar: m.RepairRequest(
         bucket="default", clock={}, keys=columns([(b"nonsense", b"")], ()))),
     ("a second Hello", "hellos_repeated", lambda liar: liar.hello()),
-    ("somebody else asks to be let in", "bad_record", lambda liar: m.JoinRequest(node="other", address="")),
-    ("somebody else has joined", "bad_record", lambda liar: m.JoinDone(node="other", epoch=1)),
-    ("let in by nobody's leave", "joins_unasked", lambda liar: m.JoinAccept(cluster=7, members=(), buckets=("b",))),
+    ("a JoinRequest for another node", "bad_record", lambda liar: m.JoinRequest(node="other", address="")),
+    ("a JoinDone for another node", "bad_record", lambda liar: m.JoinDone(node="other", epoch=1)),
+    ("an unsolicited JoinAccept", "joins_unasked", lambda liar: m.JoinAccept(cluster=7, members=(), buckets=("b",))),
 ]  # fmt: skip
 
 
 @pytest.mark.parametrize(("counter", "make"), [case[1:] for case in STRAYS], ids=[case[0] for case in STRAYS])
 def test_stray_message(node: Node, liar: Liar, counter: str, make: Callable[[Liar], m.Message]) -> None:
     liar.ready()
-    with refusal(node, counter):
+    with assert_rejected(node, counter):
         liar.send(make(liar))
 
 
@@ -192,7 +192,7 @@ EARLY = [m.Bye(reason="x"), m.Pull(transfer=1, bucket="default", clock={})]
 
 
 @pytest.mark.parametrize("message", EARLY, ids=["Bye", "Pull"])
-def test_before_its_hello(node: Node, liar: Liar, message: m.Message) -> None:
+def test_message_before_hello_is_rejected(node: Node, liar: Liar, message: m.Message) -> None:
     liar.dial()
-    with refusal(node, "before_greeting"):
+    with assert_rejected(node, "before_greeting"):
         liar.send(message)

@@ -1,6 +1,6 @@
-"""The list of bad input at the edges, and where each item of it is tested; no item is without a test that there is.
+"""An index from each kind of bad external input to its tests, with a check that those tests exist.
 
-Floods and slowness on raw connections are listed by tests/system/floods, hostile peers by the other modules of this package.
+tests/system/floods covers floods and slow senders. The other modules of this package cover misbehaving peers.
 """
 
 from __future__ import annotations
@@ -12,13 +12,13 @@ import pytest
 
 TESTS = Path(__file__).parents[2]
 
-CALLS = {  # gRPC and HTTP/2: programs, operators (the same calls on a listener more) and nodes
+CALLS = {  # gRPC and HTTP/2 on the data, admin and replication ports
     "plaintext to a TLS port": ["security/test_diagnosis.py::test_plaintext_to_a_tls_port"],
     "TLS to a plaintext port": ["security/test_diagnosis.py::test_tls_to_a_plaintext_port"],
     "expired": ["security/test_diagnosis.py::test_a_certificate_that_has_ended_since"],
-    "not yet valid, and other broken sets": ["security/test_files.py::test_each_mistake_is_told_by_name"],
-    "of another name": ["security/test_diagnosis.py::test_a_server_of_another_name"],
-    "of another authority": [
+    "not yet valid, and other bad files": ["security/test_files.py::test_each_mistake_is_told_by_name"],
+    "wrong certificate name": ["security/test_diagnosis.py::test_a_server_of_another_name"],
+    "wrong certificate authority": [
         "security/test_mutual.py::test_other_authority",
         "cli/test_denied.py::test_anybody_else_is_denied",
     ],
@@ -30,7 +30,7 @@ CALLS = {  # gRPC and HTTP/2: programs, operators (the same calls on a listener 
     "SETTINGS flood": ["system/floods/test_floods.py::test_settings_without_end"],
     "RST_STREAM flood": ["system/floods/test_floods.py::test_rapid_resets"],
     "CONTINUATION flood": ["system/floods/test_floods.py::test_headers_that_go_on_and_on"],
-    "headers that unpack to much": ["system/floods/test_floods.py::test_metadata_of_a_megabyte"],
+    "HPACK bomb": ["system/floods/test_floods.py::test_metadata_of_a_megabyte"],
     "stream never read, half-closed": ["system/floods/test_floods.py::test_answers_that_are_never_read"],
     "10^5 watches": ["system/floods/test_floods.py::test_watches_without_end"],
     "authority header tricks": ["system/floods/test_floods.py::test_tricks_with_the_authority"],
@@ -47,7 +47,7 @@ CALLS = {  # gRPC and HTTP/2: programs, operators (the same calls on a listener 
         "service/test_hostile.py::test_garbage_in_binary_metadata_does_no_harm",
         "transport/test_hostile.py::test_metadata_beyond_bounds",
     ],
-    "compressed bombs between nodes": ["transport/test_hostile.py::test_oversized_frame"],
+    "compression bombs between nodes": ["transport/test_hostile.py::test_oversized_frame"],
     "an unknown method": [
         "service/test_hostile.py::test_what_gRPC_refuses_never_reaches_the_node",
         "transport/test_hostile.py::test_unknown_method",
@@ -78,16 +78,16 @@ OPERATORS = {  # files, directories, settings, certificates, logs
         "backup/test_damage.py::test_a_file_that_is_cut_off_anywhere",
         "backup/test_damage.py::test_a_bit_that_is_flipped_anywhere",
     ],
-    "something that is no backup, to a running node": [
+    "restore of a non-backup into a running node": [
         "service/test_admin.py::test_a_restore_of_what_is_no_backup_changes_nothing"
     ],
     "a backup of another cluster": ["backup/test_merge.py::test_backups_of_another_cluster"],
     "a backup of a newer format": ["backup/test_damage.py::test_a_newer_format_says_so"],
-    "a directory that is not ours": [
+    "a foreign directory": [
         "storage/test_directory.py::test_a_foreign_directory_is_refused_and_left_alone",
         "cli/test_start.py::test_a_directory_that_is_something_else",
     ],
-    "links": [
+    "symlinks": [
         "storage/test_directory.py::test_a_second_open_in_one_process_is_refused",
         "storage/test_directory.py::test_a_file_in_the_way_is_a_foreign_directory",
         "cli/test_paths.py::test_a_restore_follows_no_link_that_was_planted",
@@ -106,16 +106,16 @@ OPERATORS = {  # files, directories, settings, certificates, logs
         "cli/test_config.py::test_text_that_is_no_value",
     ],
     "bad ports, and beyond loopback without TLS": ["cli/test_paths.py::test_addresses_that_may_not_be"],
-    "a key that all can read": [
+    "a world-readable key": [
         "security/test_files.py::test_a_key_that_all_can_read_is_told",
         "cli/test_tls.py::test_keys_are_for_their_owner_only",
     ],
-    "lines in the log": [
+    "log injection": [
         "cli/test_paths.py::test_names_write_no_lines_into_the_log",
         "daemon/test_grpclog.py::test_a_stranger_writes_no_lines_of_its_own",
         "daemon/test_logs.py::test_what_others_say_begins_no_line_of_text",
     ],
-    "lines in metrics": ["web/test_metrics.py::test_names_that_are_hostile_are_escaped"],
+    "metrics injection": ["web/test_metrics.py::test_names_that_are_hostile_are_escaped"],
     "control characters on the terminal": ["cli/test_data.py::test_keys_and_values_cannot_steer_the_terminal"],
     "import files": [
         "cli/test_transfer.py::test_a_wrong_line_is_named_and_its_batch_is_not_written",

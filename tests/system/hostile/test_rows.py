@@ -1,4 +1,4 @@
-"""Bad transfers from a member over a real link: dots, contexts, bodies, keys, values (list (d), items 2 and 3)."""
+"""Invalid deltas from a member over a real link: bad dots, contexts, row bodies, keys, values and chunk headers."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from crdtsync.rows.packed import PackedRows
 from crdtsync.rows.values import encode
 from tests.system.hostile.liar import Liar
 from tests.system.hostile.rows import cell, columns, dots, latest, presence, values, varint
-from tests.system.hostile.watch import DEADLINE, counters, refusal, state, works
+from tests.system.hostile.watch import DEADLINE, assert_rejected, assert_working, counters, state
 
 X = encode("x")
 BIG = 2**63 - 1
@@ -26,7 +26,7 @@ Lie = Callable[[Liar], m.Part]
 
 
 def one(make: Callable[[int], Row | list[Row]], actors: tuple[int, ...] = (Liar.ACTOR,)) -> Lie:
-    """A push of rows made from the liar's next seq, claimed as they should be."""
+    """Return a builder of a push with a valid header, whose rows `make` builds from the peer's next seq."""
 
     def lie(liar: Liar) -> m.Part:
         seq = liar.next_dot()
@@ -65,12 +65,12 @@ def column(change: Callable[[PackedRows], PackedRows]) -> Lie:
     return lie
 
 
-def claim(**lies: Callable[[Liar], object]) -> Lie:
+def header(**lies: Callable[[Liar], object]) -> Lie:
     return lambda liar: liar.part(**{name: lie(liar) for name, lie in lies.items()})
 
 
 def own(liar: Liar) -> int:
-    """The actor of the node itself."""
+    """Return the actor of the node under test."""
     return liar.node.local.store.identity.actor()
 
 
@@ -79,14 +79,14 @@ def mine(liar: Liar, beyond: int = 0) -> m.Clock:
 
 
 def with_own(liar: Liar) -> m.Part:
-    """A row that holds an event of the node's own actor which it never wrote."""
+    """Return a push whose row has an event of the node's own actor that the node never wrote."""
     actors = tuple(sorted([own(liar), Liar.ACTOR]))
     at, seq = actors.index(own(liar)), liar.clock()[own(liar)] + 5
     return liar.part(columns([(b"s\0o" + X, presence([(at, seq)], [(at, seq)]))], actors), {own(liar): seq})
 
 
 def known(kind: bytes, change: Callable[[int, int, int], bytes]) -> Lie:
-    """A row of the node under its own known dot with other content, with a dot of the liar's to make it news."""
+    """Return a builder of a push that reuses one of the node's dots with other content, plus a new dot of the peer."""
 
     def lie(liar: Liar) -> m.Part:
         store = liar.node.local.store
@@ -94,11 +94,11 @@ def known(kind: bytes, change: Callable[[int, int, int], bytes]) -> Lie:
         from crdtsync.kernels import row_context
 
         actors = tuple(sorted([own(liar), Liar.ACTOR]))
-        at, his, seq = actors.index(own(liar)), actors.index(Liar.ACTOR), liar.next_dot()
+        at, peer_at, seq = actors.index(own(liar)), actors.index(Liar.ACTOR), liar.next_dot()
         dot = dict(row_context(image))[store.core.actors.index[own(liar)]]
         if kind.endswith((b"p", b"g")):
             key = key[:-4] + at.to_bytes(4, "big")
-        context = dots(sorted([(at, dot), (his, seq)]))
+        context = dots(sorted([(at, dot), (peer_at, seq)]))
         return liar.part(columns([(key, image[:1] + context + change(at, dot, seq))], actors), {Liar.ACTOR: seq})
 
     return lie
@@ -121,9 +121,9 @@ DOTS: list[tuple[str, Lie]] = [
     ("seq 2^64 - 1, a negative one", one(lambda q: (b"s\0o" + X, presence([(0, 2**64 - 1)], [])))),
     ("seq of 70 bits", one(lambda q: (b"s\0o" + X, presence([(0, 2**70)], [])))),
     ("seq 2^63", one(lambda q: (b"s\0o" + X, presence([(0, 2**63)], [])))),
-    ("a row from the future of its claim", one(lambda q: (b"s\0o" + X, presence([(0, q + 1)], [(0, q + 1)])))),
-    ("a row 10^12 beyond its claim", one(lambda q: (b"s\0o" + X, presence([(0, q + 10**12)], [])))),
-    ("our own actor's events in a claim", lambda liar: liar.part(target=mine(liar, 1))),
+    ("a row beyond the sender's version vector", one(lambda q: (b"s\0o" + X, presence([(0, q + 1)], [(0, q + 1)])))),
+    ("a row 10^12 beyond the version vector", one(lambda q: (b"s\0o" + X, presence([(0, q + 10**12)], [])))),
+    ("our own actor's events in the version vector", lambda liar: liar.part(target=mine(liar, 1))),
     ("our own actor's events, 10^12 of them", lambda liar: liar.part(target=mine(liar, 10**12))),
     ("our own actor's event in a row", with_own),
     ("a live dot outside the context", one(lambda q: (b"s\0o" + X, presence([(0, q)], [(0, q + 1)])))),
@@ -163,9 +163,9 @@ BODIES: list[tuple[str, Lie]] = [
     ("a deleted register with a value", one(lambda q: (b"r2\0l", latest([(0, q)], 0, q, 1, X, flags=1)))),
     ("unknown flags", one(lambda q: (b"r2\0l", latest([(0, q)], 0, q, 1, X, flags=7)))),
     ("an unknown kind", one(lambda q: (b"s\0o" + X, b"\4" + presence([(0, q)], [])[1:]))),
-    ("no image", one(lambda q: (b"s\0o" + X, b""))),
-    ("bytes after an image", one(lambda q: (b"s\0o" + X, presence([(0, q)], []) + b"\0"))),
-    ("a number longer than it must be", one(lambda q: (b"s\0o" + X, b"\0\x81\0" + presence([(0, q)], [])[2:]))),
+    ("an empty encoded row", one(lambda q: (b"s\0o" + X, b""))),
+    ("bytes after an encoded row", one(lambda q: (b"s\0o" + X, presence([(0, q)], []) + b"\0"))),
+    ("an overlong varint", one(lambda q: (b"s\0o" + X, b"\0\x81\0" + presence([(0, q)], [])[2:]))),
     ("a set row in a counter's place", added(b"p2\0p\0\0\0\0")),
     ("a set row in a register's place", added(b"r2\0l")),
     ("a counter row in a set's place", counter(0, 1, lambda q: q, 1, 0, 0, 0, 0, key=b"s\0o" + X)),
@@ -197,8 +197,8 @@ KEYS: list[tuple[str, Lie]] = [
     ("a key cut off", column(lambda r: msgspec.structs.replace(r, keys=r.keys[:-1]))),
     ("a key too many", column(lambda r: msgspec.structs.replace(r, keys=r.keys + b"\0\1x"))),
     ("a row less than counted", column(lambda r: msgspec.structs.replace(r, count=2))),
-    ("bytes after the images", column(lambda r: msgspec.structs.replace(r, images=r.images + b"\0"))),
-    ("no images", column(lambda r: msgspec.structs.replace(r, images=b""))),
+    ("bytes after the encoded rows", column(lambda r: msgspec.structs.replace(r, images=r.images + b"\0"))),
+    ("no encoded rows", column(lambda r: msgspec.structs.replace(r, images=b""))),
 ]
 
 ODD_BYTES: list[tuple[str, bytes]] = [
@@ -219,8 +219,8 @@ ODD_BYTES: list[tuple[str, bytes]] = [
     ("a small int as a big one", b"\xd4\x01\x05"),
     ("a big int with zeros before it", b"\xc7\x0a\x01\x00\x00\x80" + bytes(7)),
     ("an empty big int", b"\xc7\x00\x01"),
-    ("a Decimal that is none", b"\xc7\x03\x05abc"),
-    ("a Decimal written otherwise", b"\xc7\x03\x051.0"),
+    ("an invalid Decimal", b"\xc7\x03\x05abc"),
+    ("a non-canonical Decimal", b"\xc7\x03\x051.0"),
     ("a Decimal NaN", b"\xc7\x03\x05NaN"),
     ("a Decimal beyond all exponents", b"\xc7\x16\x051E99999999999999999999"),
     ("a date beyond the calendar", b"\xd7\x03" + struct.pack(">q", 2**63 - 1)),
@@ -253,36 +253,36 @@ VALUES: list[tuple[str, Lie]] = [
     *((f"values: {what}", multi(data)) for what, data in [*ODD_BYTES, *ONLY_IN_DICTS]),
 ]
 
-CLAIMS: list[tuple[str, Lie]] = [
-    ("a part in the name of another", claim(node=lambda liar: "b")),
-    ("a part in our own name", claim(node=lambda liar: liar.node.name)),
-    ("a push of two parts", claim(number=lambda liar: 1)),
-    ("a push without an end", claim(last=lambda liar: False)),
-    ("a push that is a scan", claim(scan=lambda liar: True)),
-    ("more forgotten than claimed", claim(floor=lambda liar: {1: 1})),
-    ("more on disk than claimed", claim(synced=lambda liar: {1: 1})),
-    ("a stamp floor of 2^64 - 1", claim(stamp_floor=lambda liar: 2**64 - 1)),
-    ("a stamp floor without room", claim(stamp_floor=lambda liar: STAMP_FLOOR_LAST + 1)),
+HEADERS: list[tuple[str, Lie]] = [
+    ("a chunk in another node's name", header(node=lambda liar: "b")),
+    ("a chunk in our own name", header(node=lambda liar: liar.node.name)),
+    ("a push of two chunks", header(number=lambda liar: 1)),
+    ("a push without an end", header(last=lambda liar: False)),
+    ("a push marked as a snapshot transfer", header(scan=lambda liar: True)),
+    ("a GC horizon beyond the version vector", header(floor=lambda liar: {1: 1})),
+    ("more synced than applied", header(synced=lambda liar: {1: 1})),
+    ("a stamp floor of 2^64 - 1", header(stamp_floor=lambda liar: 2**64 - 1)),
+    ("a stamp floor without room", header(stamp_floor=lambda liar: STAMP_FLOOR_LAST + 1)),
     ("a stamp of 2^64 - 1", one(lambda q: (b"r2\0l", latest([(0, q)], 0, q, 2**64 - 1, X)))),
     ("a stamp beyond the last", one(lambda q: (b"r2\0l", latest([(0, q)], 0, q, STAMP_LAST + 1, X)))),
     ("a stamp of 65 bits", one(lambda q: (b"r2\0l", latest([(0, q)], 0, q, 2**64, X)))),
 ]
 
-CASES = [*DOTS, *BODIES, *KEYS, *VALUES, *CLAIMS]
+CASES = [*DOTS, *BODIES, *KEYS, *VALUES, *HEADERS]
 
 
 @pytest.mark.parametrize("lie", [lie for _, lie in CASES], ids=[what for what, _ in CASES])
 def test_bad_push(node: Node, liar: Liar, lie: Lie) -> None:
     liar.ready()
-    with refusal(node, "bad_transfer"):
+    with assert_rejected(node, "bad_transfer"):
         part = lie(liar)
         liar.send(part)
         answer = liar.answer(part.transfer)
         assert isinstance(answer, m.Abort) and answer.code == "bad"
-    assert not liar.is_down(), "the link outlives a bad transfer"
+    assert not liar.is_down(), "a bad delta must not close the link"
 
 
-def test_every_truncation_of_a_column(node: Node, liar: Liar) -> None:
+def test_column_truncated_at_any_byte_is_rejected(node: Node, liar: Liar) -> None:
     liar.ready()
     part = counter(0, 1, lambda q: q, 1, 0, 0, 0, 0)(liar)
     before = state(node)
@@ -293,11 +293,11 @@ def test_every_truncation_of_a_column(node: Node, liar: Liar) -> None:
             answer = liar.push(rows, {Liar.ACTOR: liar.next_dot()})
             assert isinstance(answer, m.Abort) and answer.code == "bad", (field, at)
     assert state(node) == before
-    works(node)
+    assert_working(node)
 
 
-def test_the_good_row_that_the_lies_were_made_from(node: Node, friend: Node, liar: Liar) -> None:
-    """The builder itself is right: without a lie in it the push is taken, and goes round."""
+def test_unmodified_push_is_accepted(node: Node, friend: Node, liar: Liar) -> None:
+    """Control for the builders: an unmodified push is accepted and replicated."""
     liar.ready()
     for lie in (element(encode("honest")), register(X), multi(X), counter(0, 1, lambda q: q, 1, 0, 0, 0, 0)):
         part = lie(liar)
@@ -308,8 +308,8 @@ def test_the_good_row_that_the_lies_were_made_from(node: Node, friend: Node, lia
     assert friend.digest() == node.digest()
 
 
-def test_an_actor_takes_back_what_it_said(node: Node, liar: Liar) -> None:
-    """After the good rows above: stamps of one actor that descend, and sums that do."""
+def test_actor_cannot_lower_its_timestamp_or_sums(node: Node, liar: Liar) -> None:
+    """After valid rows, a lower timestamp or lower counter sums from the same actor are rejected."""
     liar.ready()
     first = [
         one(lambda q: (b"r3\0l", latest([(0, q)], 0, q, 1 << 56, X))),
@@ -322,29 +322,29 @@ def test_an_actor_takes_back_what_it_said(node: Node, liar: Liar) -> None:
     older = one(lambda q: (b"r3\0l", latest([(0, q)], 0, q, 1 << 55, X)))
     lower = counter(0, 1, lambda q: q, 8, 9, 0, 0, 0, key=b"p3\0p\0\0\0\0")
     for lie in (older, lower):
-        with refusal(node, "bad_transfer"):
+        with assert_rejected(node, "bad_transfer"):
             part = lie(liar)
             liar.send(part)
             answer = liar.answer(part.transfer)
             assert isinstance(answer, m.Abort) and answer.code == "bad"
 
 
-def test_a_gap_waits_for_what_is_missing(node: Node, liar: Liar) -> None:
-    """A push that builds on 10^12 events that nobody has: it is not applied, the node asks, and gives up."""
-    liar.again()
-    with refusal(node, "pushes_parked"):
+def test_push_after_a_gap_waits_for_the_missing_events(node: Node, liar: Liar) -> None:
+    """A push based on 10^12 missing events is held back. The node requests them, then gives up."""
+    liar.reconnect()
+    with assert_rejected(node, "pushes_parked"):
         base = liar.clock() | {Liar.ACTOR: 10**12}
         part = liar.part(columns([], ()), base=base, target=base)
         liar.send(part)
-        pull = liar.hear(m.Pull)
+        pull = liar.expect(m.Pull)
         assert pull.clock == liar.clock()
         liar.send(m.Abort(transfer=pull.transfer, push=False, code="gone"))
         answer = liar.answer(part.transfer)
         assert isinstance(answer, m.Abort) and answer.code == "stale_base"
 
 
-def test_harmless_oddities(node: Node, friend: Node, liar: Liar) -> None:
-    """An empty push, and a tombstone of what was never there, are taken; nobody sees a difference."""
+def test_empty_push_and_unknown_tombstone_change_nothing(node: Node, friend: Node, liar: Liar) -> None:
+    """An empty push and a tombstone for an unknown row are accepted, and change no visible state."""
     liar.ready()
     digest, items = node.digest(), list(node.items())
     assert isinstance(liar.push(), m.Credit)
@@ -355,4 +355,4 @@ def test_harmless_oddities(node: Node, friend: Node, liar: Liar) -> None:
     friend.wait_for(node.token(), DEADLINE)
     assert friend.digest() == digest
     assert "internal_error" not in counters(node)
-    works(node)
+    assert_working(node)

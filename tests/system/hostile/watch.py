@@ -1,4 +1,4 @@
-"""What an attack must leave alone, and what it must leave behind."""
+"""Assertions that bad input is counted and leaves the node unchanged and working."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def counters(node: Node) -> dict[str, int]:
 
 
 def state(node: Node) -> dict[str, Any]:
-    """Everything that a refused input may not change."""
+    """Return all the state that rejected input must not change."""
     store, status = node.local.store, node.status()
     with store.lock:
         buckets = {name: store.buckets.get(name) for name in sorted(store.core.named)}
@@ -33,8 +33,8 @@ def state(node: Node) -> dict[str, Any]:
         }
 
 
-def works(node: Node) -> None:
-    """The node takes a write and reads it."""
+def assert_working(node: Node) -> None:
+    """Assert that the node can write and read, and has counted no internal error."""
     before = node.pncounter("still works").value
     node.pncounter("still works").increment()
     assert node.pncounter("still works").value == before + 1
@@ -42,12 +42,12 @@ def works(node: Node) -> None:
 
 
 @contextmanager
-def refusal(node: Node, counter: str) -> Iterator[None]:
-    """What happens inside is refused: `counter` rises, nothing else changes, and the node works on."""
+def assert_rejected(node: Node, counter: str) -> Iterator[None]:
+    """Assert that the block's input is rejected: `counter` rises, the state is unchanged and the node still works."""
     before, counted = state(node), counters(node).get(counter, 0)
     yield
     until(lambda: counters(node).get(counter, 0) > counted, DEADLINE)
     after = state(node)
     for what in before:
         assert after[what] == before[what], what
-    works(node)
+    assert_working(node)

@@ -1,1 +1,1 @@
-"""Real processes: kills, partitions, old copies of directories, two live copies."""
+"""Tests with real nodes and processes: kills, partitions, corruption, copied directories and mixed versions."""

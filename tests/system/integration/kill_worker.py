@@ -1,7 +1,7 @@
-"""The process that is killed: opens the directory, checks what it finds, and goes on with the story.
+"""The process that gets killed: it opens the store, verifies its contents and continues the workload.
 
-Shared with its parent is a small mapped file of whole numbers: how many writes have returned, how many row changes that
-were, how long it took, what the process is doing.  It outlives the process as the journal's pages do.
+It shares a small memory-mapped file of integers with its parent: the number of acknowledged writes, their row changes,
+the time spent and the current phase. Like the pages of the WAL, the file survives the kill.
 """
 
 from __future__ import annotations
@@ -13,15 +13,15 @@ import time
 from pathlib import Path
 
 import crdtsync
-from tests.system.integration.story import Model, tell
+from tests.system.integration.story import Model, apply_write
 
-SHARED = 32  # bytes of four numbers: writes returned, steps in them, ns spent writing, phase
+SHARED = 32  # bytes, for four integers: acknowledged writes, their steps, ns spent writing, phase
 RETURNED, DONE, SPENT, PHASE = range(4)
 STARTING, OPENING, CHECKING, WRITING, WRONG = range(5)
 
 
 def shared_with(path: Path) -> memoryview[int]:
-    """The numbers in a file, each stored at once: `struct.pack_into` writes zeros first, which a kill may leave."""
+    """Map a file as integers that are stored atomically. `struct.pack_into` zeroes first, which a kill can expose."""
     with path.open("r+b") as file:
         return memoryview(mmap.mmap(file.fileno(), SHARED)).cast("Q")
 
@@ -38,23 +38,23 @@ def main(directory: str, shared_path: str, join: str) -> int:
     )
     shared[PHASE] = CHECKING
 
-    # A write that was under way may be there or not; anything else is a loss or an invention.
-    model.tell_to(returned)
+    # The write in flight may or may not be present. Any other difference is lost or phantom data.
+    model.advance_to(returned)
     wrong = model.differences(node)
     if wrong:
-        model.tell_to(returned + 1)
+        model.advance_to(returned + 1)
         if more := model.differences(node):
             shared[PHASE] = WRONG
-            print(f"after {returned} returned writes:", *wrong[:5], "or", *more[:5], sep="\n  ", flush=True)
+            print(f"after {returned} acknowledged writes:", *wrong[:5], "or", *more[:5], sep="\n  ", flush=True)
             return 1
     temporary = model_file.with_suffix(".new")
     temporary.write_bytes(pickle.dumps(model))
     temporary.replace(model_file)
 
-    number, spent, began = model.told, shared[SPENT], time.monotonic_ns()
+    number, spent, began = model.applied, shared[SPENT], time.monotonic_ns()
     shared[RETURNED], shared[PHASE] = number, WRITING
     while True:
-        done = tell(node, number)
+        done = apply_write(node, number)
         number += 1
         shared[RETURNED] = number
         shared[DONE] += done

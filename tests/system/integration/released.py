@@ -1,4 +1,4 @@
-"""A node of the first release, in a process of its own, from this repository's history."""
+"""Runs a node of the first release, taken from this repository's git history, in a subprocess."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 
 COMMIT = "5e1624e"
 ROOT = Path(__file__).parents[3]
-# Evaluates one expression a line, and answers with one line of JSON.
+# Evaluates one expression per line and replies with one line of JSON.
 WORKER = """
 import json, sys
 import crdtsync
@@ -28,11 +28,11 @@ for line in sys.stdin:
 
 
 class ReleasedError(Exception):
-    """An error that the released version raised: its class name and text."""
+    """An error raised by the released version, as its class name and message."""
 
 
 def unpack_release(target: Path) -> Path:
-    """Put the released package into `target`; skips the test in a source tree without the history."""
+    """Extract the released package into `target`. Skip the test if the git history is not available."""
     try:
         subprocess.run(["git", "cat-file", "-e", f"{COMMIT}^{{commit}}"], cwd=ROOT, capture_output=True, check=True)
     except (FileNotFoundError, subprocess.CalledProcessError):
@@ -53,7 +53,7 @@ class Released:
         )  # fmt: skip
 
     def __call__(self, expression: str) -> Any:
-        """The value of an expression, as JSON gives it back.  Raises ReleasedError."""
+        """Evaluate an expression and return its value after a JSON round trip. Raise ReleasedError if it fails."""
         assert self._process.stdin is not None and self._process.stdout is not None
         print(expression, file=self._process.stdin, flush=True)
         answer = json.loads(self._process.stdout.readline())
@@ -62,10 +62,10 @@ class Released:
         return answer["value"]
 
     def open(self, path: Path, **settings: object) -> str:
-        """Open a node, which expressions know as `node`; returns its address."""
+        """Open a node, available to expressions as `node`, and return its address."""
         return str(self(f"(node := crdtsync.open({str(path)!r}, listen='127.0.0.1:0', **{settings!r})).address"))
 
     def stop(self) -> None:
-        """End the process."""
+        """Kill the process."""
         self._process.kill()
         self._process.communicate()

@@ -1,6 +1,6 @@
-"""The process whose files are spoilt: tells `count` writes of the story, has them on its disk and at a peer, and waits.
+"""Writes the store that gets corrupted: applies `count` writes of the workload, syncs, prints a token and waits.
 
-It says "ready" then.  It stops in good order when its input ends, and never gets there when it is killed.
+It shuts down gracefully when stdin closes, unless it is killed first.
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from __future__ import annotations
 import sys
 
 import crdtsync
-from tests.system.integration.story import tell
+from tests.system.integration.story import apply_write
 
 
 def main(directory: str, join: str, count: str) -> int:
@@ -16,7 +16,7 @@ def main(directory: str, join: str, count: str) -> int:
         directory, listen="127.0.0.1:0", join=[join], checkpoint_interval=0.2, segment_bytes=8 * 1024 * 1024
     ) as node:
         for number in range(int(count)):
-            tell(node, number)
+            apply_write(node, number)
         node.sync()
         print(node.token(), flush=True)
         sys.stdin.read()

@@ -1,6 +1,6 @@
-"""A deterministic story of writes of every type, told twice: to a node, and to a model of plain Python values.
+"""A deterministic workload of writes of every type, which can be applied to a node and to a plain Python model.
 
-Write number i depends on i alone, so whoever knows how many writes returned knows the only state that there may be.
+Write number i depends only on i, so the number of acknowledged writes determines the expected state.
 """
 
 from __future__ import annotations
@@ -11,13 +11,13 @@ from crdtsync import Node
 
 MIX = 0x9E3779B97F4A7C15
 MASK = 2**64 - 1
-STRETCH = 64  # writes in a row that may all be steps of one counter: the short way of the kernels is for these
+RUN_LENGTH = 64  # length of a run of increments of one counter, which exercises the kernels' fast path
 COUNTERS = ("gcounter", "pncounter")
 KINDS = ("gcounter", "pncounter", "orset", "gset", "lwwregister", "mvregister", "flag", "map")
 
 
 def mixed(number: int) -> int:
-    """64 well-mixed bits of a number (splitmix64)."""
+    """Hash a number to 64 bits (splitmix64)."""
     number = (number + 1) * MIX & MASK
     number = (number ^ number >> 30) * 0xBF58476D1CE4E5B9 & MASK
     number = (number ^ number >> 27) * 0x94D049BB133111EB & MASK
@@ -25,11 +25,11 @@ def mixed(number: int) -> int:
 
 
 def steps(number: int) -> list[tuple[str, str, int, int]]:
-    """The (kind, key, action, argument) of write `number`; more than one is a batch."""
-    bits, stretch = mixed(number), mixed(number // STRETCH + 2**32)
-    if stretch % 4 == 0:
-        kind = COUNTERS[stretch // 4 % 2]
-        return [(kind, f"{kind}:{stretch // 8 % 23}", 1, bits % 50)]
+    """Return the (kind, key, action, argument) steps of write `number`. Several steps form a batch."""
+    bits, run = mixed(number), mixed(number // RUN_LENGTH + 2**32)
+    if run % 4 == 0:
+        kind = COUNTERS[run // 4 % 2]
+        return [(kind, f"{kind}:{run // 8 % 23}", 1, bits % 50)]
     count = 1 if bits % 2 else 2 + bits % 47
     return [one_step(mixed(bits + position)) for position in range(count)]
 
@@ -39,19 +39,19 @@ def one_step(bits: int) -> tuple[str, str, int, int]:
     return kind, f"{kind}:{bits // 64 % 23}", bits // 4096 % 16, bits // 65536 % 50
 
 
-def tell(node: Node, number: int) -> int:
-    """Carry write `number` out on a node; the number of its steps."""
+def apply_write(node: Node, number: int) -> int:
+    """Apply write `number` to a node and return its number of steps."""
     parts = steps(number)
-    if len(parts) == 1 and parts[0][0] != "map":  # a map's step is several writes
-        tell_one(node, *parts[0])
+    if len(parts) == 1 and parts[0][0] != "map":  # a map step makes several writes
+        apply_step(node, *parts[0])
     else:
         with node.batch():
             for part in parts:
-                tell_one(node, *part)
+                apply_step(node, *part)
     return len(parts)
 
 
-def tell_one(node: Any, kind: str, key: str, action: int, argument: int) -> None:
+def apply_step(node: Any, kind: str, key: str, action: int, argument: int) -> None:
     handle = getattr(node, kind)(key)
     if kind == "gcounter":
         handle.increment(1 + argument)
@@ -88,19 +88,19 @@ def tell_one(node: Any, kind: str, key: str, action: int, argument: int) -> None
 
 
 class Model:
-    """What the story means, in plain Python."""
+    """The expected state after a prefix of the workload, as plain Python values."""
 
     def __init__(self) -> None:
-        self.told = 0
+        self.applied = 0
         self.values: dict[str, Any] = {}
 
-    def tell_to(self, number: int) -> None:
-        while self.told < number:
-            for part in steps(self.told):
-                self.tell_one(*part)
-            self.told += 1
+    def advance_to(self, number: int) -> None:
+        while self.applied < number:
+            for part in steps(self.applied):
+                self.apply_step(*part)
+            self.applied += 1
 
-    def tell_one(self, kind: str, key: str, action: int, argument: int) -> None:
+    def apply_step(self, kind: str, key: str, action: int, argument: int) -> None:
         values = self.values
         if kind == "gcounter":
             values[key] = values.get(key, 0) + 1 + argument
@@ -129,7 +129,7 @@ class Model:
                 fields["last"] = argument
 
     def differences(self, node: Any) -> list[str]:
-        """Where a node's values differ from the model's."""
+        """Describe each key whose value on the node differs from the model."""
         wrong = []
         for kind in KINDS:
             for name in range(23):

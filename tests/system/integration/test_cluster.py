@@ -1,4 +1,4 @@
-"""Real nodes over loopback: joining under load, a partition by a proxy, a member that comes back elsewhere."""
+"""Real nodes over loopback: joining under load, a partition made by a proxy, and a member that changes its port."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def agree(*nodes: crdtsync.Node) -> None:
 
 @contextmanager
 def load(node: crdtsync.Node, name: str) -> Iterator[list[int]]:
-    """Writes as fast as it can, from a thread; gives the count of writes that returned."""
+    """Write continuously from a thread. Yield a one-item list with the count of acknowledged writes."""
     returned, stop = [0], threading.Event()
 
     def write() -> None:
@@ -53,7 +53,7 @@ def test_joining_under_load(tmp_path: Path) -> None:
             until(lambda: by_a[0] > 300, SECONDS)
             b = opened(tmp_path / "b", a.address)
             c = opened(tmp_path / "c", b.address)
-            assert c.gcounter("a").value > 300  # a joiner that is open holds what was there before
+            assert c.gcounter("a").value > 300  # open() returns only after the bootstrap
             with load(b, "b") as by_b, load(c, "c") as by_c:
                 until(lambda: min(by_b[0], by_c[0]) > 200, SECONDS)
         with b, c:
@@ -66,7 +66,7 @@ def test_joining_under_load(tmp_path: Path) -> None:
 
 def test_a_partition_heals(tmp_path: Path) -> None:
     with opened(tmp_path / "a") as a:
-        outward, inward = Proxy(connect=True), Proxy()  # what b dials, and who dials b
+        outward, inward = Proxy(connect=True), Proxy()  # for b's outgoing and incoming connections
         through = {"advertise": inward.address, "connect_proxy": outward.address}
         try:
             with opened(tmp_path / "b", a.address, **through) as b:
@@ -80,7 +80,7 @@ def test_a_partition_heals(tmp_path: Path) -> None:
                     b.pncounter("stock").decrement(1)
                     a.orset("set").add(f"a{number}")
                 b.orset("set").clear()
-                a.orset("set").add("b")  # not seen by the clear: it survives
+                a.orset("set").add("b")  # concurrent with the clear, so it survives
                 assert (a.pncounter("stock").value, b.pncounter("stock").value) == (200, -100)
                 outward.heal()
                 inward.heal()
@@ -92,7 +92,7 @@ def test_a_partition_heals(tmp_path: Path) -> None:
             inward.close()
 
 
-def test_a_member_comes_back_at_another_port(tmp_path: Path) -> None:
+def test_member_restarts_on_another_port(tmp_path: Path) -> None:
     with opened(tmp_path / "a") as a, opened(tmp_path / "b", a.address) as b:
         with opened(tmp_path / "c", b.address) as c:
             c.gcounter("hits").increment()
@@ -105,7 +105,7 @@ def test_a_member_comes_back_at_another_port(tmp_path: Path) -> None:
             assert a.gcounter("hits").value == 2
 
 
-def test_two_processes_on_one_directory_and_two_opens_in_one(tmp_path: Path) -> None:
+def test_directory_in_use_cannot_be_opened_by_any_process(tmp_path: Path) -> None:
     import subprocess
     import sys
 

@@ -1,4 +1,4 @@
-"""Old copies of directories, and two copies alive at once: no dot is used twice, nothing returns, nothing is lost."""
+"""Stale and concurrently running copies of a directory: no dot is reused, no deletion undone and no write lost."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def agree(*nodes: crdtsync.Node) -> None:
     until(lambda: all(n.clock() == nodes[0].clock() and n.digest() == nodes[0].digest() for n in nodes), SECONDS)
 
 
-def test_an_old_copy_takes_back_what_it_had_said(tmp_path: Path) -> None:
+def test_stale_copy_recovers_its_own_later_writes(tmp_path: Path) -> None:
     with opened(tmp_path / "b") as b:
         with opened(tmp_path / "a", b.address) as a:
             count(a, "hits", 100)
@@ -37,12 +37,12 @@ def test_an_old_copy_takes_back_what_it_had_said(tmp_path: Path) -> None:
         shutil.rmtree(tmp_path / "a")
         shutil.move(tmp_path / "old", tmp_path / "a")
         with opened(tmp_path / "a", b.address) as a:
-            count(a, "hits", 50)  # at once, before it has heard what it had written after the copy was made
+            count(a, "hits", 50)  # before it receives its own writes that the copy lacks
             agree(a, b)
             assert a.gcounter("hits").value == b.gcounter("hits").value == 250
 
 
-def test_an_old_copy_without_a_peer_in_reach_at_first(tmp_path: Path) -> None:
+def test_stale_copy_converges_after_starting_without_peers(tmp_path: Path) -> None:
     with opened(tmp_path / "b") as b, opened(tmp_path / "a", b.address) as a:
         count(a, "hits", 100)
         agree(a, b)
@@ -50,7 +50,7 @@ def test_an_old_copy_without_a_peer_in_reach_at_first(tmp_path: Path) -> None:
     with opened(tmp_path / "b") as b, opened(tmp_path / "a", b.address) as a:
         count(a, "hits", 100)
         agree(a, b)
-    with opened(tmp_path / "old") as old:  # nobody else is up
+    with opened(tmp_path / "old") as old:  # no peer is running
         assert old.gcounter("hits").value == 100
         count(old, "hits", 50)
         with opened(tmp_path / "b", old.address) as b:
@@ -58,7 +58,7 @@ def test_an_old_copy_without_a_peer_in_reach_at_first(tmp_path: Path) -> None:
             assert old.gcounter("hits").value == b.gcounter("hits").value == 250
 
 
-def test_what_was_deleted_does_not_come_back_with_an_old_copy(tmp_path: Path) -> None:
+def test_stale_copy_does_not_resurrect_deleted_data(tmp_path: Path) -> None:
     with opened(tmp_path / "b") as b:
         with opened(tmp_path / "a", b.address) as a:
             a.orset("tags").update(range(100))
@@ -71,22 +71,23 @@ def test_what_was_deleted_does_not_come_back_with_an_old_copy(tmp_path: Path) ->
             agree(a, b)
             until(lambda: b.status()["storage"]["rows"] == 0 and a.status()["storage"]["rows"] == 0, SECONDS)
         with opened(tmp_path / "old", b.address) as old:
-            old.gcounter("hits").increment()  # below the floor, it does not know it yet
+            old.gcounter("hits").increment()  # it does not yet know that it is behind the GC horizon
             agree(old, b)
             assert b.orset("tags").value == old.orset("tags").value == set()
             assert b.lwwregister("name").value is None
-            # What it wrote before it was told is in the cluster, or in the rescue file: never lost in silence.
+            # A write made before the full resync is either in the cluster or in a rescue file. It is never silently
+            # lost.
             rescued = old.rescue.show()
             if b.gcounter("hits").value == 0:
                 (file,) = rescued
-                until(lambda: old.status()["state"] == "member", SECONDS)  # before, it takes no writes
+                until(lambda: old.status()["state"] == "member", SECONDS)  # it rejects writes until then
                 assert old.rescue.replay(file["name"])["applied"] == 1
                 agree(old, b)
             assert b.gcounter("hits").value == old.gcounter("hits").value == 1
 
 
-def test_two_live_copies_of_one_directory(tmp_path: Path) -> None:
-    """The later start wins; the earlier one is told, and stops gossiping."""
+def test_later_of_two_live_copies_supersedes_the_earlier(tmp_path: Path) -> None:
+    """The later incarnation wins. The earlier one learns that it is superseded and stops gossiping."""
     with opened(tmp_path / "b") as b:
         with opened(tmp_path / "a", b.address) as a:
             count(a, "hits", 10)
@@ -100,20 +101,20 @@ def test_two_live_copies_of_one_directory(tmp_path: Path) -> None:
                 agree(second, b)
                 until(lambda: first.status()["state"] == "superseded", SECONDS)
                 count(second, "hits", 7)
-                count(first, "hits", 1)  # still writable, for itself alone
+                count(first, "hits", 1)  # still writable, but no longer replicated
                 agree(second, b)
                 assert b.gcounter("hits").value == 22
                 assert first.gcounter("hits").value >= 16
 
 
-def test_two_live_copies_without_a_peer_in_reach_at_first(tmp_path: Path) -> None:
+def test_one_of_two_isolated_copies_is_superseded_on_contact(tmp_path: Path) -> None:
     with opened(tmp_path / "b") as b, opened(tmp_path / "a", b.address) as a:
         count(a, "hits", 10)
         agree(a, b)
     shutil.copytree(tmp_path / "a", tmp_path / "copy")
     with opened(tmp_path / "a") as first, opened(tmp_path / "copy") as second:
         count(first, "hits", 3)
-        count(second, "hits", 4)  # two actors: what both wrote can live side by side
+        count(second, "hits", 4)  # distinct actors, so both sets of writes can coexist
         with opened(tmp_path / "b", first.address, second.address) as b:
             until(lambda: "superseded" in (first.status()["state"], second.status()["state"]), SECONDS)
             winner = second if first.status()["state"] == "superseded" else first
@@ -123,7 +124,7 @@ def test_two_live_copies_without_a_peer_in_reach_at_first(tmp_path: Path) -> Non
             assert second.gcounter("hits").value >= 14
 
 
-def test_copies_of_a_private_directory_are_two_stores(tmp_path: Path) -> None:
+def test_copies_of_a_private_directory_are_independent_stores(tmp_path: Path) -> None:
     with crdtsync.open(tmp_path / "a", name="a") as a:
         count(a, "hits", 10)
     shutil.copytree(tmp_path / "a", tmp_path / "copy")

@@ -1,4 +1,4 @@
-"""`kill -9` at random moments under load: every write that returned is there, exactly, and peers agree."""
+"""`kill -9` at random moments under load: every acknowledged write survives exactly once, and peers converge."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ NAMES = {STARTING: "starting", OPENING: "recovery", CHECKING: "checking", WRITIN
 
 
 class Victim:
-    """A worker process and the file that it shares with us."""
+    """A worker process and the file that it shares with the test."""
 
     def __init__(self, directory: Path, join: str) -> None:
         self.arguments = [str(directory / "store"), str(directory / "shared"), join]
@@ -56,14 +56,14 @@ class Victim:
         return self.shared[PHASE]
 
     def reach(self, phase: int) -> None:
-        def there() -> bool:
+        def reached() -> bool:
             assert self.process.poll() is None, self.output.read_text()
             return phase <= self.phase() < WRONG
 
-        until(there, 60)
+        until(reached, 60)
 
     def kill(self) -> int:
-        """Kill it; what it was doing."""
+        """Kill the process and return the phase that it was in."""
         self.process.send_signal(signal.SIGKILL)
         self.process.wait(10)
         phase = self.phase()
@@ -79,7 +79,7 @@ def survivor(tmp_path: Path) -> Iterator[crdtsync.Node]:
 
 @contextmanager
 def writing(node: crdtsync.Node) -> Iterator[None]:
-    """Writes on a peer meanwhile, so that kills come in the middle of merges."""
+    """Write to a peer in the background, so that kills also interrupt merges."""
     stop = threading.Event()
 
     def write() -> None:
@@ -106,7 +106,7 @@ LONG = (pytest.mark.long, pytest.mark.timeout(0))
 @pytest.mark.parametrize(
     ("seed", "kills"), [(20131, 15), pytest.param(1, 500, marks=LONG), pytest.param(2, 500, marks=LONG)]
 )
-def test_no_returned_write_is_lost(
+def test_no_acknowledged_write_is_lost(
     seed: int, kills: int, tmp_path: Path, survivor: crdtsync.Node, capsys: pytest.CaptureFixture[str]
 ) -> None:
     rng = random.Random(seed)
@@ -115,20 +115,20 @@ def test_no_returned_write_is_lost(
     with writing(survivor):
         for number in range(kills - 1):
             victim.start()
-            if number and rng.random() < 0.3:  # while it recovers, or looks
+            if number and rng.random() < 0.3:  # during recovery or verification
                 victim.reach(OPENING)
-                time.sleep(rng.random() * 0.08)  # the moment of the kill is what is random here
+                time.sleep(rng.random() * 0.08)  # randomizes the moment of the kill
             else:
                 victim.reach(WRITING)
                 time.sleep(rng.random() * 0.4)
             killed[NAMES[victim.kill()]] += 1
 
-        victim.start()  # checks what it finds, once more, and goes on; then it is stopped for good
+        victim.start()  # one last recovery, verification and kill
         victim.reach(WRITING)
         killed[NAMES[victim.kill()]] += 1
     returned, done, spent = victim.shared[RETURNED], victim.shared[DONE], victim.shared[SPENT] / 1e9
     with capsys.disabled():
-        print(f"\n  {sum(killed.values())} kills {dict(killed)}: {returned:,} returned writes, {done:,} row changes, "
+        print(f"\n  {sum(killed.values())} kills {dict(killed)}: {returned:,} acked writes, {done:,} row changes, "
               f"{done / max(spent, 0.001):,.0f} a second, 0 lost")  # fmt: skip
 
     model = pickle.loads((tmp_path / "shared.model").read_bytes())
@@ -139,10 +139,10 @@ def test_no_returned_write_is_lost(
 
 
 def check(model: Model, node: crdtsync.Node, returned: int) -> list[str]:
-    """Differences after `returned` writes, or after the one that was under way."""
-    model.tell_to(returned)
+    """Return the differences from the model after `returned` writes, allowing for one more write in flight."""
+    model.advance_to(returned)
     wrong = model.differences(node)
     if wrong:
-        model.tell_to(returned + 1)
+        model.advance_to(returned + 1)
         wrong = model.differences(node)
     return wrong

@@ -41,9 +41,7 @@ def lacking(node: crdtsync.Node) -> list[str]:
     return [name for name, member in node.status()["members"].items() if member["missing_features"]]
 
 
-def test_a_mixed_cluster_replicates_and_takes_new_values_after_an_upgrade_in_place(
-    tmp_path: Path, old: Released
-) -> None:
+def test_mixed_cluster_replicates_and_accepts_new_values_after_an_upgrade(tmp_path: Path, old: Released) -> None:
     address = old.open(tmp_path / "old", name="old")
     old("node.pncounter('n').increment(1)")
     with opened(tmp_path / "a", address) as a, opened(tmp_path / "b", a.address) as b:
@@ -87,7 +85,7 @@ def test_a_member_is_downgraded_from_an_empty_directory_and_leaves(tmp_path: Pat
         a.lwwregister("day").set(DATE)
 
 
-def test_an_old_node_is_told_why_it_cannot_join(tmp_path: Path, old: Released) -> None:
+def test_old_node_gets_the_reason_why_it_cannot_join(tmp_path: Path, old: Released) -> None:
     with opened(tmp_path / "a") as a:
         a.orset("days").add(DATE)
         with pytest.raises(ReleasedError, match=r"JoinError.*holds a date value in key 'days'.*upgrade crdtsync"):
@@ -115,7 +113,7 @@ def test_new_rows_enter_a_mixed_cluster_neither_by_a_join_nor_from_a_backup(tmp_
         assert a.bucket("a").gcounter("n").value == 0
 
 
-def test_a_rescue_file_with_new_rows_waits_until_the_old_member_is_out(tmp_path: Path, old: Released) -> None:
+def test_rescue_file_with_new_rows_replays_only_after_the_old_member_leaves(tmp_path: Path, old: Released) -> None:
     with opened(tmp_path / "a") as a:
         with opened(tmp_path / "b", a.address) as b:
             b.lwwregister("at once").set(DATE)  # right after the join, on both sides

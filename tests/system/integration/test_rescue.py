@@ -1,4 +1,4 @@
-"""Rescue files and counters: a file counts once at its node, however often it is replayed."""
+"""The counter increments in a rescue file are applied once on its node, however often the file is replayed."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ def agree(*nodes: crdtsync.Node) -> None:
 
 
 def with_rescue(tmp_path: Path, a: crdtsync.Node) -> Path:
-    """The directory of b, which was evicted with 30 counted alone, and has started over."""
+    """Return the directory of node b, which was evicted with 30 unreplicated increments and did a full resync."""
     with opened(tmp_path / "b", a.address, name="b") as b:
         b.pncounter("c").increment(7)
         agree(a, b)
-    with crdtsync.open(tmp_path / "b") as b:  # nobody hears it
+    with crdtsync.open(tmp_path / "b") as b:  # offline
         b.pncounter("c").increment(30)
     a.evict("b", force=True)
     with opened(tmp_path / "b", a.address) as b:
@@ -41,7 +41,7 @@ def with_rescue(tmp_path: Path, a: crdtsync.Node) -> Path:
     return tmp_path / "b"
 
 
-def test_a_replay_counts_once_and_a_second_one_is_refused(tmp_path: Path) -> None:
+def test_replay_applies_once_and_a_second_replay_is_rejected(tmp_path: Path) -> None:
     with opened(tmp_path / "a", name="a") as a:
         place = with_rescue(tmp_path, a)
         with opened(place, a.address) as b:
@@ -53,8 +53,8 @@ def test_a_replay_counts_once_and_a_second_one_is_refused(tmp_path: Path) -> Non
             assert a.pncounter("c").value == 37
 
 
-def test_a_file_that_is_still_there_after_a_replay_counts_once(tmp_path: Path) -> None:
-    """A crash between the last write of a replay and the removal of its file; the file, put back from a copy."""
+def test_file_left_behind_by_a_replay_is_not_applied_again(tmp_path: Path) -> None:
+    """Restoring the file from a copy simulates a crash between a replay's last write and the file's removal."""
     with opened(tmp_path / "a", name="a") as a:
         place = with_rescue(tmp_path, a)
         with opened(place, a.address) as b:
@@ -66,7 +66,7 @@ def test_a_file_that_is_still_there_after_a_replay_counts_once(tmp_path: Path) -
             assert b.rescue.replay(name) == {"applied": 0, "skipped": 1}
             file.write_bytes(kept)
         with opened(place, a.address) as b:
-            assert b.rescue.names() == [], "its mark is still there when the store is opened"
+            assert b.rescue.names() == [], "the replay marker must survive a restart"
             agree(a, b)
             assert a.pncounter("c").value == 37
 
@@ -91,7 +91,7 @@ with crdtsync.open(sys.argv[1], collect_interval=0.01) as node:
 """
 
 
-def test_a_replay_that_is_killed_after_its_first_parts_counts_once(tmp_path: Path) -> None:
+def test_replay_killed_midway_resumes_without_double_counting(tmp_path: Path) -> None:
     with crdtsync.open(tmp_path) as node:
         put_counters(node, "a", "b", "c")
     killed = subprocess.run([sys.executable, "-c", KILLED, tmp_path], timeout=SECONDS, check=False)

@@ -1,13 +1,14 @@
-"""Flipped bits, lost sectors and cut files of a real store: found or refused, never read as something else, and mended.
+"""Flipped bits, lost sectors and truncated files in a real store are detected and repaired, never misread.
 
-A store with every type in it, stopped in good order or killed, is copied and spoilt in one place; what may follow:
+A store with every type in it, either shut down gracefully or killed, is copied and corrupted in one place. Two outcomes
+are allowed:
 
-- `crdtsync check` finds it, and the node either refuses to open (StoreDamaged), or opens, and whatever it cannot read
-  is a typed error;
-- or nothing that counts was hit: a free page, a file's unused end.  Then all of it is read as it was written.
+- `crdtsync check` detects the corruption. The node either refuses to open (StoreDamaged), or opens and raises a typed
+  error for whatever it cannot read.
+- Only unused space was hit, such as a free page or the tail of a file. Everything then reads back as written.
 
-In both cases it agrees with its peer in the end, by itself or once `accept_damage` has been asked for by name; unless
-the pages are lost that say what the others mean, which is told.
+In both cases the node converges with its peer, by itself or after an explicit `accept_damage`. The exception is the
+loss of the pages needed to interpret the others, which is reported as unsalvageable.
 """
 
 from __future__ import annotations
@@ -36,18 +37,18 @@ SECTOR = 512
 SECONDS = 60.0
 
 
-class Made:
-    """A peer that is alive, directories of a node that is not, and what both hold."""
+class Baseline:
+    """A running peer, the directories of a stopped node, and a model of the data that both hold."""
 
     def __init__(self, peer: crdtsync.Node, stores: dict[str, Path]) -> None:
         self.peer, self.stores = peer, stores
         self.model = Model()
-        self.model.tell_to(WRITES)
+        self.model.advance_to(WRITES)
 
 
 @pytest.fixture(scope="module")
-def made(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Made]:
-    base = tmp_path_factory.mktemp("spoilt")
+def baseline(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Baseline]:
+    base = tmp_path_factory.mktemp("corruption")
     with crdtsync.open(base / "peer", name="peer", listen="127.0.0.1:0", collect_interval=0.1) as peer:
         command = [
             sys.executable,
@@ -64,14 +65,14 @@ def made(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Made]:
         shutil.copytree(base / "b", base / "killed")
         with crdtsync.open(base / "b", listen="127.0.0.1:0", join=[peer.address]) as node:
             agree(node, peer)
-        yield Made(peer, {"killed": base / "killed", "stopped": base / "b"})
+        yield Baseline(peer, {"killed": base / "killed", "stopped": base / "b"})
 
 
 def agree(node: crdtsync.Node, peer: crdtsync.Node) -> None:
     def equal() -> bool:
         try:
             return bool(node.clock() == peer.clock() and node.digest() == peer.digest())
-        except RowDamaged:  # until the peer has sent the row
+        except RowDamaged:  # until the peer has sent a good copy of the row
             return False
 
     until(equal, SECONDS)
@@ -98,59 +99,59 @@ def cut(content: bytearray, at: int, rng: random.Random) -> bytearray:
     return content[:at]
 
 
-HARM = {"flip": flip, "zero": zero, "garble": garble, "cut": cut}
+CORRUPTIONS = {"flip": flip, "zero": zero, "garble": garble, "cut": cut}
 
 
-def spoil(store: Path, rng: random.Random) -> str:
-    """Harm one file of a store where something is written in it; what was done.
+def corrupt(store: Path, rng: random.Random) -> str:
+    """Corrupt the used part of one file of a store, and return a description of the damage.
 
-    Not the marker, which cannot be gone on without (tests/storage/test_directory.py), nor LMDB's lock file, which holds
-    nothing, nor the side files, which count as empty when they are corrupt.
+    This skips the marker file, without which the store cannot be opened (tests/storage/test_directory.py), LMDB's lock
+    file, which holds no data, and the side files, which are treated as empty when corrupt.
     """
     files = sorted(path for path in store.rglob("*") if path.is_file() and path.stat().st_size)
     path = rng.choice([path for path in files if path.name not in ("CRDTSYNC", "lock.mdb", "features", "writers")])
     content = bytearray(path.read_bytes())
     used = len(content.rstrip(b"\0")) or 1
-    name = rng.choice(sorted(HARM))
+    name = rng.choice(sorted(CORRUPTIONS))
     at = rng.randrange(used)
-    path.write_bytes(HARM[name](content, at, rng))
+    path.write_bytes(CORRUPTIONS[name](content, at, rng))
     return f"{name} {path.relative_to(store)} at {at} of {used}"
 
 
-def readable(node: crdtsync.Node, model: Model) -> int:
-    """Compare all that can be read with what was written; how many objects cannot be read."""
-    unread = 0
+def count_unreadable(node: crdtsync.Node, model: Model) -> int:
+    """Assert that every readable object matches the model, and return the number of unreadable ones."""
+    unreadable = 0
     for kind in KINDS:
         for number in range(23):
             key = f"{kind}:{number}"
             try:
                 seen: Any = model.seen(node, kind, key)
             except CrdtsyncError:
-                unread += 1
+                unreadable += 1
                 continue
             assert seen == model.wanted(kind, key), key
-    return unread
+    return unreadable
 
 
-def outcome(made: Made, store: Path) -> str:
+def outcome(baseline: Baseline, store: Path) -> str:
     found = not check(store).ok
     alone: dict[str, Any] = {"checkpoint_interval": 3600.0, "verify_on_open": "always"}
     try:
         with crdtsync.open(store, **alone) as node:
-            unread = readable(node, made.model)
-            assert found or not unread, "a check has not found what cannot be read"
-            result = "opened, rows unread" if unread else "opened, found" if found else "harmless"
+            unreadable = count_unreadable(node, baseline.model)
+            assert found or not unreadable, "check missed an unreadable row"
+            result = "opened, rows unreadable" if unreadable else "opened, detected" if found else "harmless"
         accept = False
     except StoreDamaged:
-        assert found, "a check has not found what an open refuses"
+        assert found, "check missed corruption that prevents opening"
         result, accept = "refused", True
     try:
-        with crdtsync.open(store, listen="127.0.0.1:0", join=[made.peer.address], accept_damage=accept) as node:
-            agree(node, made.peer)
-            until(lambda: not readable(node, made.model), SECONDS)  # some are found bad only now, and are mended then
+        with crdtsync.open(store, listen="127.0.0.1:0", join=[baseline.peer.address], accept_damage=accept) as node:
+            agree(node, baseline.peer)
+            until(lambda: not count_unreadable(node, baseline.model), SECONDS)  # reads may trigger more repairs
     except StoreDamaged as error:
         assert accept and "beyond what can be salvaged" in error.message
-        return "refused for good"
+        return "unsalvageable"
     return result
 
 
@@ -159,21 +160,21 @@ LONG = (pytest.mark.long, pytest.mark.timeout(0))
 
 @pytest.mark.parametrize("state", ["killed", "stopped"])
 @pytest.mark.parametrize(("seed", "count"), [(1, 10), pytest.param(100, 500, marks=LONG)])
-def test_spoilt_files_are_found_and_mended(
-    made: Made, state: str, seed: int, count: int, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+def test_corrupt_files_are_detected_and_repaired(
+    baseline: Baseline, state: str, seed: int, count: int, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    met: Counter[str] = Counter()
+    outcomes: Counter[str] = Counter()
     for number in range(count):
         rng = random.Random(seed * 1_000_000 + number)
         store = tmp_path / "store"
-        shutil.copytree(made.stores[state], store)
-        harm = spoil(store, rng)
+        shutil.copytree(baseline.stores[state], store)
+        damage = corrupt(store, rng)
         try:
-            met[outcome(made, store)] += 1
+            outcomes[outcome(baseline, store)] += 1
         except BaseException as error:
-            error.add_note(f"seed {seed}, number {number}: {harm}")
+            error.add_note(f"seed {seed}, number {number}: {damage}")
             raise
         shutil.rmtree(store)
     with capsys.disabled():
-        print(f"\n{state}: {count} stores spoilt:", ", ".join(f"{n} {what}" for what, n in sorted(met.items())))
-    assert met["refused"] + met["refused for good"], "nothing that counts was hit"
+        print(f"\n{state}: {count} stores corrupted:", ", ".join(f"{n} {what}" for what, n in sorted(outcomes.items())))
+    assert outcomes["refused"] + outcomes["unsalvageable"], "no corruption was severe enough to prevent opening"

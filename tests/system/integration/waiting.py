@@ -1,4 +1,4 @@
-"""Waiting for conditions with deadlines, never for a fixed time."""
+"""Polling with a deadline, for use instead of fixed sleeps."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 
 def until(condition: Callable[[], bool], seconds: float) -> None:
-    """Return when `condition()` holds; AssertionError when it has not within `seconds`."""
+    """Wait until `condition()` is true. Raise AssertionError after `seconds`."""
     deadline = time.monotonic() + seconds
     while not condition():
         assert time.monotonic() < deadline, f"not within {seconds} s"

@@ -1,6 +1,6 @@
-"""Real processes on hosts of their own, under faults: a history of what clients did, and judges of it.
+"""Jepsen-style tests: real processes on separate virtual hosts, fault injection, and checkers of the client history.
 
-`hosts` makes network namespaces and breaks what is between them, `processes` runs nodes there, `clients` write and read
-and note down what came of it, `faults` are the nemesis, `judges` say whether every promise was kept.  It needs root,
-`ip` and `nft`; it is part of the long tests only.
+`hosts` creates network namespaces and breaks the network between them, `processes` runs nodes in them, `clients` makes
+requests and records the history, `faults` is the nemesis, and `checkers` validates the final state against the history.
+The cluster tests need root, `ip` and `nft`, and are only part of the long tests.
 """

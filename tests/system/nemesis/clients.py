@@ -1,9 +1,14 @@
-"""Clients, one beside each node, and what they note down of every request: asked, answered, refused, or unknown.
+"""Clients, one per node, that record every request and its outcome: succeeded, failed or unknown.
 
-The workloads: writes whose dots are asked for; unique events on a G-Set and an OR-Set (adds, and removals of what was
-seen), steps on PN-Counters, one of them in a map in a map, one register a client that only it writes, sessions that
-write here and read elsewhere by token; and a few elements and fields that all clients write and remove at the same
-time.  Of these each request notes what its node held before and after it, so that judges know what it has seen.
+The workloads are:
+
+- writes whose dots are recorded, to detect reuse;
+- unique additions to a G-Set and an OR-Set, and removals of observed elements;
+- increments of PN-Counters, one of them in a nested map;
+- one single-writer register per client;
+- sessions that write on one node and read on another with a token;
+- a few contended elements and fields that all clients write and remove concurrently. These requests record the node's
+  version vector before and after, so that the checkers know what they observed.
 """
 
 from __future__ import annotations
@@ -23,37 +28,37 @@ from crdtsync.clocks.tokens import open_token
 from crdtsync.errors import CrdtsyncError
 
 Clock = dict[int, int]
-ELEMENTS = 10  # of the set that all write
-FIELDS = ("a", "b")  # of the map that all write
-OK, FAIL, INFO = "ok", "fail", "info"  # done; certainly not done; unknown
-TIMEOUT = 5.0  # s of one request
+ELEMENTS = 10  # size of the contended set
+FIELDS = ("a", "b")  # fields of the contended map
+OK, FAIL, INFO = "ok", "fail", "info"  # applied, definitely not applied, unknown
+TIMEOUT = 5.0  # seconds per request
 
 
 class Op(NamedTuple):
     """One request."""
 
-    number: int  # in the order of their beginnings
+    number: int  # in order of invocation
     client: int
     kind: str
     value: Any
     outcome: str
     why: str = ""
-    node: str = ""  # address of whom it was asked
-    at: float = 0.0  # s since the epoch at which its outcome was known
+    node: str = ""  # address of the node that was called
+    at: float = 0.0  # Unix time at which the outcome was known
 
 
 class Seen(NamedTuple):
-    """The value of a request on what all write."""
+    """The recorded value of a request on a contended element or field."""
 
     subject: str  # element or fields
-    value: int  # written; 0 for a removal
-    dot: tuple[int, int] | None = None  # (actor, seq) of its last event, if it is known and there was one
-    before: Clock = {}  # what its node certainly held
-    after: Clock | None = None  # what its node held afterwards; None: unknown
+    value: int  # the value written, or 0 for a removal
+    dot: tuple[int, int] | None = None  # (actor, seq) of its last event, if there was one and it is known
+    before: Clock = {}  # events that the node definitely had before
+    after: Clock | None = None  # events that the node had afterwards, or None if unknown
 
 
 class History:
-    """All requests of a run, also as JSON lines."""
+    """All requests of a run, kept in memory and written as JSON lines."""
 
     def __init__(self, path: Path) -> None:
         self.ops: list[Op] = []
@@ -64,7 +69,7 @@ class History:
     def begin(self) -> int:
         return next(self._numbers)
 
-    def note(self, op: Op) -> None:
+    def record(self, op: Op) -> None:
         op = op._replace(at=time.time())
         with self._lock:
             self.ops.append(op)
@@ -75,12 +80,12 @@ class History:
 
 
 def outcome_of(error: CrdtsyncError) -> str:
-    """Whether a request that ended so was certainly not carried out."""
+    """Return FAIL if the error guarantees that the request was not applied, and INFO otherwise."""
     return FAIL if error.changed == CrdtsyncError.changed else INFO
 
 
 def clock_of(token: str) -> Clock:
-    """What a token names."""
+    """Return a token's version vector for the default bucket."""
     return open_token(token)[1].get("default", {})
 
 
@@ -89,14 +94,14 @@ def covers(clock: Clock, other: Clock) -> bool:
 
 
 def dot_of(token: str) -> tuple[int | str, int, int]:
-    """The one event that the token of a batch names: of which cluster (or lone store), its actor and its number."""
+    """Return the single event in a batch's token as (cluster or standalone store, actor, seq)."""
     origin, clocks = open_token(token)
     [(actor, event)] = clocks["default"].items()
     return origin, actor, event
 
 
 class Worker(threading.Thread):
-    """One client: makes requests of its node until it is stopped."""
+    """A client that sends requests to its node until it is stopped."""
 
     def __init__(self, number: int, socket: str, others: dict[int, str], history: History, seed: int) -> None:
         super().__init__(name=f"client-{number}")
@@ -120,28 +125,28 @@ class Worker(threading.Thread):
                 client.close()
 
     def client(self, socket: str) -> Any:
-        """A connection that is kept, made again when it could not be."""
+        """Return the cached client for `socket`, connecting first if there is none."""
         if socket not in self._clients:
             self._clients[socket] = crdtsync.connect(socket, timeout=TIMEOUT)
         return self._clients[socket]
 
     def fresh(self) -> int:
-        """A number that no other client uses."""
+        """Return a number that is unique across all clients."""
         return next(self._made) * 1000 + self.number
 
-    def request(self, kind: str, value: Any, ask: Callable[[Any], Any], socket: str = "") -> tuple[str, Any]:
-        """Make one request, and note down what came of it."""
+    def request(self, kind: str, value: Any, call: Callable[[Any], Any], socket: str = "") -> tuple[str, Any]:
+        """Make one request and record its outcome."""
         number = self.history.begin()
         try:
-            answer, outcome, why = ask(self.client(socket or self.socket)), OK, ""
+            answer, outcome, why = call(self.client(socket or self.socket)), OK, ""
         except CrdtsyncError as error:
             answer, why = None, f"{type(error).__name__}: {error.message}"
             outcome = outcome_of(error)
-        self.history.note(Op(number, self.number, kind, value, outcome, why, socket or self.socket))
+        self.history.record(Op(number, self.number, kind, value, outcome, why, socket or self.socket))
         return outcome, answer
 
     def mark(self) -> None:
-        """A write whose dot is asked for: it is the history's value, as nobody knows it beforehand."""
+        """Make a write and record its dot, which is known only afterwards, as the value in the history."""
         number = self.history.begin()
         try:
             client = self.client(self.socket)
@@ -150,16 +155,16 @@ class Worker(threading.Thread):
             dot, outcome, why = dot_of(batch.token), OK, ""
         except CrdtsyncError as error:
             dot, outcome, why = None, outcome_of(error), f"{type(error).__name__}: {error.message}"
-        self.history.note(Op(number, self.number, "mark", dot, outcome, why, self.socket))
+        self.history.record(Op(number, self.number, "mark", dot, outcome, why, self.socket))
 
-    def change(self, kind: str, subject: str, value: int, ask: Callable[[Any], None]) -> None:
-        """Write or remove what others write, too, and note what the node held before and after."""
+    def change(self, kind: str, subject: str, value: int, call: Callable[[Any], None]) -> None:
+        """Write or remove a contended item, and record the node's version vector before and after."""
         number, seen, why = self.history.begin(), Seen(subject, value), ""
         try:
             client = self.client(self.socket)
             before = clock_of(client.token())
             with client.batch() as batch:
-                ask(client)
+                call(client)
             outcome = OK
         except CrdtsyncError as error:
             outcome, why = outcome_of(error), f"{type(error).__name__}: {error.message}"
@@ -168,9 +173,9 @@ class Worker(threading.Thread):
             seen = seen._replace(dot=next(iter(made.items()), None))
             with contextlib.suppress(CrdtsyncError):
                 after = clock_of(client.token())
-                # Another disk may have come meanwhile: then nobody knows what the request has seen.
+                # If the disk was replaced in between, what the request observed is unknown.
                 seen = seen._replace(after=after, before=before if covers(after, before) else {})
-        self.history.note(Op(number, self.number, kind, seen, outcome, why, self.socket))
+        self.history.record(Op(number, self.number, kind, seen, outcome, why, self.socket))
 
     def add(self) -> None:
         element = self.fresh()
@@ -198,7 +203,7 @@ class Worker(threading.Thread):
         self.request("inside", step, lambda client: client.map("outer").map("inner").pncounter("n").increment(step))
 
     def share(self) -> None:
-        """Add or remove an element that others add and remove at the same time."""
+        """Add or remove an element that other clients add and remove concurrently."""
         element = f"e{self.rng.randrange(ELEMENTS)}"
         if self.rng.random() < 0.5:
             self.change("share", element, 1, lambda client: client.orset("shared").add(element))
@@ -219,30 +224,30 @@ class Worker(threading.Thread):
             self.change("map", field, 0, lambda client: client.map("map").remove(field))
 
     def session(self) -> None:
-        """Go from node to node, and take the token along: what was written or read before is there, everywhere."""
+        """Carry a token from node to node, and check that each has everything written or read so far."""
         token, known = "", set()
         for socket in self.rng.sample([self.socket, *self.others.values()], 3):
-            if token and self.request("session", len(known), self._look(token, known), socket)[0] != OK:
-                return  # the token could not be waited for
+            if token and self.request("session", len(known), self._read_after(token, known), socket)[0] != OK:
+                return  # waiting for the token failed
             element = self.fresh()
             if self.request("grow", element, lambda client, one=element: client.gset("grow").add(one), socket)[0] != OK:
                 return
             known.add(element)
             outcome, token = self.request("token", element, lambda client: client.token(), socket)
-            if outcome != OK:  # a request of its own: it may fail where the write was carried out
+            if outcome != OK:  # a separate request, which can fail although the write succeeded
                 return
 
     @staticmethod
-    def _look(token: str, known: set[int]) -> Callable[[Any], None]:
-        """Wait for the token, look for what is known, and know what is there."""
+    def _read_after(token: str, known: set[int]) -> Callable[[Any], None]:
+        """Return a request that waits for `token`, checks that `known` is present, and adds what it reads to `known`."""
 
-        def look(client: Any) -> None:
+        def read(client: Any) -> None:
             client.wait_for(token, timeout=2.0)
             found = set(client.gset("grow"))
-            assert known <= found, f"a token was waited for, and {sorted(known - found)[:5]} are not there"
+            assert known <= found, f"{sorted(known - found)[:5]} missing after waiting for the token"
             known.update(found)
 
-        return look
+        return read
 
 
 WORK = [

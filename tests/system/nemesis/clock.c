@@ -1,4 +1,5 @@
-/* Preloaded, shifts the wall clock of a process by the nanoseconds in the mapped file CLOCK_SHIFT; sleeps stay as they are. */
+/* An LD_PRELOAD library that shifts a process's wall clock. The offset, in nanoseconds, is read from the memory-mapped
+   file that CLOCK_SHIFT names. Sleeps are not affected. */
 
 #define _GNU_SOURCE
 #include <dlfcn.h>

@@ -1,4 +1,4 @@
-"""Hosts on one switch: network namespaces, joined by a bridge, and packet filters that cut them apart."""
+"""Virtual hosts: network namespaces joined by a bridge, with packet filters to partition them."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ NET = "10.77.0"
 CHAIN = "table inet faults {\n chain in {\n type filter hook input priority 0; policy accept;\n }\n}\n"
 
 
-def possible() -> str:
-    """Why hosts cannot be made here; "" when they can."""
+def unavailable_reason() -> str:
+    """Return the reason why hosts cannot be created here, or "" if they can."""
     if os.geteuid() != 0:
         return "network namespaces need root"
     missing = [tool for tool in ("ip", "nft") if shutil.which(tool) is None]
-    return f"there is no {' and no '.join(missing)} here" if missing else ""
+    return f"not installed: {', '.join(missing)}" if missing else ""
 
 
 def call(*command: str, text: str | None = None) -> None:
-    """Run a command; its output is shown when it fails."""
+    """Run a command, and show its stderr if it fails."""
     done = subprocess.run(command, input=text, text=True, capture_output=True, check=False)
     assert done.returncode == 0, f"{command}: {done.stderr}"
 
@@ -50,11 +50,11 @@ class Hosts:
         return f"{self._tag}s"
 
     def name(self, number: int) -> str:
-        """The namespace of a host."""
+        """Return the name of a host's namespace."""
         return f"{self._tag}h{number}"
 
     def address(self, number: int) -> str:
-        """Its IP address."""
+        """Return a host's IP address."""
         return f"{NET}.{number}"
 
     def _make(self, name: str) -> None:
@@ -75,17 +75,17 @@ class Hosts:
         call("ip", "netns", "exec", self.name(number), "nft", "-f", "-", text=rules)
 
     def deafen(self, number: int, others: Iterable[int]) -> None:
-        """A host hears nothing of `others`; what it says still reaches them."""
+        """Drop packets from `others` to a host. Its own packets still reach them."""
         for other in others:
             if other != number:
                 self._filter(number, f"add rule inet faults in ip saddr {self.address(other)} drop")
 
     def lose(self, number: int, percent: int) -> None:
-        """A share of what is sent to a host is lost."""
+        """Drop `percent` of the packets sent to a host."""
         self._filter(number, f"add rule inet faults in iif eth0 numgen random mod 100 < {percent} drop")
 
     def heal(self) -> None:
-        """Everybody hears everything."""
+        """Remove all packet filters."""
         for number in range(1, self.count + 1):
             self._filter(number, "flush chain inet faults in")
 
@@ -94,6 +94,6 @@ class Hosts:
         return subprocess.Popen(["ip", "netns", "exec", self.name(number), *command], **options)
 
     def close(self) -> None:
-        """Take all hosts away."""
+        """Delete all the namespaces."""
         for name in reversed(self._made):
             call("ip", "netns", "del", name)

@@ -1,4 +1,4 @@
-"""What the nodes hold in the end, against the history: nothing lost, nothing twice, nothing invented, all equal."""
+"""Checks the final state against the history: no lost, duplicated or phantom writes, and all nodes equal."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from typing import Any
 
 from .clients import ELEMENTS, FAIL, FIELDS, INFO, OK, Op, Seen
 
-Final = dict[str, Any]  # what one node says at the end
+Final = dict[str, Any]  # the final state of one node
 
 
 def read(client: Any, clients: int) -> Final:
-    """Everything that the workloads wrote, as one node has it."""
+    """Read everything that the workloads wrote from one node."""
     return {
         "marks": client.gcounter("marks").value,
         "grow": sorted(client.gset("grow")),
@@ -25,33 +25,33 @@ def read(client: Any, clients: int) -> Final:
     }
 
 
-def judge(ops: list[Op], finals: dict[str, Final], clients: int) -> list[str]:
-    """What is wrong; [] when every promise was kept."""
+def check_history(ops: list[Op], finals: dict[str, Final], clients: int) -> list[str]:
+    """Return a description of each violation, or [] if there are none."""
     wrong = []
     first = next(iter(finals.values()))
     wrong += _dots(ops)
     wrong += [f"{name} differs" for name, final in finals.items() if final != first]
     for name, final in finals.items():
-        told = [*_marks(ops, final["marks"]), *_elements(ops, "grow", final["grow"]), *_set(ops, final["set"])]
-        told += [*_count(ops, "step", final["count"]), *_count(ops, "inside", final["inside"])]
-        told += _own(ops, final["own"], clients)
-        told += _shared(ops, final["shared"])
-        told += _map(ops, final["map"])
-        wrong += [f"{name}: {what}" for what in told]
+        problems = [*_marks(ops, final["marks"]), *_elements(ops, "grow", final["grow"]), *_set(ops, final["set"])]
+        problems += [*_count(ops, "step", final["count"]), *_count(ops, "inside", final["inside"])]
+        problems += _own(ops, final["own"], clients)
+        problems += _shared(ops, final["shared"])
+        problems += _map(ops, final["map"])
+        wrong += [f"{name}: {what}" for what in problems]
     return wrong
 
 
 def _dots(ops: list[Op]) -> list[str]:
-    """No two writes have one dot, on whatever node, disk and start they were made."""
+    """Check that no two writes share a dot, across all nodes, disks and incarnations."""
     dots = Counter(op.value for op in ops if op.kind == "mark" and op.outcome == OK)
     return [f"dot {dot} was used {times} times" for dot, times in dots.items() if times > 1]
 
 
 def _marks(ops: list[Op], found: int) -> list[str]:
-    """Each mark counts one."""
+    """Check that each mark was counted once."""
     outcomes = Counter(op.outcome for op in ops if op.kind == "mark")
     least, most = outcomes[OK], outcomes[OK] + outcomes[INFO]
-    return [] if least <= found <= most else [f"{found} marks, of {least} to {most}"]
+    return [] if least <= found <= most else [f"{found} marks, expected {least} to {most}"]
 
 
 def _elements(ops: list[Op], kind: str, found: list[int]) -> list[str]:
@@ -59,23 +59,23 @@ def _elements(ops: list[Op], kind: str, found: list[int]) -> list[str]:
     tried = {op.value for op in ops if op.kind == kind and op.outcome != FAIL}
     wrong = []
     if lost := acked - set(found):
-        wrong.append(f"lost of {kind}: {sorted(lost)[:5]}")
+        wrong.append(f"lost from {kind}: {sorted(lost)[:5]}")
     if invented := set(found) - tried:
         wrong.append(f"never added to {kind}, or refused: {sorted(invented)[:5]}")
     return wrong
 
 
 def _set(ops: list[Op], found: list[int]) -> list[str]:
-    """An element is added once, and removed by who has seen it there: it stays exactly when it was not removed."""
+    """Check that each element, added once and removed only after being observed, is present unless it was removed."""
     removed = {op.value for op in ops if op.kind == "discard" and op.outcome == OK}
     perhaps = {op.value for op in ops if op.kind == "discard" and op.outcome == INFO}
     acked = {op.value for op in ops if op.kind == "add" and op.outcome == OK}
     tried = {op.value for op in ops if op.kind == "add" and op.outcome != FAIL}
     wrong = []
     if lost := acked - removed - perhaps - set(found):
-        wrong.append(f"lost of the set: {sorted(lost)[:5]}")
+        wrong.append(f"lost from the set: {sorted(lost)[:5]}")
     if back := removed & set(found):
-        wrong.append(f"removed, and there again: {sorted(back)[:5]}")
+        wrong.append(f"removed but present: {sorted(back)[:5]}")
     if invented := set(found) - tried:
         wrong.append(f"never added to the set: {sorted(invented)[:5]}")
     return wrong
@@ -87,11 +87,11 @@ def _count(ops: list[Op], kind: str, found: int) -> list[str]:
     for op in steps:
         if op.outcome == INFO:
             sums |= {known + op.value for known in sums}
-    return [] if found in sums else [f"the counter of {kind} says {found}, of {min(sums)} to {max(sums)}"]
+    return [] if found in sums else [f"the {kind} counter is {found}, expected {min(sums)} to {max(sums)}"]
 
 
 def _own(ops: list[Op], found: list[Any], clients: int) -> list[str]:
-    """A register that one client writes holds its last write, or one after it whose outcome it does not know."""
+    """Check that a single-writer register holds the last acknowledged write, or a later one of unknown outcome."""
     wrong = []
     for client in range(1, clients + 1):
         writes = [op for op in ops if op.kind == "own" and op.client == client and op.outcome != FAIL]
@@ -103,7 +103,7 @@ def _own(ops: list[Op], found: list[Any], clients: int) -> list[str]:
 
 
 def _done(ops: list[Op], kind: str, subject: str) -> list[tuple[str, Seen]]:
-    """(outcome, what it was) of requests that may have changed an element or a field; a removal may find nothing."""
+    """Return (outcome, value) of the requests that may have changed `subject`. A removal may have been a no-op."""
     asked = [(op.outcome, op.value) for op in ops if op.kind == kind and op.outcome != FAIL]
     return [(outcome, seen) for outcome, seen in asked
             if subject in (seen.subject, *seen.subject) and (outcome == INFO or seen.value or seen.dot)]  # fmt: skip
@@ -118,7 +118,7 @@ def _perhaps_seen(by: Seen, dot: tuple[int, int] | None) -> bool:
 
 
 def _shared(ops: list[Op], found: list[str]) -> list[str]:
-    """An element stays exactly when some addition of it was seen by no removal."""
+    """Check that an element is present exactly when some addition of it was observed by no removal."""
     wrong = []
     for element in (f"e{number}" for number in range(ELEMENTS)):
         done = _done(ops, "share", element)
@@ -133,23 +133,23 @@ def _shared(ops: list[Op], found: list[str]) -> list[str]:
             for _, seen in adds
         )
         if must and element not in found:
-            wrong.append(f"{element} is gone, and nobody removed its last addition")
+            wrong.append(f"{element} is missing, but its last addition was not removed")
         if element in found and not may:
-            wrong.append(f"{element} is there, and all its additions were removed")
+            wrong.append(f"{element} is present, but all its additions were removed")
     return wrong
 
 
 def _map(ops: list[Op], found: dict[str, Any]) -> list[str]:
-    """A field holds a write that nobody has seen and written over; or is gone by such a removal."""
+    """Check that each field reflects a write or removal that no other request observed and overwrote."""
     wrong = []
     for field in FIELDS:
         done = _done(ops, "map", field)
-        standing = {
+        allowed = {
             seen.value for outcome, seen in done
             if outcome == INFO or not any(by == OK and _certainly_seen(other, seen.dot) for by, other in done)
         }  # fmt: skip
         if not any(outcome == OK and seen.value for outcome, seen in done):
-            standing.add(0)
-        if found.get(field, 0) not in standing:
-            wrong.append(f"{field} of the map holds {found.get(field)}, not one of {sorted(standing)[:5]}")
+            allowed.add(0)
+        if found.get(field, 0) not in allowed:
+            wrong.append(f"{field} of the map holds {found.get(field)}, not one of {sorted(allowed)[:5]}")
     return wrong

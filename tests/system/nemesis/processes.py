@@ -1,4 +1,4 @@
-"""Nodes as processes on hosts: started, killed, stopped in time, started again; their clocks and disks in our hands."""
+"""Node processes on virtual hosts, with control over their lifecycle, wall clocks and disks."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ from .hosts import Hosts, call
 
 ROOT = Path(__file__).parents[3]
 PORT = 7400
-START_MAX = 60.0  # s until a node serves
-STOP_MAX = 30.0  # s until a node has ended in good order
-DISK_BYTES = 192 * 1024 * 1024  # of each node, in memory
+START_MAX = 60.0  # seconds for a node to start serving
+STOP_MAX = 30.0  # seconds for a graceful shutdown
+DISK_BYTES = 192 * 1024 * 1024  # size of each node's tmpfs
 
 
 class Machine:
-    """One host with its disk, its clock and, most of the time, a node."""
+    """A host with a disk, a clock and, most of the time, a running node."""
 
     def __init__(self, hosts: Hosts, number: int, place: Path, shim: Path) -> None:
         self.hosts, self.number, self.place, self.shim = hosts, number, place / f"m{number}", shim
-        self.life = 0  # how many directories it has had
+        self.disks_lost = 0  # number of disks lost so far
         self.process: subprocess.Popen[bytes] | None = None
         self.place.mkdir()
         self.disk = self.place / "disk"
@@ -38,8 +38,8 @@ class Machine:
 
     @property
     def name(self) -> str:
-        """The node's name: another one after each lost disk."""
-        return f"n{self.number}" if not self.life else f"n{self.number}-{self.life}"
+        """The node's name, which changes after each lost disk."""
+        return f"n{self.number}" if not self.disks_lost else f"n{self.number}-{self.disks_lost}"
 
     @property
     def directory(self) -> Path:
@@ -51,7 +51,7 @@ class Machine:
 
     @property
     def socket(self) -> str:
-        """Where clients reach it, whatever the network does."""
+        """The client address: a Unix socket, which network faults do not affect."""
         return f"unix:{self.place / 'data.sock'}"
 
     @property
@@ -59,7 +59,7 @@ class Machine:
         return f"unix:{self.place / 'admin.sock'}"
 
     def shift(self, seconds: float) -> None:
-        """Set its wall clock off."""
+        """Set the offset of the machine's wall clock."""
         self._shift.touch()
         with self._shift.open("r+b") as file:
             file.write(struct.pack("<q", int(seconds * 1e9)))
@@ -85,12 +85,12 @@ class Machine:
             self.process = self.hosts.run(self.number, command, cwd=ROOT, env=environment, stdout=log, stderr=log)
 
     def serving(self) -> bool:
-        """Whether an operator gets an answer, and the node is a member."""
+        """Return whether the node answers `crdtsync status` and is a member."""
         done = self.crdtsync("status", "--output", "json")
         return done.returncode == 0 and b'"member"' in done.stdout
 
     def crdtsync(self, *arguments: str, timeout: float = 60) -> subprocess.CompletedProcess[bytes]:
-        """A command of an operator of this node."""
+        """Run a CLI command against this node."""
         command = [sys.executable, "-m", "crdtsync", *arguments, "--node", self.admin]
         return subprocess.run(command, cwd=ROOT, capture_output=True, timeout=timeout, check=False)
 
@@ -99,29 +99,29 @@ class Machine:
             self.process.send_signal(what)
 
     def kill(self) -> None:
-        """`kill -9`."""
+        """Kill the node with SIGKILL."""
         self.send(signal.SIGKILL)
         if self.process is not None:
             self.process.wait(STOP_MAX)
 
     def stop(self) -> int:
-        """End it in good order; its exit status."""
+        """Stop the node gracefully and return its exit status."""
         self.send(signal.SIGTERM)
         assert self.process is not None
         return self.process.wait(STOP_MAX)
 
     def fill(self) -> None:
-        """Leave no room on its disk."""
+        """Fill the disk."""
         with (self.disk / "filling").open("wb", buffering=0) as file, contextlib.suppress(OSError):
-            while True:  # until it is refused: the node takes room meanwhile, so nobody knows how much there is
+            while True:  # until a write fails; the node also writes, so the free space is not known in advance
                 file.write(bytes(65536))
 
     def drain(self) -> None:
-        """Make room again."""
+        """Free the space that `fill` took."""
         (self.disk / "filling").unlink(missing_ok=True)
 
-    def spoil(self, rng: random.Random) -> str:
-        """Flip some bits of one file of a stopped node; says where."""
+    def flip_bits(self, rng: random.Random) -> str:
+        """Flip some bits in one file of a stopped node, and return the file's name."""
         files = sorted(path for path in self.directory.rglob("*") if path.is_file() and path.stat().st_size)
         path = rng.choice(files)
         with path.open("r+b") as file:
@@ -134,14 +134,14 @@ class Machine:
         return path.name
 
     def check(self) -> subprocess.CompletedProcess[bytes]:
-        """Have the store of a stopped node verified."""
+        """Run `crdtsync check` on the store of a stopped node."""
         command = [sys.executable, "-m", "crdtsync", "check", str(self.directory)]
         return subprocess.run(command, cwd=ROOT, capture_output=True, timeout=STOP_MAX, check=False)
 
     def lose_disk(self) -> None:
-        """Everything on it is gone; the next node here is another one."""
+        """Delete the node's directory. The next node on this machine gets a new name."""
         shutil.rmtree(self.directory, ignore_errors=True)
-        self.life += 1
+        self.disks_lost += 1
 
     def log(self) -> str:
         return (self.place / "log").read_text(errors="replace")[-4000:]

@@ -1,4 +1,4 @@
-"""Five nodes on hosts of their own, clients beside them, and everything that can go wrong at once, for a while."""
+"""Five nodes on separate hosts, each with a client, under all faults at once. Also unit tests of the checkers."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ from . import hosts as net
 from .clients import FAIL, INFO, OK, History, Op, Seen, Worker
 from .faults import Nemesis
 from .hosts import Hosts
-from .judges import judge, read
+from .judges import check_history, read
 from .processes import Machine
 
 NODES = 5
 SECONDS = float(os.environ.get("NEMESIS_SECONDS", "60"))
-SETTLE_MAX = 60.0  # s until all nodes agree after everything is mended
+SETTLE_MAX = 60.0  # seconds to converge after all faults are undone
 
 
 def op(kind: str, value: Any, outcome: str = OK, client: int = 1) -> Op:
@@ -34,36 +34,52 @@ def op(kind: str, value: Any, outcome: str = OK, client: int = 1) -> Op:
 
 GOOD = {"marks": 2, "grow": [1], "set": [2], "count": 3, "inside": 6, "own": [4], "shared": ["e1", "e3"],
         "map": {"a": 5, "b": 8}, "digest": "x"}  # fmt: skip
-DONE = [op("mark", ("c", 1, 1)), op("mark", ("c", 1, 2)), op("mark", None, FAIL), op("grow", 1), op("add", 2),
-        op("add", 6), op("discard", 6), op("step", 3), op("step", 9, FAIL), op("own", 4), op("inside", 6),
-        op("own", 8, FAIL),
-        # e1 is added again beside its removal; e2 is added and removed; e3 may have been removed, and is there
-        op("share", Seen("e1", 1, (7, 1))), op("share", Seen("e1", 1, (8, 1), {}, {8: 1})),
-        op("share", Seen("e1", 0, (7, 2), {7: 1}, {7: 2})), op("share", Seen("e2", 1, (7, 3))),
-        op("share", Seen("e2", 0, (7, 4), {7: 3}, {7: 4})), op("share", Seen("e3", 1, (7, 5))),
-        op("share", Seen("e3", 0), INFO),
-        # 4 is written over by 8 and, beside that, by 5; a is removed by who has seen the 8
-        op("map", Seen("ab", 4, (7, 7))), op("map", Seen("ab", 8, (7, 9), {7: 7}, {7: 9})),
-        op("map", Seen("a", 0, (7, 10), {7: 9}, {7: 10})), op("map", Seen("ab", 5, (8, 3), {7: 7}, {7: 7, 8: 3}))]
+DONE = [
+    op("mark", ("c", 1, 1)),
+    op("mark", ("c", 1, 2)),
+    op("mark", None, FAIL),
+    op("grow", 1),
+    op("add", 2),
+    op("add", 6),
+    op("discard", 6),
+    op("step", 3),
+    op("step", 9, FAIL),
+    op("own", 4),
+    op("inside", 6),
+    op("own", 8, FAIL),
+    # e1 is re-added concurrently with its removal; e2 is added and removed; e3's removal has no known outcome
+    op("share", Seen("e1", 1, (7, 1))),
+    op("share", Seen("e1", 1, (8, 1), {}, {8: 1})),
+    op("share", Seen("e1", 0, (7, 2), {7: 1}, {7: 2})),
+    op("share", Seen("e2", 1, (7, 3))),
+    op("share", Seen("e2", 0, (7, 4), {7: 3}, {7: 4})),
+    op("share", Seen("e3", 1, (7, 5))),
+    op("share", Seen("e3", 0), INFO),
+    # 4 is overwritten concurrently by 8 and by 5; a is removed by a request that observed 8
+    op("map", Seen("ab", 4, (7, 7))),
+    op("map", Seen("ab", 8, (7, 9), {7: 7}, {7: 9})),
+    op("map", Seen("a", 0, (7, 10), {7: 9}, {7: 10})),
+    op("map", Seen("ab", 5, (8, 3), {7: 7}, {7: 7, 8: 3})),
+]
 
 
 @pytest.mark.parametrize(
     ("change", "fault"),
     [
         ({}, ""),
-        ({"marks": 1}, "1 marks, of 2 to 2"),
-        ({"marks": 3}, "3 marks, of 2 to 2"),
-        ({"grow": []}, "lost of grow"),
+        ({"marks": 1}, "1 marks, expected 2 to 2"),
+        ({"marks": 3}, "3 marks, expected 2 to 2"),
+        ({"grow": []}, "lost from grow"),
         ({"grow": [1, 7]}, "never added to grow"),
-        ({"set": []}, "lost of the set"),
-        ({"set": [2, 6]}, "there again"),
+        ({"set": []}, "lost from the set"),
+        ({"set": [2, 6]}, "removed but present"),
         ({"set": [2, 7]}, "never added to the set"),
-        ({"count": 12}, "the counter of step says 12"),
+        ({"count": 12}, "the step counter is 12"),
         ({"own": [8]}, "own:1 holds 8"),
-        ({"inside": 5}, "the counter of inside says 5"),
+        ({"inside": 5}, "the inside counter is 5"),
         ({"shared": ["e1"]}, ""),
-        ({"shared": ["e3"]}, "e1 is gone"),
-        ({"shared": ["e1", "e2"]}, "e2 is there"),
+        ({"shared": ["e3"]}, "e1 is missing"),
+        ({"shared": ["e1", "e2"]}, "e2 is present"),
         ({"map": {"b": 5}}, ""),
         ({"map": {"a": 5}}, "b of the map holds None"),
         ({"map": {"a": 8, "b": 8}}, "a of the map holds 8"),
@@ -71,26 +87,26 @@ DONE = [op("mark", ("c", 1, 1)), op("mark", ("c", 1, 2)), op("mark", None, FAIL)
         ({"map": {"a": 9, "b": 5}}, "a of the map holds 9"),
     ],
 )
-def test_judges(change: dict, fault: str) -> None:
-    wrong = judge(DONE, {"n1": {**GOOD, **change}}, 1)
+def test_checkers_report_each_violation(change: dict, fault: str) -> None:
+    wrong = check_history(DONE, {"n1": {**GOOD, **change}}, 1)
     assert any(fault in what for what in wrong) if fault else wrong == []
 
 
-def test_judge_of_dots() -> None:
+def test_checkers_report_a_reused_dot() -> None:
     again = [*DONE, op("mark", ("c", 1, 2)), op("mark", ("other", 1, 2))]
-    assert judge(again, {"n1": {**GOOD, "marks": 4}}, 1) == ["dot ('c', 1, 2) was used 2 times"]
+    assert check_history(again, {"n1": {**GOOD, "marks": 4}}, 1) == ["dot ('c', 1, 2) was used 2 times"]
 
 
-def test_judges_of_unknown_outcomes_and_of_differences() -> None:
+def test_checkers_allow_unknown_outcomes_and_report_divergence() -> None:
     unknown = (("step", 2), ("own", 5), ("discard", 2), ("grow", 9), ("mark", None))
     history = [*DONE, *(op(kind, value, INFO) for kind, value in unknown)]
     one = {**GOOD, "marks": 3, "count": 5, "own": [5], "set": [], "grow": [1, 9]}
-    assert judge(history, {"n1": one}, 1) == [] == judge(history, {"n1": GOOD}, 1)
-    assert judge(history, {"n1": one, "n2": GOOD}, 1) == ["n2 differs"]
+    assert check_history(history, {"n1": one}, 1) == [] == check_history(history, {"n1": GOOD}, 1)
+    assert check_history(history, {"n1": one, "n2": GOOD}, 1) == ["n2 differs"]
 
 
 def clock_shim(directory: Path) -> Path:
-    """The library that sets a process's wall clock off, compiled."""
+    """Compile the library that shifts a process's wall clock, and return its path."""
     shim, source = directory / "clock.so", Path(__file__).with_name("clock.c")
     subprocess.run([os.environ.get("CC", "cc"), "-O1", "-shared", "-fPIC", "-o", shim, source, "-ldl"], check=True)
     return shim
@@ -115,9 +131,11 @@ def machines(tmp_path: Path) -> Iterator[tuple[Hosts, dict[int, Machine]]]:
 
 @pytest.mark.long
 @pytest.mark.timeout(0)
-@pytest.mark.skipif(bool(net.possible()), reason=net.possible() or "possible")
+@pytest.mark.skipif(bool(net.unavailable_reason()), reason=net.unavailable_reason() or "possible")
 @pytest.mark.skipif(shutil.which(os.environ.get("CC", "cc")) is None, reason="no C compiler for the clock")
-def test_everything_at_once(machines: tuple[Hosts, dict[int, Machine]], tmp_path: Path, capsys) -> None:
+def test_cluster_keeps_its_guarantees_under_all_faults(
+    machines: tuple[Hosts, dict[int, Machine]], tmp_path: Path, capsys
+) -> None:
     seed = int(os.environ.get("NEMESIS_SEED", random.randrange(10**6)))
     hosts, all_machines = machines
     spare = all_machines[NODES + 1]
@@ -132,23 +150,23 @@ def test_everything_at_once(machines: tuple[Hosts, dict[int, Machine]], tmp_path
     nemesis = Nemesis(hosts, nodes, spare, seed)
     for thread in (*workers, nemesis):
         thread.start()
-    time.sleep(SECONDS)  # how long everything goes wrong
+    time.sleep(SECONDS)  # duration of the fault injection
     for thread in (nemesis, *workers):
         thread.stopping.set()
         thread.join()
     history.close()
-    for thread in (nemesis, *workers):  # once all have ended: one that runs on keeps pytest from ending
+    for thread in (nemesis, *workers):  # check after all have stopped: a running thread would hang pytest
         assert thread.bug is None, f"seed {seed}: {thread.bug!r}"
     settled = settle(hosts, nodes)
-    wrong = judge(history.ops, settled, len(nodes))
+    wrong = check_history(history.ops, settled, len(nodes))
     outcomes = Counter(op.outcome for op in history.ops)
     with capsys.disabled():
-        print(f"\n  seed {seed}: {dict(outcomes)} requests, faults {dict(nemesis.met)}")
+        print(f"\n  seed {seed}: {dict(outcomes)} requests, faults {dict(nemesis.counts)}")
     assert not wrong, f"seed {seed}, {tmp_path / 'history.ndjson'}: {wrong}"
 
 
 def settle(hosts: Hosts, nodes: dict[int, Machine]) -> dict[str, dict]:
-    """Mend everything, start all again, wait until all agree, and read every node twice."""
+    """Undo all faults, restart all nodes, and read them until two rounds agree or the time is up."""
     hosts.heal()
     for number, machine in nodes.items():
         machine.drain()

@@ -1,4 +1,4 @@
-"""Two hosts cut off from each other for half a minute, each with thousands of changes: how soon they agree after it."""
+"""Measures how fast two hosts converge after a 30-second partition with thousands of changes on each side."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ HEAL_MAX = 120.0  # s
 
 @pytest.mark.long
 @pytest.mark.timeout(0)
-@pytest.mark.skipif(bool(net.possible()), reason=net.possible() or "possible")
+@pytest.mark.skipif(bool(net.unavailable_reason()), reason=net.unavailable_reason() or "possible")
 @pytest.mark.skipif(shutil.which(os.environ.get("CC", "cc")) is None, reason="no C compiler for the clock")
-def test_sides_agree_after_a_partition(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_sides_converge_after_a_partition(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     shim, place, hosts = clock_shim(tmp_path), tmp_path / "machines", Hosts(2)
     place.mkdir()
     made: list[Machine] = []
@@ -39,7 +39,7 @@ def test_sides_agree_after_a_partition(tmp_path: Path, capsys: pytest.CaptureFix
         began = time.monotonic()
         for machine in made:
             write(machine)
-        time.sleep(max(0.0, began + SECONDS - time.monotonic()))  # how long they are cut off
+        time.sleep(max(0.0, began + SECONDS - time.monotonic()))  # duration of the partition
         assert len({digest(machine) for machine in made}) == 2
         hosts.heal()
         healed = time.monotonic()

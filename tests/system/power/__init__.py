@@ -1,1 +1,1 @@
-"""Power loss: what a real process wrote and synced is recorded, and disks that a power cut may leave are rebuilt."""
+"""Power loss tests: record a real process's writes and syncs, then rebuild disk images that a power cut could leave."""

@@ -1,11 +1,13 @@
-"""The disk of a machine whose power may go at any moment: what of unsynced work is found afterwards is up to chance.
+"""A model of a disk that can lose power at any moment, keeping a random part of the unsynced changes.
 
-The rules are those of POSIX, not of one file system:
-- of what was not synced, every 512-byte sector is found by itself as it was at some moment since the last sync;
-- a synced file holds all that was written before the sync began; a write through (O_DSYNC) is safe when it returns;
-- a name that was given, changed or removed is safe once its directory has been synced; before, each such step is there
-  or not, and those of one directory in any selection that keeps their order.
-What a sync was under way for may be there or not, so a cut in the middle of one is a cut like any other.
+It follows the rules of POSIX, not those of a particular file system:
+
+- Each unsynced 512-byte sector independently has its contents from some moment since the last sync.
+- A synced file has everything written before the sync began. An O_DSYNC write is durable when it returns.
+- A creation, rename or removal is durable once its directory has been synced. Until then, any subset of a directory's
+  changes may survive, in their original order.
+
+Changes covered by a sync in progress may or may not survive, so a cut during a sync needs no special handling.
 """
 
 from __future__ import annotations
@@ -21,34 +23,34 @@ SECTOR = 512
 
 
 class Change(NamedTuple):
-    """One step that changed a file, not safe yet."""
+    """A write or truncation that has not been synced yet."""
 
-    offset: int  # of a write; the new size when there is no data
+    offset: int  # write offset, or the new size if `data` is None
     data: bytes | None
-    through: bool  # safe already, whatever becomes of the steps before it
+    through: bool  # O_DSYNC: durable regardless of earlier changes
 
 
 class File:
-    """One file: what is safe, and the changes since."""
+    """A file's durable contents and its unsynced changes."""
 
     def __init__(self) -> None:
-        self.safe = bytearray()
+        self.durable = bytearray()
         self.pending: list[Change] = []
 
     def add(self, step: Step) -> None:
-        """One more step."""
+        """Add a write or truncation to the unsynced changes."""
         data = None if step.kind == TRUNCATE else step.data
         self.pending.append(Change(step.offset, data, step.kind == WRITE_THROUGH))
 
     def settle(self, count: int) -> None:
-        """The first `count` pending changes are safe."""
+        """Make the first `count` pending changes durable."""
         for change in self.pending[:count]:
-            apply(self.safe, change)
+            apply(self.durable, change)
         del self.pending[:count]
 
-    def found(self, rng: random.Random) -> bytes:
-        """What may be found after the power has gone."""
-        content = bytearray(self.safe)
+    def after_cut(self, rng: random.Random) -> bytes:
+        """Return contents that the file could have after a power cut."""
+        content = bytearray(self.durable)
         mode = rng.choice(("nothing", "everything", "beginning", "torn", "torn"))
         if mode == "torn":
             self._tear(content, rng)
@@ -60,7 +62,7 @@ class File:
         return bytes(content)
 
     def _tear(self, content: bytearray, rng: random.Random) -> None:
-        """Every sector is found as it was at some moment since it was safe, and so is the size."""
+        """Give each sector, and the file size, its state from a random moment since the last sync."""
         moments: dict[int, int] = {}
         size, until = len(content), rng.randint(0, len(self.pending))
         for number, change in enumerate(self.pending):
@@ -75,7 +77,7 @@ class File:
 
 
 def apply(content: bytearray, change: Change) -> None:
-    """Carry a write or a truncation out."""
+    """Apply a write or a truncation to `content`."""
     offset, data, _ = change
     if data is None:
         del content[offset:]
@@ -86,7 +88,7 @@ def apply(content: bytearray, change: Change) -> None:
 
 
 def sectors(change: Change) -> Iterator[tuple[int, Change]]:
-    """(number of a sector, what a write does to it)."""
+    """Split a write into (sector number, the part of the write in that sector)."""
     offset, data, through = change
     if data is None:
         return
@@ -100,16 +102,16 @@ Names = dict[str, File | None]  # path -> its file, or None for a directory
 
 
 class Machine:
-    """Follows the recorded steps, and can be cut off after any of them."""
+    """Replays recorded steps, and can simulate a power cut after any of them."""
 
     def __init__(self) -> None:
         self.now: Names = {}  # as the process sees it
-        self.safe: Names = {}
+        self.durable: Names = {}
         self.moves: dict[str, list[tuple[int, str, str, File | None]]] = {}  # directory -> its unsynced changes
-        self._syncing: dict[int, tuple[File | None, int]] = {}  # number of a sync -> its file or directory, how much
+        self._syncing: dict[int, tuple[File | None, int]] = {}  # sync number -> (file or None, changes covered)
 
     def follow(self, step: Step) -> None:
-        """One more step."""
+        """Replay one step."""
         kind, path, number, data = step
         if kind in (WRITE, WRITE_THROUGH, TRUNCATE):
             file = self.now[path]
@@ -129,13 +131,13 @@ class Machine:
     def _end(self, path: str, file: File | None, count: int) -> None:
         if file is not None:
             file.settle(count)
-            for number, (other, left) in self._syncing.items():  # two syncs of one file at a time
+            for number, (other, left) in self._syncing.items():  # concurrent syncs of the same file
                 if other is file:
                     self._syncing[number] = (other, max(0, left - count))
             return
         moves = self.moves.get(path, [])
         for move in moves[:count]:
-            change_names(self.safe, *move)
+            change_names(self.durable, *move)
         del moves[:count]
 
     def _move(self, kind: int, path: str, new: str) -> None:
@@ -146,8 +148,8 @@ class Machine:
         self.moves.setdefault("" if parent == "." else parent, []).append(move)
 
     def cut(self, rng: random.Random, target: Path) -> None:
-        """The power goes: put what may be found afterwards below `target`, an empty directory."""
-        names = dict(self.safe)
+        """Simulate a power cut, and write the surviving files to the empty directory `target`."""
+        names = dict(self.durable)
         for moves in self.moves.values():
             mode = rng.choice(("nothing", "everything", "any"))
             for move in moves:
@@ -158,11 +160,11 @@ class Machine:
             if file is None:
                 (target / path).mkdir(parents=True, exist_ok=True)
             elif all(str(up) in names for up in PurePosixPath(path).parents if str(up) != "."):
-                (target / path).write_bytes(file.found(rng))
+                (target / path).write_bytes(file.after_cut(rng))
 
 
 def change_names(names: Names, kind: int, path: str, new: str, file: File | None) -> None:
-    """Carry a change of names out; one whose file is not there changes nothing."""
+    """Apply a creation, rename or removal to `names`. Removing a file that is absent does nothing."""
     if kind in (CREATE, MKDIR):
         names[path] = file
     elif kind == RENAME:

@@ -1,4 +1,4 @@
-"""Opens what a power cut left, and compares it with what had been promised at that moment."""
+"""Opens the store left by a power cut, and compares it with what had been acknowledged at that moment."""
 
 from __future__ import annotations
 
@@ -12,25 +12,25 @@ import crdtsync
 from tests.system.integration.story import Model
 
 from .images import Machine
-from .recording import NOTE, NOTES, SETTINGS, STORE, TOLD, WRITE, Step
+from .recording import COUNT_KEY, NOTE, NOTES, SETTINGS, STORE, WRITE, Step
 
 
 class Promise(NamedTuple):
-    """What the process knew when the power went."""
+    """The writes that had been acknowledged when the power was cut."""
 
-    returned: int  # writes that had returned; one more may have been under way
-    durable: int  # writes that were said to be on the disk
+    returned: int  # acknowledged writes; one more may have been in flight
+    durable: int  # writes acknowledged as durable
 
 
 class Moment(NamedTuple):
-    """A power cut: the step it comes after, and what was promised by then."""
+    """A power cut: the step that it follows, and the writes acknowledged by then."""
 
     after: int
     promise: Promise
 
 
 def moments(steps: list[Step], count: int, rng: random.Random) -> list[Moment]:
-    """`count` power cuts at random steps of a record, in order."""
+    """Choose `count` power cuts at random steps of a recording, in order."""
     chosen = sorted(rng.choices(range(1, len(steps) + 1), k=count))
     promise, found, at = Promise(0, 0), [], 0
     for number, step in enumerate(steps, 1):
@@ -43,7 +43,7 @@ def moments(steps: list[Step], count: int, rng: random.Random) -> list[Moment]:
 
 
 def cuts(steps: list[Step], moments: list[Moment], scratch: Path, seed: int) -> Iterator[tuple[Path, Promise]]:
-    """(a directory as the cut may leave it, the promise), one after another."""
+    """Yield, for each cut, a store directory that it could leave and the writes acknowledged by then."""
     machine, done = Machine(), 0
     for number, (after, promise) in enumerate(moments):
         for step in steps[done:after]:
@@ -55,21 +55,23 @@ def cuts(steps: list[Step], moments: list[Moment], scratch: Path, seed: int) -> 
         yield target / STORE, promise
 
 
-class Judge:
-    """Compares opened stores with the story; keeps the model of the durable part, as cuts come in order."""
+class Checker:
+    """Compares recovered stores with the workload. It reuses its model between cuts, which come in order."""
 
     def __init__(self) -> None:
         self._model = Model()
-        self.met: Counter[str] = Counter()
+        self.outcomes: Counter[str] = Counter()
 
-    def judge(self, store: Path, promise: Promise) -> list[str]:
-        """What is wrong with the store; [] when every promise was kept.  Raises what opening it raises."""
+    def check(self, store: Path, promise: Promise) -> list[str]:
+        """Return the store's violations, or [] if there are none. Errors from opening the store propagate."""
         with crdtsync.open(store, **SETTINGS) as node:
-            told = node.lwwregister(TOLD).value or 0
-            if not promise.durable <= told <= promise.returned + 1:
-                return [f"{told} writes are there, of {promise.returned} returned and {promise.durable} durable"]
-            self.met["unsynced writes lost" if told < promise.returned else "all that returned was there"] += 1
-            if told < self._model.told:  # the cut before this one had kept more
+            applied = node.lwwregister(COUNT_KEY).value or 0
+            if not promise.durable <= applied <= promise.returned + 1:
+                return [f"{applied} writes survived, of {promise.returned} acknowledged and {promise.durable} durable"]
+            self.outcomes[
+                "unsynced writes lost" if applied < promise.returned else "all acknowledged writes survived"
+            ] += 1
+            if applied < self._model.applied:  # the previous cut preserved more writes
                 self._model = Model()
-            self._model.tell_to(told)
+            self._model.advance_to(applied)
             return self._model.differences(node)

@@ -1,12 +1,13 @@
-/* Records what a process writes, truncates, renames, removes and syncs below one directory, in order.
+/* An LD_PRELOAD library that records, in order, what a process writes, truncates, renames, removes and syncs below one
+   directory.
 
-   Preloaded (LD_PRELOAD) with RECORDER_ROOT, the directory, and RECORDER_LOG, the file that the records are appended to.
-   A record is a header of fixed size, then `path_size` bytes of a path relative to the root, then `data_size` bytes: the
-   data of a write, or the new path of a rename.  tests/system/power/recording.py reads them.
+   RECORDER_ROOT names the directory, and RECORDER_LOG the file that the records are appended to. A record is a
+   fixed-size header, then `path_size` bytes of a path relative to the root, then `data_size` bytes: the data of a
+   write, or the new path of a rename. tests/system/power/recording.py reads the records.
 
-   Writes are carried out and recorded under one lock, so the records are in the order in which the kernel had them.  A
-   sync is recorded twice, before and after, without the lock: only what was written before its beginning is safe at its
-   end. */
+   Each write is performed and recorded under one lock, so the records have the order that the kernel saw. A sync runs
+   without the lock and is recorded at both its start and its end, because it only guarantees the durability of what
+   was written before it started. */
 
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -77,7 +78,7 @@ static void __attribute__((constructor)) begin(void) {
     }
 }
 
-/* The path below the root, "" for the root itself, or NULL for what is not ours. */
+/* Return the path relative to the root ("" for the root itself), or NULL if it is outside the root. */
 static const char *ours(const char *path) {
     if (log_fd < 0 || path == NULL || strncmp(path, root, root_size) != 0) return NULL;
     if (path[root_size] == 0) return path + root_size;
@@ -217,7 +218,7 @@ static int do_truncate(const char *path, off_t size) {
 int truncate(const char *path, off_t size) { return do_truncate(path, size); }
 int truncate64(const char *path, off_t size) { return do_truncate(path, size); }
 
-/* Space alone: it shows as zeros once something is written behind it, so only the size is recorded. */
+/* Allocated space reads as zeros, so only the new file size is recorded. */
 static int do_fallocate(int fd, off_t offset, off_t size) {
     if (path_of(fd) == NULL) return real_fallocate(fd, offset, size);
     pthread_mutex_lock(&lock);

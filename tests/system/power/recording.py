@@ -1,4 +1,4 @@
-"""Runs a process under the recorder, and reads what it wrote, synced, renamed and removed, in order."""
+"""Runs a process under the recorder, and reads back its writes, syncs, renames and removals in order."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ SOURCE = Path(__file__).with_name("recorder.c")
 HEADER = Struct("<IIQQ")
 WRITE, WRITE_THROUGH, TRUNCATE, SYNC_BEGIN, SYNC_END, CREATE, RENAME, UNLINK, MKDIR = range(1, 10)
 
-NOTES, STORE, TOLD = "notes", "store", "told"  # the worker's notes, its store, and the key that counts its writes
-NOTE = Struct("<QQ")  # writes that have returned, writes that are durable
+NOTES, STORE, COUNT_KEY = "notes", "store", "told"  # progress file, store directory, key of the write count
+NOTE = Struct("<QQ")  # acknowledged writes, durable writes
 
-# Small segments and frequent checkpoints, so that a short record has many of both; no mapped journal, since stores
-# into memory cannot be recorded.  To the disk the two are the same: bytes that may or may not be there before a sync.
+# Small segments and frequent checkpoints, so that a short recording has many of both. The WAL is not mapped, because
+# stores to memory cannot be recorded. The disk treats both alike: bytes that may be lost until they are synced.
 SETTINGS: dict[str, Any] = {
     "journal_mapped": False,
     "checkpoint_interval": 0.02,
@@ -29,12 +29,12 @@ SETTINGS: dict[str, Any] = {
 
 
 class Step(NamedTuple):
-    """One thing that the process did to a file below the root."""
+    """One operation of the process on a file below the root."""
 
     kind: int
     path: str  # relative to the root; "" is the root itself
-    offset: int  # of a write; size of a truncate; number of a sync
-    data: bytes  # of a write; the new path of a rename
+    offset: int  # write offset, size of a truncation, or number of a sync
+    data: bytes  # bytes written, or the new path of a rename
 
 
 def build(directory: Path) -> Path:
@@ -46,7 +46,7 @@ def build(directory: Path) -> Path:
 
 
 def record(library: Path, root: Path, log: Path, *arguments: str, timeout: float) -> None:
-    """Run `python -m tests.system.power.worker ROOT arguments...` under the recorder until it ends by itself."""
+    """Run `python -m tests.system.power.worker ROOT arguments...` to completion under the recorder."""
     root.mkdir()
     environment = os.environ | {
         "LD_PRELOAD": str(library), "RECORDER_ROOT": str(root.resolve()), "RECORDER_LOG": str(log),
@@ -56,10 +56,10 @@ def record(library: Path, root: Path, log: Path, *arguments: str, timeout: float
 
 
 def steps(log: Path) -> Iterator[Step]:
-    """The recorded steps."""
+    """Yield the recorded steps."""
     with log.open("rb") as file:
         while head := file.read(HEADER.size):
             kind, path_size, offset, data_size = HEADER.unpack(head)
             path = file.read(path_size).decode()
-            # A truncate and a sync have no data; the field is 0 there.
+            # A truncation or a sync has no data, so its `data_size` is 0.
             yield Step(kind, path, offset, file.read(data_size))

@@ -1,7 +1,7 @@
-"""The process whose disk is watched: tells the story of writes of every type, and notes what it was promised.
+"""The recorded process: runs the workload of writes of every type, and notes which writes were acknowledged.
 
-Notes go to the file `notes` below the watched directory, so that they stand in the record at their moment: 16 bytes
-each, the number of writes that had returned and of those that were said to be durable.
+The notes go to the file `notes` in the recorded directory, so that they are ordered with the store's I/O. Each has 16
+bytes: the number of acknowledged writes and the number of durable ones.
 """
 
 from __future__ import annotations
@@ -11,37 +11,37 @@ import sys
 from pathlib import Path
 
 import crdtsync
-from tests.system.integration.story import steps, tell_one
-from tests.system.power.recording import NOTE, NOTES, SETTINGS, STORE, TOLD
+from tests.system.integration.story import apply_step, steps
+from tests.system.power.recording import COUNT_KEY, NOTE, NOTES, SETTINGS, STORE
 
-LIVES = 2  # times that the store is opened: recovery writes, too
+OPENS = 2  # the store is opened more than once, because recovery also writes
 
 
 def main(root: str, durability: str, writes: str, sync_every: str) -> int:
     notes = os.open(Path(root) / NOTES, os.O_WRONLY | os.O_CREAT | os.O_APPEND)
-    told, durable = 0, 0
-    for _ in range(LIVES):
+    applied, durable = 0, 0
+    for _ in range(OPENS):
         with crdtsync.open(Path(root) / STORE, durability=durability, **SETTINGS) as node:
-            for number in range(told, told + int(writes) // LIVES):
+            for number in range(applied, applied + int(writes) // OPENS):
                 write(node, number)
-                told = number + 1
+                applied = number + 1
                 if durability == "each":
-                    durable = told
-                elif told % int(sync_every) == 0:
+                    durable = applied
+                elif applied % int(sync_every) == 0:
                     node.sync()
-                    durable = told
-                os.write(notes, NOTE.pack(told, durable))
-        durable = told  # a clean close has written everything down
-        os.write(notes, NOTE.pack(told, durable))
+                    durable = applied
+                os.write(notes, NOTE.pack(applied, durable))
+        durable = applied  # a graceful close makes everything durable
+        os.write(notes, NOTE.pack(applied, durable))
     return 0
 
 
 def write(node: crdtsync.Node, number: int) -> None:
-    """Write `number` of the story, as one batch with its number."""
+    """Apply write `number` of the workload and update the write count, in one batch."""
     with node.batch():
         for part in steps(number):
-            tell_one(node, *part)
-        node.lwwregister(TOLD).set(number + 1)
+            apply_step(node, *part)
+        node.lwwregister(COUNT_KEY).set(number + 1)
 
 
 if __name__ == "__main__":
