@@ -8,8 +8,8 @@ import pytest
 
 import crdtsync
 from crdtsync import Node
+from tests.system.hostile.checks import DEADLINE
 from tests.system.hostile.liar import Liar
-from tests.system.hostile.watch import DEADLINE
 
 LENIENT = {"suspect_phi": 1e6, "listen": "127.0.0.1:0"}  # `Liar` sends no heartbeats
 

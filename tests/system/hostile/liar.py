@@ -14,7 +14,7 @@ from crdtsync.membership.records import MEMBER
 from crdtsync.replication import messages as m
 from crdtsync.rows.packed import NO_ROWS, PackedRows
 from crdtsync.transport.grpc import GrpcTransport
-from tests.system.hostile.watch import DEADLINE
+from tests.system.hostile.checks import DEADLINE
 from tests.system.integration.waiting import until
 from tests.transport.support import Owner
 

@@ -34,7 +34,7 @@ from crdtsync.errors import (
     NegativeStep,
     ValueTooLarge,
 )
-from tests.system.hostile.watch import assert_rejected
+from tests.system.hostile.checks import assert_rejected
 
 STEP_MAX = 2**63 - 1
 

@@ -11,9 +11,9 @@ from crdtsync.clocks.hybrid import STAMP_LAST, stamp_of_ms
 from crdtsync.errors import ClockExhausted
 from crdtsync.replication import messages as m
 from crdtsync.rows.values import encode
+from tests.system.hostile.checks import DEADLINE, assert_rejected, assert_working, counters
 from tests.system.hostile.liar import Liar
 from tests.system.hostile.rows import columns, latest
-from tests.system.hostile.watch import DEADLINE, assert_rejected, assert_working, counters
 from tests.system.integration.waiting import until
 
 YEAR = 365 * 86_400_000  # ms

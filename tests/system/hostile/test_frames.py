@@ -14,9 +14,9 @@ from crdtsync.replication import messages as m
 from crdtsync.transport.field_codecs import bytes_field
 from crdtsync.transport.pb import replication_pb2 as pb
 from crdtsync.transport.wire import encode
+from tests.system.hostile.checks import DEADLINE, assert_rejected, assert_working, state
 from tests.system.hostile.liar import Liar
 from tests.system.hostile.rows import columns, presence, varint
-from tests.system.hostile.watch import DEADLINE, assert_rejected, assert_working, state
 from tests.system.integration.waiting import until
 
 BIG = 2**63

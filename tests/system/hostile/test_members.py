@@ -12,10 +12,10 @@ from crdtsync import Node
 from crdtsync.config import Config
 from crdtsync.membership.records import EVICTED, LEFT, MEMBER, MemberRecord
 from crdtsync.replication import messages as m
+from tests.system.hostile.checks import DEADLINE, assert_rejected, assert_working, counters, state
 from tests.system.hostile.conftest import LENIENT
 from tests.system.hostile.liar import Liar
 from tests.system.hostile.rows import columns, presence
-from tests.system.hostile.watch import DEADLINE, assert_rejected, assert_working, counters, state
 from tests.system.integration.waiting import until
 
 

@@ -14,9 +14,9 @@ from crdtsync.config import MIB
 from crdtsync.replication import messages as m
 from crdtsync.rows.packed import PackedRows
 from crdtsync.rows.values import encode
+from tests.system.hostile.checks import DEADLINE, assert_rejected, assert_working, counters, state
 from tests.system.hostile.liar import Liar
 from tests.system.hostile.rows import cell, columns, dots, latest, presence, values, varint
-from tests.system.hostile.watch import DEADLINE, assert_rejected, assert_working, counters, state
 
 X = encode("x")
 BIG = 2**63 - 1

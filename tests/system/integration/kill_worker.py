@@ -13,7 +13,7 @@ import time
 from pathlib import Path
 
 import crdtsync
-from tests.system.integration.story import Model, apply_write
+from tests.system.integration.workload import Model, apply_write
 
 SHARED = 32  # bytes, for four integers: acknowledged writes, their steps, ns spent writing, phase
 RETURNED, DONE, SPENT, PHASE = range(4)

@@ -30,8 +30,8 @@ from tests.system.integration.kill_worker import (
     WRONG,
     shared_with,
 )
-from tests.system.integration.story import Model
 from tests.system.integration.waiting import until
+from tests.system.integration.workload import Model
 
 ROOT = Path(__file__).parents[3]
 NAMES = {STARTING: "starting", OPENING: "recovery", CHECKING: "checking", WRITING: "writing", WRONG: "wrong"}

@@ -239,7 +239,7 @@ class Worker(threading.Thread):
 
     @staticmethod
     def _read_after(token: str, known: set[int]) -> Callable[[Any], None]:
-        """Return a request that waits for `token`, checks that `known` is present, and adds what it reads to `known`."""
+        """Return a request that waits for `token`, checks that `known` is present, and extends `known`."""
 
         def read(client: Any) -> None:
             client.wait_for(token, timeout=2.0)

@@ -17,10 +17,10 @@ import pytest
 import crdtsync
 
 from . import hosts as net
+from .checkers import check_history, read
 from .clients import FAIL, INFO, OK, History, Op, Seen, Worker
 from .faults import Nemesis
 from .hosts import Hosts
-from .judges import check_history, read
 from .processes import Machine
 
 NODES = 5

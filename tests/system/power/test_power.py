@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from .checker import Checker, cuts, moments
 from .images import Machine
-from .judge import Checker, cuts, moments
 from .recording import Step, build, record, steps
 
 WRITES = 300  # per recording
@@ -80,6 +80,4 @@ def test_thousands_of_power_cuts(recorder: Path, tmp_path: Path, scratch: Path, 
         outcomes += check_cuts(recorded, -(-IMAGES_LONG // rounds), scratch, number).outcomes
     assert outcomes.total() >= IMAGES_LONG
     with capsys.disabled():
-        print(
-            f"\n  {outcomes.total():,} power cuts: {dict(outcomes)}; 0 durable writes lost, 0 that do not open"
-        )
+        print(f"\n  {outcomes.total():,} power cuts: {dict(outcomes)}; 0 durable writes lost, 0 that do not open")

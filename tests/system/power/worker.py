@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 import crdtsync
-from tests.system.integration.story import apply_step, steps
+from tests.system.integration.workload import apply_step, steps
 from tests.system.power.recording import COUNT_KEY, NOTE, NOTES, SETTINGS, STORE
 
 OPENS = 2  # the store is opened more than once, because recovery also writes

@@ -28,8 +28,8 @@ import pytest
 import crdtsync
 from crdtsync.errors import CrdtsyncError, RowDamaged, StoreDamaged
 from crdtsync.storage.integrity.check import check
-from tests.system.integration.story import KINDS, Model
 from tests.system.integration.waiting import until
+from tests.system.integration.workload import KINDS, Model
 
 ROOT = Path(__file__).parents[3]
 WRITES = 2500
@@ -53,7 +53,7 @@ def baseline(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Baseline]:
         command = [
             sys.executable,
             "-m",
-            "tests.system.integration.spoilt_worker",
+            "tests.system.integration.corruption_worker",
             str(base / "b"),
             peer.address,
             str(WRITES),

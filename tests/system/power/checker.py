@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import crdtsync
-from tests.system.integration.story import Model
+from tests.system.integration.workload import Model
 
 from .images import Machine
 from .recording import COUNT_KEY, NOTE, NOTES, SETTINGS, STORE, WRITE, Step

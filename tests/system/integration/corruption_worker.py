@@ -8,7 +8,7 @@ from __future__ import annotations
 import sys
 
 import crdtsync
-from tests.system.integration.story import apply_write
+from tests.system.integration.workload import apply_write
 
 
 def main(directory: str, join: str, count: str) -> int:
