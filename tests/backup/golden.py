@@ -1,6 +1,7 @@
-"""Makes the golden backups of this format: `python -m tests.backup.golden`.  Those that were committed stay for ever.
+"""Generates the golden backups for the current format: `python -m tests.backup.golden`.
 
-A full backup with every type, long keys and several buckets, and one on top of it that says what is kept.
+Committed golden backups are never changed. There is an empty backup, a full one with every type, long keys and several
+buckets, and an incremental one that lists kept rows.
 """
 
 from __future__ import annotations
@@ -11,14 +12,14 @@ from pathlib import Path
 from typing import Any
 
 from crdtsync import Node
-from tests.backup.helpers import SECONDS, clean, contents, fill, opened
+from tests.backup.helpers import SECONDS, contents, fill, opened, tombstones_collected
 from tests.system.integration.waiting import until
 
 GOLDEN = Path(__file__).parents[1] / "golden" / "backup-v1"
 
 
-def described(node: Node) -> dict[str, Any]:
-    """What must be found again."""
+def describe(node: Node) -> dict[str, Any]:
+    """Return the state that a restore must reproduce."""
     buckets = {
         name: {
             "clock": sorted(node.bucket(name).clock().items()),
@@ -31,25 +32,25 @@ def described(node: Node) -> dict[str, Any]:
 
 
 def make(target: Path) -> None:
-    """Write the two backups, and what each leads to."""
+    """Write the backups and the expected state after restoring each."""
     target.mkdir(parents=True)
     with opened(None, name="golden") as node:
         node.backup(target / "empty.backup")
         fill(node, 5)
-        until(clean(node), SECONDS)
+        until(tombstones_collected(node), SECONDS)
         node.backup(target / "full.backup")
-        full = described(node)
+        full = describe(node)
         node.orset("tags").discard("tag-2")
         node.lwwregister("price").clear()
         node.delete("stock")
         node.bucket("second").mvregister("draft").set({"after": None})
-        until(clean(node), SECONDS)
+        until(tombstones_collected(node), SECONDS)
         assert node.backup(target / "more.backup", since=target / "full.backup").kept
-        expected = {"full": full, "more": described(node)}
+        expected = {"full": full, "more": describe(node)}
     (target / "expected.json").write_text(json.dumps(expected, indent=1, sort_keys=True) + "\n")
 
 
 if __name__ == "__main__":
     if GOLDEN.exists():
-        sys.exit(f"{GOLDEN} is there and stays as it is; a new format gets a new directory.")
+        sys.exit(f"{GOLDEN} already exists and must not change. Use a new directory for a new format.")
     make(GOLDEN)

@@ -1,4 +1,4 @@
-"""Nodes full of everything, and backups of them."""
+"""Helpers to open, populate and compare nodes in the backup tests."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ SECONDS = 60.0
 
 
 def opened(path: Path | None, **settings: Any) -> Node:
-    """A node that collects at once what may be collected."""
+    """Open a node that garbage-collects tombstones almost immediately."""
     return crdtsync.open(path, **{"collect_interval": 0.02, "map_bytes": 1 << 26, "part_bytes": 2_000, **settings})
 
 
 def fill(node: Node, times: int = 30) -> None:
-    """Objects of every type, nested and long, in several buckets."""
+    """Write objects of every type, including nested and large ones, to several buckets."""
     for bucket in (node, node.bucket("second"), node.bucket("ü")):
         bucket.gcounter("hits").increment(3)
         bucket.pncounter("stock").decrement(4)
@@ -36,27 +36,27 @@ def fill(node: Node, times: int = 30) -> None:
 
 
 def contents(node: Node) -> dict[str, Any]:
-    """Everything that a node shows."""
+    """Return all of a node's visible contents."""
     return {
-        name: [(item.key, item.type, shown(item.value)) for item in node.bucket(name).items()]
+        name: [(item.key, item.type, stable_repr(item.value)) for item in node.bucket(name).items()]
         for name in node.buckets()
     }
 
 
-def shown(value: Any) -> str:
-    """As `repr`, but the same in every process: sets have no order."""
+def stable_repr(value: Any) -> str:
+    """Return a `repr` that is the same in every process, by sorting sets and dicts."""
     if isinstance(value, set):
-        return "{" + ", ".join(sorted(map(shown, value))) + "}"
+        return "{" + ", ".join(sorted(map(stable_repr, value))) + "}"
     if isinstance(value, dict):
-        return "{" + ", ".join(f"{shown(key)}: {shown(item)}" for key, item in sorted(value.items())) + "}"
+        return "{" + ", ".join(f"{stable_repr(key)}: {stable_repr(item)}" for key, item in sorted(value.items())) + "}"
     return repr(value)
 
 
-def clean(node: Node) -> Callable[[], bool]:
-    """Whether no dead row is left: all that was deleted has been collected."""
+def tombstones_collected(node: Node) -> Callable[[], bool]:
+    """Return a predicate that is true once all of the node's tombstones have been collected."""
 
-    def is_clean() -> bool:
-        node._store.checkpoint()  # dead rows are counted in the table
+    def is_collected() -> bool:
+        node._store.checkpoint()  # tombstones are counted in the table
         return bool(node.status()["storage"]["dead_rows"] == 0)
 
-    return is_clean
+    return is_collected

@@ -1,4 +1,4 @@
-"""A restored node enters its old cluster again: nothing doubled, nothing back from the dead, nothing lost."""
+"""A restored node rejoins its old cluster without duplicating, resurrecting or losing data."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from crdtsync import Node
 from crdtsync.backup import restore
 from crdtsync.errors import MembershipMisuse, StartingOver
 from crdtsync.membership.records import EVICTED, JOINING, MemberRecord
-from tests.backup.helpers import SECONDS, clean, contents, fill, opened
+from tests.backup.helpers import SECONDS, contents, fill, opened, tombstones_collected
 from tests.system.integration.waiting import until
 
 
@@ -25,7 +25,7 @@ def agree(*nodes: Node) -> None:
     assert all(contents(node) == contents(nodes[0]) for node in nodes)
 
 
-def test_it_takes_what_came_since_and_nothing_is_counted_twice(tmp_path: Path) -> None:
+def test_restored_node_catches_up_and_counts_nothing_twice(tmp_path: Path) -> None:
     with listening(tmp_path / "a", name="a") as a, listening(tmp_path / "c", a, name="c") as c:
         fill(a)
         agree(a, c)
@@ -43,11 +43,11 @@ def test_it_takes_what_came_since_and_nothing_is_counted_twice(tmp_path: Path) -
             }  # fmt: skip
             assert again.rescue.names() == []
             again.orset("tags").clear()
-            until(lambda: all(clean(node)() for node in (a, c, again)), SECONDS)  # it is counted, and counts
+            until(lambda: all(tombstones_collected(node)() for node in (a, c, again)), SECONDS)  # it takes part in GC
             agree(a, c, again)
 
 
-def test_below_the_floor_it_starts_over(tmp_path: Path) -> None:
+def test_restored_node_behind_the_gc_horizon_does_a_full_resync(tmp_path: Path) -> None:
     with listening(tmp_path / "a") as a, listening(tmp_path / "c", a) as c:
         fill(a)
         a.orset("tags").add("to go")
@@ -56,7 +56,7 @@ def test_below_the_floor_it_starts_over(tmp_path: Path) -> None:
         c.orset("tags").discard("to go")
         c.delete("long")
         agree(a, c)
-        until(lambda: clean(a)() and clean(c)(), SECONDS)
+        until(lambda: tombstones_collected(a)() and tombstones_collected(c)(), SECONDS)
         restore(tmp_path / "b", tmp_path / "r")
         with listening(tmp_path / "r", c) as again:
             agree(a, c, again)
@@ -67,27 +67,29 @@ def test_below_the_floor_it_starts_over(tmp_path: Path) -> None:
             agree(a, c, again)
 
 
-def test_what_the_cluster_has_lost_comes_back_with_it(tmp_path: Path) -> None:
+def test_restored_node_brings_back_writes_that_the_cluster_lost(tmp_path: Path) -> None:
     with listening(tmp_path / "a", name="a") as a, listening(tmp_path / "c", a) as c:
         fill(a)
         agree(a, c)
     with listening(tmp_path / "a") as a:
-        a.gcounter("hits").increment(100)  # nobody else hears of it
+        a.gcounter("hits").increment(100)  # no other node receives this
         a.orset("tags").discard("tag-5")
         a.backup(tmp_path / "b")
     shutil.rmtree(tmp_path / "a")
     with listening(tmp_path / "c") as c:
         assert c.gcounter("hits").value == 3
-        restore(tmp_path / "b", tmp_path / "r", name="a")  # under the name of the node that is gone
+        restore(tmp_path / "b", tmp_path / "r", name="a")  # reuse the name of the lost node
         with listening(tmp_path / "r", c) as again:
             agree(c, again)
             assert c.gcounter("hits").value == 103 and "tag-5" not in c.orset("tags")
             assert sorted(c.members()) == ["a", c.name]
             again.delete("tags")
-            until(lambda: clean(c)() and clean(again)(), SECONDS)  # the old "a" holds nothing back
+            until(
+                lambda: tombstones_collected(c)() and tombstones_collected(again)(), SECONDS
+            )  # the old "a" does not block GC
 
 
-def test_what_would_be_lost_by_starting_over_is_in_the_rescue_file(tmp_path: Path) -> None:
+def test_writes_discarded_by_the_resync_are_in_the_rescue_file(tmp_path: Path) -> None:
     with listening(tmp_path / "a", name="a") as a, listening(tmp_path / "c", a) as c:
         fill(a)
         agree(a, c)
@@ -97,7 +99,7 @@ def test_what_would_be_lost_by_starting_over_is_in_the_rescue_file(tmp_path: Pat
     with listening(tmp_path / "c") as c:
         c.evict("a", force=True)
         c.orset("tags").discard("tag-7")
-        until(clean(c), SECONDS)
+        until(tombstones_collected(c), SECONDS)
         restore(tmp_path / "b", tmp_path / "r")
         with listening(tmp_path / "r", c) as again:
             agree(c, again)
@@ -109,7 +111,7 @@ def test_what_would_be_lost_by_starting_over_is_in_the_rescue_file(tmp_path: Pat
 
 
 @pytest.mark.parametrize(("state", "error"), [(EVICTED, StartingOver), (JOINING, MembershipMisuse)])
-def test_a_node_that_is_getting_in_is_not_backed_up(tmp_path: Path, state: str, error: type[Exception]) -> None:
+def test_joining_or_evicted_node_cannot_be_backed_up(tmp_path: Path, state: str, error: type[Exception]) -> None:
     with listening(tmp_path / "a") as a, listening(tmp_path / "c", a) as c:
         fill(a)
         agree(a, c)
@@ -120,14 +122,14 @@ def test_a_node_that_is_getting_in_is_not_backed_up(tmp_path: Path, state: str, 
     assert not (tmp_path / "b").exists()
 
 
-def test_two_restores_of_one_backup_beside_their_source(tmp_path: Path) -> None:
-    """Both enter, while others delete, collect, and merge the same backup: each of them writes under its own dots."""
+def test_two_restores_of_one_backup_coexist_with_their_source(tmp_path: Path) -> None:
+    """Both join while other nodes delete, collect and merge the same backup. Each must write under its own actor."""
     two_restores(tmp_path, 0)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(1, 30))
-def test_many_pairs_of_restores(tmp_path: Path, seed: int) -> None:
+def test_two_restores_of_one_backup_coexist_over_many_seeds(tmp_path: Path, seed: int) -> None:
     two_restores(tmp_path, seed)
 
 
@@ -141,7 +143,7 @@ def two_restores(tmp_path: Path, seed: int) -> None:
         for tag in dead:
             rng.choice([a, c]).orset("tags").discard(tag)
         if rng.random() < 0.5:
-            until(lambda: clean(a)() and clean(c)(), SECONDS)
+            until(lambda: tombstones_collected(a)() and tombstones_collected(c)(), SECONDS)
         for name in ("r1", "r2"):
             restore(tmp_path / "b", tmp_path / name)
         with listening(tmp_path / "r1", a) as one, listening(tmp_path / "r2", c) as two:

@@ -1,4 +1,4 @@
-"""Backups of a node in use: one state, whole, under its name or not at all."""
+"""Online backups capture one consistent state, and the file appears complete or not at all."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.backup.helpers import contents, fill, opened
 
 
 @pytest.mark.parametrize("where", ["disk", "memory"])
-def test_what_comes_back_is_what_was_there(tmp_path: Path, where: str) -> None:
+def test_restore_reproduces_the_backed_up_state(tmp_path: Path, where: str) -> None:
     with opened(tmp_path / "a" if where == "disk" else None, name="a") as node:
         fill(node)
         summary = node.backup(tmp_path / "b1")
@@ -39,7 +39,7 @@ def test_what_comes_back_is_what_was_there(tmp_path: Path, where: str) -> None:
         assert node.gcounter("hits").value == 6
 
 
-def test_a_backup_of_nothing_is_one(tmp_path: Path) -> None:
+def test_backup_of_an_empty_node_is_valid(tmp_path: Path) -> None:
     with opened(None) as node:
         assert node.backup(tmp_path / "b").rows == 0
     assert verify(tmp_path / "b").ok
@@ -48,7 +48,7 @@ def test_a_backup_of_nothing_is_one(tmp_path: Path) -> None:
         assert node.buckets() == []
 
 
-def test_what_was_written_before_the_call_is_in_and_batches_are_whole(tmp_path: Path) -> None:
+def test_backup_includes_earlier_writes_and_only_complete_batches(tmp_path: Path) -> None:
     stop = threading.Event()
     with opened(tmp_path / "a", checkpoint_interval=0.05) as node:
 
@@ -77,7 +77,7 @@ def test_what_was_written_before_the_call_is_in_and_batches_are_whole(tmp_path: 
             assert left >= least
 
 
-def test_a_stream_is_the_file_and_writers_go_on_while_it_is_read(tmp_path: Path) -> None:
+def test_stream_is_a_valid_backup_and_does_not_block_writers(tmp_path: Path) -> None:
     with opened(tmp_path / "a") as node:
         fill(node, 300)
         digest = node.digest()
@@ -114,7 +114,7 @@ def test_nothing_is_overwritten_unless_forced(tmp_path: Path) -> None:
     assert verify(tmp_path / "b").ok
 
 
-def test_a_backup_does_not_take_the_place_of_the_one_that_it_builds_on(tmp_path: Path) -> None:
+def test_backup_does_not_overwrite_its_parent(tmp_path: Path) -> None:
     with opened(None) as node:
         fill(node)
         node.backup(tmp_path / "b")
@@ -127,8 +127,8 @@ def test_a_backup_does_not_take_the_place_of_the_one_that_it_builds_on(tmp_path:
         assert node.status()["counters"]["file_there"] == 2
 
 
-def test_a_backup_replaces_none_that_its_parent_builds_on(tmp_path: Path) -> None:
-    """Whether each names its parent by file or by token, which leaves no id; what is not needed is replaced."""
+def test_backup_does_not_overwrite_an_ancestor(tmp_path: Path) -> None:
+    """The parent may be given by file or by token, which records no id. A backup outside the chain is replaced."""
     with opened(None) as node:
         fill(node)
         old = node.backup(tmp_path / "old")
@@ -149,7 +149,7 @@ def test_a_backup_replaces_none_that_its_parent_builds_on(tmp_path: Path) -> Non
         node.backup(tmp_path / "0", since=tmp_path / "full", force=True)
 
 
-def test_a_file_that_comes_meanwhile_is_not_overwritten(tmp_path: Path) -> None:
+def test_file_created_during_the_backup_is_not_overwritten(tmp_path: Path) -> None:
     with opened(None) as node:
         fill(node)
         with pytest.raises(FileThere):
@@ -162,7 +162,7 @@ def _touch(path: Path) -> None:
     path.write_text("mine")
 
 
-def test_a_backup_that_breaks_off_leaves_nothing(tmp_path: Path) -> None:
+def test_interrupted_backup_leaves_no_file(tmp_path: Path) -> None:
     def interrupt(done: int, total: int | None) -> None:
         raise KeyboardInterrupt
 
@@ -176,22 +176,22 @@ def test_a_backup_that_breaks_off_leaves_nothing(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("place", ["checkpoint", "begin"])
-def test_a_node_that_is_closed_while_a_backup_begins_says_so(
+def test_closing_the_node_as_a_backup_starts_raises_closed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, place: str
 ) -> None:
     node = opened(tmp_path / "a")
     fill(node)
     node.backup(tmp_path / "b1")
     owner = node._store.checkpointer if place == "checkpoint" else BackupSnapshot
-    plain = getattr(owner, place)
+    original = getattr(owner, place)
 
     def closing(*this: Any) -> Any:
         monkeypatch.undo()
-        done = plain() if place == "checkpoint" else None
+        done = original() if place == "checkpoint" else None
         other = threading.Thread(target=node.close)
         other.start()
         other.join()
-        return done if place == "checkpoint" else plain(*this)
+        return done if place == "checkpoint" else original(*this)
 
     monkeypatch.setattr(owner, place, closing)
     with pytest.raises(Closed):
@@ -201,7 +201,7 @@ def test_a_node_that_is_closed_while_a_backup_begins_says_so(
 
 
 def test_a_forked_child_leaves_the_snapshot_to_its_parent(tmp_path: Path) -> None:
-    """Without it, checkpoints would use the pages again that the parent still reads."""
+    """If the child released it, checkpoints would reuse pages that the parent is still reading."""
     with opened(tmp_path / "a") as node:
         fill(node)
         digest = node.digest()
@@ -232,7 +232,7 @@ def test_a_forked_child_leaves_the_snapshot_to_its_parent(tmp_path: Path) -> Non
         assert node.digest() == digest
 
 
-def test_a_backup_that_takes_too_long_lets_go_of_its_snapshot(tmp_path: Path) -> None:
+def test_expired_backup_releases_its_snapshot(tmp_path: Path) -> None:
     with opened(tmp_path / "a", backup_time_max=0.001) as node:
         fill(node)
         with node.backup_stream() as stream:
@@ -273,8 +273,8 @@ def test_closing_the_node_ends_a_backup(tmp_path: Path) -> None:
         node.backup(tmp_path / "b")
 
 
-def test_a_long_transfer_in_slices_is_waited_for(tmp_path: Path) -> None:
-    """Between slices rows lie in the table beyond the clock: that is no cut."""
+def test_backup_waits_for_a_snapshot_install_in_progress(tmp_path: Path) -> None:
+    """Between slices the table has rows beyond the version vector, which is not a consistent state."""
     with opened(None, write_stall_max=0.2) as node:
         fill(node)
         store = node._store
@@ -289,7 +289,7 @@ def test_a_long_transfer_in_slices_is_waited_for(tmp_path: Path) -> None:
         node.backup(tmp_path / "b")
 
 
-def test_a_damaged_row_is_not_left_out(tmp_path: Path) -> None:
+def test_corrupt_row_fails_the_backup(tmp_path: Path) -> None:
     with opened(None) as node:
         fill(node)
         store = node._store
@@ -319,7 +319,7 @@ def test_a_backup_makes_a_private_store_a_member_of_its_own_cluster(tmp_path: Pa
         opened(tmp_path / "a", listen="127.0.0.1:0") as node,
         opened(tmp_path / "c", listen="127.0.0.1:0", join=[node.address]) as other,
     ):
-        assert other.gcounter("hits").value == 2  # others may join it as before
+        assert other.gcounter("hits").value == 2  # other nodes can still join it
 
 
 def test_a_summary_is_read_from_the_beginning_of_a_file(tmp_path: Path) -> None:

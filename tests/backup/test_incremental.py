@@ -1,4 +1,4 @@
-"""Backups that build on others: small, and nothing that was deleted comes back with the chain."""
+"""Incremental backups are small, and restoring a chain resurrects no deleted data."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ from crdtsync import Node
 from crdtsync.backup import restore, restorer, verify, writer
 from crdtsync.backup.chain import Chain
 from crdtsync.errors import BackupDamaged, BackupMismatch, InvalidToken
-from crdtsync.storage.backup import restore as loading
+from crdtsync.storage.backup import restore as store_restore
 from crdtsync.storage.backup import snapshot
 from crdtsync.storage.table import encoding
-from tests.backup.helpers import SECONDS, clean, contents, fill, opened
+from tests.backup.helpers import SECONDS, contents, fill, opened, tombstones_collected
 from tests.system.integration.waiting import until
 
 
@@ -29,7 +29,7 @@ def restored(tmp_path: Path, name: str, *files: Path) -> Node:
     return opened(tmp_path / name)
 
 
-def test_only_what_is_new_is_written(tmp_path: Path) -> None:
+def test_only_new_rows_are_written(tmp_path: Path) -> None:
     with opened(tmp_path / "a") as node:
         node.gset("s").update(range(2_000))
         full = node.backup(tmp_path / "b1")
@@ -48,9 +48,9 @@ def test_only_what_is_new_is_written(tmp_path: Path) -> None:
             assert node.digest() == digest
 
 
-def test_a_row_that_several_have_touched_is_written_once(tmp_path: Path) -> None:
+def test_row_changed_by_several_actors_is_written_once(tmp_path: Path) -> None:
     since = None
-    for number in range(3):  # each start has an actor of its own, and the log lists the row under each
+    for number in range(3):  # each incarnation has its own actor, and the event log lists the row under each
         with opened(tmp_path / "a") as node:
             if number == 0:
                 since = node.backup(tmp_path / "b1").token
@@ -59,13 +59,13 @@ def test_a_row_that_several_have_touched_is_written_once(tmp_path: Path) -> None
             node.lwwregister("r").set(number)
     with opened(tmp_path / "a") as node:
         summary = node.backup(tmp_path / "b2", since=since)
-        assert summary.rows == 5  # the flag, the register, and a cell for each start
+        assert summary.rows == 5  # the flag, the register, and one counter cell per incarnation
         digest = node.digest()
     with restored(tmp_path, "r", tmp_path / "b1", tmp_path / "b2") as node:
         assert node.digest() == digest
 
 
-def test_what_was_collected_since_does_not_come_back(tmp_path: Path) -> None:
+def test_rows_collected_since_the_parent_are_not_resurrected(tmp_path: Path) -> None:
     with opened(tmp_path / "a") as node:
         fill(node)
         node.pncounter("gone").increment(5)
@@ -76,11 +76,11 @@ def test_what_was_collected_since_does_not_come_back(tmp_path: Path) -> None:
         node.delete("gone")
         node.map("product").clear()
         node.orset("tags").add("new")
-        until(clean(node), SECONDS)
+        until(tombstones_collected(node), SECONDS)
         second = node.backup(tmp_path / "b2", since=tmp_path / "b1")
         node.orset("tags").discard("new")
         node.pncounter("stock").increment(10)
-        until(clean(node), SECONDS)
+        until(tombstones_collected(node), SECONDS)
         third = node.backup(tmp_path / "b3", since=second.token)
         expected, digest = contents(node), node.digest()
     assert second.kept > 0 and second.rows < 5
@@ -90,14 +90,14 @@ def test_what_was_collected_since_does_not_come_back(tmp_path: Path) -> None:
     assert third.incremental
 
 
-def test_what_was_collected_and_written_again_has_lost_what_was_removed(tmp_path: Path) -> None:
+def test_row_collected_and_rewritten_does_not_regain_its_old_contents(tmp_path: Path) -> None:
     with opened(tmp_path / "a") as node:
         node.orset("tags").add("again")
         node.mvregister("value").set(1)
         node.backup(tmp_path / "b1")
         node.orset("tags").discard("again")
         node.delete("value")
-        until(clean(node), SECONDS)
+        until(tombstones_collected(node), SECONDS)
         node.orset("tags").add("again")
         node.mvregister("value").set(2)
         node.backup(tmp_path / "b2", since=tmp_path / "b1")
@@ -107,8 +107,8 @@ def test_what_was_collected_and_written_again_has_lost_what_was_removed(tmp_path
         assert node.mvregister("value").values == [2]
 
 
-def test_a_bucket_that_the_parent_did_not_have_yet_brings_nothing_back(tmp_path: Path) -> None:
-    """A backup of a parent without the bucket holds it in full; a chain may lead past another that has more of it."""
+def test_bucket_newer_than_the_parent_resurrects_nothing(tmp_path: Path) -> None:
+    """A bucket that the parent lacks is backed up in full, but the chain may include a sibling with more of it."""
     with opened(tmp_path / "a") as node:
         node.gset("s").add(1)
         first = node.backup(tmp_path / "b1")
@@ -118,7 +118,7 @@ def test_a_bucket_that_the_parent_did_not_have_yet_brings_nothing_back(tmp_path:
         node.backup(tmp_path / "b2", since=first.token)
         late.orset("tags").discard("gone")
         late.delete("gone")
-        until(clean(node), SECONDS)
+        until(tombstones_collected(node), SECONDS)
         node.backup(tmp_path / "b3", since=first.token)
         expected, digest = contents(node), node.digest()
     for number, files in enumerate((["b1", "b3"], ["b1", "b2", "b3"])):
@@ -127,7 +127,7 @@ def test_a_bucket_that_the_parent_did_not_have_yet_brings_nothing_back(tmp_path:
 
 
 def test_rows_that_have_not_changed_are_not_held_in_memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    for module, slice_rows in ((snapshot, "SLICE"), (loading, "SLICE"), (encoding, "DECODE_BATCH")):
+    for module, slice_rows in ((snapshot, "SLICE"), (store_restore, "SLICE"), (encoding, "DECODE_BATCH")):
         monkeypatch.setattr(module, slice_rows, 20)
     with opened(tmp_path / "a", part_bytes=50_000) as node:
         for number in range(500):
@@ -135,20 +135,20 @@ def test_rows_that_have_not_changed_are_not_held_in_memory(tmp_path: Path, monke
         node.backup(tmp_path / "b1")
         for number in range(0, 500, 2):
             node.delete(f"{number}")
-        until(clean(node), SECONDS)
-        with at_most(2_000_000):
+        until(tombstones_collected(node), SECONDS)
+        with memory_limit(2_000_000):
             assert node.backup(tmp_path / "b2", since=tmp_path / "b1").kept == 250
     chain = Chain([tmp_path / "b1", tmp_path / "b2"])
     config = msgspec.structs.replace(chain.last.config, checkpoint_bytes=400_000, cache_bytes_max=0)
-    with at_most(2_000_000):
+    with memory_limit(2_000_000):
         store = restorer.open_loaded(chain, tmp_path / "r", config, None)
     assert sum(bucket.count() for bucket in store.core.named.values()) == 250
     store.close()
 
 
 @contextlib.contextmanager
-def at_most(size: int) -> Iterator[None]:
-    """Python holds no more than `size` bytes beyond what it has, at any time."""
+def memory_limit(size: int) -> Iterator[None]:
+    """Assert that the block's peak Python memory allocation stays below `size` bytes."""
     tracemalloc.start()
     try:
         yield
@@ -157,14 +157,14 @@ def at_most(size: int) -> Iterator[None]:
         tracemalloc.stop()
 
 
-def test_a_chain_in_which_nobody_says_what_is_gone_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_chain_that_does_not_record_collected_rows_is_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with opened(tmp_path / "a") as node:
         node.bucket("first").gset("s").add(1)
         first = node.backup(tmp_path / "b1")
         node.orset("tags").update(["kept", "gone"])
         node.backup(tmp_path / "b2", since=first.token)
         node.orset("tags").discard("gone")
-        until(clean(node), SECONDS)
+        until(tombstones_collected(node), SECONDS)
         section = writer._section
         monkeypatch.setattr(writer, "_section", lambda bucket, base, follows: section(bucket, base, False))
         node.backup(tmp_path / "b3", since=first.token)
@@ -177,21 +177,21 @@ def test_a_chain_in_which_nobody_says_what_is_gone_is_refused(tmp_path: Path, mo
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(100, 160))
-def test_chains_of_many_lives(tmp_path: Path, seed: int) -> None:
-    test_chains_of_a_random_life(tmp_path, seed)
+def test_chain_restores_random_histories_over_many_seeds(tmp_path: Path, seed: int) -> None:
+    test_chain_restores_random_histories(tmp_path, seed)
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_chains_of_a_random_life(tmp_path: Path, seed: int) -> None:
-    """Each link of a chain restores exactly the state of its moment, whatever was deleted and collected between."""
+def test_chain_restores_random_histories(tmp_path: Path, seed: int) -> None:
+    """Each backup in a chain restores exactly the state at its time, whatever was deleted and collected in between."""
     rng = random.Random(seed)
     files, states, since = [], [], None
     with opened(tmp_path / "a", checkpoint_interval=0.02) as node:
         for number in range(4):
             for _ in range(60):
-                act(rng, node)
+                random_write(rng, node)
             if rng.random() < 0.5:
-                until(clean(node), SECONDS)
+                until(tombstones_collected(node), SECONDS)
             files.append(tmp_path / f"b{number}")
             since = node.backup(files[-1], since=since).token
             states.append((node.digest(), contents(node)))
@@ -202,18 +202,18 @@ def test_chains_of_a_random_life(tmp_path: Path, seed: int) -> None:
         assert (node.digest(), contents(node)) == states[-1]
 
 
-def test_backups_that_build_on_any_earlier_one(tmp_path: Path) -> None:
-    any_earlier_one(tmp_path, 0)
+def test_backup_can_build_on_any_earlier_one(tmp_path: Path) -> None:
+    check_random_parents(tmp_path, 0)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(1, 40))
-def test_many_backups_that_build_on_any_earlier_one(tmp_path: Path, seed: int) -> None:
-    any_earlier_one(tmp_path, seed)
+def test_backup_can_build_on_any_earlier_one_over_many_seeds(tmp_path: Path, seed: int) -> None:
+    check_random_parents(tmp_path, seed)
 
 
-def any_earlier_one(tmp_path: Path, seed: int) -> None:
-    """The line of parents leads to a backup's state, and so do all that came before it, in whatever order."""
+def check_random_parents(tmp_path: Path, seed: int) -> None:
+    """Check that the last backup restores correctly from its ancestors, and from all backups in any order."""
     rng = random.Random(seed)
     files: list[Path] = []
     parents: dict[Path, Path] = {}
@@ -226,19 +226,19 @@ def any_earlier_one(tmp_path: Path, seed: int) -> None:
             node.backup(files[-1], since=parents.get(files[-1]))
             last = node.digest(), contents(node)
             for _ in range(40):
-                act(rng, node)
+                random_write(rng, node)
             if rng.random() < 0.5:
-                until(clean(node), SECONDS)
-    line = files[-1:]
-    while line[-1] in parents:
-        line.append(parents[line[-1]])
-    for number, chain in enumerate((line, rng.sample(files, len(files)))):
+                until(tombstones_collected(node), SECONDS)
+    ancestry = files[-1:]
+    while ancestry[-1] in parents:
+        ancestry.append(parents[ancestry[-1]])
+    for number, chain in enumerate((ancestry, rng.sample(files, len(files)))):
         with restored(tmp_path, f"r{number}", *chain) as node:
             assert (node.digest(), contents(node)) == last
 
 
-def act(rng: random.Random, node: Node) -> Any:
-    """Something that a program might do."""
+def random_write(rng: random.Random, node: Node) -> Any:
+    """Perform one random write."""
     bucket, key = node.bucket(rng.choice(["x", "y"])), rng.choice("abc")
     item = rng.choice([rng.randrange(15), "z" * 600 + str(rng.randrange(3))])
     return rng.choice([
@@ -255,7 +255,7 @@ def act(rng: random.Random, node: Node) -> Any:
     ])()  # fmt: skip
 
 
-def test_any_member_goes_on_with_the_chain_of_another(tmp_path: Path) -> None:
+def test_any_member_can_continue_the_chain_of_another(tmp_path: Path) -> None:
     with (
         opened(tmp_path / "a", listen="127.0.0.1:0") as a,
         opened(tmp_path / "c", listen="127.0.0.1:0", join=[a.address]) as c,
@@ -266,7 +266,7 @@ def test_any_member_goes_on_with_the_chain_of_another(tmp_path: Path) -> None:
         a.backup(tmp_path / "b1")
         c.pncounter("shared").increment(3)
         a.orset("tags").discard("tag-3")
-        until(lambda: a.digest() == c.digest() and clean(a)() and clean(c)(), SECONDS)
+        until(lambda: a.digest() == c.digest() and tombstones_collected(a)() and tombstones_collected(c)(), SECONDS)
         second = c.backup(tmp_path / "b2", since=tmp_path / "b1")
         digest = a.digest()
         assert second.kept > 0
@@ -275,7 +275,7 @@ def test_any_member_goes_on_with_the_chain_of_another(tmp_path: Path) -> None:
         assert node.pncounter("shared").value == 5
 
 
-def test_a_parent_that_the_node_does_not_hold_is_refused(tmp_path: Path) -> None:
+def test_parent_that_the_node_does_not_cover_is_rejected(tmp_path: Path) -> None:
     with opened(None) as other:
         fill(other)
         foreign = other.backup(tmp_path / "other")
@@ -307,11 +307,11 @@ def test_chains_with_gaps_and_branches_are_refused(tmp_path: Path) -> None:
         other.gcounter("hits").increment()
         other.backup(tmp_path / "other")
     refused = [
-        [files[1]],  # nothing to begin with
+        [files[1]],  # no full backup
         [files[0], files[2]],  # a gap
         [files[0], files[1], files[3]],
         [tmp_path / "other", files[1]],
-        [files[0], tmp_path / "other"],  # two beginnings
+        [files[0], tmp_path / "other"],  # two full backups
         [],
     ]
     for number, chain in enumerate(refused):

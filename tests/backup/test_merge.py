@@ -1,4 +1,4 @@
-"""Merging a backup into nodes in use: what is lost comes back, what was deleted does not, and twice is once."""
+"""Merging a backup into running nodes is idempotent, recovers lost writes, and resurrects no deleted data."""
 
 from __future__ import annotations
 
@@ -16,18 +16,18 @@ from crdtsync import Node
 from crdtsync.backup import restore
 from crdtsync.errors import BackupDamaged, BackupMismatch, Closed, MembershipMisuse
 from crdtsync.storage.integrity.check import check
-from tests.backup.helpers import SECONDS, clean, contents, fill, opened
+from tests.backup.helpers import SECONDS, contents, fill, opened, tombstones_collected
 from tests.backup.test_cluster import agree, listening
-from tests.backup.test_incremental import act
+from tests.backup.test_incremental import random_write
 from tests.system.integration.waiting import until
 
 
 @contextmanager
 def lost_write(tmp_path: Path, **settings: object) -> Iterator[Node]:
-    """A node that has lost what its backup `b` holds: it was restored from `before`."""
-    # A backup that knows of collected deletions is of another branch: nothing is collected before it is made.
+    """Yield a node restored from the backup `before`, which lacks the later writes in the backup `b`."""
+    # A backup with collected deletions that the node has not seen cannot be merged, so GC is off until it is taken.
     with opened(tmp_path / "a", name="a", collect_interval=3600) as node:
-        node.backup(tmp_path / "first")  # from here on it writes under one actor
+        node.backup(tmp_path / "first")  # from here on the node writes under one actor
         fill(node)
         node.pncounter("cell").increment(7)
         node.lwwregister("old").set("old")
@@ -46,7 +46,7 @@ def lost_write(tmp_path: Path, **settings: object) -> Iterator[Node]:
         yield node
 
 
-def test_what_is_here_already_changes_nothing(tmp_path: Path) -> None:
+def test_merging_data_that_the_node_already_has_changes_nothing(tmp_path: Path) -> None:
     with opened(tmp_path / "a") as node:
         fill(node)
         node.backup(tmp_path / "b")
@@ -54,7 +54,7 @@ def test_what_is_here_already_changes_nothing(tmp_path: Path) -> None:
         node.gcounter("hits").increment()
         node.lwwregister("price").clear()
         node.delete("stock")
-        until(clean(node), SECONDS)
+        until(tombstones_collected(node), SECONDS)
         before, clock = contents(node), node.clock()
         done = node.restore(tmp_path / "b")
         assert (done.rows, done.conflicts, done.rewritten, done.deleted) == (0, 0, 0, 0)
@@ -64,7 +64,7 @@ def test_what_is_here_already_changes_nothing(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("number", [1, 2])
-def test_what_was_lost_comes_back_once(tmp_path: Path, number: int) -> None:
+def test_lost_writes_are_recovered_exactly_once(tmp_path: Path, number: int) -> None:
     with lost_write(tmp_path) as node:
         for _ in range(number):
             done = node.restore(tmp_path / "b")
@@ -81,19 +81,19 @@ def test_what_was_lost_comes_back_once(tmp_path: Path, number: int) -> None:
         assert node.pncounter("lost").value == 6
 
 
-def test_what_was_deleted_and_forgotten_since_stays_deleted(tmp_path: Path) -> None:
-    """The backup has seen none of these deletions, and holds events that were never seen here."""
+def test_rows_deleted_and_collected_since_the_backup_stay_deleted(tmp_path: Path) -> None:
+    """The backup has seen none of these deletions, and has events that this node has never seen."""
     with lost_write(tmp_path) as node:
         node.orset("tags").discard("to go")
         node.lwwregister("old").clear()
         node.delete("cell")
         node.delete("long")
         node.map("product").clear()
-        until(clean(node), SECONDS)
+        until(tombstones_collected(node), SECONDS)
         done = node.restore(tmp_path / "b")
         assert "to go" not in node.orset("tags") and not node.lwwregister("old").exists
         assert len(node.orset("long")) == 0 and node.map("product").fields() == ["sizes"]
-        assert node.pncounter("cell").value == 0 and done.deleted == 1  # 7 were deleted; of 10 nobody can tell the rest
+        assert node.pncounter("cell").value == 0 and done.deleted == 1  # the deleted 7 cannot be split from the 10
         assert node.pncounter("lost").value == 5 and "lost" in node.orset("tags")
         assert node.lwwregister("price").value == "lost"
         digest = node.digest()
@@ -117,7 +117,14 @@ def test_a_register_below_the_stamp_floor_is_written_again(tmp_path: Path) -> No
     with listening(tmp_path / "copy") as node, listening(tmp_path / "d", node) as other:
         node.lwwregister("later").set(1)
         node.lwwregister("later").clear()
-        until(lambda: clean(node)() and clean(other)() and node._store.buckets.stamp_floor("default") > 0, SECONDS)
+        until(
+            lambda: (
+                tombstones_collected(node)()
+                and tombstones_collected(other)()
+                and node._store.buckets.stamp_floor("default") > 0
+            ),
+            SECONDS,
+        )
         done = node.restore(tmp_path / "b")
         assert done.rewritten == 1
         agree(node, other)
@@ -125,7 +132,7 @@ def test_a_register_below_the_stamp_floor_is_written_again(tmp_path: Path) -> No
         assert other.restore(tmp_path / "b").rows == 0
 
 
-def test_a_cluster_takes_it_whichever_member_merges(tmp_path: Path) -> None:
+def test_merge_on_any_member_reaches_the_cluster(tmp_path: Path) -> None:
     with lost_write(tmp_path, listen="127.0.0.1:0") as node, listening(tmp_path / "d", node) as other:
         other.restore([tmp_path / "b"])
         node.restore([tmp_path / "b"])
@@ -137,34 +144,34 @@ def test_a_cluster_takes_it_whichever_member_merges(tmp_path: Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(100, 160))
-def test_members_agree_after_many_lives(tmp_path: Path, seed: int) -> None:
-    test_members_agree_whatever_happened_on_either_side(tmp_path, seed)
+def test_members_converge_after_a_merge_over_many_seeds(tmp_path: Path, seed: int) -> None:
+    test_members_converge_after_a_merge_of_diverged_histories(tmp_path, seed)
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_members_agree_whatever_happened_on_either_side(tmp_path: Path, seed: int) -> None:
+def test_members_converge_after_a_merge_of_diverged_histories(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
     with opened(tmp_path / "a") as node:
         for _ in range(80):
-            act(rng, node)
+            random_write(rng, node)
         node.backup(tmp_path / "shared")
     shutil.copytree(tmp_path / "a", tmp_path / "copy")
-    with opened(tmp_path / "a", collect_interval=1e6) as node:  # what it deletes it does not forget
+    with opened(tmp_path / "a", collect_interval=1e6) as node:  # keeps its tombstones
         for _ in range(60):
-            act(rng, node)
+            random_write(rng, node)
         node.backup(tmp_path / "b")
     with listening(tmp_path / "copy") as node, listening(tmp_path / "d", node) as other:
         for _ in range(120):
-            act(rng, rng.choice([node, other]))
+            random_write(rng, rng.choice([node, other]))
         if rng.random() < 0.7:
-            until(lambda: clean(node)() and clean(other)(), SECONDS)
+            until(lambda: tombstones_collected(node)() and tombstones_collected(other)(), SECONDS)
         for _ in range(20):
-            act(rng, rng.choice([node, other]))
+            random_write(rng, rng.choice([node, other]))
         rng.choice([node, other]).restore(tmp_path / "b")
         for _ in range(20):
-            act(rng, rng.choice([node, other]))
+            random_write(rng, rng.choice([node, other]))
         agree(node, other)
-        until(lambda: clean(node)() and clean(other)(), SECONDS)
+        until(lambda: tombstones_collected(node)() and tombstones_collected(other)(), SECONDS)
         agree(node, other)
         digest = node.digest()
         assert other.restore([tmp_path / "b"]).rows == 0
@@ -174,13 +181,13 @@ def test_members_agree_whatever_happened_on_either_side(tmp_path: Path, seed: in
             agree(node, other, third)
 
 
-def test_a_chain_is_merged_as_what_it_leads_to(tmp_path: Path) -> None:
+def test_chain_is_merged_as_its_final_state(tmp_path: Path) -> None:
     with opened(tmp_path / "a") as node:
         fill(node)
         node.backup(tmp_path / "b1")
         node.orset("tags").discard("tag-4")
         node.gcounter("hits").increment(4)
-        until(clean(node), SECONDS)
+        until(tombstones_collected(node), SECONDS)
         node.backup(tmp_path / "b2", since=tmp_path / "b1")
         digest = node.digest()
     with opened(None) as fresh:
@@ -190,20 +197,20 @@ def test_a_chain_is_merged_as_what_it_leads_to(tmp_path: Path) -> None:
         assert fresh.restore([tmp_path / "b1", tmp_path / "b2"]).rows == 0
 
 
-def test_backups_of_another_cluster(tmp_path: Path) -> None:
-    """Taken where nothing can go wrong; refused, before anything is changed, where others would fall below a floor."""
+def test_backup_of_another_cluster_is_merged_only_if_safe(tmp_path: Path) -> None:
+    """They are merged if that is safe, and rejected up front if peers would end up behind a GC horizon."""
     with opened(None) as foreign:
         foreign.orset("theirs").update(range(5))
         foreign.backup(tmp_path / "plain")
         foreign.orset("theirs").discard(1)
-        until(clean(foreign), SECONDS)
+        until(tombstones_collected(foreign), SECONDS)
         foreign.backup(tmp_path / "forgetful")
     with opened(tmp_path / "a") as node:
         node.orset("mine").add(1)
         with pytest.raises(BackupMismatch, match="never seen"):
             node.restore(tmp_path / "forgetful")
         assert node.orset("theirs").value == set() and node.status()["counters"]["backup_mismatch"] == 1
-        assert node.status()["cluster"] is None, "it can still join a cluster with what it holds"
+        assert node.status()["cluster"] is None, "the node can still join a cluster with its data"
         node.restore(tmp_path / "plain")
         assert node.orset("theirs").value == set(range(5)) and node.orset("mine").value == {1}
     with listening(tmp_path / "b") as node, listening(tmp_path / "c", node) as other:
@@ -214,7 +221,7 @@ def test_backups_of_another_cluster(tmp_path: Path) -> None:
         agree(node, other)
 
 
-def test_a_merge_is_bounded(tmp_path: Path) -> None:
+def test_merge_over_the_size_limit_is_rejected(tmp_path: Path) -> None:
     with opened(None) as source:
         fill(source)
         source.backup(tmp_path / "b")
@@ -224,7 +231,7 @@ def test_a_merge_is_bounded(tmp_path: Path) -> None:
         assert contents(node) == {}
 
 
-def test_damage_and_nonsense_change_nothing(tmp_path: Path) -> None:
+def test_corrupt_or_missing_backup_changes_nothing(tmp_path: Path) -> None:
     with opened(tmp_path / "a") as node:
         fill(node)
         node.backup(tmp_path / "b")
@@ -238,7 +245,7 @@ def test_damage_and_nonsense_change_nothing(tmp_path: Path) -> None:
         with pytest.raises(FileNotFoundError):
             node.restore(tmp_path / "absent")
         assert contents(node) == before
-    with opened(None) as other:  # to which it would bring something
+    with opened(None) as other:  # a node for which the backup has new rows
         empty = contents(other)
         with pytest.raises(BackupDamaged):
             other.restore(tmp_path / "b")
@@ -246,7 +253,7 @@ def test_damage_and_nonsense_change_nothing(tmp_path: Path) -> None:
         assert not (tmp_path / "a" / ".merging").exists()
 
 
-def test_a_node_that_is_closed_stops_a_merge_and_waits_for_its_end(tmp_path: Path) -> None:
+def test_close_stops_a_merge_and_waits_for_it(tmp_path: Path) -> None:
     begun = threading.Event()
     with lost_write(tmp_path) as node:
 
@@ -267,7 +274,9 @@ def test_a_node_that_is_closed_stops_a_merge_and_waits_for_its_end(tmp_path: Pat
         assert not merging.is_alive()
 
 
-def test_a_merge_that_stops_between_buckets_says_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_merge_that_stops_between_buckets_reports_partial_progress(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     with opened(None) as source:
         fill(source)
         source.backup(tmp_path / "b")
@@ -285,12 +294,12 @@ def test_a_merge_that_stops_between_buckets_says_so(tmp_path: Path, monkeypatch:
         assert list(contents(node)) == ["default"]
 
 
-def test_a_merge_whose_turn_comes_after_the_close_touches_nothing(tmp_path: Path) -> None:
-    """By then another process may have the directory open, and merge there."""
+def test_merge_queued_until_after_close_touches_nothing(tmp_path: Path) -> None:
+    """By then another process may have opened the directory and started its own merge."""
     with opened(tmp_path / "a", close_timeout=0.05) as node:
         node.backup(tmp_path / "b")
-        scratch, check_open, asked = tmp_path / "a" / ".merging", node.local.check, threading.Event()
-        node.local.check = lambda: (check_open(), asked.set())  # type: ignore[assignment, func-returns-value]
+        scratch, check_open, checked = tmp_path / "a" / ".merging", node.local.check, threading.Event()
+        node.local.check = lambda: (check_open(), checked.set())  # type: ignore[assignment, func-returns-value]
         errors: list[Exception] = []
 
         def merge() -> None:
@@ -302,7 +311,7 @@ def test_a_merge_whose_turn_comes_after_the_close_touches_nothing(tmp_path: Path
         merging = threading.Thread(target=merge)
         with node.backups._merging:
             merging.start()
-            assert asked.wait(SECONDS)
+            assert checked.wait(SECONDS)
             node.close()
             scratch.mkdir()
         merging.join(SECONDS)

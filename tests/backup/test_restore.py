@@ -1,10 +1,11 @@
-"""Restoring into a directory: whole or not at all, over nothing that is there, and never as its source."""
+"""Restoring into a directory is atomic, keeps existing files, and gives the store a new identity."""
 
 from __future__ import annotations
 
 import fcntl
 import os
 import shutil
+import socket
 from pathlib import Path
 from typing import Any
 
@@ -29,7 +30,7 @@ def backup(tmp_path: Path) -> Path:
     return tmp_path / "b"
 
 
-def test_the_restored_store_is_sound(backup: Path, tmp_path: Path) -> None:
+def test_restored_store_passes_check(backup: Path, tmp_path: Path) -> None:
     (tmp_path / "r").mkdir()
     restore(backup, tmp_path / "r", new_cluster=True)
     report = check(tmp_path / "r")
@@ -39,7 +40,7 @@ def test_the_restored_store_is_sound(backup: Path, tmp_path: Path) -> None:
     ]  # fmt: skip
 
 
-def test_what_is_there_stays(backup: Path, tmp_path: Path) -> None:
+def test_existing_files_are_left_untouched(backup: Path, tmp_path: Path) -> None:
     target = tmp_path / "r"
     target.mkdir()
     (target / "notes").write_text("mine")
@@ -57,14 +58,16 @@ def test_what_is_there_stays(backup: Path, tmp_path: Path) -> None:
     assert not (tmp_path / "new").exists()
 
 
-def test_a_store_that_has_lost_its_marker_is_not_taken_for_leftovers(backup: Path, tmp_path: Path) -> None:
+def test_store_without_its_marker_is_not_mistaken_for_leftovers(backup: Path, tmp_path: Path) -> None:
     (tmp_path / "source" / "CRDTSYNC").unlink()
     before = {path: path.read_bytes() for path in (tmp_path / "source").rglob("*") if path.is_file()}
     for force, error in ((False, FileThere), (True, ForeignDirectory)):
         with pytest.raises(error):
             restore(backup, tmp_path / "source", force=force)
     assert {path: path.read_bytes() for path in before if path.name != "lock"} == {
-        path: data for path, data in before.items() if path.name != "lock"  # it holds the pid of who had it last
+        path: data
+        for path, data in before.items()
+        if path.name != "lock"  # it holds the last owner's pid
     }
 
 
@@ -83,15 +86,15 @@ def test_a_store_is_replaced_only_by_force_and_never_in_use(backup: Path, tmp_pa
         assert contents(node) == contents(source)
 
 
-def test_an_interrupted_restore_leaves_no_store_and_can_be_done_again(backup: Path, tmp_path: Path) -> None:
+def test_interrupted_restore_leaves_no_store_and_can_be_retried(backup: Path, tmp_path: Path) -> None:
     def interrupt(done: int, total: int | None) -> None:
         raise KeyboardInterrupt
 
     target = tmp_path / "r"
     with pytest.raises(KeyboardInterrupt):
         restore(backup, target, progress=interrupt)
-    assert [entry.name for entry in target.iterdir()] == ["lock"]  # somebody may be about to take it
-    # Killed while it was built, and while it was put in place.
+    assert [entry.name for entry in target.iterdir()] == ["lock"]  # another process may be about to lock it
+    # Simulate a kill while the store is being built, and then while it is being moved into place.
     restore(backup, tmp_path / "other", new_cluster=True)
     shutil.copytree(tmp_path / "other", target / ".restoring")
     with pytest.raises(ForeignDirectory):
@@ -105,10 +108,10 @@ def test_an_interrupted_restore_leaves_no_store_and_can_be_done_again(backup: Pa
 
 
 @pytest.mark.parametrize("step", range(4))
-def test_an_interruption_while_it_takes_its_place_leaves_an_empty_directory(
+def test_interrupt_while_moving_into_place_leaves_an_empty_directory(
     backup: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step: int
 ) -> None:
-    """The store that was there has been given up by then; half of the new one would be taken for somebody else's."""
+    """The old store is gone by then, and half of the new one would look like a foreign directory."""
     target, replace, steps = tmp_path / "r", os.replace, iter(range(4))
     restore(backup, target, new_cluster=True)
 
@@ -127,7 +130,7 @@ def test_an_interruption_while_it_takes_its_place_leaves_an_empty_directory(
 
 
 def test_only_the_store_is_replaced(backup: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A backup, keys and settings beside the store stay, whatever becomes of the restore."""
+    """Backups, keys and settings next to the store are kept, whether or not the restore succeeds."""
     source, replace = tmp_path / "source", os.replace
     (source / "pki").mkdir()
     (source / "table.mdb.bak").write_text("mine")
@@ -151,11 +154,9 @@ def test_only_the_store_is_replaced(backup: Path, tmp_path: Path, monkeypatch: p
     assert not (source / ".restoring").exists() and check(source).ok
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root makes files for others")
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can create files owned by another user")
 @pytest.mark.parametrize("there", [False, True])
-def test_a_store_that_root_restores_belongs_to_whom_the_directory_does(
-    backup: Path, tmp_path: Path, there: bool
-) -> None:
+def test_store_restored_by_root_belongs_to_the_directory_owner(backup: Path, tmp_path: Path, there: bool) -> None:
     home, nobody = tmp_path / ("source" if there else "r"), 65_534
     home.mkdir(exist_ok=True)
     for path in (home, *home.rglob("*")):
@@ -164,7 +165,7 @@ def test_a_store_that_root_restores_belongs_to_whom_the_directory_does(
     assert {path.name for path in home.rglob("*") if path.stat().st_uid != nobody} == set()
 
 
-def test_a_backup_among_the_files_of_the_store_is_not_given_up_with_them(backup: Path, tmp_path: Path) -> None:
+def test_backup_inside_the_store_is_not_deleted_with_it(backup: Path, tmp_path: Path) -> None:
     inside = tmp_path / "source" / "journal" / "full.backup"
     os.replace(backup, inside)
     before = {path: path.read_bytes() for path in (tmp_path / "source").rglob("*") if path.is_file()}
@@ -172,11 +173,11 @@ def test_a_backup_among_the_files_of_the_store_is_not_given_up_with_them(backup:
     for place in (tmp_path / "source", tmp_path / "link"):
         with pytest.raises(FileThere, match="is among the files"):
             restore(inside, place, force=True)
-    before.pop(tmp_path / "source" / "lock")  # it holds the pid of who had it last
+    before.pop(tmp_path / "source" / "lock")  # it holds the last owner's pid
     assert {path: path.read_bytes() for path in before} == before
 
 
-def test_all_that_a_node_makes_in_its_directory_is_the_store_s(tmp_path: Path) -> None:
+def test_every_file_that_a_node_creates_is_recognized_as_its_own(tmp_path: Path) -> None:
     with opened(tmp_path / "a") as node, library.serve(node, admin=f"unix:{tmp_path / 'a' / ADMIN_SOCKET}"):
         fill(node)
         node.backup(tmp_path / "b")
@@ -185,8 +186,8 @@ def test_all_that_a_node_makes_in_its_directory_is_the_store_s(tmp_path: Path) -
         assert (tmp_path / "a" / ADMIN_SOCKET).exists()
 
 
-def test_a_restore_that_fails_leaves_one_lock_for_all(backup: Path, tmp_path: Path) -> None:
-    """Whoever had opened the lock file meanwhile would else lock one that the next opener does not see."""
+def test_failed_restore_keeps_the_lock_file(backup: Path, tmp_path: Path) -> None:
+    """If the file were deleted, a process that had it open would lock a file that the next process cannot see."""
     waiting: list[int] = []
 
     def fail(done: int, total: int | None) -> None:
@@ -201,10 +202,10 @@ def test_a_restore_that_fails_leaves_one_lock_for_all(backup: Path, tmp_path: Pa
             opened(tmp_path / "r")
     finally:
         os.close(waiting[0])
-    opened(tmp_path / "r").close()  # a directory with nothing but a lock is an empty one
+    opened(tmp_path / "r").close()  # a directory with only a lock file counts as empty
 
 
-def test_two_copies_alive_use_no_dot_twice(backup: Path, tmp_path: Path) -> None:
+def test_source_and_restored_copy_never_share_a_dot(backup: Path, tmp_path: Path) -> None:
     restore(backup, tmp_path / "r", new_cluster=True)
     with opened(tmp_path / "source") as source, opened(tmp_path / "r") as copy:
         before = source.clock()
@@ -216,26 +217,30 @@ def test_two_copies_alive_use_no_dot_twice(backup: Path, tmp_path: Path) -> None
         assert {a: s for a, s in source.clock().items() if a in before} == before
 
 
-def test_a_restored_node_is_not_a_member_until_it_is_let_in(backup: Path, tmp_path: Path) -> None:
+def test_restored_node_is_not_a_member_until_admitted(backup: Path, tmp_path: Path) -> None:
     restore(backup, tmp_path / "r", name="again")
     with pytest.raises(JoinError):
         opened(tmp_path / "r", join_timeout=0.2)
     with opened(tmp_path / "r", new_cluster=True) as node:  # or found a new cluster
         assert node.name == "again" and node.gcounter("hits").value == 3
         cluster = node.status()["cluster"]
-    with opened(tmp_path / "r", new_cluster=True) as node:  # which is founded once
+    with opened(tmp_path / "r", new_cluster=True) as node:  # the cluster is founded only once
         assert node.status()["cluster"] == cluster
 
 
-def test_a_cluster_is_founded_again_from_a_backup(backup: Path, tmp_path: Path) -> None:
+def test_new_cluster_can_be_founded_from_a_backup(backup: Path, tmp_path: Path) -> None:
     restore(backup, tmp_path / "r", new_cluster=True)
     with (
         opened(tmp_path / "r", listen="127.0.0.1:0") as first,
         opened(tmp_path / "empty", listen="127.0.0.1:0", join=[first.address]) as second,
     ):
         assert second.digest() == first.digest()
-        with pytest.raises(JoinError):  # the source belongs to the old cluster
-            opened(tmp_path / "x", listen="127.0.0.1:0", join=["127.0.0.1:1"], join_timeout=0.1)
+        with socket.socket() as unused:  # bound but not listening, so connections are refused
+            unused.bind(("127.0.0.1", 0))
+            unreachable = f"127.0.0.1:{unused.getsockname()[1]}"
+            with pytest.raises(JoinError):
+                opened(tmp_path / "x", listen="127.0.0.1:0", join=[unreachable], join_timeout=0.1)
+        # The source belongs to the old cluster, so its writes do not reach the new one.
         with opened(tmp_path / "source", listen="127.0.0.1:0", join=[first.address]) as source:
             source.gcounter("hits").increment()
             assert first.gcounter("hits").value == 3
@@ -249,23 +254,23 @@ def test_a_long_chain_does_not_keep_its_files_open(tmp_path: Path, monkeypatch: 
             node.gset("s").add(number)
             files.append(tmp_path / f"b{number}")
             node.backup(files[-1], since=files[-2] if number else None)
-    most, parts = 0, Backup.parts
+    peak, parts = 0, Backup.parts
 
     def counted(backup: Backup) -> Any:
-        nonlocal most
+        nonlocal peak
         for part in parts(backup):
-            shown = [os.path.realpath(fd) for fd in Path("/proc/self/fd").iterdir()]
-            most = max(most, sum(path.startswith(f"{tmp_path}/b") for path in shown))
+            open_paths = [os.path.realpath(fd) for fd in Path("/proc/self/fd").iterdir()]
+            peak = max(peak, sum(path.startswith(f"{tmp_path}/b") for path in open_paths))
             yield part
 
     monkeypatch.setattr(Backup, "parts", counted)
     restore(files[::-1], tmp_path / "r", new_cluster=True)
-    assert most == 1
+    assert peak == 1
     with opened(tmp_path / "r") as node:
         assert node.gset("s").value == set(range(8))
 
 
-def test_a_file_that_is_exchanged_after_the_first_look_is_refused(tmp_path: Path) -> None:
+def test_file_replaced_after_the_chain_was_opened_is_rejected(tmp_path: Path) -> None:
     with opened(tmp_path / "a") as node:
         node.gset("s").add(1)
         node.backup(tmp_path / "b")

@@ -1,7 +1,8 @@
-"""Makes the golden store of this format: `python -m tests.storage.golden`.  One that was committed stays for ever.
+"""Generates the golden store for the current format: `python -m tests.storage.golden`.
 
-It holds every row kind, a long key, two buckets, members, a floor, a deletion log, a cursor, an unfinished scan,
-answered requests, records that no checkpoint has seen, a run among them, and a torn tail.
+A committed golden store is never changed. It contains every row kind, a long key, two buckets, members, a GC horizon, a
+deletion log, a cursor, an unfinished snapshot transfer, idempotency keys, WAL records that no checkpoint covers
+(including a run), and a torn tail.
 """
 
 from __future__ import annotations
@@ -42,8 +43,8 @@ GOLDEN = Path(__file__).parents[1] / "golden" / "storage-v1.5"
 SETTINGS = {"segment_bytes": 1 << 14, "map_bytes": 1 << 22}
 
 
-def history(store: Store, other: Store) -> None:
-    """A life of a store, short and full."""
+def write_history(store: Store, other: Store) -> None:
+    """Apply a short history that uses every feature of the format."""
     other.transact(
         "default", lambda txn: [set_register(txn, "r", "theirs"), set_values(txn, "v", 1), increment(txn, "c")]
     )
@@ -63,25 +64,25 @@ def history(store: Store, other: Store) -> None:
     store.transact("default", lambda txn: [remove(txn, "s", None), increment(txn, "c", 7)])
     part, after = other.deltas.scan("default", b"", 1)
     store.staging.add("third", other.buckets.clock("default"), store.applier.decode("third", part), after or b"x")
-    ask(store, "default", "in-the-table", lambda txn: add(txn, "s", "asked"))
-    ask(store, "default", "with-a-result", lambda txn: setattr(txn, "result", 42))
+    write_once(store, "default", "in-the-table", lambda txn: add(txn, "s", "asked"))
+    write_once(store, "default", "with-a-result", lambda txn: setattr(txn, "result", 42))
     store.checkpoint()
     store.gc.collect("default", store.buckets.clock("default"), 1 << 63)
-    ask(store, "second", "in-the-journal", lambda txn: increment(txn, "only", 2))
-    ask(store, "second", "changes-nothing", lambda txn: None)
+    write_once(store, "second", "in-the-journal", lambda txn: increment(txn, "only", 2))
+    write_once(store, "second", "changes-nothing", lambda txn: None)
     store.transact("default", lambda txn: [add(txn, "s", "after the checkpoint"), set_values(txn, "v", 3)])
     journal_run(store)
     store.flush()
     store.transact("second", lambda txn: set_register(txn, "last", "before the torn tail"))
 
 
-def ask(store: Store, bucket: str, request: str, ops: Callable[[Txn], object]) -> None:
-    """A write with a request id."""
+def write_once(store: Store, bucket: str, request: str, ops: Callable[[Txn], object]) -> None:
+    """Write with an idempotency key."""
     store.idempotency.transact_once(bucket, Request(request, request[:DIGEST_BYTES].encode()), ops)
 
 
 def journal_run(store: Store) -> None:
-    """Steps of one cell, as the compiled write path journals them; here step by step, on any kernels."""
+    """Append a counter run to the WAL like the compiled write path does, but in a way that works on any kernels."""
     bucket, actor = store.core.named["second"], store.core.actors.index[store.identity.actor()]
     key, first = b"only\0p" + actor.to_bytes(4, "big"), bucket.clock[actor] + 1
     before = bucket.get(key)
@@ -94,14 +95,14 @@ def journal_run(store: Store) -> None:
     bucket.install_events(actor, first + 5, [key], [key], [after], [before])
 
 
-def listed(entry: Entry) -> list[Any]:
-    """A request as JSON has it; formats before 1.5 had no result."""
+def entry_as_json(entry: Entry) -> list[Any]:
+    """Return an idempotency entry in JSON form. Formats before 1.5 have no result."""
     return [*entry[:4], entry.digest.hex(), *([entry.result.hex()] if entry.result else [])]
 
 
-def described(store: Store) -> dict[str, Any]:
-    """What must be found again."""
-    requests = {key: listed(entry) for key, entry in requests_of(store).items()}
+def describe(store: Store) -> dict[str, Any]:
+    """Return the state that must be the same after the store is reopened."""
+    requests = {key: entry_as_json(entry) for key, entry in requests_of(store).items()}
     return {
         **({"requests": requests} if requests else {}),  # format 1.0 had none
         "node": store.node,
@@ -128,8 +129,8 @@ def make(target: Path) -> None:
     with tempfile.TemporaryDirectory() as place:
         path = Path(place) / "store"
         store, other = open_store(path, seed=1, **SETTINGS), open_store(seed=2, name="n2")
-        history(store, other)
-        expected = described(store)
+        write_history(store, other)
+        expected = describe(store)
         at = store.wal.journal.position()
         store.abandon()
         segment = path / "journal" / f"segment-{at.segment:016x}"
@@ -146,5 +147,5 @@ def make(target: Path) -> None:
 
 if __name__ == "__main__":
     if GOLDEN.exists():
-        sys.exit(f"{GOLDEN} is there and stays as it is; a new format gets a new directory.")
+        sys.exit(f"{GOLDEN} already exists and must not change. Use a new directory for a new format.")
     make(GOLDEN)

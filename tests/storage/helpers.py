@@ -36,8 +36,8 @@ NO_BOUND = 1 << 40
 NOW = 1_700_000_000_000
 
 
-class Refusing(MemoryMap):
-    """A map that may be full."""
+class FullMap(MemoryMap):
+    """An in-memory map whose commits raise DiskFull while `refuse` is set."""
 
     refuse = False
 
@@ -48,17 +48,17 @@ class Refusing(MemoryMap):
 
 
 def config(**settings: Any) -> Config:
-    """Settings of a small store: a start costs a 64 KiB segment instead of 16 MiB."""
+    """Return the settings of a small store, so that opening it allocates a 64 KiB segment instead of 16 MiB."""
     return Config(**{"name": "n1", "segment_bytes": 1 << 16, "map_bytes": 1 << 26, **settings})
 
 
 def open_store(path: Path | None = None, seed: int = 1, now: int = NOW, **settings: Any) -> Store:
-    """A store with seeded chance and a clock that stands still."""
+    """Open a store with a seeded random generator and a frozen clock."""
     return Store.open(path, config(**settings), random=random.Random(seed), now_ms=lambda: now)
 
 
 def on_seams(disk: Disk, table: MemoryMap, seed: int = 1, now: int = NOW, **settings: Any) -> Store:
-    """A store on the given disk and map, which outlive it."""
+    """Open a store on the given disk and map, which outlive it."""
     return Store.open(
         None, config(**settings), disk=disk, maps=lambda: table, random=random.Random(seed), now_ms=lambda: now
     )
@@ -117,7 +117,7 @@ def reset(txn: Txn, name: str) -> None:
 
 
 def random_op(rng: random.Random, txn: Txn) -> None:
-    """One operation of any kind on a handful of objects."""
+    """Apply one random operation to one of a few objects."""
     kind, name = rng.randrange(8), rng.choice("abc")
     if kind == 0:
         set_register(txn, f"r{name}", rng.randrange(100))
@@ -136,7 +136,7 @@ def random_op(rng: random.Random, txn: Txn) -> None:
 
 
 def batch(store: Store, rng: random.Random, size: int = 3, bucket: str = "default") -> None:
-    """A transaction of some random operations."""
+    """Run a transaction of up to `size` random operations."""
 
     def ops(txn: Txn) -> None:
         for _ in range(rng.randint(1, size)):
@@ -152,13 +152,13 @@ def bucket_of(store: Store, name: str = "default") -> Bucket:
 
 
 def rows_of(store: Store, name: str = "default") -> dict[bytes, bytes]:
-    """Every row, by a scan over all layers."""
+    """Return every row, by scanning the memtables and the row table."""
     bucket = store.buckets.get(name)
     return {} if bucket is None else dict(bucket.all_rows())
 
 
 def state_of(store: Store, name: str = "default") -> tuple[Any, ...]:
-    """Everything that a bucket holds, in a form that can be compared."""
+    """Return the complete state of a bucket in comparable form."""
     bucket = store.buckets.get(name)
     digest = 0 if bucket is None else bucket.digest()
     return (
@@ -171,18 +171,18 @@ def state_of(store: Store, name: str = "default") -> tuple[Any, ...]:
 
 
 def requests_of(store: Store) -> dict[str, Entry]:
-    """The requests that a store knows, by bucket and id, in their order."""
+    """Return the store's idempotency entries, oldest first, keyed by "bucket/id"."""
     held = store.core.requests._held
     return {key.decode().replace("\0", "/"): Entry.unpack(held[key]) for key in store.core.requests._order}
 
 
-def live_meaning(store: Store, name: str = "default") -> int:
-    """The digest, counted from all rows."""
+def recomputed_digest(store: Store, name: str = "default") -> int:
+    """Return the digest, recomputed from all rows."""
     return rows_digest(list(rows_of(store, name).items()))
 
 
 def check_inner(store: Store, name: str = "default") -> None:
-    """What must hold at any time: digest, clock and log agree with the rows."""
+    """Assert that the digest, the version vector and the event log agree with the rows."""
     bucket, rows = bucket_of(store, name), rows_of(store, name)
     assert bucket.digest() == rows_digest(list(rows.items()))
     for image in rows.values():
@@ -200,7 +200,7 @@ def beyond(image: bytes, clock: dict[int, int]) -> bool:
 
 
 def begin_segment(store: Store) -> None:
-    """Write until the journal goes on in another segment, of which nothing has been synced."""
+    """Write until the WAL rolls over to a new segment, none of which is synced."""
     begun, number = store.wal.journal.segments(), 0
     while store.wal.journal.segments() == begun:
         number += 1
@@ -212,16 +212,16 @@ def publish(*stores: Store, cluster: int = 7) -> None:
         store.identity.publish(cluster)
 
 
-def lacking(store: Store, bucket: str, clock: dict[int, int], part_bytes: int, bytes_max: int) -> Any:
-    """The parts of an answer; None for one that is too large."""
+def delta_chunks(store: Store, bucket: str, clock: dict[int, int], part_bytes: int, bytes_max: int) -> Any:
+    """Return the chunks of the delta since `clock`, or None if it exceeds `bytes_max`."""
     answer = store.deltas.read(bucket, clock, part_bytes, bytes_max)
     return None if answer is None else answer.parts
 
 
 def pull(reader: Store, server: Store, bucket: str = "default") -> Any:
-    """A whole transfer from one store to another."""
+    """Apply to `reader` the complete delta that it is missing from `server`."""
     with server.lock:
-        parts = lacking(server, bucket, reader.buckets.clock(bucket), PART, NO_BOUND)
+        parts = delta_chunks(server, bucket, reader.buckets.clock(bucket), PART, NO_BOUND)
         target, floor, stamp = (
             server.buckets.clock(bucket),
             server.buckets.floor(bucket),
@@ -232,7 +232,7 @@ def pull(reader: Store, server: Store, bucket: str = "default") -> Any:
 
 
 def met_in(world: Callable[[int], Counter[str]], seeds: range) -> Counter[str]:
-    """What random worlds have met, each led from its seed to its end; the one that fails is named."""
+    """Run one random scenario per seed and return their summed coverage counts. A failure names its seed."""
     met: Counter[str] = Counter()
     for seed in seeds:
         try:
@@ -242,8 +242,8 @@ def met_in(world: Callable[[int], Counter[str]], seeds: range) -> Counter[str]:
     return met
 
 
-def garbage(table: Path, page: int, rng: random.Random, size: int = 4096) -> None:
-    """Overwrite a page of a file."""
+def overwrite_page(table: Path, page: int, rng: random.Random, size: int = 4096) -> None:
+    """Overwrite one page of a file with random bytes."""
     with open(table, "r+b") as file:
         file.seek(page * size)
         file.write(rng.randbytes(size))

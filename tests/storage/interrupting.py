@@ -1,4 +1,4 @@
-"""Exceptions out of nowhere, as the handler of a signal raises them: at every point where Python calls handlers."""
+"""Injects asynchronous exceptions, like those of a signal handler, at every point where Python runs handlers."""
 
 from __future__ import annotations
 
@@ -19,29 +19,29 @@ OURS = str(Path(storage.__file__).parent)
 
 
 class Interrupted(BaseException):
-    """As KeyboardInterrupt, which pytest takes for one of its own."""
+    """Stands in for KeyboardInterrupt, which would stop pytest itself."""
 
 
 class TimeIsUp(TimeoutError, Interrupted):
-    """As time limits by `signal.alarm` raise it: an OSError, and none of the disk's."""
+    """What a `signal.alarm` timeout raises: an OSError that does not come from the disk."""
 
 
 class PipeClosed(BrokenPipeError, Interrupted):
-    """As a handler raises it that prints to a pipe which nobody reads any more: with a number, as the disk's errors."""
+    """What a handler raises when it prints to a closed pipe. Like a disk error, it has an errno."""
 
 
 class Stopped(Exception, Interrupted):
-    """As other handlers raise it."""
+    """An ordinary exception raised by a signal handler."""
 
 
-def strike() -> None:
-    """As the handler of ^C does."""
+def raise_interrupted() -> None:
+    """Act like the Ctrl-C handler."""
     raise Interrupted
 
 
 @contextmanager
-def a_signal_that_raises(raises: Callable[[], object] = strike) -> Iterator[Callable[[], None]]:
-    """What sends it to this thread."""
+def raising_signal(raises: Callable[[], object] = raise_interrupted) -> Iterator[Callable[[], None]]:
+    """Install a signal handler that calls `raises`, and yield a function that sends the signal to this thread."""
 
     def interrupt(number: int, frame: FrameType | None) -> None:
         raises()
@@ -53,18 +53,18 @@ def a_signal_that_raises(raises: Callable[[], object] = strike) -> Iterator[Call
         signal.signal(signal.SIGUSR1, before)
 
 
-def run_out_of_time() -> None:
-    """As a time limit does."""
+def raise_timeout() -> None:
+    """Act like the handler of a timeout alarm."""
     raise TimeIsUp
 
 
-def print_in_vain() -> None:
-    """As a handler that tells how far the program has come."""
+def raise_broken_pipe() -> None:
+    """Act like a handler that prints progress to a closed pipe."""
     raise PipeClosed(errno.EPIPE, "Broken pipe")
 
 
-def stop() -> None:
-    """As the handler of a program may."""
+def raise_stopped() -> None:
+    """Act like an application's own handler."""
     raise Stopped
 
 
@@ -73,33 +73,36 @@ def interrupted(
     run: Callable[[], object],
     returns: bool = True,
     within: str = OURS,
-    handler: Callable[[], object] = strike,
+    handler: Callable[[], object] = raise_interrupted,
 ) -> bool:
-    """Run something that is interrupted at the n-th point where the interpreter looks for signals in the storage code.
+    """Call `run`, and interrupt it at the `point`-th place in the storage code where Python checks for signals.
 
-    That is where a function has begun or a call has returned.  False: it has fewer such points.  `returns`: false for
-    what ends in an error, as nobody looks while that one passes through.  `within`: the folder of other code.
-    `handler`: of the signal; when it returns, what it has interrupted goes on.
+    Those places are function entries and returns from calls. Return False if there are fewer than `point` of them.
+
+    Pass `returns=False` if `run` ends in an exception, because Python does not check for signals while one propagates.
+    `within` is the directory of the code to interrupt. `handler` acts as the signal handler: if it returns, the
+    interrupted code continues.
     """
     left = point
 
-    def look(frame: FrameType, event: str, called: object) -> None:
+    def profile(frame: FrameType, event: str, called: object) -> None:
         nonlocal left
-        file, generator = frame.f_code.co_filename, frame.f_code.co_flags & CO_GENERATOR  # whose end may swallow it
+        # a generator's exit may swallow it
+        file, generator = frame.f_code.co_filename, frame.f_code.co_flags & CO_GENERATOR
         if event == "c_call" or (event != "call" and not returns):
             return
         if generator:
             return
         if event == "c_return" and getattr(called, "__name__", "") == "__enter__":
-            return  # a `with` that has taken its lock gives it back: but for Python 3.14, see docs/trust.md
+            return  # a `with` that has acquired its lock releases it (except on Python 3.14, see docs/trust.md)
         if file.startswith(within):
             left -= 1
             if left == 0:
                 sys.setprofile(None)
                 handler()
 
-    gc.disable()  # what a collection calls, such as the timer of hypothesis, would swallow the interrupt
-    sys.setprofile(look)
+    gc.disable()  # a GC callback, such as Hypothesis's timer, would swallow the interrupt
+    sys.setprofile(profile)
     try:
         run()
     except Interrupted:

@@ -1,4 +1,4 @@
-"""What a store keeps count of stays right: dirty bytes, what is synced, what a checkpoint still has to write."""
+"""A store's bookkeeping: dirty bytes, the synced position, and what a checkpoint still has to write."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ from tests.storage.helpers import (
     add,
     bucket_of,
     check_inner,
+    delta_chunks,
     increment,
-    lacking,
     on_seams,
     open_store,
     publish,
@@ -32,8 +32,8 @@ from tests.storage.helpers import (
 )
 
 
-class Meddled(MemoryMap):
-    """A map that does something before each commit."""
+class HookedMap(MemoryMap):
+    """A map that calls a hook before each commit."""
 
     before: Callable[[], None] | None = None
 
@@ -44,7 +44,7 @@ class Meddled(MemoryMap):
 
 
 def staged_reader(**settings: Any) -> tuple[Store, Store]:
-    """A store with a staged scan of everything that another one has, and rows of its own."""
+    """Return a server, and a reader that has rows of its own and has staged a full snapshot of the server."""
     server, reader = open_store(seed=1, name="s"), open_store(seed=2, name="r", **settings)
     publish(server, reader)
     for n in range(300):
@@ -56,7 +56,7 @@ def staged_reader(**settings: Any) -> tuple[Store, Store]:
     return server, reader
 
 
-def test_rows_of_a_dropped_scan_are_not_dirty_any_more() -> None:
+def test_dropping_a_staged_snapshot_releases_its_dirty_bytes() -> None:
     _, reader = staged_reader()
     assert reader.core.dirty > 300 * 300
     reader.staging.drop("default")
@@ -65,7 +65,7 @@ def test_rows_of_a_dropped_scan_are_not_dirty_any_more() -> None:
     assert reader.core.dirty == 0
 
 
-def test_rows_of_a_finished_scan_are_counted_once() -> None:
+def test_rows_of_an_installed_snapshot_are_counted_once() -> None:
     server, reader = staged_reader()
     reader.installer.finish("default", [], server.buckets.clock("default"), {}, 0)
     assert len(rows_of(reader)) == 301
@@ -73,7 +73,7 @@ def test_rows_of_a_finished_scan_are_counted_once() -> None:
     assert reader.core.dirty == 0
 
 
-def test_rows_of_a_bucket_that_starts_over_are_not_dirty_any_more() -> None:
+def test_full_resync_releases_the_dirty_bytes_of_the_old_bucket() -> None:
     disk, table = MemoryDisk(), MemoryMap()
     store = on_seams(disk, table)
     publish(store)
@@ -87,7 +87,7 @@ def test_rows_of_a_bucket_that_starts_over_are_not_dirty_any_more() -> None:
     assert rows_of(store) == {}
 
 
-def test_a_scan_with_a_damaged_row_is_dropped() -> None:
+def test_staged_snapshot_with_a_corrupt_row_is_dropped() -> None:
     server, reader = staged_reader()
     reader.checkpoint()
     reader.core.renew_reader()
@@ -98,11 +98,11 @@ def test_a_scan_with_a_damaged_row_is_dropped() -> None:
     rows[key] = rows[key][:-1] + bytes((rows[key][-1] ^ 1,))
     with pytest.raises(RowDamaged):
         reader.installer.finish("default", [], server.buckets.clock("default"), {}, 0)
-    assert reader.staging.progress("default") is None  # or every pull from now on would come to the same end
+    assert reader.staging.progress("default") is None  # otherwise every later attempt would fail the same way
     assert len(rows_of(reader)) == 1
 
 
-def test_a_checkpoint_within_a_sync_does_not_take_back_what_is_synced() -> None:
+def test_checkpoint_during_a_sync_does_not_lower_the_synced_version_vector() -> None:
     class SlowDisk(MemoryDisk):
         meanwhile: Callable[[], None] | None = None
 
@@ -123,7 +123,7 @@ def test_a_checkpoint_within_a_sync_does_not_take_back_what_is_synced() -> None:
 
     def meanwhile() -> None:
         store.transact("default", lambda txn: increment(txn, "c"))
-        store.core.writer.syncing = False  # a checkpoint waits for the sync at its very end; it would go on after it
+        store.core.writer.syncing = False  # a checkpoint waits for the sync only at its end; skip that
         store.checkpoint()
 
     disk.meanwhile = meanwhile
@@ -132,8 +132,8 @@ def test_a_checkpoint_within_a_sync_does_not_take_back_what_is_synced() -> None:
     assert store.buckets.synced_clock("default") == store.buckets.clock("default") == {0: 2}
 
 
-def test_a_failed_checkpoint_of_members_alone_is_tried_again() -> None:
-    disk, table = MemoryDisk(), Meddled()
+def test_failed_checkpoint_of_only_member_records_is_retried() -> None:
+    disk, table = MemoryDisk(), HookedMap()
     store = on_seams(disk, table)
 
     def full() -> None:
@@ -149,16 +149,16 @@ def test_a_failed_checkpoint_of_members_alone_is_tried_again() -> None:
     assert not store.checkpoint()
 
 
-def test_a_checkpoint_lets_go_of_what_it_has_written() -> None:
+def test_checkpoint_releases_its_frozen_memtables() -> None:
     store = open_store()
     store.transact("default", lambda txn: add(txn, "s", 1))
     store.checkpoint()
     assert store.checkpointer._frozen == []
 
 
-def test_a_new_start_does_not_claim_that_what_it_has_read_is_synced() -> None:
-    """After `kill -9` the records are in the page cache alone; if the power then goes, a torn tail is no damage."""
-    disk, table = MemoryDisk(), Meddled()
+def test_recovery_does_not_mark_replayed_records_as_synced_before_syncing_them() -> None:
+    """After `kill -9` the records are only in the page cache, so a torn tail after a power cut is not corruption."""
+    disk, table = MemoryDisk(), HookedMap()
     store = on_seams(disk, table)
     store.transact("default", lambda txn: increment(txn, "c"))
     store.flush()
@@ -167,19 +167,19 @@ def test_a_new_start_does_not_claim_that_what_it_has_read_is_synced() -> None:
     store.abandon()
     headers = []
 
-    def look() -> None:
+    def record_header() -> None:
         name = segment_name(max(number for number in map(segment_number, disk.list()) if number is not None))
         header = decode_header(disk.read(name)[:HEADER_SIZE])
         assert header is not None
         headers.append(header.synced)
 
-    table.before = look
+    table.before = record_header
     store = on_seams(disk, table)
     assert headers[0] == known
     assert store.wal.synced_record == store.wal.last_record
 
 
-def test_repairing_one_row_leaves_the_damaged_log_entry_of_another() -> None:
+def test_repairing_one_row_keeps_the_corrupt_log_entry_of_another() -> None:
     table = MemoryMap()
     store = on_seams(MemoryDisk(), table)
     publish(store)
@@ -199,13 +199,13 @@ def test_repairing_one_row_leaves_the_damaged_log_entry_of_another() -> None:
         bucket.get(b"a\0l")
     store.repair._replace(bucket, {b"a\0l": image})
     store.checkpoint()
-    parts = lacking(store, "default", {}, PART, NO_BOUND)
+    parts = delta_chunks(store, "default", {}, PART, NO_BOUND)
     assert parts is not None
     assert sum(part.count for part in parts) == 2
     assert covers(store.buckets.clock("default"), store.buckets.synced_clock("default"))
 
 
-def test_a_reader_that_comes_too_late_is_told_that_the_store_is_closed(tmp_path: Path) -> None:
+def test_read_after_close_raises_closed(tmp_path: Path) -> None:
     store = open_store(tmp_path)
     store.transact("default", lambda txn: set_register(txn, "a", 1))
     store.checkpoint()
@@ -220,7 +220,7 @@ def test_a_reader_that_comes_too_late_is_told_that_the_store_is_closed(tmp_path:
         store.stats()
 
 
-def test_a_repair_that_the_table_cannot_be_read_for_changes_nothing() -> None:
+def test_repair_changes_nothing_if_the_table_is_unreadable() -> None:
     table = MemoryMap()
     store = on_seams(MemoryDisk(), table)
     store.transact("default", lambda txn: set_register(txn, "a", 1))

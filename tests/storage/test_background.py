@@ -1,4 +1,4 @@
-"""The two threads: everything becomes durable and reaches the table without being asked; failures do not end them."""
+"""The two background threads: they sync and checkpoint writes automatically, and survive failures."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.storage.helpers import add, bucket_of, check_inner, increment, open_s
 def wait_for(condition: Callable[[], bool], seconds: float = 20.0) -> None:
     deadline = time.monotonic() + seconds
     while not condition():
-        assert time.monotonic() < deadline, "it did not happen in time"
+        assert time.monotonic() < deadline, "timed out waiting for the condition"
         time.sleep(0.005)
 
 
@@ -35,13 +35,13 @@ def test_writes_become_durable_and_reach_the_table(tmp_path: Path) -> None:
     store.close()
 
 
-def test_a_pause_of_writing_gives_memory_back(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_memory_is_released_when_writes_pause(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lmdb_kv, "LARGE_COMMIT", 100)
     store = open_store(tmp_path / "s", checkpoint_interval=0.05)
     store.transact("default", lambda txn: [add(txn, "s", number) for number in range(101)])
     rows = rows_of(store)
     store.checkpoint()
-    assert store.core.table.has_excess_memory() and rows_of(store) == rows  # which leaves a snapshot open
+    assert store.core.table.has_excess_memory() and rows_of(store) == rows  # reading opens a snapshot
     background = Background(store)
     background.start()
     wait_for(lambda: not store.core.table.has_excess_memory())
@@ -85,7 +85,7 @@ def test_many_threads_write_read_and_digest_while_checkpoints_run(
     store.close()
 
 
-def test_a_failed_checkpoint_is_tried_again(tmp_path: Path) -> None:
+def test_failed_checkpoint_is_retried(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s", checkpoint_interval=0.01)
     commit, failures = store.core.table.commit, []
 
@@ -104,8 +104,8 @@ def test_a_failed_checkpoint_is_tried_again(tmp_path: Path) -> None:
     store.close()
 
 
-def test_a_backup_ends_in_time_while_checkpoints_fail(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The pages that it holds may be what they lack."""
+def test_backup_expires_on_time_while_checkpoints_fail(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The backup may be pinning the pages that the checkpoints need."""
     monkeypatch.setattr("crdtsync.storage.background.MAINTAIN", 0.0)
     store = open_store(tmp_path / "s", checkpoint_interval=0.01, backup_time_max=0.1)
     cut, commit = store.backups.snapshot(), store.core.table.commit
@@ -124,7 +124,7 @@ def test_a_backup_ends_in_time_while_checkpoints_fail(tmp_path: Path, monkeypatc
     store.close()
 
 
-def test_an_unexpected_error_is_counted_and_the_thread_lives(tmp_path: Path) -> None:
+def test_unexpected_error_is_counted_and_the_thread_survives(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s", checkpoint_interval=0.01)
     checkpoint = store.checkpoint
 
@@ -142,7 +142,7 @@ def test_an_unexpected_error_is_counted_and_the_thread_lives(tmp_path: Path) -> 
     store.close()
 
 
-def test_a_failed_journal_ends_syncing_and_stop_still_works(tmp_path: Path) -> None:
+def test_failed_wal_rejects_writes_and_stop_still_works(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s", checkpoint_interval=60)
     background = Background(store)
     background.start()
@@ -152,7 +152,7 @@ def test_a_failed_journal_ends_syncing_and_stop_still_works(tmp_path: Path) -> N
     wait_for(lambda: store.counters["journal_failed"] > 0)
     try:
         store.transact("default", lambda txn: add(txn, "s", 1))
-        raise AssertionError("a write was taken")
+        raise AssertionError("the write was accepted")
     except JournalFailed:
         pass
     background.stop()
@@ -172,7 +172,7 @@ def test_durability_os_syncs_with_checkpoints_only(tmp_path: Path) -> None:
     store.close()
 
 
-def test_the_next_segment_is_made_while_writers_go_on(tmp_path: Path) -> None:
+def test_next_segment_is_preallocated_while_writes_continue(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s", checkpoint_interval=60, segment_bytes=1 << 14)
     background = Background(store)
     background.start()
@@ -187,7 +187,7 @@ def test_the_next_segment_is_made_while_writers_go_on(tmp_path: Path) -> None:
     store.close()
 
 
-def test_a_spare_that_comes_too_late_is_let_go() -> None:
+def test_unneeded_spare_segment_is_discarded() -> None:
     store = open_store()
     spare = store.wal.journal.make_spare()
     store.wal.journal.prepare()
@@ -201,20 +201,20 @@ def test_a_spare_that_comes_too_late_is_let_go() -> None:
     early.close()
 
 
-def test_who_waits_for_a_record_goes_on_when_it_is_durable_whatever_sync_runs_then(tmp_path: Path) -> None:
-    """Under load another sync is always under way: whoever waited for a moment without one would starve."""
+def test_wait_durable_returns_even_while_another_sync_is_running(tmp_path: Path) -> None:
+    """Under load some sync is always running, so waiting for a moment without one would starve the waiter."""
     store = open_store(tmp_path)
     store.transact("default", lambda txn: increment(txn, "c"))
     record, waiting = store.wal.last_record, threading.Event()
     wait = store.core.changed.wait
 
-    def noted(timeout: float | None = None) -> bool:
+    def recording_wait(timeout: float | None = None) -> bool:
         waiting.set()
         return wait(timeout)
 
-    store.core.changed.wait = noted  # type: ignore[method-assign]
+    store.core.changed.wait = recording_wait  # type: ignore[method-assign]
     with store.lock:
-        store.core.writer.syncing = True  # a sync that goes on for as long as we like
+        store.core.writer.syncing = True  # simulate a sync that lasts as long as the test needs
     waiter = threading.Thread(target=store.wal.wait_durable, args=(record,))
     waiter.start()
     assert waiting.wait(20)
@@ -229,10 +229,10 @@ def test_who_waits_for_a_record_goes_on_when_it_is_durable_whatever_sync_runs_th
     store.close()
 
 
-def test_a_checkpoint_waits_for_the_sync_under_way_and_for_no_later_one(
+def test_checkpoint_waits_for_the_running_sync_but_not_for_later_ones(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """That one may be at the segments that go.  Among many who sync, a moment without any did not come for long."""
+    """The running sync may be using the segments to delete. Waiting for later ones could starve the checkpoint."""
     store = open_store(tmp_path)
     (first,) = store.wal.journal.sync_point().segments
     while store.wal.journal.sync_point().segments == [first]:
@@ -241,29 +241,27 @@ def test_a_checkpoint_waits_for_the_sync_under_way_and_for_no_later_one(
     steps, wait = queue.SimpleQueue[str](), store.core.changed.wait
     monkeypatch.setattr(store.core.changed, "wait", lambda: (steps.put("waits"), wait()))
 
-    def syncs(thread: int) -> None:
+    def set_syncer(thread: int) -> None:
         with store.lock:
             store.core.writer.syncing, store.wal.syncer = bool(thread), thread
             store.core.changed.notify_all()
 
-    syncs(1)
+    set_syncer(1)
     threading.Thread(target=lambda: (store.checkpoint(), steps.put("done")), daemon=True).start()
     assert steps.get(timeout=60) == "waits"
-    syncs(1)  # woken for something else
+    set_syncer(1)  # a spurious wakeup
     assert steps.get(timeout=60) == "waits"
-    first.sync()  # it is still open
-    assert first in store.wal.journal._full  # and is closed with the journal, should ^C end the wait
-    syncs(2)
+    first.sync()  # the segment is still open
+    assert first in store.wal.journal._full  # and is closed with the WAL if Ctrl-C ends the wait
+    set_syncer(2)
     assert steps.get(timeout=60) == "done"
     assert first.name not in store.core.disk.list()
-    syncs(0)
+    set_syncer(0)
     store.close()
 
 
-def test_a_sync_that_an_unexpected_error_has_ended_is_tried_again(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Though no other write calls for one."""
+def test_sync_is_retried_after_an_unexpected_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The retry must not depend on another write."""
     monkeypatch.setattr("crdtsync.storage.background.PAUSE", 0.0)
     store = open_store(tmp_path / "s", checkpoint_interval=3600.0)
     flush = store.flush

@@ -1,4 +1,4 @@
-"""`check` finds nothing in a sound store, and names each thing that is planted."""
+"""`check` finds no problem in a healthy store, and reports each kind of injected corruption."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ DATABASES = (ROWS, LOG, DEAD, BUCKETS, ACTORS, META)
 
 @pytest.fixture
 def path(tmp_path: Path) -> Path:
-    """A closed store with a bit of everything."""
+    """Return the path of a closed store with every kind of content."""
     store, other, rng = open_store(tmp_path / "s", name="a"), open_store(seed=2, name="b"), random.Random(4)
     publish(store, other)
     for _ in range(30):
@@ -47,7 +47,7 @@ def path(tmp_path: Path) -> Path:
 
 
 def edit(path: Path, change: Callable[[RAW], None]) -> None:
-    """Change the content of the row table behind the store's back."""
+    """Modify the row table directly, bypassing the store."""
     with lmdb.open(str(path / "table.mdb"), subdir=False, max_dbs=16, map_size=1 << 26) as env:
         handles = {name: env.open_db(name.encode()) for name in DATABASES}
         with env.begin() as txn:
@@ -61,14 +61,14 @@ def edit(path: Path, change: Callable[[RAW], None]) -> None:
                     txn.put(key, value, db=handle)
 
 
-def record(raw: RAW, change: Callable[[list], None]) -> None:  # type: ignore[type-arg]
+def edit_bucket_record(raw: RAW, change: Callable[[list], None]) -> None:  # type: ignore[type-arg]
     key = prefix(1)
     held = decode_meta(key, raw[BUCKETS][key], "record")
     change(held)
     raw[BUCKETS][key] = encode_meta(key, held)
 
 
-def test_a_sound_store_is_sound_open_or_killed(tmp_path: Path, path: Path) -> None:
+def test_healthy_store_passes_after_a_clean_close_or_a_crash(tmp_path: Path, path: Path) -> None:
     report = check(path)
     assert report.ok and not report.notes, report.lines()
     assert report.figures["rows"] > 10 and report.figures["log_entries"] >= report.figures["rows"]
@@ -108,22 +108,22 @@ def flip_log(raw: RAW) -> None:
     raw[LOG][key] = raw[LOG][key][:-1] + bytes((raw[LOG][key][-1] ^ 1,))
 
 
-def longer(raw: RAW, database: str) -> None:
-    """As a flipped bit in the size of a key leaves it: LMDB does not notice where the order stays."""
+def lengthen_key(raw: RAW, database: str) -> None:
+    """Simulate a bit flip in a key's length, which LMDB does not detect if the key order is unchanged."""
     key = max(raw[database])
     raw[database][key + b"\0"] = raw[database].pop(key)
 
 
 def longer_log_key(raw: RAW) -> None:
-    longer(raw, LOG)
+    lengthen_key(raw, LOG)
 
 
 def longer_actor_key(raw: RAW) -> None:
-    longer(raw, ACTORS)
+    lengthen_key(raw, ACTORS)
 
 
 def longer_bucket_key(raw: RAW) -> None:
-    longer(raw, BUCKETS)
+    lengthen_key(raw, BUCKETS)
 
 
 def stale_log(raw: RAW) -> None:
@@ -143,28 +143,28 @@ def mark_alive(raw: RAW) -> None:
     raw[DEAD].pop(next(iter(raw[DEAD])))
 
 
-def mark_nothing(raw: RAW) -> None:
+def mark_missing_row(raw: RAW) -> None:
     raw[DEAD][physical(1, b"nobody\0f")] = b""
 
 
 def lower_clock(raw: RAW) -> None:
-    record(raw, lambda held: held.__setitem__(5, [held[5][0], held[5][1] - 1, *held[5][2:]]))
+    edit_bucket_record(raw, lambda held: held.__setitem__(5, [held[5][0], held[5][1] - 1, *held[5][2:]]))
 
 
-def strange_clock(raw: RAW) -> None:
-    record(raw, lambda held: held[5].extend([4000, 1]))
+def unknown_actor_in_clock(raw: RAW) -> None:
+    edit_bucket_record(raw, lambda held: held[5].extend([4000, 1]))
 
 
 def high_floor(raw: RAW) -> None:
-    record(raw, lambda held: held.__setitem__(6, [held[5][0], held[5][1] + 1]))
+    edit_bucket_record(raw, lambda held: held.__setitem__(6, [held[5][0], held[5][1] + 1]))
 
 
 def wrong_digest(raw: RAW) -> None:
-    record(raw, lambda held: held.__setitem__(0, bytes(16)))
+    edit_bucket_record(raw, lambda held: held.__setitem__(0, bytes(16)))
 
 
 def wrong_count(raw: RAW) -> None:
-    record(raw, lambda held: held.__setitem__(1, held[1] + 1))
+    edit_bucket_record(raw, lambda held: held.__setitem__(1, held[1] + 1))
 
 
 def flip_record(raw: RAW) -> None:
@@ -192,7 +192,7 @@ def flip_position(raw: RAW) -> None:
     raw[META][b"position"] = b"\0" + raw[META][b"position"][1:]
 
 
-PLANTED = {
+CORRUPTIONS = {
     flip_row: "fails its checksum",
     malform_row: "not well formed",
     move_row: "under the key of another row",
@@ -205,9 +205,9 @@ PLANTED = {
     lost_row: "leads to no row",
     mark_dead: "live but is indexed as a tombstone",
     mark_alive: "a tombstone but is not indexed as one",
-    mark_nothing: "tombstone index refers to a missing row",
+    mark_missing_row: "tombstone index refers to a missing row",
     lower_clock: "events beyond the version vector",
-    strange_clock: "not in the table",
+    unknown_actor_in_clock: "not in the table",
     high_floor: "GC horizon is beyond",
     wrong_digest: "digest",
     wrong_count: "but its record says",
@@ -220,30 +220,35 @@ PLANTED = {
 }
 
 
-@pytest.mark.parametrize("plant", PLANTED, ids=lambda plant: plant.__name__)
-def test_what_is_planted_is_named(plant: Callable[[RAW], None], path: Path) -> None:
-    edit(path, plant)
+@pytest.mark.parametrize("corrupt", CORRUPTIONS, ids=lambda corrupt: corrupt.__name__)
+def test_injected_corruption_is_reported(corrupt: Callable[[RAW], None], path: Path) -> None:
+    edit(path, corrupt)
     report = check(path)
     assert not report.ok
-    assert PLANTED[plant] in " ".join(report.problems), report.lines()
+    assert CORRUPTIONS[corrupt] in " ".join(report.problems), report.lines()
     assert "is DAMAGED" in report.lines()[-1]
 
 
-@pytest.mark.parametrize("plant", [longer_actor_key, longer_bucket_key], ids=lambda plant: plant.__name__)
-def test_a_store_with_a_key_of_another_length_is_refused_as_damaged(plant: Callable[[RAW], None], path: Path) -> None:
-    edit(path, plant)
+@pytest.mark.parametrize("corrupt", [longer_actor_key, longer_bucket_key], ids=lambda corrupt: corrupt.__name__)
+def test_store_with_a_key_of_the_wrong_length_fails_to_open(corrupt: Callable[[RAW], None], path: Path) -> None:
+    edit(path, corrupt)
     with pytest.raises(StoreDamaged, match="fails its checksum"):
         open_store(path, name="a")
 
 
-def test_files_that_are_cut_or_gone_are_named(path: Path) -> None:
-    table, whole = path / "table.mdb", (path / "table.mdb").read_bytes()
-    for content in (whole[: len(whole) // 2], whole[:100], b"garbage", whole[:8192] + bytes(len(whole) - 8192)):
+def test_truncated_missing_or_corrupt_files_are_reported(path: Path) -> None:
+    table, original = path / "table.mdb", (path / "table.mdb").read_bytes()
+    for content in (
+        original[: len(original) // 2],
+        original[:100],
+        b"garbage",
+        original[:8192] + bytes(len(original) - 8192),
+    ):
         table.write_bytes(content)
         assert "table.mdb" in check(path).problems[0]
     table.unlink()
     assert check(path).problems == ["table.mdb is missing."]
-    table.write_bytes(whole)
+    table.write_bytes(original)
     (segment,) = (path / "journal").glob("segment-*")
     kept = segment.read_bytes()
     segment.write_bytes(kept[:40] + b"x" + kept[41:])
@@ -257,7 +262,7 @@ def test_files_that_are_cut_or_gone_are_named(path: Path) -> None:
     assert "does not name a format" in check(path).problems[0]
 
 
-def test_many_problems_are_counted_and_some_are_told(path: Path) -> None:
+def test_all_problems_are_counted_but_only_100_are_listed(path: Path) -> None:
     edit(path, lambda raw: raw[LOG].clear())
     edit(path, lambda raw: raw[DEAD].update({physical(1, b"%d\0f" % n): b"" for n in range(300)}))
     report = check(path)
@@ -265,7 +270,7 @@ def test_many_problems_are_counted_and_some_are_told(path: Path) -> None:
     assert "more" in report.lines()[100]
 
 
-def test_what_cannot_be_checked_says_so(path: Path, tmp_path: Path) -> None:
+def test_check_raises_for_a_directory_that_it_cannot_check(path: Path, tmp_path: Path) -> None:
     store = open_store(path, name="")
     with pytest.raises(StoreInUse):
         check(path)
@@ -282,7 +287,7 @@ def test_what_cannot_be_checked_says_so(path: Path, tmp_path: Path) -> None:
     assert list((tmp_path / "empty").iterdir()) == []
 
 
-def test_numbers_stand_before_the_right_noun(path: Path) -> None:
+def test_counts_use_the_singular_or_plural_noun(path: Path) -> None:
     assert [counted(1, "actors"), counted(2, "log entries"), counted(1, "log entries")] == [
         "1 actor", "2 log entries", "1 log entry",
     ]  # fmt: skip

@@ -1,4 +1,4 @@
-"""Collection: what is dead, stable and past goes, with its floor, and nothing else."""
+"""Garbage collection removes only tombstones that are stable and not future-dated, and advances the GC horizon."""
 
 from __future__ import annotations
 
@@ -39,9 +39,9 @@ def test_collects_exactly_what_a_full_scan_would(seed: int) -> None:
             stable = {actor: rng.randint(0, seq) for actor, seq in clock.items()} if rng.random() < 0.5 else clock
             now = (NOW << 16) + rng.choice([-1, 1 << 30])
             before, floor = rows_of(store), store.buckets.floor("default")
-            inward = store.core.actors.to_indexes(stable)
+            stable_by_index = store.core.actors.to_indexes(stable)
             dead = {key: image for key, image in before.items() if row_dead(image)}
-            ready = {key for key, image in dead.items() if row_covered(image, inward)}
+            ready = {key for key, image in dead.items() if row_covered(image, stable_by_index)}
             past = {key for key in ready if row_kind(dead[key]) != LATEST or row_latest(dead[key])[0] <= now}
             done = store.gc.collect("default", stable, now)
             assert (done.rows, done.waiting, done.future) == (len(past), len(dead) - len(ready), len(ready - past))
@@ -57,7 +57,7 @@ def test_collects_exactly_what_a_full_scan_would(seed: int) -> None:
     assert bucket_of(store).dead == sum(map(row_dead, rows_of(store).values()))
 
 
-def test_a_register_from_the_future_waits_and_raises_the_stamp_floor_when_it_goes() -> None:
+def test_future_dated_tombstone_waits_and_raises_the_stamp_floor_when_collected() -> None:
     store = open_store()
     store.transact("default", lambda txn: set_register(txn, "r", 1))
     store.transact("default", lambda txn: set_register(txn, "r", None, delete=True))
@@ -70,7 +70,7 @@ def test_a_register_from_the_future_waits_and_raises_the_stamp_floor_when_it_goe
     assert row_latest(rows_of(store)[register("r")])[0] == stamp + 1
 
 
-def test_rows_that_wait_are_told_every_time_and_looked_at_once() -> None:
+def test_waiting_tombstones_are_reported_every_time_but_examined_once() -> None:
     store = open_store()
     store.transact("default", lambda txn: [add(txn, "s", n) for n in range(30)])
     store.transact("default", lambda txn: [remove(txn, "s", n) for n in range(30)])
@@ -82,7 +82,7 @@ def test_rows_that_wait_are_told_every_time_and_looked_at_once() -> None:
     assert store.gc.collect("default", store.buckets.clock("default"), 0).waiting == 0
 
 
-def test_what_was_collected_can_be_written_again() -> None:
+def test_collected_row_can_be_written_again() -> None:
     seam = MemoryDisk(), MemoryMap()
     store = on_seams(*seam)
     for turn in range(4):

@@ -1,4 +1,4 @@
-"""Rows that fail their checksum: set aside, refused, repaired."""
+"""Rows that fail their checksum are quarantined, raise on access, and can be repaired from a peer."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ from tests.storage.helpers import (
     batch,
     bucket_of,
     check_inner,
+    delta_chunks,
     element,
     increment,
-    lacking,
     on_seams,
     open_store,
     publish,
@@ -37,7 +37,7 @@ from tests.storage.helpers import (
 
 
 def damaged_pair(keys: list[bytes], seed: int = 1) -> tuple[Store, Store, tuple[MemoryDisk, MemoryMap]]:
-    """Two equal stores; the rows under `keys` of the first fail their checksums."""
+    """Return two equal stores, and the disk and table of the first, in which the rows at `keys` are corrupt."""
     disk, table = MemoryDisk(), MemoryMap()
     a, b = on_seams(disk, table, seed=seed, name="a"), open_store(seed=seed + 1, name="b")
     publish(a, b)
@@ -58,12 +58,12 @@ def repair(a: Store, b: Store) -> int:
     keys = a.repair.damaged_keys("default")
     rows = b.repair.rows_at("default", keys)
     with a.lock:
-        mended = a.repair.apply("default", keys, rows)
+        repaired = a.repair.apply("default", keys, rows)
         pull(a, b)
-    return mended
+    return repaired
 
 
-def test_a_damaged_row_is_set_aside_and_the_bucket_serves_nothing() -> None:
+def test_corrupt_row_is_quarantined_and_the_bucket_is_not_served_to_peers() -> None:
     key = element("s", 3)
     a, b, _ = damaged_pair([key])
     bucket = bucket_of(a)
@@ -71,7 +71,7 @@ def test_a_damaged_row_is_set_aside_and_the_bucket_serves_nothing() -> None:
         lambda: bucket.get(key),
         lambda: bucket.scan(b"s\0"),
         lambda: a.transact("default", lambda txn: add(txn, "s", 3)),
-        lambda: lacking(a, "default", {}, PART, NO_BOUND),
+        lambda: delta_chunks(a, "default", {}, PART, NO_BOUND),
         lambda: a.deltas.scan("default", b"", PART),
         lambda: b"" if pull(b, a) else None,
     ):
@@ -86,7 +86,7 @@ def test_a_damaged_row_is_set_aside_and_the_bucket_serves_nothing() -> None:
     assert a.gc.collect("default", a.buckets.clock("default"), 0).rows == 0
 
 
-def test_damage_is_remembered_over_a_start() -> None:
+def test_quarantine_survives_a_restart() -> None:
     key = element("s", 3)
     a, _, seam = damaged_pair([key])
     with pytest.raises(RowDamaged):
@@ -97,7 +97,7 @@ def test_damage_is_remembered_over_a_start() -> None:
 
 @pytest.mark.parametrize("checkpoint", [True, False])
 @pytest.mark.parametrize("change", ["nothing", "write", "remove", "collect"])
-def test_repair_brings_the_row_of_a_member(change: str, checkpoint: bool) -> None:
+def test_repair_copies_the_row_from_a_peer(change: str, checkpoint: bool) -> None:
     key = element("s", 3)
     a, b, seam = damaged_pair([key])
     with pytest.raises(RowDamaged):
@@ -126,7 +126,7 @@ def test_repair_brings_the_row_of_a_member(change: str, checkpoint: bool) -> Non
     assert bucket_of(again).rows == len(rows_of(again))
 
 
-def test_a_transfer_from_who_has_all_mends_what_it_brings() -> None:
+def test_delta_for_a_quarantined_row_is_rejected_until_the_row_is_repaired() -> None:
     key = element("s", 3)
     a, b, _ = damaged_pair([key])
     with pytest.raises(RowDamaged):
@@ -141,16 +141,16 @@ def test_a_transfer_from_who_has_all_mends_what_it_brings() -> None:
     check_inner(a)
 
 
-def spoil_key(table: MemoryMap, key: bytes) -> None:
-    """A row of bucket 1 stands under another key than was written."""
+def corrupt_key(table: MemoryMap, key: bytes) -> None:
+    """Move a row of bucket 1 to a different key, as if its key were corrupt."""
     rows = table.database(ROWS)
     rows[physical(1, b"x" + key)] = rows.pop(physical(1, key))
 
 
-def test_a_row_whose_key_is_damaged_does_not_read_as_if_it_were_not_there() -> None:
+def test_row_with_a_corrupt_key_does_not_read_as_absent() -> None:
     lost, there, new = element("s", 3), element("s", 4), element("s", 11)
     a, _, (_, table) = damaged_pair([])
-    spoil_key(table, lost)
+    corrupt_key(table, lost)
     bucket = bucket_of(a)
     bucket.scan(b"", skip_damaged=True)
     for call in (
@@ -163,14 +163,14 @@ def test_a_row_whose_key_is_damaged_does_not_read_as_if_it_were_not_there() -> N
             call()
     assert bucket.get(there) and bucket.get(new) is None
     assert bucket.scan(b"c\0") and bucket.scan(b"r\0")
-    assert a.repair.damaged_keys("default").count == 0  # it cannot be asked for
-    assert a.buckets.damaged("default") == [b"", b""]  # where it stands, and where it belongs
+    assert a.repair.damaged_keys("default").count == 0  # it cannot be requested from a peer
+    assert a.buckets.damaged("default") == [b"", b""]  # one entry for its current key, one for its original key
 
 
 @pytest.mark.parametrize("item", [3, "x" * 600], ids=["plain", "long"])
 @pytest.mark.parametrize("other", ["in the table", "just written", "still to come"])
-def test_a_row_whose_key_has_become_that_of_another_is_missed(other: str, item: int | str) -> None:
-    """Also once the other has a new image, and nothing fails its checksum any more."""
+def test_row_whose_corrupt_key_equals_another_key_is_detected_as_lost(other: str, item: int | str) -> None:
+    """This holds even after the other row is overwritten and no checksum fails any more."""
     a, b, (disk, table) = damaged_pair([])
     taken = 11 if other == "still to come" else 4
     a.transact("default", lambda txn: add(txn, "s", item))
@@ -188,11 +188,11 @@ def test_a_row_whose_key_has_become_that_of_another_is_missed(other: str, item: 
     assert bucket_of(again).get(element("s", taken))
     with pytest.raises(RowDamaged):
         bucket_of(again).get(element("s", item))
-    assert again.buckets.damaged("default") == [b""]  # mended by starting over
+    assert again.buckets.damaged("default") == [b""]  # needs a full resync
 
 
-def test_a_damaged_value_sets_no_other_row_aside() -> None:
-    """Whichever events it now seems to hold."""
+def test_corrupt_value_quarantines_no_other_row() -> None:
+    """This holds whichever dots the corrupt value appears to contain."""
     _, _, (_, table) = damaged_pair([])
     with closing(table.snapshot()) as snapshot:
         for value in table.database(ROWS).values():
@@ -202,14 +202,14 @@ def test_a_damaged_value_sets_no_other_row_aside() -> None:
                     assert displaced(snapshot, 1, value[:at] + bytes([value[at] ^ 1 << bit]) + value[at + 1 :]) is None
 
 
-def test_a_counter_whose_key_is_damaged_does_not_begin_anew() -> None:
-    """Its new cell would pass for the later state of the old one everywhere.  Other counters go on, without a peer."""
+def test_counter_with_a_corrupt_key_does_not_restart_from_zero() -> None:
+    """Every replica would treat a new cell as a later state of the old one. Other counters work, without a peer."""
     table = MemoryMap()
     store = on_seams(MemoryDisk(), table)
     for _ in range(3):
         store.transact("default", lambda txn: increment(txn, "c"))
     store.checkpoint()
-    spoil_key(table, b"c\0p" + bytes(4))
+    corrupt_key(table, b"c\0p" + bytes(4))
     bucket_of(store).scan(b"", skip_damaged=True)
     with pytest.raises(RowDamaged):
         store.transact("default", lambda txn: increment(txn, "c"))
@@ -218,10 +218,10 @@ def test_a_counter_whose_key_is_damaged_does_not_begin_anew() -> None:
     assert len(bucket_of(store).scan(b"d\0")) == 1
 
 
-def test_a_row_whose_key_is_damaged_may_be_any_where_the_log_does_not_name_it() -> None:
+def test_corrupt_key_that_the_log_cannot_identify_makes_absent_rows_raise() -> None:
     lost = element("s", 3)
     a, _, (_, table) = damaged_pair([])
-    spoil_key(table, lost)
+    corrupt_key(table, lost)
     log = table.database(LOG)
     for at in [at for at, value in log.items() if decode_log(at, value) == physical(1, lost)]:
         log[at] = b"\0\0\0\0" + log[at][4:]
@@ -234,7 +234,7 @@ def test_a_row_whose_key_is_damaged_may_be_any_where_the_log_does_not_name_it() 
         bucket.scan(b"c\0")
 
 
-def test_a_row_whose_key_is_damaged_can_be_read_again_once_the_journal_has_brought_it() -> None:
+def test_row_with_a_corrupt_key_is_readable_after_wal_replay_restores_it() -> None:
     disk, table = MemoryDisk(), MemoryMap()
     store = on_seams(disk, table)
     store.transact("default", lambda txn: add(txn, "s", 3))
@@ -242,7 +242,7 @@ def test_a_row_whose_key_is_damaged_can_be_read_again_once_the_journal_has_broug
     store.transact("default", lambda txn: add(txn, "s", 3))
     store.flush()
     store.abandon()
-    spoil_key(table, element("s", 3))
+    corrupt_key(table, element("s", 3))
     again = on_seams(disk, table, seed=2)
     bucket_of(again).scan(b"", skip_damaged=True)
     assert again.buckets.damaged("default")
@@ -251,16 +251,16 @@ def test_a_row_whose_key_is_damaged_can_be_read_again_once_the_journal_has_broug
 
 @pytest.mark.parametrize("few", [delta_reader.LOCKED_SLICES, 0])
 @pytest.mark.parametrize("item", [3, "x" * 600])
-def test_a_row_whose_key_is_damaged_is_missed_by_who_serves_it(
+def test_row_with_a_corrupt_key_is_detected_when_reading_a_delta(
     item: Any, few: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Nobody had looked, and the others took the claim without the row: it was gone for good."""
+    """Otherwise peers would accept the version vector without the row, and the row would be lost permanently."""
     monkeypatch.setattr(delta_reader, "LOCKED_SLICES", few)
     a, b, (_, table) = damaged_pair([])
     a.transact("default", lambda txn: [add(txn, "t", item), add(txn, "t", 4)])
     a.checkpoint()
     bucket_of(a).cache.clear()
-    spoil_key(table, element("t", item))
+    corrupt_key(table, element("t", item))
     before = b.buckets.clock("default")
     with closing(a.backups.snapshot()) as cut, pytest.raises(StoreDamaged, match="leads to no row"):
         list(cut.rows_beyond(cut.buckets[0], before))  # an incremental backup
@@ -269,14 +269,14 @@ def test_a_row_whose_key_is_damaged_is_missed_by_who_serves_it(
     assert a.buckets.damaged("default") and b.buckets.clock("default") == before
 
 
-def test_a_row_set_aside_is_not_written_to_by_what_was_remembered_of_it() -> None:
+def test_quarantined_row_is_not_written_from_its_cached_copy() -> None:
     key = element("s", 3)
     disk, table = MemoryDisk(), MemoryMap()
     store = on_seams(disk, table, seed=1, name="a")
     publish(store)
     store.transact("default", lambda txn: [add(txn, "s", n) for n in range(10)])
     store.checkpoint()
-    assert bucket_of(store).get(key) is not None  # from the table, into the cache
+    assert bucket_of(store).get(key) is not None  # loads the row from the table into the cache
     rows, at = table.database(ROWS), physical(1, key)
     rows[at] = rows[at][:-1] + bytes((rows[at][-1] ^ 1,))
     with pytest.raises(RowDamaged):
@@ -285,22 +285,22 @@ def test_a_row_set_aside_is_not_written_to_by_what_was_remembered_of_it() -> Non
         store.transact("default", lambda txn: add(txn, "s", 3))
 
 
-def test_a_row_damaged_behind_the_cache_is_set_aside_by_whoever_serves_it() -> None:
+def test_cached_row_corrupted_in_the_table_is_quarantined_by_a_delta_read() -> None:
     key = element("s", 3)
     a, b, (_, table) = damaged_pair([])
-    whole = bucket_of(a).get(key)
+    original = bucket_of(a).get(key)
     rows, at = table.database(ROWS), physical(1, key)
     rows[at] = rows[at][:-1] + bytes((rows[at][-1] ^ 1,))
-    assert bucket_of(a).get(key) == whole
+    assert bucket_of(a).get(key) == original
     with closing(View(bucket_of(a), a.core.table.snapshot())) as view, pytest.raises(RowDamaged):
         list(view.rows_beyond({}))
     assert a.buckets.damaged("default") == [key]
     assert repair(a, b) == 1
     with closing(View(bucket_of(a), a.core.table.snapshot())) as view:
-        assert whole in [image for rows in view.rows_beyond({}) for _, image in rows]
+        assert original in [image for rows in view.rows_beyond({}) for _, image in rows]
 
 
-def test_a_row_whose_log_entries_are_damaged_too_is_sought_where_all_of_them_are() -> None:
+def test_repair_version_vector_covers_the_corrupt_log_entries_of_a_row() -> None:
     key = element("s", 3)
     a, _, (_, table) = damaged_pair([key])
     log, rows = table.database(LOG), physical(1, key)
@@ -315,7 +315,7 @@ def test_a_row_whose_log_entries_are_damaged_too_is_sought_where_all_of_them_are
         assert wanted[actor] >= seq
 
 
-def test_a_damaged_log_is_read_around() -> None:
+def test_reads_work_around_a_corrupt_event_log() -> None:
     a, _, (_, table) = damaged_pair([])
     log = table.database(LOG)
     for at in list(log)[::3]:
@@ -323,7 +323,7 @@ def test_a_damaged_log_is_read_around() -> None:
     check_inner(a)
 
 
-def test_random_flips_in_the_table_never_show_wrong_rows() -> None:
+def test_random_bit_flips_in_the_table_never_return_wrong_rows() -> None:
     rng = random.Random(6)
     for seed in range(20):
         disk, table = MemoryDisk(), MemoryMap()
@@ -347,8 +347,8 @@ def test_random_flips_in_the_table_never_show_wrong_rows() -> None:
         assert refused == 1
 
 
-def test_restamp_lifts_registers_over_the_floor() -> None:
-    store = open_store(actors_per_part_max=1)  # a joiner writes them all the same
+def test_restamp_lifts_registers_above_the_stamp_floor() -> None:
+    store = open_store(actors_per_part_max=1)  # a joining node rewrites them regardless of the limit
     store.transact("default", lambda txn: [set_register(txn, "r", 1), set_register(txn, "gone", 1)])
     store.transact("default", lambda txn: set_register(txn, "gone", None, delete=True))
     store.identity.publish(7)

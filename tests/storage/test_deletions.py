@@ -1,4 +1,4 @@
-"""The deletion log and the scans over it: a reader learns of every change, or is refused."""
+"""The deletion log and change feed scans: a reader either sees every change or gets TokenTooOld."""
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ def collect(store: Store) -> None:
     store.gc.collect(BUCKET, store.buckets.clock(BUCKET), 1 << 63)
 
 
-def come_and_go(store: Store, *names: str) -> dict[int, int]:
-    """Write, delete and collect registers.  Returns the clock from before the deletion."""
+def write_delete_collect(store: Store, *names: str) -> dict[int, int]:
+    """Write, delete and garbage-collect registers. Return the version vector from before the deletion."""
     store.transact(BUCKET, lambda txn: [set_register(txn, name, 1) for name in names])
     before = store.buckets.clock(BUCKET)
     store.transact(BUCKET, lambda txn: [set_register(txn, name, None, delete=True) for name in names])
@@ -48,13 +48,13 @@ def come_and_go(store: Store, *names: str) -> dict[int, int]:
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_a_mirror_that_follows_the_scans_ends_up_equal(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The reader stops anywhere and changes members, between writes, collections, checkpoints and crashes."""
+def test_mirror_that_follows_the_feed_converges(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The reader stops at any point and switches members, amid writes, GC, checkpoints and crashes."""
     monkeypatch.setattr(changes, "WINDOW", 3)
     rng, seams = random.Random(seed), [(MemoryDisk(), MemoryMap()) for _ in range(2)]
     stores = [on_seams(*seams[at], seed=at, name=f"n{at}") for at in range(2)]
     publish(*stores)
-    mirror: dict[bytes, int] = {}  # object -> its live rows
+    mirror: dict[bytes, int] = {}  # object -> number of live rows
     position: dict[int, int] = {}
 
     def follow(store: Store, steps: int) -> dict[int, int]:
@@ -102,9 +102,9 @@ def test_a_mirror_that_follows_the_scans_ends_up_equal(seed: int, monkeypatch: p
 def test_entries_expire_with_time_and_leave_the_table() -> None:
     table = MemoryMap()
     store = on_seams(MemoryDisk(), table, feed_retention=100.0)
-    first = come_and_go(store, "a")
+    first = write_delete_collect(store, "a")
     store.core.now_ms = lambda: NOW + 60_000
-    second = come_and_go(store, "b")
+    second = write_delete_collect(store, "b")
     store.checkpoint()
     assert changed_heads(store, first) == {b"a\0l", b"b\0l"} and rows_of(store) == {}
     store.core.now_ms = lambda: NOW + 101_000
@@ -116,10 +116,10 @@ def test_entries_expire_with_time_and_leave_the_table() -> None:
     assert len(table.database(DELETIONS)) == 1 and not store.checkpointer.is_dirty()
 
 
-def test_the_bound_in_bytes_drops_the_oldest_also_after_a_restart() -> None:
+def test_size_limit_drops_the_oldest_entries_across_a_restart() -> None:
     disk, table = MemoryDisk(), MemoryMap()
     store = on_seams(disk, table, feed_bytes_max=1000)
-    clocks = [come_and_go(store, f"key{number}") for number in range(100)]
+    clocks = [write_delete_collect(store, f"key{number}") for number in range(100)]
     store.close()
     store = on_seams(disk, table, feed_bytes_max=1000)
     assert 900 < store.core.deletions.bytes <= 1000 and len(table.database(DELETIONS)) < 20
@@ -128,10 +128,10 @@ def test_the_bound_in_bytes_drops_the_oldest_also_after_a_restart() -> None:
         changed_heads(store, clocks[-30])
 
 
-def test_retention_that_overtakes_a_scan_ends_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_scan_fails_when_its_entries_expire(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(changes, "WINDOW", 1)
     store = open_store(feed_retention=1.0)
-    scan = LogScan(store, BUCKET, b"", False, come_and_go(store, "a", "b"), 10)
+    scan = LogScan(store, BUCKET, b"", False, write_delete_collect(store, "a", "b"), 10)
     scan.fill()
     scan.advance(1)
     store.core.now_ms = lambda: NOW + 2000
@@ -142,7 +142,7 @@ def test_retention_that_overtakes_a_scan_ends_it(monkeypatch: pytest.MonkeyPatch
 
 @pytest.mark.parametrize("way", ["delta", "snapshot", "resync"])
 @pytest.mark.parametrize("crash", [False, True])
-def test_a_member_that_never_held_the_tombstone_refuses(way: str, crash: bool) -> None:
+def test_member_that_never_held_the_tombstone_rejects_an_older_token(way: str, crash: bool) -> None:
     disk, table = MemoryDisk(), MemoryMap()
     member, late = open_store(seed=2, name="member"), on_seams(disk, table, name="late")
     publish(member, late)
@@ -150,28 +150,28 @@ def test_a_member_that_never_held_the_tombstone_refuses(way: str, crash: bool) -
     if way == "resync":
         pull(late, member)
         late.resync.begin(BUCKET)
-    before = come_and_go(member, "gone")
-    claim: Any = (member.buckets.clock(BUCKET), member.buckets.floor(BUCKET), member.buckets.stamp_floor(BUCKET))
+    before = write_delete_collect(member, "gone")
+    versions: Any = (member.buckets.clock(BUCKET), member.buckets.floor(BUCKET), member.buckets.stamp_floor(BUCKET))
     staged = late.applier.decode(BUCKET, member.deltas.scan(BUCKET, b"", PART)[0])
     if way == "delta":
         pull(late, member)
     elif way == "snapshot":
-        late.staging.add(BUCKET, claim[0], staged, b"")
-        late.installer.finish(BUCKET, [], *claim)
+        late.staging.add(BUCKET, versions[0], staged, b"")
+        late.installer.finish(BUCKET, [], *versions)
     else:
-        late.installer.replace(BUCKET, [staged], *claim, claim[0])
+        late.installer.replace(BUCKET, [staged], *versions, versions[0])
     if crash:
         late.abandon()
         late = on_seams(disk, table, seed=5, name="late")
     with pytest.raises(TokenTooOld):
         changed_heads(late, before)
-    assert changed_heads(late, claim[0]) == set()
+    assert changed_heads(late, versions[0]) == set()
 
 
-def test_a_snapshot_transfer_keeps_the_log() -> None:
+def test_snapshot_transfer_keeps_the_deletion_log() -> None:
     member, store = open_store(seed=2, name="member"), open_store()
     publish(member, store)
-    before = come_and_go(store, "gone")
+    before = write_delete_collect(store, "gone")
     pull(member, store)
     member.transact(BUCKET, lambda txn: add(txn, "s", 1))
     store.staging.add(
@@ -186,7 +186,7 @@ def test_a_snapshot_transfer_keeps_the_log() -> None:
     assert changed_heads(store, before) == {b"gone\0l", b"s\0o"}
 
 
-def test_a_resync_that_discards_writes_refuses_who_has_seen_them() -> None:
+def test_resync_that_discards_writes_rejects_tokens_that_cover_them() -> None:
     member, store = open_store(seed=2, name="member"), open_store()
     publish(member, store)
     member.transact(BUCKET, lambda txn: add(txn, "s", 1))
@@ -203,10 +203,10 @@ def test_a_resync_that_discards_writes_refuses_who_has_seen_them() -> None:
 
 
 @pytest.mark.parametrize("database", [DELETIONS, META])
-def test_a_corrupt_deletion_log_refuses_and_recovers(database: str) -> None:
+def test_corrupt_deletion_log_rejects_old_tokens_and_recovers(database: str) -> None:
     disk, table = MemoryDisk(), MemoryMap()
     store = on_seams(disk, table)
-    before = come_and_go(store, "a")
+    before = write_delete_collect(store, "a")
     store.close()
     key = next(iter(table.database(DELETIONS))) if database == DELETIONS else STATE + BUCKET.encode()
     table.database(database)[key] += b"x"
@@ -214,12 +214,12 @@ def test_a_corrupt_deletion_log_refuses_and_recovers(database: str) -> None:
     with pytest.raises(TokenTooOld):
         changed_heads(store, before)
     assert store.counters["deletion_log_damaged"] == 1
-    later = come_and_go(store, "b")
+    later = write_delete_collect(store, "b")
     store.close()
     assert changed_heads(on_seams(disk, table), later) == {b"b\0l"}
 
 
-def test_long_keys_and_a_corrupt_event_log_hide_nothing() -> None:
+def test_long_keys_and_a_corrupt_event_log_hide_no_changes() -> None:
     table = MemoryMap()
     store = on_seams(MemoryDisk(), table)
     store.transact(BUCKET, lambda txn: [add(txn, "a", 1), add(txn, "long", "x" * 900), add(txn, "c", 1)])

@@ -1,4 +1,4 @@
-"""Whose directory it is: ours, another's, a newer version's, somebody's at this moment; and what is cut or garbage."""
+"""The data directory: locking, foreign directories, newer formats, and truncated or corrupt files."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def test_a_second_open_in_one_process_is_refused(tmp_path: Path) -> None:
     open_store(tmp_path / "s").close()
 
 
-def test_a_second_process_is_refused_and_a_killed_one_leaves_its_writes(tmp_path: Path) -> None:
+def test_second_process_is_refused_and_a_killed_process_keeps_its_writes(tmp_path: Path) -> None:
     path = tmp_path / "s"
     holder = subprocess.Popen(
         [sys.executable, "-c", HOLD, str(path)], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
@@ -63,25 +63,25 @@ def test_a_second_process_is_refused_and_a_killed_one_leaves_its_writes(tmp_path
         holder.kill()
         holder.communicate()
     store = open_store(path)
-    assert len(rows_of(store)) == 1, "what was written survives kill -9 without a sync"
+    assert len(rows_of(store)) == 1, "unsynced writes survive kill -9"
     store.close()
 
 
-def test_a_forked_child_is_told(tmp_path: Path) -> None:
+def test_forked_child_gets_a_forked_error(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s")
     store.transact("default", lambda txn: add(txn, "s", 1))
     read, write = os.pipe()
     child = os.fork()
     if child == 0:
-        told = []
+        outcomes = []
         for call in (lambda: store.transact("default", lambda txn: add(txn, "s", 2)), store.flush, store.checkpoint):
             try:
                 call()
-                told.append("nothing")
+                outcomes.append("nothing")
             except CrdtsyncError as error:
-                told.append(type(error).__name__)
+                outcomes.append(type(error).__name__)
         store.close()
-        os.write(write, " ".join(told).encode())
+        os.write(write, " ".join(outcomes).encode())
         os._exit(0)
     os.close(write)
     os.waitpid(child, 0)
@@ -109,19 +109,19 @@ def test_a_file_in_the_way_is_a_foreign_directory(tmp_path: Path, where: str) ->
 
 
 @pytest.mark.parametrize("name", ["CRDTSYNC", "lock"])
-def test_a_directory_in_a_files_place_is_foreign(tmp_path: Path, name: str) -> None:
+def test_directory_in_place_of_a_store_file_is_foreign(tmp_path: Path, name: str) -> None:
     (tmp_path / name).mkdir()
     with pytest.raises(ForeignDirectory, match="is a directory"):
         open_store(tmp_path)
 
 
 @pytest.mark.parametrize("path", ["", "a\0b", 5, b"a"])
-def test_what_is_no_path_is_refused(path: Any) -> None:
+def test_invalid_path_is_rejected(path: Any) -> None:
     with pytest.raises(ConfigError, match="path"):
         Directory(path)
 
 
-def test_a_living_child_does_not_hold_the_directory(tmp_path: Path) -> None:
+def test_running_forked_child_does_not_hold_the_directory_lock(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s")
     read, write = os.pipe()
     child = os.fork()
@@ -144,27 +144,27 @@ def test_a_living_child_does_not_hold_the_directory(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["table.mdb", "table.mdb-lock"])
-def test_a_table_that_may_not_be_written_is_not_called_damaged(
+def test_read_only_table_raises_a_permission_error_not_corruption(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
     open_store(tmp_path / "s").close()
     (tmp_path / "s" / name).chmod(0o444)
-    if os.geteuid() == 0:  # who may write whatever the mode says
-        really = os.open
+    if os.geteuid() == 0:  # root can write regardless of the mode
+        real_open = os.open
 
         def refuse(path: object, *rest: Any, **more: Any) -> int:
             if str(path).endswith(name):
                 raise PermissionError(13, "Permission denied", str(path))
-            return really(path, *rest, **more)  # type: ignore[arg-type]
+            return real_open(path, *rest, **more)  # type: ignore[arg-type]
 
         monkeypatch.setattr("os.open", refuse)
     with pytest.raises(PermissionError, match=f"{name}'"):
         open_store(tmp_path / "s")
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root makes files for others")
-def test_what_root_makes_belongs_to_whom_the_directory_does(tmp_path: Path) -> None:
-    """A backup or a check by root must not lock the service's user out; here that is nobody."""
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can create files owned by another user")
+def test_files_created_by_root_belong_to_the_directory_owner(tmp_path: Path) -> None:
+    """A backup or check run as root must not lock out the service's user, here `nobody`."""
     home = tmp_path / "s"
     home.mkdir()
     os.chown(home, NOBODY, NOBODY)
@@ -179,7 +179,7 @@ def test_what_root_makes_belongs_to_whom_the_directory_does(tmp_path: Path) -> N
     assert set(found.values()) == {(NOBODY, NOBODY)}, found
 
 
-def test_pages_that_make_no_sense_are_damage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_lmdb_page_errors_are_reported_as_corruption(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(*_: Any, **__: Any) -> Any:
         raise lmdb.PageNotFoundError("MDB_PAGE_NOTFOUND")
 
@@ -209,7 +209,9 @@ def test_a_newer_format_is_refused(tmp_path: Path) -> None:
     open_store(tmp_path / "s").close()
 
 
-def test_a_store_that_another_process_makes_meanwhile_is_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_store_created_concurrently_by_another_process_is_recognized(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     scandir = os.scandir
 
     def late(path: Path) -> Any:
@@ -220,22 +222,22 @@ def test_a_store_that_another_process_makes_meanwhile_is_one(tmp_path: Path, mon
     assert check_marker(tmp_path)
 
 
-def test_a_marker_that_leads_nowhere_is_no_store(tmp_path: Path) -> None:
+def test_dangling_marker_symlink_is_a_foreign_directory(tmp_path: Path) -> None:
     (tmp_path / "CRDTSYNC").symlink_to(tmp_path / "nowhere")
     with pytest.raises(ForeignDirectory):
         check_marker(tmp_path)
 
 
-def test_a_garbled_marker_is_damage(tmp_path: Path) -> None:
+def test_garbled_marker_is_reported_as_corruption(tmp_path: Path) -> None:
     open_store(tmp_path / "s").close()
     for content in (b"", b"\xff\xfe", b"crdtsync store, format x.y; \n"):
         (tmp_path / "s" / "CRDTSYNC").write_bytes(content)
         with pytest.raises(StoreDamaged) as refused:
             open_store(tmp_path / "s")
-        assert "accept_damage" not in str(refused.value)  # it would not help: nobody knows what the rest means
+        assert "accept_damage" not in str(refused.value)  # it would not help: the format version is unknown
 
 
-def test_another_name_is_refused_once_published(tmp_path: Path) -> None:
+def test_node_name_cannot_change_once_published(tmp_path: Path) -> None:
     open_store(tmp_path / "s", name="before").close()
     store = open_store(tmp_path / "s", name="a")
     store.identity.publish(7)
@@ -251,7 +253,7 @@ def test_another_name_is_refused_once_published(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_a_truncated_table_is_a_typed_error_and_no_sigbus(seed: int, tmp_path: Path) -> None:
+def test_truncated_table_raises_a_typed_error_instead_of_sigbus(seed: int, tmp_path: Path) -> None:
     store, rng = open_store(tmp_path / "s"), random.Random(seed)
     for _ in range(50):
         batch(store, rng, 8)
@@ -260,22 +262,22 @@ def test_a_truncated_table_is_a_typed_error_and_no_sigbus(seed: int, tmp_path: P
     expected = state_of(store)
     store.close()
     table = tmp_path / "s" / "table.mdb"
-    whole = table.read_bytes()
-    for size in sorted({0, 1, 100, 4095, 4096, 8191, 8192, *(rng.randrange(len(whole)) for _ in range(10))}):
-        table.write_bytes(whole[:size])
+    original = table.read_bytes()
+    for size in sorted({0, 1, 100, 4095, 4096, 8191, 8192, *(rng.randrange(len(original)) for _ in range(10))}):
+        table.write_bytes(original[:size])
         try:
             store = open_store(tmp_path / "s")
         except StoreDamaged:
             continue
         assert state_of(store) == expected
         store.close()
-    table.write_bytes(whole)
+    table.write_bytes(original)
     store = open_store(tmp_path / "s")
     assert state_of(store) == expected
     store.close()
 
 
-def test_garbage_for_a_table_is_a_typed_error(tmp_path: Path) -> None:
+def test_garbage_table_file_raises_a_typed_error(tmp_path: Path) -> None:
     open_store(tmp_path / "s").close()
     rng = random.Random(1)
     for content in (b"x", rng.randbytes(100), rng.randbytes(100_000), bytes(8192), b"SQLite format 3\0" * 1000):
@@ -284,8 +286,8 @@ def test_garbage_for_a_table_is_a_typed_error(tmp_path: Path) -> None:
             open_store(tmp_path / "s")
 
 
-def test_a_store_stays_where_it_was_opened(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The process goes elsewhere, where another store has the same relative path."""
+def test_store_opened_by_relative_path_is_unaffected_by_chdir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The process changes to a directory in which another store has the same relative path."""
     for place in ("here", "there"):
         store = open_store(tmp_path / place / "data", name=place)
         store.transact("default", lambda txn, place=place: add(txn, "s", place))

@@ -1,4 +1,4 @@
-"""Files and messages depend on the data alone: not on the process's heap, and not on environment variables."""
+"""Files and messages depend only on the data, not on heap contents or environment variables."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from crdtsync.errors import StoreDamaged
 from crdtsync.storage.integrity.check import check
 from crdtsync.storage.table.lmdb_kv import check_file
 
-# Writes a journal, a table, a salvaged table, a backup and every frame between two nodes into one directory.
+# Writes a WAL, a table, a salvaged table, a backup and every frame between two nodes into one directory.
 PROGRAM = """
 import pathlib, shutil, sys
 import crdtsync
@@ -44,7 +44,7 @@ salvage(root / "b" / "table.mdb")
 
 @pytest.fixture(scope="module")
 def written(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The program's output, with poisoned allocators and another default LMDB format."""
+    """Run PROGRAM with poisoned allocators and a different default LMDB format, and return its output directory."""
     root = tmp_path_factory.mktemp("environment")
     variables = {"MALLOC_PERTURB_": str(0xA5), "PYTHONMALLOC": "debug", "LMDB_DEFAULT_LIB_VERSION": "1"}
     command = [sys.executable, "-c", PROGRAM, str(root)]
@@ -54,7 +54,7 @@ def written(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def test_no_uninitialised_memory_is_written(written: Path) -> None:
-    fills = (0x5A, 0xA5, 0xCD, 0xDD)  # new and freed memory of glibc, and of Python
+    fills = (0x5A, 0xA5, 0xCD, 0xDD)  # fill bytes of glibc and Python for allocated and freed memory
     files = [path for path in written.rglob("*") if path.is_file()]
     assert {"table.mdb", "table.mdb.damaged", "backup", "frames"} <= {path.name for path in files}
     for path in files:
@@ -71,9 +71,9 @@ def test_the_environment_does_not_choose_the_table_format(written: Path, store: 
 
 def test_a_table_in_the_format_of_lmdb_1_opens(tmp_path: Path) -> None:
     """Version 0.1.0 wrote such tables under LMDB_DEFAULT_LIB_VERSION=1."""
-    opening = lmdb.open
+    real_open = lmdb.open
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(lmdb, "open", lambda path, **options: opening(path, **options | {"lib_version": 1}))
+        patch.setattr(lmdb, "open", lambda path, **options: real_open(path, **options | {"lib_version": 1}))
         with crdtsync.open(tmp_path) as node:
             node.orset("s").update(range(1000))
     table = tmp_path / "table.mdb"

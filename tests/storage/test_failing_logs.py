@@ -1,4 +1,4 @@
-"""A log that cannot be written, as on the disk that has just failed: its error must not keep a sync from ending."""
+"""A logging handler that raises, for example because its disk also failed, must not stop a sync from finishing."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from tests.storage.helpers import add, on_seams, open_store
 from tests.storage.test_runs import COMPILED
 from tests.storage.test_syncing import SlowDisk
 
-MOST = 100  # records refused; then the log lets go, or a test that fails would never end
+MAX_FAILURES = 100  # the handler stops raising after this many records, so that a failing test terminates
 
 
-class FullLog(logging.Handler):
-    """A handler of somebody's own, which does without `handleError`."""
+class FailingHandler(logging.Handler):
+    """An application's handler that raises instead of calling `handleError`."""
 
     def __init__(self, error: type[BaseException]) -> None:
         super().__init__()
@@ -27,19 +27,19 @@ class FullLog(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         self.refused += 1
-        if self.refused < MOST:
+        if self.refused < MAX_FAILURES:
             raise self.error(errno.EROFS, os.strerror(errno.EROFS))
 
 
 @pytest.fixture(params=[OSError, SystemExit])
-def full_log(request: pytest.FixtureRequest) -> Iterator[FullLog]:
-    handler, log = FullLog(request.param), logging.getLogger("crdtsync.storage")
+def failing_handler(request: pytest.FixtureRequest) -> Iterator[FailingHandler]:
+    handler, log = FailingHandler(request.param), logging.getLogger("crdtsync.storage")
     log.addHandler(handler)
     yield handler
     log.removeHandler(handler)
 
 
-def test_a_refused_sync_ends_though_the_log_refuses_as_well(full_log: FullLog) -> None:
+def test_failed_sync_finishes_even_if_logging_raises(failing_handler: FailingHandler) -> None:
     disk = SlowDisk()
     store = on_seams(disk, MemoryMap())
     store.transact("default", lambda txn: add(txn, "s", 0))
@@ -48,25 +48,25 @@ def test_a_refused_sync_ends_though_the_log_refuses_as_well(full_log: FullLog) -
         raise OSError(errno.EIO, os.strerror(errno.EIO))
 
     disk.meanwhile = refuse
-    with pytest.raises(BaseException):  # noqa: B017  # the log's or the journal's
+    with pytest.raises(BaseException):  # noqa: B017  # either the handler's error or the WAL's
         store.flush()
-    assert full_log.refused < 5
+    assert failing_handler.refused < 5
     assert not store.core.writer.syncing and store.wal.failure()
     store.abandon()
 
 
 @COMPILED
-def test_so_does_one_that_goes_the_short_way(full_log: FullLog, tmp_path: Path) -> None:
+def test_failed_fast_path_sync_finishes_even_if_logging_raises(failing_handler: FailingHandler, tmp_path: Path) -> None:
     store = open_store(tmp_path / "s", durability="each")
     for number in range(2):
         store.transact("default", lambda txn, number=number: add(txn, "s", number))
     store.transact("default", lambda txn: add(txn, "s", "last"), wait=False)
     reading, writing = os.pipe()
-    os.dup2(reading, store.wal.journal._segment.file)  # type: ignore[attr-defined]  # which nothing can sync
+    os.dup2(reading, store.wal.journal._segment.file)  # type: ignore[attr-defined]  # a pipe cannot be synced
     os.close(reading)
     os.close(writing)
     with pytest.raises(BaseException):  # noqa: B017
         store.core.writer.sync()
-    assert full_log.refused < 5
+    assert failing_handler.refused < 5
     assert not store.core.writer.syncing and store.wal.failure()
     store.abandon()

@@ -1,4 +1,4 @@
-"""A full disk: the write fails with a typed error, what was there stays readable, and room makes it work again."""
+"""On a full disk, writes raise a typed error, existing data stays readable, and freeing space restores writes."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from crdtsync.storage.store import Store
 from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.wal.disk import MemoryDisk
 from tests.storage.helpers import (
-    Refusing,
+    FullMap,
     add,
     begin_segment,
     bucket_of,
@@ -30,7 +30,7 @@ SEGMENT = 1 << 16
 
 @pytest.fixture
 def small_disk(tmp_path: Path) -> Iterator[Path]:
-    """A file system of 4 MiB."""
+    """Mount a 4 MiB file system."""
     place = tmp_path / "small"
     place.mkdir()
     mounted = subprocess.run(
@@ -45,7 +45,7 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
 
 
 def fill(store: Store, start: int = 0) -> int:
-    """Write until there is no room; the number of values that were taken."""
+    """Write registers numbered from `start` until the disk is full. Return the first number that failed."""
     for number in range(start, start + 100_000):
         try:
             store.transact("default", lambda txn, number=number: set_register(txn, f"r{number}", "x" * 3000))
@@ -54,7 +54,7 @@ def fill(store: Store, start: int = 0) -> int:
     raise AssertionError("the disk never filled")
 
 
-def test_a_journal_that_cannot_grow_refuses_and_goes_on_with_room() -> None:
+def test_full_wal_rejects_writes_and_resumes_once_there_is_space() -> None:
     disk, table = MemoryDisk(capacity=3 * SEGMENT), MemoryMap()
     store = on_seams(disk, table, segment_bytes=SEGMENT)
     taken = fill(store)
@@ -73,7 +73,7 @@ def test_a_journal_that_cannot_grow_refuses_and_goes_on_with_room() -> None:
     check_inner(store)
 
 
-def test_a_checkpoint_makes_room_for_the_journal() -> None:
+def test_checkpoint_frees_space_for_the_wal() -> None:
     disk, table = MemoryDisk(capacity=3 * SEGMENT), MemoryMap()
     store = on_seams(disk, table, segment_bytes=SEGMENT)
     taken = 0
@@ -83,7 +83,7 @@ def test_a_checkpoint_makes_room_for_the_journal() -> None:
     assert len(rows_of(store)) == taken > 60
 
 
-def test_a_group_that_does_not_fit_leaves_nothing() -> None:
+def test_record_group_that_does_not_fit_has_no_effect() -> None:
     disk, table = MemoryDisk(capacity=4 * SEGMENT), MemoryMap()
     store = on_seams(disk, table, segment_bytes=SEGMENT)
     store.transact("default", lambda txn: add(txn, "s", 1))
@@ -97,9 +97,9 @@ def test_a_group_that_does_not_fit_leaves_nothing() -> None:
     assert state_of(on_seams(disk, table, segment_bytes=SEGMENT)) == after
 
 
-def test_starts_that_fail_leave_no_more_than_one_segment() -> None:
-    """Whoever starts a process again and again would else fill what is left of the disk."""
-    disk, table = MemoryDisk(), Refusing()
+def test_failed_opens_do_not_accumulate_segments() -> None:
+    """Otherwise a restart loop would fill the rest of the disk."""
+    disk, table = MemoryDisk(), FullMap()
     store = on_seams(disk, table, segment_bytes=SEGMENT)
     begin_segment(store)
     store.wal.journal.prepare()
@@ -116,7 +116,7 @@ def test_starts_that_fail_leave_no_more_than_one_segment() -> None:
     check_inner(store)
 
 
-def test_a_real_full_disk(small_disk: Path) -> None:
+def test_store_recovers_from_a_real_full_disk(small_disk: Path) -> None:
     ballast = small_disk / "ballast"
     ballast.write_bytes(bytes(2_800_000))
     store = open_store(small_disk / "s", segment_bytes=SEGMENT)
@@ -128,7 +128,7 @@ def test_a_real_full_disk(small_disk: Path) -> None:
         except DiskFull:
             failed += 1
             break
-    assert failed, "the row table never met the bound"
+    assert failed, "the row table never ran out of space"
     before = state_of(store)
     assert len(rows_of(store)) == taken
     for number in range(taken):

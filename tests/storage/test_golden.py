@@ -1,4 +1,4 @@
-"""Stores of every format version that was ever released open, and hold what they held."""
+"""Stores written in every released format version open with their contents intact."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 
 from crdtsync.errors import TokenTooOld
 from crdtsync.storage.integrity.check import check
-from tests.storage.golden import GOLDEN, SETTINGS, described, make
+from tests.storage.golden import GOLDEN, SETTINGS, describe, make
 from tests.storage.helpers import add, check_inner, open_store
 from tests.storage.test_deletions import changed_heads
 from tests.system.integration.released import Released, ReleasedError, unpack_release
@@ -25,9 +25,9 @@ def unpacked(source: Path, target: Path) -> Path:
     return target / "store"
 
 
-def plain(described: dict) -> dict:  # type: ignore[type-arg]
-    """As JSON has it; the start differs with every start."""
-    return {key: value for key, value in json.loads(json.dumps(described)).items() if key != "start"}
+def normalized(description: dict) -> dict:  # type: ignore[type-arg]
+    """Return the description in JSON form, without the incarnation, which changes on every open."""
+    return {key: value for key, value in json.loads(json.dumps(description)).items() if key != "start"}
 
 
 def test_there_is_a_golden_store_of_this_version() -> None:
@@ -43,7 +43,7 @@ def test_golden_stores_open(source: Path, tmp_path: Path) -> None:
     assert report.ok, report.lines()
     assert report.figures["journal_records"] > 0 and "torn" in " ".join(report.notes)
     store = open_store(path, seed=3, **SETTINGS)
-    assert plain(described(store)) == plain(expected)
+    assert normalized(describe(store)) == normalized(expected)
     assert store.identity.start > expected["start"]
     for name in store.buckets.names():
         check_inner(store, name)
@@ -51,7 +51,7 @@ def test_golden_stores_open(source: Path, tmp_path: Path) -> None:
     store.close()
     assert check(path).ok
     store = open_store(path, seed=4, **SETTINGS)
-    assert plain(described(store)).get("requests") == expected.get("requests")
+    assert normalized(describe(store)).get("requests") == expected.get("requests")
     store.close()
 
 
@@ -80,7 +80,7 @@ def test_only_stores_with_a_deletion_log_report_collected_deletions(source: Path
     store.close()
 
 
-def test_the_golden_store_can_still_be_made(tmp_path: Path) -> None:
+def test_golden_store_can_be_regenerated(tmp_path: Path) -> None:
     make(tmp_path / "made")
     made = json.loads((tmp_path / "made" / "expected.json").read_text())
-    assert plain(made) == plain(json.loads((GOLDEN / "expected.json").read_text()))
+    assert normalized(made) == normalized(json.loads((GOLDEN / "expected.json").read_text()))

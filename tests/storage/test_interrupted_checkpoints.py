@@ -1,4 +1,4 @@
-"""Checkpoints that ^C or a lack of memory ends at any point: the next one brings all of it to the table, once."""
+"""After Ctrl-C or a MemoryError at any point of a checkpoint, the next one writes everything exactly once."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.txn import Txn
 from crdtsync.storage.wal.disk import MemoryDisk
 from tests.storage.helpers import (
-    Refusing,
+    FullMap,
     add,
     check_inner,
     increment,
@@ -28,14 +28,14 @@ from tests.storage.helpers import (
     set_register,
     state_of,
 )
-from tests.storage.interrupting import Interrupted, a_signal_that_raises, interrupted
+from tests.storage.interrupting import Interrupted, interrupted, raising_signal
 from tests.storage.test_background import wait_for
 
 NAMES = ("a", "b")
 
 
 def write(store: Store, turn: int) -> None:
-    """Rows that are new, changed and dead in two buckets, a write with a request id, and a scan that was given up."""
+    """Add, change and delete rows in two buckets, write with an idempotency key, and abandon a snapshot transfer."""
 
     def ops(txn: Txn) -> None:
         add(txn, "s", turn)
@@ -50,7 +50,7 @@ def write(store: Store, turn: int) -> None:
 
 
 def check(store: Store) -> None:
-    """After a checkpoint: what the store keeps count of, and what another one finds in its table."""
+    """After a checkpoint, check the store's bookkeeping and compare it with a second store on the same table."""
     assert store.core.dirty == 0 and not store.checkpointer.is_dirty()
     table, states = store.core.table, {name: state_of(store, name) for name in NAMES}
     again = on_seams(store.core.disk, table)  # type: ignore[arg-type]
@@ -68,10 +68,10 @@ def check(store: Store) -> None:
 
 
 @pytest.mark.parametrize("again", [False, pytest.param(True, marks=pytest.mark.long)])
-def test_an_interrupt_at_any_point_of_a_checkpoint_does_no_harm(again: bool) -> None:
-    """`again`: it is the second attempt to write a cut."""
+def test_interrupt_at_any_point_of_a_checkpoint_is_harmless(again: bool) -> None:
+    """With `again`, the interrupted checkpoint is the retry of one that failed."""
     for point in count(1):
-        store = on_seams(MemoryDisk(), table := Refusing())
+        store = on_seams(MemoryDisk(), table := FullMap())
         write(store, 1)
         store.checkpoint()
         write(store, 2)
@@ -91,8 +91,8 @@ def test_an_interrupt_at_any_point_of_a_checkpoint_does_no_harm(again: bool) -> 
             return
 
 
-def test_an_interrupt_while_a_checkpoint_waits_for_the_lock_at_its_end_wakes_the_next_one() -> None:
-    """Nothing but old segments is left to do then, and others may have been waiting."""
+def test_checkpoint_interrupted_in_its_final_lock_wait_wakes_the_next_one() -> None:
+    """At that point it only has old segments to delete, and other checkpoints may be waiting for it."""
     store = on_seams(disk := MemoryDisk(), MemoryMap())
     store.transact("a", lambda txn: add(txn, "s", 0))
     waiting, taken = threading.Thread(target=store.checkpoint, daemon=True), threading.Event()
@@ -113,7 +113,7 @@ def test_an_interrupt_while_a_checkpoint_waits_for_the_lock_at_its_end_wakes_the
         return disk.list()
 
     holder, disk.list = threading.Thread(target=hold), meanwhile  # type: ignore[method-assign]
-    with a_signal_that_raises() as interrupt, pytest.raises(Interrupted):
+    with raising_signal() as interrupt, pytest.raises(Interrupted):
         store.checkpoint()
     holder.join()
     waiting.join(5)
@@ -121,7 +121,7 @@ def test_an_interrupt_while_a_checkpoint_waits_for_the_lock_at_its_end_wakes_the
     store.close()
 
 
-def test_an_interrupt_of_a_digest_leaves_it_right(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_interrupted_digest_computation_leaves_the_digest_correct(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(memtable, "FOLD", 1)
     for point in count(1):
         store = on_seams(MemoryDisk(), MemoryMap())

@@ -1,4 +1,4 @@
-"""Signals whose handlers raise, as ^C does, in the middle of the store's work: what is journaled has happened."""
+"""Signal handlers that raise or write in the middle of a store operation: memory always matches the WAL."""
 
 from __future__ import annotations
 
@@ -35,9 +35,9 @@ from tests.storage.helpers import (
     add,
     bucket_of,
     check_inner,
+    delta_chunks,
     element,
     increment,
-    lacking,
     on_seams,
     open_store,
     publish,
@@ -50,19 +50,19 @@ from tests.storage.interrupting import (
     Interrupted,
     PipeClosed,
     TimeIsUp,
-    a_signal_that_raises,
     interrupted,
-    print_in_vain,
-    run_out_of_time,
-    stop,
-    strike,
+    raise_broken_pipe,
+    raise_interrupted,
+    raise_stopped,
+    raise_timeout,
+    raising_signal,
 )
 from tests.storage.test_runs import Backend, counter, value
 from tests.storage.test_syncing import SMALL, SlowDisk, write_and_wait
 
 
-def test_an_interrupt_while_a_sync_waits_for_the_lock_ends_the_sync() -> None:
-    """What it was to make durable waits for the next one, which begins."""
+def test_interrupt_while_a_sync_waits_for_the_lock_aborts_the_sync() -> None:
+    """Its records stay unsynced until the next sync, which must be able to start."""
     disk = SlowDisk()
     store = on_seams(disk, MemoryMap())
     store.transact("default", lambda txn: add(txn, "s", 0))
@@ -81,7 +81,7 @@ def test_an_interrupt_while_a_sync_waits_for_the_lock_ends_the_sync() -> None:
         taken.wait()
 
     holder, disk.meanwhile = threading.Thread(target=hold), meanwhile
-    with a_signal_that_raises() as interrupt, pytest.raises(Interrupted):
+    with raising_signal() as interrupt, pytest.raises(Interrupted):
         store.flush()
     holder.join()
     bucket = store.buckets.get("default")
@@ -92,8 +92,8 @@ def test_an_interrupt_while_a_sync_waits_for_the_lock_ends_the_sync() -> None:
 
 
 def write_until_interrupted(store: Store, beside: Callable[[Callable[[], None]], None]) -> None:
-    """Write and sync the short way; another thread runs `beside`, which gets what interrupts this one."""
-    with a_signal_that_raises() as interrupt:
+    """Write and sync on the fast path while another thread runs `beside(interrupt)`, which interrupts this one."""
+    with raising_signal() as interrupt:
         thread = threading.Thread(target=beside, args=(interrupt,))
         thread.start()
         with pytest.raises(Interrupted):
@@ -103,8 +103,8 @@ def write_until_interrupted(store: Store, beside: Callable[[Callable[[], None]],
     thread.join()
 
 
-@pytest.mark.skipif(kernels.IMPLEMENTATION == "pure", reason="the pure kernels always go the long way")
-def test_an_interrupt_on_the_short_way_comes_after_the_sync(tmp_path: Path) -> None:
+@pytest.mark.skipif(kernels.IMPLEMENTATION == "pure", reason="the pure kernels have no fast path")
+def test_interrupt_on_the_fast_path_is_raised_after_the_sync(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s", durability="each")
     write_and_wait(store, 2)
     sent = threading.Event()
@@ -114,7 +114,7 @@ def test_an_interrupt_on_the_short_way_comes_after_the_sync(tmp_path: Path) -> N
             if store.core.writer.syncing:
                 with store.lock:
                     if store.core.writer.syncing:
-                        time.sleep(0.05)  # whoever syncs is done with the disk, and waits for this thread
+                        time.sleep(0.05)  # let the syncing thread finish its I/O and block on the lock
                         interrupt()
                         time.sleep(0.05)
                         sent.set()
@@ -125,8 +125,8 @@ def test_an_interrupt_on_the_short_way_comes_after_the_sync(tmp_path: Path) -> N
     store.close()
 
 
-@pytest.mark.skipif(kernels.IMPLEMENTATION == "pure", reason="the pure kernels always go the long way")
-def test_who_waits_for_a_sync_that_is_interrupted_hears_of_its_end(tmp_path: Path) -> None:
+@pytest.mark.skipif(kernels.IMPLEMENTATION == "pure", reason="the pure kernels have no fast path")
+def test_waiters_are_woken_when_a_sync_is_interrupted(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s", durability="each")
     write_and_wait(store, 2)
 
@@ -136,7 +136,7 @@ def test_who_waits_for_a_sync_that_is_interrupted_hears_of_its_end(tmp_path: Pat
         interrupt()
         store.flush()
 
-    write_until_interrupted(store, wait)  # it returns when the other thread has been told
+    write_until_interrupted(store, wait)  # returns once the waiting thread has been woken
     write_and_wait(store, 1)
     store.close()
 
@@ -153,99 +153,99 @@ def write_in_several_segments(store: Store) -> object:
     return store.transact("default", lambda txn: [add(txn, "s", f"{number}" * 99) for number in range(40)])
 
 
-def answered_write(store: Store) -> object:
+def idempotent_write(store: Store) -> object:
     return store.idempotency.transact_once("default", Request("mine", b"same ops"), lambda txn: increment(txn, "asked"))
 
 
-@pytest.mark.parametrize("handler", [strike, print_in_vain, stop])
+@pytest.mark.parametrize("handler", [raise_interrupted, raise_broken_pipe, raise_stopped])
 @pytest.mark.parametrize(
-    "write", [first_write, write_in_the_next_segment, write_in_several_segments, answered_write, Store.flush]
+    "write", [first_write, write_in_the_next_segment, write_in_several_segments, idempotent_write, Store.flush]
 )
-def test_an_interrupt_at_any_moment_leaves_memory_as_the_journal_is(
+def test_interrupt_at_any_point_keeps_memory_consistent_with_the_wal(
     write: Callable[[Store], object], handler: Callable[[], object]
 ) -> None:
-    """Else later writes would use the same dots, and a request would be carried out twice."""
+    """Otherwise later writes would reuse dots, and an idempotent request would be applied twice."""
     for point in count(1):
         disk, table = MemoryDisk(), MemoryMap()
         store = on_seams(disk, table, segment_bytes=SMALL)
         publish(store)
         if write != first_write:
             store.transact("default", lambda txn: add(txn, "s", 0))
-        met = interrupted(point, lambda store=store: write(store), handler=handler)
-        answered_write(store)
+        was_interrupted = interrupted(point, lambda store=store: write(store), handler=handler)
+        idempotent_write(store)
         write_in_the_next_segment(store)
         store.flush()
         assert store.wal.synced_record == store.wal.last_record
         buckets = store.buckets.names()
         states = [state_of(store, name) for name in buckets]
-        assert sum(map(len, [state[1] for state in states])) == len(buckets)  # one actor a bucket
+        assert sum(map(len, [state[1] for state in states])) == len(buckets)  # one actor per bucket
         store.abandon()
         again = on_seams(disk, table, segment_bytes=SMALL)
         assert (again.buckets.names(), [state_of(again, name) for name in again.buckets.names()]) == (
             buckets,
             states,
         ), point
-        assert answered_write(again).repeated  # type: ignore[attr-defined]
-        if not met:
+        assert idempotent_write(again).repeated  # type: ignore[attr-defined]
+        if not was_interrupted:
             assert point > 10
             return
 
 
-def test_an_interrupt_in_the_pure_kernels_leaves_memory_as_the_journal_is() -> None:
-    """A row that had been written was in no listing."""
+def test_interrupt_in_the_pure_kernels_keeps_memory_consistent_with_the_wal() -> None:
+    """Guards against a written row that is missing from scans."""
     folder = str(Path(pure.__file__).parent)
     for point in count(1):
         disk, table = MemoryDisk(), MemoryMap()
         store = on_seams(disk, table, segment_bytes=SMALL)
         store.transact("default", lambda txn: add(txn, "s", 0))
-        met = interrupted(point, lambda store=store: write_in_the_next_segment(store), within=folder)
+        was_interrupted = interrupted(point, lambda store=store: write_in_the_next_segment(store), within=folder)
         store.transact("default", lambda txn: add(txn, "s", 1))
         store.flush()
         state = state_of(store)
         store.abandon()
         assert state_of(on_seams(disk, table, segment_bytes=SMALL)) == state, point
-        if not met:
+        if not was_interrupted:
             return
 
 
-def take_all(store: Store, server: Store) -> object:
+def apply_delta(store: Store, server: Store) -> object:
     return pull(store, server)
 
 
-def take_all_at_length(store: Store, server: Store) -> object:
-    for part in lacking(server, "default", {}, 1 << 20, 1 << 20):
+def install_snapshot(store: Store, server: Store) -> object:
+    for part in delta_chunks(server, "default", {}, 1 << 20, 1 << 20):
         store.staging.add("default", server.buckets.clock("default"), store.applier.decode("default", part), b"")
     return store.installer.finish("default", [], server.buckets.clock("default"), {}, 0)
 
 
-def take_in_its_place(store: Store, server: Store) -> object:
+def full_resync(store: Store, server: Store) -> object:
     store.resync.begin("default")
-    staged = [store.applier.decode("default", part) for part in lacking(server, "default", {}, 1 << 20, 1 << 20)]
+    staged = [store.applier.decode("default", part) for part in delta_chunks(server, "default", {}, 1 << 20, 1 << 20)]
     return store.installer.replace(
         "default", staged, server.buckets.clock("default"), {}, 0, server.buckets.clock("default")
     )
 
 
 def merge_a_backup(store: Store, server: Store) -> object:
-    """Its register is from before one that was collected here, so it is written again, with an event of our own."""
-    staged = [store.applier.decode("default", part) for part in lacking(server, "default", {}, 1 << 20, 1 << 20)]
+    """The backup's register is older than a collected one, so the merge rewrites it with a local dot."""
+    staged = [store.applier.decode("default", part) for part in delta_chunks(server, "default", {}, 1 << 20, 1 << 20)]
     return store.merger.merge("default", staged, server.buckets.clock("default"), {}, 0)
 
 
-def found(store: Store, server: Store) -> object:
+def found_cluster(store: Store, server: Store) -> object:
     return store.identity.publish(8)
 
 
-def with_much() -> Store:
-    """A store that others take from."""
+def populated_server() -> Store:
+    """Return a store with a few rows for others to replicate."""
     server = on_seams(MemoryDisk(), MemoryMap(), seed=2)
     publish(server)
     server.transact("default", lambda txn: [set_register(txn, "theirs", 1), add(txn, "s", 1), increment(txn, "n")])
     return server
 
 
-def with_a_floor(disk: MemoryDisk, table: MemoryMap) -> Store:
-    """A store that has collected a register."""
+def store_with_gc_horizon(disk: MemoryDisk, table: MemoryMap) -> Store:
+    """Return a store that has garbage-collected a register."""
     store = on_seams(disk, table, new_cluster=True)
     publish(store)
     store.transact("default", lambda txn: [set_register(txn, f"mine-{each}", 1) for each in range(3)])
@@ -254,21 +254,20 @@ def with_a_floor(disk: MemoryDisk, table: MemoryMap) -> Store:
     return store
 
 
-@pytest.mark.parametrize("take", [take_all, take_all_at_length, take_in_its_place, merge_a_backup, found])
-def test_an_interrupt_leaves_what_comes_from_elsewhere_as_the_journal_is(take: Callable[..., object]) -> None:
-    """Else a write would use the dot of a merge, or go to a bucket that the next start finds replaced."""
-    server = with_much()
+@pytest.mark.parametrize("take", [apply_delta, install_snapshot, full_resync, merge_a_backup, found_cluster])
+def test_interrupt_while_applying_remote_data_keeps_memory_consistent_with_the_wal(take: Callable[..., object]) -> None:
+    """Otherwise a write would reuse a merge's dot, or go to a bucket that recovery then replaces."""
+    server = populated_server()
     for point in count(1):
         disk, table = MemoryDisk(), MemoryMap()
-        store = with_a_floor(disk, table)
-        met = interrupted(point, lambda store=store: take(store, server))
-        later = range(0 if store.resync.is_pending("default") else 2)  # nobody writes to what will be replaced
+        store = store_with_gc_horizon(disk, table)
+        was_interrupted = interrupted(point, lambda store=store: take(store, server))
+        later = range(0 if store.resync.is_pending("default") else 2)  # a bucket awaiting a resync takes no writes
         for number in later:
             store.transact("default", lambda txn, number=number: add(txn, "s", number))
-        store.identity.raise_start(
-            store.identity.start
-        )  # in the place of a record that was written, and cut off before it counted
-        store.installer.finish_interrupted()  # as the next start does
+        # This record overwrites any record that was written but interrupted before it was committed.
+        store.identity.raise_start(store.identity.start)
+        store.installer.finish_interrupted()  # as recovery does
         store.flush()
         check_inner(store)
         cluster, state = store.identity.cluster(), state_of(store)
@@ -276,14 +275,14 @@ def test_an_interrupt_leaves_what_comes_from_elsewhere_as_the_journal_is(take: C
         store.abandon()
         again = on_seams(disk, table, new_cluster=True)
         assert (again.identity.cluster(), state_of(again)) == (cluster, state), point
-        if not met:
+        if not was_interrupted:
             assert point > 10
             return
 
 
 @pytest.mark.parametrize("durability", ["each", "group"])
-def test_the_handler_of_a_signal_may_write_and_wait_for_the_disk(tmp_path: Path, durability: str) -> None:
-    """As one that notes the end of the process does, whatever it interrupts: a sync of its own thread, too."""
+def test_signal_handler_can_write_and_flush(tmp_path: Path, durability: str) -> None:
+    """A shutdown handler may do this wherever it interrupts, including in a sync on its own thread."""
     store = open_store(tmp_path / "s", durability=durability)
     write_and_wait(store, 1) if durability == "each" else store.flush()
     handled: list[int] = []
@@ -317,12 +316,12 @@ def test_the_handler_of_a_signal_may_write_and_wait_for_the_disk(tmp_path: Path,
 
 
 def one_element(store: Store) -> object:
-    """As a handle adds it, in one compiled call."""
+    """Add an element in one compiled call, as a handle does."""
     return Backend(store).write(orset.ADD, top("s", orset.CODE), values.encode_element("added"))
 
 
 def two_elements(store: Store) -> object:
-    """As a batch adds them."""
+    """Add two elements, as a batch does."""
     operations = [(orset.ADD, top("s", orset.CODE), values.encode_element(number)) for number in (1, 2)]
     return store.transact("default", lambda txn: txn.run_fast(operations, 0))
 
@@ -331,7 +330,7 @@ def steps(store: Store) -> object:
     return [counter(store)[0].increment() for _ in range(4)]
 
 
-def look(store: Store) -> object:
+def read_all(store: Store) -> object:
     return [(state_of(store, name), bucket_of(store, name).changed_since({})) for name in store.buckets.names()]
 
 
@@ -345,21 +344,22 @@ def request(store: Store) -> object:
     )
 
 
-HANDLED: list[Callable[[Store], object]] = [
+HANDLER_WRITES: list[Callable[[Store], object]] = [
     lambda store: store.transact("default", lambda txn: [add(txn, "h", number) for number in range(3)]),
     lambda store: counter(store, "h")[0].increment(),
-    lambda store: counter(store, "h")[0].increment(),  # without the lock, where that is free
+    lambda store: counter(store, "h")[0].increment(),  # skips the lock if it is free
     request,
 ]
 
 
 @pytest.mark.parametrize("caught", [True, False])
 @pytest.mark.parametrize(
-    "call", [first_write, write_in_the_next_segment, answered_write, one_element, steps, look, sync, Store.checkpoint]
+    "call",
+    [first_write, write_in_the_next_segment, idempotent_write, one_element, steps, read_all, sync, Store.checkpoint],
 )
-def test_what_the_handler_of_a_signal_writes_is_whole_or_refused(call: Callable[[Store], object], caught: bool) -> None:
-    """Whatever it interrupts: both used the same dots, and the store refused its next start."""
-    server = with_much()
+def test_write_from_a_signal_handler_is_atomic_or_rejected(call: Callable[[Store], object], caught: bool) -> None:
+    """The handler and the interrupted call must not use the same dots, or the store would fail to reopen."""
+    server = populated_server()
     for point in count(1):
         disk, table = MemoryDisk(), MemoryMap()
         store = on_seams(disk, table, segment_bytes=SMALL)
@@ -368,12 +368,12 @@ def test_what_the_handler_of_a_signal_writes_is_whole_or_refused(call: Callable[
             store.transact("default", lambda txn: add(txn, "s", 0))
             store.checkpoint()
             pull(store, server)
-        made = [0] * len(HANDLED)
+        made = [0] * len(HANDLER_WRITES)
 
         def handle(store: Store = store, made: list[int] = made) -> None:
-            look(store)
+            read_all(store)
             sync(store)
-            for number, write in enumerate(HANDLED):
+            for number, write in enumerate(HANDLER_WRITES):
                 try:
                     write(store)
                     made[number] = 1
@@ -381,13 +381,13 @@ def test_what_the_handler_of_a_signal_writes_is_whole_or_refused(call: Callable[
                     if not caught:
                         raise
 
-        met, ended = True, False
+        was_interrupted, ended = True, False
         try:
-            met = interrupted(point, lambda store=store: call(store), handler=handle)
+            was_interrupted = interrupted(point, lambda store=store: call(store), handler=handle)
             ended = True
-        except SignalMisuse:  # as ^C: what it has interrupted has happened, or not
+        except SignalMisuse:  # like Ctrl-C: the interrupted call may or may not have taken effect
             assert not caught and not any(made)
-        assert made in ([0] * len(HANDLED), [1] * len(HANDLED)), point
+        assert made in ([0] * len(HANDLER_WRITES), [1] * len(HANDLER_WRITES)), point
         if ended:
             assert call != one_element or element("s", "added") in rows_of(store)
             assert call != steps or value(store) == 4
@@ -398,46 +398,46 @@ def test_what_the_handler_of_a_signal_writes_is_whole_or_refused(call: Callable[
         for name in store.buckets.names():
             check_inner(store, name)
             assert bucket_of(store, name).synced == bucket_of(store, name).clock
-        states = look(store)
+        states = read_all(store)
         store.abandon()
-        assert look(on_seams(disk, table, segment_bytes=SMALL)) == states, point
-        if not met:
+        assert read_all(on_seams(disk, table, segment_bytes=SMALL)) == states, point
+        if not was_interrupted:
             return
 
 
-@pytest.mark.parametrize("handler", [strike, run_out_of_time, stop])
+@pytest.mark.parametrize("handler", [raise_interrupted, raise_timeout, raise_stopped])
 @pytest.mark.parametrize("write", [first_write, one_element, steps, two_elements])
-def test_listeners_hear_of_an_interrupted_write_which_ends(
+def test_listeners_are_notified_of_an_interrupted_write_that_took_effect(
     write: Callable[[Store], object], handler: Callable[[], object]
 ) -> None:
-    """A watcher never heard of it, and a time limit that ran out was taken for an error of the listener."""
+    """Watchers must not miss the write, and the handler's exception must not be counted as a listener failure."""
     for point in count(1):
         store = on_seams(MemoryDisk(), MemoryMap())
         publish(store)
         store.transact("default", lambda txn: add(txn, "s", 0))
         store.checkpoint()
-        notifier, told, ended = ChangeNotifier(store), set[tuple[str, bytes]](), []
+        notifier, notified, ended = ChangeNotifier(store), set[tuple[str, bytes]](), []
 
-        def listen(bucket: str, keys: list[bytes], local: bool, told: set[tuple[str, bytes]] = told) -> None:
-            told.update((bucket, key) for key in keys)
+        def listen(bucket: str, keys: list[bytes], local: bool, notified: set[tuple[str, bytes]] = notified) -> None:
+            notified.update((bucket, key) for key in keys)
 
         notifier.listen(listen)
 
         def run(store: Store = store, ended: list[object] = ended) -> None:
             ended.append(write(store))
 
-        met = interrupted(point, run, within=str(Path(crdtsync.__file__).parent), handler=handler)
-        assert met != bool(ended), point
+        was_interrupted = interrupted(point, run, within=str(Path(crdtsync.__file__).parent), handler=handler)
+        assert was_interrupted != bool(ended), point
         there = {(name, key) for name in store.buckets.names() for key in rows_of(store, name)}
-        assert told == there - {("default", element("s", 0))}, point
-        if not met:
+        assert notified == there - {("default", element("s", 0))}, point
+        if not was_interrupted:
             assert point > 10 and not store.counters["listener_failed"]
             return
 
 
-@pytest.mark.skipif(kernels.IMPLEMENTATION == "pure", reason="the pure kernels always go the long way")
-def test_a_signal_as_a_wait_ends_leaves_the_lock_with_who_waited(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whoever takes the lock tells of the steps that were made without it."""
+@pytest.mark.skipif(kernels.IMPLEMENTATION == "pure", reason="the pure kernels have no fast path")
+def test_signal_at_the_end_of_a_wait_leaves_the_waiter_holding_the_lock(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Acquiring the lock notifies listeners of lock-free increments, and that notification can be interrupted."""
     store = on_seams(MemoryDisk(), MemoryMap())
     publish(store)
     store.core.on_change.append(lambda bucket, keys, local: None)
@@ -446,7 +446,7 @@ def test_a_signal_as_a_wait_ends_leaves_the_lock_with_who_waited(monkeypatch: py
         holds = store.lock._release_save()
         for _ in range(6):
             handle.increment()
-        monkeypatch.setattr(store.core, "notify", lambda *change: run_out_of_time())
+        monkeypatch.setattr(store.core, "notify", lambda *change: raise_timeout())
         with pytest.raises(TimeIsUp):
             store.lock._acquire_restore(holds)
         monkeypatch.undo()
@@ -454,14 +454,14 @@ def test_a_signal_as_a_wait_ends_leaves_the_lock_with_who_waited(monkeypatch: py
 
 
 @pytest.mark.parametrize("wait", [True, False])
-def test_what_a_finalizer_writes_in_the_middle_of_a_write_is_refused_on_any_thread(wait: bool) -> None:
-    """The garbage collector runs them wherever it is.  Both used the same dots, and peers refused one of them."""
+def test_write_from_a_finalizer_during_a_write_is_rejected_on_any_thread(wait: bool) -> None:
+    """The garbage collector can run a finalizer anywhere. Both writes would use the same dots, which peers reject."""
     store, refused = on_seams(MemoryDisk(), MemoryMap()), []
     publish(store)
 
     class Closing:
         def __del__(self) -> None:
-            for write in HANDLED:
+            for write in HANDLER_WRITES:
                 with pytest.raises(SignalMisuse) as error:
                     write(store)
                 refused.append(error)
@@ -472,45 +472,45 @@ def test_what_a_finalizer_writes_in_the_middle_of_a_write_is_refused_on_any_thre
 
     with ThreadPoolExecutor(1) as pool:
         pool.submit(store.transact, "default", ops, wait).result()
-        pool.submit(HANDLED[0], store).result()
-    assert len(refused) == len(HANDLED) == store.counters["signal_misuse"]
+        pool.submit(HANDLER_WRITES[0], store).result()
+    assert len(refused) == len(HANDLER_WRITES) == store.counters["signal_misuse"]
     assert list(bucket_of(store).clock.values()) == [4] and len(rows_of(store)) == 4
 
 
-def test_a_time_limit_that_runs_out_as_the_header_is_written_ends_the_call(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It passed for an error of the disk, which is logged there, and the program went on without a limit."""
+def test_timeout_signal_during_a_header_write_propagates(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The timeout is an OSError, but must not be logged and swallowed like a disk error."""
     store = on_seams(MemoryDisk(), MemoryMap())
     store.transact("default", lambda txn: add(txn, "s", 0))
     with monkeypatch.context() as patched, pytest.raises(TimeIsUp):
-        patched.setattr(journal, "encode_synced", lambda synced: run_out_of_time())
+        patched.setattr(journal, "encode_synced", lambda synced: raise_timeout())
         store.flush()
     store.flush()
     assert not store.wal.failure()
 
 
-def test_what_a_handler_cannot_write_is_no_error_of_the_disk() -> None:
-    """It ended all writing.  No space for a program's own log passed for none in the journal."""
+def test_os_error_from_a_signal_handler_is_not_a_disk_error() -> None:
+    """It must not fail the WAL, and ENOSPC from an application's own log must not be reported as DiskFull."""
 
-    def log_in_vain() -> None:
+    def raise_enospc() -> None:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     disk = SlowDisk()
     store = on_seams(disk, MemoryMap())
     store.transact("default", lambda txn: add(txn, "s", 0))
-    with a_signal_that_raises(print_in_vain) as disk.meanwhile, pytest.raises(PipeClosed):
+    with raising_signal(raise_broken_pipe) as disk.meanwhile, pytest.raises(PipeClosed):
         store.flush()
     disk.meanwhile = lambda: None
     store.flush()
     assert not store.wal.failure()
-    with a_signal_that_raises(log_in_vain) as interrupt, pytest.raises(OSError, match="space"), full_disk("segment"):
+    with raising_signal(raise_enospc) as interrupt, pytest.raises(OSError, match="space"), full_disk("segment"):
         interrupt()
 
 
-def test_the_handler_of_a_signal_may_read_the_log_in_the_middle_of_a_reading(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What has arrived comes into the log then: each of the two took some of it out that neither had entered."""
+def test_signal_handler_can_read_the_event_log_during_another_read(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A read indexes received rows in the event log. Nested reads must not drop rows that neither has indexed."""
     store = on_seams(MemoryDisk(), MemoryMap())
     publish(store)
-    server = with_much()
+    server = populated_server()
     pull(store, server)
     bucket, enter = bucket_of(store), memtable.layer_log
 
@@ -523,8 +523,8 @@ def test_the_handler_of_a_signal_may_read_the_log_in_the_middle_of_a_reading(mon
     assert len(bucket.changed_since({})) == 3
 
 
-def test_a_refusal_that_leaves_the_handler_of_a_signal_lets_a_large_write_end() -> None:
-    """Half of its records are in the journal: it passed for a disk that has filled up, and ended all writing."""
+def test_signal_misuse_during_a_large_write_does_not_fail_the_wal() -> None:
+    """Half of the write's records are in the WAL at that point. The error must not fail the WAL like a full disk."""
 
     def handle() -> None:
         store.transact("default", lambda txn: add(txn, "h", 1))
@@ -538,23 +538,25 @@ def test_a_refusal_that_leaves_the_handler_of_a_signal_lets_a_large_write_end() 
 
 
 @pytest.mark.parametrize("held", [3, 30])
-def test_an_interrupt_in_a_listing_leaves_the_later_ones_whole(held: int) -> None:
-    """What has been written since the last one was sorted into the keys in part, or twice."""
+def test_interrupted_scan_does_not_corrupt_later_scans(held: int) -> None:
+    """Keys written since the previous scan must be merged into the sorted index completely, and only once."""
     for point in count(1):
         store = on_seams(MemoryDisk(), MemoryMap())
         store.transact("default", lambda txn: [add(txn, "s", number) for number in range(held)])
         bucket = bucket_of(store)
         bucket.scan(b"")
         store.transact("default", lambda txn: [add(txn, "s", held + number) for number in range(3)])
-        met = interrupted(point, lambda bucket=bucket: bucket.scan(b""), within="/")  # in the sorted list, too
+        was_interrupted = interrupted(
+            point, lambda bucket=bucket: bucket.scan(b""), within="/"
+        )  # in the sorted list too
         assert [key for key, _ in bucket.scan(b"")] == sorted(element("s", number) for number in range(held + 3)), point
-        if not met:
+        if not was_interrupted:
             assert point > 10
             return
 
 
-def test_a_sync_that_the_disk_refuses_is_never_forgotten_for_an_interrupt() -> None:
-    """^C while a disk hangs, which then refuses: others waited for the end of that sync for ever."""
+def test_interrupt_does_not_hide_a_failed_sync() -> None:
+    """Ctrl-C arrives while the disk hangs and then fails. Other threads must not wait forever for that sync."""
     refused = False
 
     def refuse() -> None:
@@ -579,14 +581,14 @@ def test_a_sync_that_the_disk_refuses_is_never_forgotten_for_an_interrupt() -> N
             break
 
 
-@pytest.mark.skipif(kernels.IMPLEMENTATION == "pure", reason="the pure kernels always go the long way")
-def test_a_refused_sync_on_the_short_way_is_never_forgotten_for_an_interrupt(tmp_path: Path) -> None:
+@pytest.mark.skipif(kernels.IMPLEMENTATION == "pure", reason="the pure kernels have no fast path")
+def test_interrupt_does_not_hide_a_failed_fast_path_sync(tmp_path: Path) -> None:
     for point in count(1):
         store = open_store(tmp_path / str(point), durability="each")
         write_and_wait(store, 2)
         store.transact("default", lambda txn: add(txn, "s", "last"), wait=False)
         reading, writing = os.pipe()
-        os.dup2(reading, store.wal.journal._segment.file)  # type: ignore[attr-defined]  # which nothing can sync
+        os.dup2(reading, store.wal.journal._segment.file)  # type: ignore[attr-defined]  # a pipe cannot be synced
         os.close(reading)
         os.close(writing)
         try:
@@ -599,8 +601,8 @@ def test_a_refused_sync_on_the_short_way_is_never_forgotten_for_an_interrupt(tmp
             break
 
 
-def test_no_sync_is_taken_for_that_of_a_thread_whose_own_was_interrupted() -> None:
-    """Its next one did not wait for that of another thread, and left everybody waiting for its own, which was over."""
+def test_interrupted_sync_clears_its_owner_thread() -> None:
+    """With a stale owner, the thread's next sync would not wait for another thread's, and waiters would hang."""
     for point in count(1):
         store = on_seams(MemoryDisk(), MemoryMap())
         store.transact("default", lambda txn: add(txn, "s", 0))
@@ -612,7 +614,7 @@ def test_no_sync_is_taken_for_that_of_a_thread_whose_own_was_interrupted() -> No
 
 
 class InterruptedLock:
-    """The lock of a store; what is to happen right after it has been let go of, once, does."""
+    """Wraps a store's lock, and calls `then` once, right after the next release."""
 
     def __init__(self, lock: Any) -> None:
         self.lock = lock
@@ -628,18 +630,18 @@ class InterruptedLock:
             then()
 
 
-def test_a_second_interrupt_does_not_end_the_sync_of_another_thread() -> None:
-    """^C ends a sync, another thread begins the next one, and ^C comes again while the first one is tidied up."""
+def test_second_interrupt_does_not_abort_the_sync_of_another_thread() -> None:
+    """Ctrl-C aborts a sync, another thread starts the next, and a second Ctrl-C hits the cleanup of the first."""
     disk = SlowDisk()
     store = on_seams(disk, MemoryMap())
     store.transact("default", lambda txn: add(txn, "s", 0))
     store.replace_lock(lock := InterruptedLock(store.lock))
-    begun, go_on = threading.Event(), threading.Event()
+    begun, resume = threading.Event(), threading.Event()
     other = threading.Thread(target=store.flush)
 
     def hang() -> None:
         begun.set()
-        go_on.wait(10.0)
+        resume.wait(10.0)
 
     def again() -> None:
         disk.meanwhile = hang
@@ -655,7 +657,7 @@ def test_a_second_interrupt_does_not_end_the_sync_of_another_thread() -> None:
     with pytest.raises(Interrupted):
         store.flush()
     syncing = store.core.writer.syncing
-    go_on.set()
+    resume.set()
     other.join()
     assert syncing and not store.core.writer.syncing
     store.close()

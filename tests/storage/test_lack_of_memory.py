@@ -1,4 +1,4 @@
-"""Memory that runs out in the middle of something, and is there again: each allocation is refused once."""
+"""Transient out-of-memory errors: each allocation of an operation is made to fail in turn."""
 
 from __future__ import annotations
 
@@ -16,30 +16,36 @@ from crdtsync.storage.store import Store
 from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.wal.disk import MemoryDisk
 from tests.storage.helpers import add, check_inner, element, on_seams, publish, remove, rows_of, state_of
-from tests.storage.test_interrupts import found, merge_a_backup, take_all, with_a_floor, with_much
+from tests.storage.test_interrupts import (
+    apply_delta,
+    found_cluster,
+    merge_a_backup,
+    populated_server,
+    store_with_gc_horizon,
+)
 from tests.storage.test_runs import COMPILED, counter, value
 from tests.storage.test_syncing import SlowDisk
 
 testing = pytest.importorskip("_testcapi")
 pytestmark = [
     pytest.mark.skipif(
-        sys.version_info >= (3, 12), reason="Python 3.12.1 and 3.13.0 crash where a weak reference finds no memory"
+        sys.version_info >= (3, 12), reason="Python 3.12.1 and 3.13.0 crash if allocating a weak reference fails"
     ),
-    # Memory is refused to all threads.  When the one that takes a worker's orders dies of it, the run never ends.
+    # Allocations fail in all threads. If that kills an xdist worker's control thread, the run hangs.
     pytest.mark.skipif("PYTEST_XDIST_WORKER" in os.environ, reason="needs a process without other threads: no -n"),
 ]
 
 
 @pytest.fixture(autouse=True)
 def no_collector() -> Iterator[None]:
-    """Python's garbage collector waits: without memory for what it tells its callbacks, it complains of that."""
+    """Disable Python's garbage collector, which warns when it cannot allocate the arguments of its callbacks."""
     gc.disable()
     yield
     gc.enable()
 
 
 def without_memory(first: int, count: int, run: Callable[[], object]) -> None:
-    """Run something whose allocations from the `first` on are refused, `count` of them."""
+    """Call `run` while `count` allocations fail, starting with allocation number `first`."""
     testing.set_nomemory(first, first + count)
     try:
         run()
@@ -50,7 +56,7 @@ def without_memory(first: int, count: int, run: Callable[[], object]) -> None:
 
 
 def check_restart(store: Store, disk: MemoryDisk, table: MemoryMap) -> None:
-    """The store is sound, and so is the next one, which finds all of it."""
+    """Check the store's invariants, then crash it and check that it recovers the same state."""
     check_inner(store)
     state = state_of(store)
     store.abandon()
@@ -58,10 +64,10 @@ def check_restart(store: Store, disk: MemoryDisk, table: MemoryMap) -> None:
 
 
 @COMPILED
-def test_a_lack_of_memory_after_a_write_was_journaled_uses_no_dot_twice() -> None:
-    """The dict of rows takes much at once when it grows; then the journal was ahead, and scans met a key without a row.
+def test_memory_error_after_the_wal_append_reuses_no_dot() -> None:
+    """Growing the row dict can fail after the WAL append. The WAL must not get ahead, nor a key lack its row.
 
-    Where memory is short at any of the first allocations of a write.
+    Each of the first allocations of a write fails in turn.
     """
     refused = 0
     for point in range(30):
@@ -86,8 +92,8 @@ def test_a_lack_of_memory_after_a_write_was_journaled_uses_no_dot_twice() -> Non
 
 
 @COMPILED
-def test_steps_that_memory_was_too_short_for_are_taken_in_later() -> None:
-    """Whoever takes the lock takes them in: they were gone from memory, and the next ones used their dots again."""
+def test_increments_delayed_by_a_memory_error_are_applied_later() -> None:
+    """Acquiring the lock applies lock-free increments. If they were lost, later ones would reuse their dots."""
     for point in range(6):
         disk, table = MemoryDisk(), MemoryMap()
         store = on_seams(disk, table)
@@ -103,8 +109,8 @@ def test_steps_that_memory_was_too_short_for_are_taken_in_later() -> None:
 
 @COMPILED
 @pytest.mark.parametrize("way", ["short", "long"])
-def test_a_lack_of_memory_that_lasts_uses_no_dot_twice(way: str) -> None:
-    """Nor does the journal end for want of the words that say why."""
+def test_sustained_memory_errors_reuse_no_dot(way: str) -> None:
+    """The WAL must be marked as failed even if there is no memory for the error message."""
     for point in range(80):
         disk, table = MemoryDisk(), MemoryMap()
         store = on_seams(disk, table)
@@ -112,8 +118,8 @@ def test_a_lack_of_memory_that_lasts_uses_no_dot_twice(way: str) -> None:
         handles = [counter(store, f"c{number}")[0] for number in range(7)]
         for handle in handles[:5]:
             handle.increment()
-        long = partial(store.transact, "default", lambda txn: add(txn, "s", 5))
-        without_memory(point, 20, handles[5].increment if way == "short" else long)
+        slow_write = partial(store.transact, "default", lambda txn: add(txn, "s", 5))
+        without_memory(point, 20, handles[5].increment if way == "short" else slow_write)
         with suppress(JournalFailed):
             store.transact("default", lambda txn: add(txn, "s", 6))
             check_restart(store, disk, table)
@@ -122,10 +128,10 @@ def test_a_lack_of_memory_that_lasts_uses_no_dot_twice(way: str) -> None:
 @COMPILED
 @pytest.mark.parametrize("way", ["short", "long"])
 @pytest.mark.parametrize("end", ["close", "kill"])
-def test_a_write_that_memory_took_in_by_half_does_not_come_to_the_table(way: str, end: str) -> None:
-    """The journal has all of it, and a checkpoint passed over that: half a batch was left, under no clock.
+def test_half_applied_write_is_not_checkpointed(way: str, end: str) -> None:
+    """The WAL has the complete write. A checkpoint must not replace it with half a batch and no version vector.
 
-    Numbers of records are no small ones here: those take no memory.
+    The test uses record numbers above 256, because Python's small integers need no allocation.
     """
     refused = 0
     for point in range(100):
@@ -135,8 +141,8 @@ def test_a_write_that_memory_took_in_by_half_does_not_come_to_the_table(way: str
         for number in range(260):
             store.transact("default", lambda txn, number=number: add(txn, "s", number % 4))
         handle, _ = counter(store)
-        long = partial(store.transact, "default", lambda txn: [add(txn, "s", item) for item in (8, 9)])
-        without_memory(point, 20, handle.increment if way == "short" else long)
+        slow_write = partial(store.transact, "default", lambda txn: [add(txn, "s", item) for item in (8, 9)])
+        without_memory(point, 20, handle.increment if way == "short" else slow_write)
         refused += bool(store.wal.failure())
         if end == "close":
             store.close()
@@ -152,20 +158,20 @@ def test_a_write_that_memory_took_in_by_half_does_not_come_to_the_table(way: str
 
 
 @COMPILED
-def test_a_batch_that_is_taken_in_at_the_second_attempt_is_found_by_scans() -> None:
-    """The list of new keys could not grow, and the second attempt took the row for one that was in it."""
+def test_batch_applied_on_retry_is_visible_to_scans() -> None:
+    """If the list of new keys cannot grow, the retry must not assume that the row's key is already in it."""
     for point in range(90):
         store = on_seams(MemoryDisk(), MemoryMap())
         publish(store)
-        for number in range(4):  # as many as that list first has room for
+        for number in range(4):  # the initial capacity of that list
             store.transact("default", lambda txn, number=number: add(txn, "s", number))
         without_memory(point, 1, partial(store.transact, "default", lambda txn: add(txn, "s", 4)))
         check_inner(store)
         store.abandon()
 
 
-def test_a_lack_of_memory_at_the_end_of_a_sync_ends_it_all_the_same() -> None:
-    """Else whoever syncs next would wait for its end for ever, and so would who closes the store."""
+def test_sync_finishes_despite_a_memory_error_at_its_end() -> None:
+    """Otherwise the next sync, and close, would wait for it forever."""
     for point in range(20):
         disk = SlowDisk()
         store = on_seams(disk, MemoryMap())
@@ -183,8 +189,8 @@ def test_a_lack_of_memory_at_the_end_of_a_sync_ends_it_all_the_same() -> None:
         store.close()
 
 
-def test_no_row_is_collected_without_the_floor_for_want_of_memory() -> None:
-    """Who comes back from before the deletion would not be told to start over, and would bring the row back."""
+def test_memory_error_never_collects_a_row_without_raising_the_gc_horizon() -> None:
+    """Otherwise a peer that missed the deletion would not do a full resync, and would resurrect the row."""
     for point in range(200):
         disk, table = MemoryDisk(), MemoryMap()
         store = on_seams(disk, table)
@@ -201,16 +207,17 @@ def test_no_row_is_collected_without_the_floor_for_want_of_memory() -> None:
 
 
 @COMPILED
-@pytest.mark.parametrize("take", [take_all, merge_a_backup, found])
-def test_what_memory_was_too_short_to_take_from_elsewhere_uses_no_dot_twice(take: Callable[..., object]) -> None:
-    """A merge writes events of its own; the next write used their dots again.
+@pytest.mark.parametrize("take", [apply_delta, merge_a_backup, found_cluster])
+def test_memory_error_while_applying_remote_data_reuses_no_dot(take: Callable[..., object]) -> None:
+    """A merge creates local events, whose dots the next write must not reuse.
 
-    A long transfer journals more than msgspec 0.23 has room for at first: without memory for more it ends the process.
+    Snapshot transfers are left out: their records outgrow msgspec 0.23's initial buffer, and msgspec crashes the
+    process if it cannot enlarge it.
     """
-    server = with_much()
+    server = populated_server()
     for point in range(0, 900, 2):
         disk, table = MemoryDisk(), MemoryMap()
-        store = with_a_floor(disk, table)
+        store = store_with_gc_horizon(disk, table)
         without_memory(point, 20, partial(take, store, server))
         with suppress(JournalFailed):
             if not store.resync.is_pending("default"):

@@ -1,8 +1,8 @@
-"""One store that lives many short lives, and a model that says what each start must find.
+"""A randomized crash test: one store is restarted many times, and a model says what each recovery must find.
 
-Counters, batches and requests are written, also while the disk syncs the journal or takes in a checkpoint; dead rows
-are collected; the disk fills up or refuses.  Then the process is killed or the power goes, in the middle of anything, a
-start included.  What is lost may take three of these at once, which no test of one of them meets.
+The test writes counters, batches and idempotent requests, including during WAL syncs and checkpoint commits. It
+collects tombstones, and makes the disk fill up or fail. The process is killed or loses power at any point, including
+during recovery. Some data loss needs three such faults at once, which no single-fault test covers.
 """
 
 from __future__ import annotations
@@ -47,25 +47,26 @@ from tests.storage.test_runs import Backend
 
 BUCKETS = ("a", "b")
 NEVER = 2**62
-REFUSALS = (DiskFull, JournalFailed, TableFailed)  # all that a disk may be an excuse for
-Held = dict[tuple[str, bytes | str], Any]  # by bucket and row key, cells of a counter summed up; by bucket and request
+DISK_ERRORS = (DiskFull, JournalFailed, TableFailed)  # the only errors that a disk fault may cause
+# keyed by (bucket, row key) or (bucket, request id); counter cells are summed
+Contents = dict[tuple[str, bytes | str], Any]
 
 
 def cells(name: str) -> bytes:
-    """What the row keys of a counter begin with."""
+    """Return the row key prefix of a counter."""
     return name.encode() + b"\0p"
 
 
-def step(held: Held, bucket: str, name: str, by: int) -> None:
-    """Add to a counter; one that stands at 0 is like none."""
+def step(held: Contents, bucket: str, name: str, by: int) -> None:
+    """Add to a counter in the model. A counter at 0 is treated as absent."""
     value = held.pop((bucket, cells(name)), 0) + by
     if value:
         held[bucket, cells(name)] = value
 
 
-def held_by(store: Store) -> Held:
-    """What a reader of the store would find, and the requests that it has answered."""
-    held: Held = {}
+def contents_of(store: Store) -> Contents:
+    """Return the store's visible contents and its idempotency keys."""
+    held: Contents = {}
     for bucket in BUCKETS:
         for key, image in rows_of(store, bucket).items():
             name, _, rest = key.partition(b"\0")
@@ -81,47 +82,47 @@ def held_by(store: Store) -> Held:
     return held
 
 
-class Past:
-    """What the store has held since its last start, write by write, and how much of that the next one may lack."""
+class History:
+    """The store's state after each write since it was opened, and how many of those writes recovery may lose."""
 
-    def __init__(self, held: Held) -> None:
-        self.moments = [held]
-        self.durable = 0  # the last moment that is sure to be on the disk
-        self.known = 0  # the last one that the next start must know: all that was answered, unless the power goes
+    def __init__(self, held: Contents) -> None:
+        self.states = [held]
+        self.durable = 0  # index of the last state known to be synced
+        self.known = 0  # index of the oldest state that recovery may find: the last acknowledged, unless power fails
 
     @contextmanager
-    def written(self) -> Iterator[Held]:
-        """A write, to be done to what this gives as well.  If the process ends in it, either is right."""
-        after = dict(self.moments[-1])
-        self.moments.append(after)
+    def written(self) -> Iterator[Contents]:
+        """Yield a copy of the model to apply a write to. After a crash in the block, either state is valid."""
+        after = dict(self.states[-1])
+        self.states.append(after)
         try:
             yield after
-        except REFUSALS:
-            self.moments.pop()
+        except DISK_ERRORS:
+            self.states.pop()
             raise
-        self.known = len(self.moments) - 1
+        self.known = len(self.states) - 1
 
     @contextmanager
     def synced(self) -> Iterator[None]:
-        """Something that makes durable what was there when it began, if it comes to a good end."""
+        """Wrap an operation that, if it succeeds, makes all earlier writes durable."""
         before = self.known
         yield
         self.durable = max(self.durable, before)
 
 
 class World:
-    """A disk, and the processes that run on it, one after the other."""
+    """A simulated disk and the successive processes that run on it."""
 
     def __init__(self, seed: int) -> None:
         self.rng = rng = random.Random(seed)
         self.disk = SimDisk(random.Random(rng.getrandbits(50)))
-        self.met: Counter[str] = Counter()
-        self.past = Past({})
+        self.coverage: Counter[str] = Counter()
+        self.history = History({})
         self.start()
 
-    # -- from one life to the next
+    # -- restarts
     def start(self) -> None:
-        """Start on what the disk holds, in several attempts if need be, and compare it with the model."""
+        """Open the store, retrying after faults, and compare it with the model."""
         rng, disk = self.rng, self.disk
         while True:
             settings = config(
@@ -139,68 +140,68 @@ class World:
                     publish(self.store)
                 break
             except SimCrash as gone:
-                self.met["ends at a start"] += 1
+                self.coverage["ends at a start"] += 1
                 self.end(gone.power)
-            except REFUSALS:
+            except DISK_ERRORS:
                 disk.full = False
         disk.end_after(0, power=False)
-        self.judge()
+        self.check_recovery()
         disk.meanwhile = self.meanwhile
 
-    def judge(self) -> None:
-        """Nothing that must be there is missing, and nothing else is there."""
-        past, found = self.past, held_by(self.store)
-        assert found in past.moments[past.known :], f"found {found} after {past.moments[past.known :]}"
-        self.met["writes lost"] += found != past.moments[-1]
+    def check_recovery(self) -> None:
+        """Assert that the recovered state is one that the model allows."""
+        history, found = self.history, contents_of(self.store)
+        assert found in history.states[history.known :], f"found {found} after {history.states[history.known :]}"
+        self.coverage["writes lost"] += found != history.states[-1]
         for bucket in BUCKETS:
             if self.store.buckets.get(bucket) is not None:
                 check_inner(self.store, bucket)
-        self.past = Past(found)
+        self.history = History(found)
 
     def end(self, power: bool) -> None:
-        """The process is gone, and perhaps the power."""
+        """Simulate the end of the process, with a power cut if `power` is set."""
         self.disk.meanwhile = lambda: None
         if power:
             self.disk.crash()
-            self.past.known = self.past.durable
+            self.history.known = self.history.durable
         else:
             self.disk.next_process()
 
     def step(self) -> None:
-        """Something happens; if the process ends in it, the next one starts."""
+        """Perform one random action, and restart if it crashes the process."""
         try:
             self.act()
         except SimCrash as gone:
-            self.met["power cuts" if gone.power else "kills"] += 1
+            self.coverage["power cuts" if gone.power else "kills"] += 1
             self.end(gone.power)
             self.start()
 
     def act(self) -> None:
         (action,) = self.rng.choices(ACTIONS, WEIGHTS)
         if self.store.wal.failure() and self.rng.random() < 0.6:
-            action = self.rng.choice(LAST_ACTIONS)
+            action = self.rng.choice(ACTIONS_AFTER_WAL_FAILURE)
         try:
             action(self)
-        except REFUSALS as refusal:
-            self.met[type(refusal).__name__] += 1
+        except DISK_ERRORS as error:
+            self.coverage[type(error).__name__] += 1
 
     def meanwhile(self) -> None:
-        """What other threads do while the disk syncs or commits, which it then may refuse."""
-        waiting = self.store.lock._is_owned()  # for the lock, which a checkpoint may hold while it syncs
+        """Simulate other threads' work during a sync or commit, and then possibly fail that I/O."""
+        waiting = self.store.lock._is_owned()  # a checkpoint may hold the lock while it syncs, which blocks others
         for _ in range(0 if waiting else self.rng.choice((0, 0, 1, 2))):
-            self.met["meanwhile"] += 1
+            self.coverage["meanwhile"] += 1
             self.act()
-        if self.rng.random() < (0.05 if self.store.core.writer.syncing else 0.3):  # a failed sync ends the journal
-            raise OSError(errno.EIO, "simulated: the disk refuses")
+        if self.rng.random() < (0.05 if self.store.core.writer.syncing else 0.3):  # a failed sync fails the WAL
+            raise OSError(errno.EIO, "simulated I/O error")
 
-    # -- what happens
+    # -- actions
     def count(self) -> None:
-        """Steps of a counter right after each other, of which the journal makes a run."""
+        """Increment a counter several times in a row, which the WAL stores as a run."""
         rng, bucket, name = self.rng, self.rng.choice(BUCKETS), self.rng.choice("xy")
         handle = PNCounter(Backend(self.store, bucket), top(name, pncounter.CODE))  # type: ignore[arg-type]
         for _ in range(rng.choice((1, 2, 3, 5, 9))):
             by = rng.choice((1, 3, -1, -2))
-            with self.past.written() as after:
+            with self.history.written() as after:
                 step(after, bucket, name, by)
                 if by > 0:
                     handle.increment(by)
@@ -209,21 +210,21 @@ class World:
 
     def write(self) -> None:
         bucket = self.rng.choice(BUCKETS)
-        with self.past.written() as after:
+        with self.history.written() as after:
             self.store.transact(bucket, lambda txn: self.operate(txn, bucket, after))
 
-    def ask(self) -> None:
-        """A batch under the id of a request, which may have been answered: then it must not take effect again."""
+    def write_once(self) -> None:
+        """Write a batch with an idempotency key. If the key is known, the batch must not be applied again."""
         bucket, id = self.rng.choice(BUCKETS), str(self.rng.randrange(50))
-        with self.past.written() as after:
+        with self.history.written() as after:
             known = (bucket, id) in after
             after[bucket, id] = True
             request = Request(id, bytes(DIGEST_BYTES))
             answer = self.store.idempotency.transact_once(bucket, request, lambda txn: self.operate(txn, bucket, after))
             assert answer.repeated == known
 
-    def operate(self, txn: Txn, bucket: str, after: Held) -> None:
-        """Some operations, on the store and on the model."""
+    def operate(self, txn: Txn, bucket: str, after: Contents) -> None:
+        """Apply random operations to both the store and the model."""
         rng = self.rng
         for _ in range(rng.choice((1, 1, 2, 4))):
             name, item, by = rng.choice("xy"), rng.randrange(5), rng.choice((1, 4, -3))
@@ -249,98 +250,99 @@ class World:
                     after.pop((bucket, cells(name)), None)
 
     def read(self) -> None:
-        assert held_by(self.store) == self.past.moments[-1]
+        assert contents_of(self.store) == self.history.states[-1]
 
     def sync(self) -> None:
-        if not self.store.core.writer.syncing:  # else it would wait for the end of that one, which waits for this
-            with self.past.synced():
+        if not self.store.core.writer.syncing:  # otherwise it would deadlock with the running sync
+            with self.history.synced():
                 self.store.flush()
 
     def is_busy(self) -> bool:
-        """Whether a checkpoint would wait for something that waits for this."""
+        """Return whether a checkpoint would deadlock with a running sync or checkpoint."""
         return self.store.core.writer.syncing or self.store.checkpointer.running
 
     def checkpoint(self) -> None:
         if not self.is_busy():
-            with self.past.synced():
+            with self.history.synced():
                 self.store.checkpoint()
 
     def collect(self) -> None:
         bucket = self.rng.choice(BUCKETS)
-        self.met["collected"] += self.store.gc.collect(bucket, self.store.buckets.clock(bucket), NEVER).rows
+        self.coverage["collected"] += self.store.gc.collect(bucket, self.store.buckets.clock(bucket), NEVER).rows
 
     def stage(self) -> None:
-        """A long transfer begins, or is given up: buckets that nobody sees come and go."""
+        """Start or abandon a snapshot transfer, which creates or drops a hidden bucket."""
         bucket = self.rng.choice(BUCKETS)
         if self.rng.random() < 0.5:
             self.store.staging.add(bucket, {}, None, b"x")
         else:
             self.store.staging.drop(bucket)
 
-    def tend(self) -> None:
-        """What the background does now and then."""
+    def maintain(self) -> None:
+        """Do the periodic work of the background threads."""
         self.store.wal.prepare()
         self.store.maintain()
 
-    def spoil(self) -> None:
-        """The disk fills up or has room again; it may not take the next write of the journal."""
+    def inject_disk_fault(self) -> None:
+        """Fill or free the disk, and possibly make the next WAL write fail."""
         self.disk.full = self.rng.random() < 0.5
         self.disk.fail_next_write = self.rng.random() < 0.3
 
     def close(self) -> None:
-        """Nothing is lost by it, even where the disk has no room for a last checkpoint."""
+        """Close the store. This must lose nothing, even if there is no space for a final checkpoint."""
         if not self.is_busy():
             self.disk.meanwhile = lambda: None
             self.disk.fail_next_write = False
             if self.store.wal.failure():
                 self.disk.full = False
-            with self.past.synced():
+            with self.history.synced():
                 self.store.close()
-            self.met["closed"] += 1
-            self.die()
+            self.coverage["closed"] += 1
+            self.crash()
 
-    def die(self) -> None:
+    def crash(self) -> None:
         raise SimCrash(power=self.rng.random() < 0.6)
 
-    def doom(self) -> None:
-        """The process is to end in one of the next operations of its disk, which may be half done then."""
+    def schedule_crash(self) -> None:
+        """Schedule a crash in one of the next disk operations, which may be left half done."""
         self.disk.end_after(self.rng.randint(1, 30), self.rng.random() < 0.6)
 
 
 ACTIONS: list[Callable[[World], None]] = [
-    World.count, World.write, World.ask, World.read, World.sync, World.checkpoint, World.collect, World.stage,
-    World.tend, World.spoil, World.close, World.die, World.doom,
+    World.count, World.write, World.write_once, World.read, World.sync, World.checkpoint, World.collect, World.stage,
+    World.maintain, World.inject_disk_fault, World.close, World.crash, World.schedule_crash,
 ]  # fmt: skip
 WEIGHTS = [26, 20, 14, 3, 12, 12, 4, 2, 3, 4, 2, 2, 3]
-LAST_ACTIONS = [World.checkpoint, World.spoil, World.doom]  # of a journal that has failed: it refuses all others
+# the actions that still do something after the WAL has failed
+ACTIONS_AFTER_WAL_FAILURE = [World.checkpoint, World.inject_disk_fault, World.schedule_crash]
 
 
-def live_through(seed: int) -> Counter[str]:
-    """One world from beginning to end; what it has met."""
+def run_scenario(seed: int) -> Counter[str]:
+    """Run one seeded scenario and return counts of the situations that it covered."""
     world = World(seed)
     for _ in range(130):
         world.step()
-    return world.met
+    return world.coverage
 
 
 @pytest.fixture(autouse=True)
 def _quiet() -> Iterator[None]:
-    """Refusals are what many of these steps are about."""
+    """Silence error logs, since many steps fail on purpose."""
     logging.disable(logging.ERROR)
     yield
     logging.disable(logging.NOTSET)
 
 
-def test_lives() -> None:
-    met = met_in(live_through, range(200))
+def test_random_crashes_recover_a_valid_state() -> None:
+    coverage = met_in(run_scenario, range(200))
     wanted = (
         "DiskFull", "JournalFailed", "TableFailed", "meanwhile", "collected", "closed", "power cuts", "kills",
         "ends at a start", "writes lost",
     )  # fmt: skip
-    assert all(met[what] >= 20 for what in wanted), met
+    assert all(coverage[what] >= 20 for what in wanted), coverage
 
 
 @pytest.mark.long
 @pytest.mark.timeout(0)
-def test_many_lives() -> None:
-    met_in(live_through, range(200, 20_200))
+def test_random_crashes_recover_a_valid_state_over_many_seeds() -> None:
+    met_in(run_scenario, range(200, 20_200))

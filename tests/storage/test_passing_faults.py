@@ -1,4 +1,4 @@
-"""Disks that fail for a moment: what cannot be done is refused, and done once it can be."""
+"""Transient disk faults: operations fail while the fault lasts, and succeed again afterwards."""
 
 from __future__ import annotations
 
@@ -40,13 +40,13 @@ SEGMENT = 1 << 16
 
 @contextmanager
 def no_new_files(monkeypatch: pytest.MonkeyPatch, number: int) -> Iterator[None]:
-    """Every file that would have to be made is refused with this error."""
-    opening = os.open
+    """Make every file creation fail with errno `number`."""
+    real_open = os.open
 
     def refuse(path: Any, flags: int, *rest: Any, **more: Any) -> int:
         if flags & os.O_CREAT:
             raise OSError(number, os.strerror(number), str(path))
-        return opening(path, flags, *rest, **more)
+        return real_open(path, flags, *rest, **more)
 
     with monkeypatch.context() as patch:
         patch.setattr(os, "open", refuse)
@@ -54,7 +54,7 @@ def no_new_files(monkeypatch: pytest.MonkeyPatch, number: int) -> Iterator[None]
 
 
 def fill(store: Store) -> None:
-    """More than a segment holds."""
+    """Write more than one segment of data."""
     for number in range(SEGMENT // 3000 + 1):
         store.transact("default", lambda txn, number=number: set_register(txn, f"r{number}", "x" * 3000))
 
@@ -63,10 +63,10 @@ def fill(store: Store) -> None:
     ("number", "error"),
     [(errno.ENOSPC, DiskFull), (errno.EDQUOT, DiskFull), (errno.EMFILE, JournalFailed), (errno.EIO, JournalFailed)],
 )
-def test_a_segment_that_cannot_be_made_for_now_stops_writes_only_until_it_can(
+def test_segment_creation_failure_blocks_writes_only_while_it_lasts(
     number: int, error: type[CrdtsyncError], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """XFS has no room for a new name on a full disk, and a busy server may have no file descriptor left."""
+    """XFS cannot create a directory entry on a full disk, and a busy server may run out of file descriptors."""
     store = open_store(tmp_path / "s", segment_bytes=SEGMENT)
     with no_new_files(monkeypatch, number):
         with pytest.raises(error):
@@ -84,7 +84,7 @@ def test_a_segment_that_cannot_be_made_for_now_stops_writes_only_until_it_can(
     store.close()
 
 
-def test_the_flusher_goes_on_when_a_segment_could_not_be_made(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_flusher_survives_a_segment_creation_failure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("crdtsync.storage.background.PAUSE", 0.0)
     store = open_store(tmp_path / "s", segment_bytes=SEGMENT, checkpoint_interval=3600.0)
     background = Background(store)
@@ -99,11 +99,11 @@ def test_the_flusher_goes_on_when_a_segment_could_not_be_made(tmp_path: Path, mo
 
 
 def descriptor_of_meta_pages(table: Path) -> int:
-    """LMDB writes the page that makes a commit count through a descriptor of its own, which syncs by itself."""
+    """Return the O_DSYNC file descriptor through which LMDB writes the meta page that completes a commit."""
     for name in os.listdir("/proc/self/fd"):
         try:
             same = os.path.samefile(f"/proc/self/fd/{name}", table)
-        except OSError:  # that of the listing itself
+        except OSError:  # the descriptor of the directory listing itself
             continue
         if same and fcntl.fcntl(int(name), fcntl.F_GETFL) & os.O_DSYNC:
             return int(name)
@@ -111,7 +111,7 @@ def descriptor_of_meta_pages(table: Path) -> int:
 
 
 def fail_to_commit(store: Store, table: Path) -> None:
-    """A checkpoint whose last page finds no room."""
+    """Run a checkpoint whose meta page write fails with ENOSPC."""
     meta = descriptor_of_meta_pages(table)
     kept, full = os.dup(meta), os.open("/dev/full", os.O_RDWR)
     os.dup2(full, meta)
@@ -122,8 +122,8 @@ def fail_to_commit(store: Store, table: Path) -> None:
     os.close(full)
 
 
-def test_a_table_whose_last_page_could_not_be_written_is_used_again(tmp_path: Path) -> None:
-    """LMDB refuses everything from then on, reads as well, until the file is opened anew."""
+def test_table_is_usable_again_after_a_failed_meta_page_write(tmp_path: Path) -> None:
+    """After such a failure LMDB rejects all operations, including reads, until the file is reopened."""
     store = open_store(tmp_path / "s")
     store.transact("default", lambda txn: add(txn, "s", 1))
     store.checkpoint()
@@ -141,8 +141,8 @@ def test_a_table_whose_last_page_could_not_be_written_is_used_again(tmp_path: Pa
 
 
 @pytest.mark.parametrize("reader", ["backup", "transfer"])
-def test_a_table_that_has_failed_is_opened_anew_though_somebody_reads_it(reader: str, tmp_path: Path) -> None:
-    """A backup may take hours, and may be what has filled the disk: until its end nothing could be read or saved."""
+def test_failed_table_is_reopened_despite_an_open_reader(reader: str, tmp_path: Path) -> None:
+    """A backup may take hours, and may be what filled the disk. Reads and checkpoints cannot wait for it."""
     store = open_store(tmp_path / "s")
     for number in range(3000):
         store.transact("default", lambda txn, number=number: add(txn, "s", number))
@@ -156,37 +156,37 @@ def test_a_table_that_has_failed_is_opened_anew_though_somebody_reads_it(reader:
     store.close()
 
 
-class Keeping(MemoryDisk):
-    """A disk that cannot delete anything, or not even look, for now."""
+class UndeletableDisk(MemoryDisk):
+    """A disk that fails to delete files while `undeletable` is set."""
 
-    keeping = False
+    undeletable = False
 
     def remove(self, name: str) -> None:
-        if self.keeping:
+        if self.undeletable:
             raise OSError(errno.EIO, os.strerror(errno.EIO), name)
         super().remove(name)
 
 
-def test_a_checkpoint_has_come_through_though_old_segments_cannot_be_deleted() -> None:
-    """Else a store that is closed would stay open, and its directory locked."""
-    disk, table = Keeping(), MemoryMap()
+def test_checkpoint_succeeds_even_if_old_segments_cannot_be_deleted() -> None:
+    """Otherwise closing the store would fail and leave its directory locked."""
+    disk, table = UndeletableDisk(), MemoryMap()
     store = on_seams(disk, table, segment_bytes=SEGMENT)
     fill(store)
     old = disk.list()
-    disk.keeping = True
+    disk.undeletable = True
     assert store.checkpoint() and not store.checkpointer.is_dirty()
     store.transact("default", lambda txn: add(txn, "s", 1))
     after = state_of(store)
     store.close()
     assert set(old) <= set(disk.list())
-    disk.keeping = False
+    disk.undeletable = False
     store = on_seams(disk, table, segment_bytes=SEGMENT)
     assert state_of(store) == after and not set(old) & set(disk.list())
     store.close()
 
 
 class ShortSegment:
-    """A segment of which a write ends with half a record: where room that was taken is none, or at ^C."""
+    """A segment whose writes can stop halfway, as when preallocated space is not really there, or on Ctrl-C."""
 
     def __init__(self, disk: ShortDisk, name: str, content: bytearray) -> None:
         self.disk, self.name, self.size, self.content = disk, name, len(content), content
@@ -198,10 +198,10 @@ class ShortSegment:
             raise self.disk.short
 
     def sync(self) -> None:
-        """As for any MemoryDisk."""
+        """Do nothing, like any in-memory segment."""
 
     def close(self) -> None:
-        """Likewise."""
+        """Do nothing, like any in-memory segment."""
 
 
 class ShortDisk(MemoryDisk):
@@ -213,8 +213,8 @@ class ShortDisk(MemoryDisk):
 
 
 @pytest.mark.parametrize("error", [DiskFull("no room"), Interrupted()])
-def test_half_a_record_does_not_end_the_journal(error: BaseException) -> None:
-    """Smaller ones were written over its beginning, and the next one went into another segment."""
+def test_partly_written_record_does_not_truncate_the_wal(error: BaseException) -> None:
+    """Smaller records overwrite the start of the partial one, and the next record goes to a new segment."""
     disk, table = ShortDisk(), MemoryMap()
     store = on_seams(disk, table, segment_bytes=SEGMENT)
     fill_to = SEGMENT - 5000
@@ -234,8 +234,8 @@ def test_half_a_record_does_not_end_the_journal(error: BaseException) -> None:
     assert state_of(on_seams(disk, table, segment_bytes=SEGMENT)) == after
 
 
-class Filling(MemoryMap):
-    """A table that has room for so many commits."""
+class FillingMap(MemoryMap):
+    """A table that is full after `room` commits."""
 
     room = 1 << 30
 
@@ -246,9 +246,9 @@ class Filling(MemoryMap):
         super().commit(changes)
 
 
-def test_a_table_that_fills_up_after_the_journal_has_failed_names_no_segment_that_is_not_there() -> None:
-    """What a checkpoint had begun with came to the table alone, and named a segment that had never been synced."""
-    disk, table = SlowDisk(), Filling()
+def test_table_that_fills_after_a_wal_failure_refers_to_no_missing_segment() -> None:
+    """A partly committed checkpoint must not point to a segment that was never synced."""
+    disk, table = SlowDisk(), FillingMap()
     store = on_seams(disk, table, segment_bytes=SMALL)
     begin_segment(store)
 
@@ -265,10 +265,10 @@ def test_a_table_that_fills_up_after_the_journal_has_failed_names_no_segment_tha
     assert state_of(on_seams(disk.cut_power(), table, segment_bytes=SMALL)) == state
 
 
-def test_rows_mended_while_a_checkpoint_is_written_are_counted_right_after_a_crash(
+def test_rows_repaired_during_a_checkpoint_are_counted_correctly_after_a_crash(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """The table still has them then, and what the journal tells of their repair counts them again."""
+    """The table still has the old rows at that point, and replaying the repair must not count them twice."""
     key = element("s", 3)
     a, b, seam = damaged_pair([key])
     with pytest.raises(RowDamaged):
@@ -287,7 +287,7 @@ def test_rows_mended_while_a_checkpoint_is_written_are_counted_right_after_a_cra
     check_inner(again)
 
 
-def test_what_is_written_while_a_store_is_closed_is_on_the_disk(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_write_during_close_is_durable(monkeypatch: pytest.MonkeyPatch) -> None:
     disk, table = SlowDisk(), MemoryMap()
     store = on_seams(disk, table)
     store.transact("default", lambda txn: add(txn, "s", 1))
@@ -295,7 +295,7 @@ def test_what_is_written_while_a_store_is_closed_is_on_the_disk(monkeypatch: pyt
 
     def last() -> bool:
         done = checkpoint()
-        store.transact("default", lambda txn: add(txn, "s", 2))  # of another thread
+        store.transact("default", lambda txn: add(txn, "s", 2))  # as if from another thread
         return done
 
     monkeypatch.setattr(store, "checkpoint", last)
@@ -303,7 +303,7 @@ def test_what_is_written_while_a_store_is_closed_is_on_the_disk(monkeypatch: pyt
     assert len(rows_of(on_seams(disk.cut_power(), table))) == 2
 
 
-def test_a_new_store_where_no_file_can_be_made_is_refused_as_on_any_full_disk(
+def test_creating_a_store_raises_disk_full_if_no_file_can_be_created(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with no_new_files(monkeypatch, errno.ENOSPC), pytest.raises(DiskFull):
@@ -312,10 +312,10 @@ def test_a_new_store_where_no_file_can_be_made_is_refused_as_on_any_full_disk(
 
 
 @pytest.mark.parametrize("where", ["note", "checkpoint"])
-def test_a_store_lets_go_of_its_directory_whatever_goes_wrong_at_its_end(
+def test_close_releases_the_directory_despite_errors(
     where: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A note of how the table was left takes a file descriptor, and a checkpoint memory."""
+    """Writing the clean-shutdown state needs a file descriptor, and a checkpoint needs memory."""
     store = open_store(tmp_path / "s")
     store.transact("default", lambda txn: add(txn, "s", 1))
 

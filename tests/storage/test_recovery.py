@@ -1,4 +1,4 @@
-"""Recovery from a journal cut or flipped at every byte: a prefix, or a typed error, and never a silent loss."""
+"""Recovery from a WAL truncated or corrupted at any byte gives a prefix or a typed error, never silent loss."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ SMALL = 1 << 11
 
 
 def copy_of(disk: MemoryDisk, table: MemoryMap) -> tuple[MemoryDisk, MemoryMap]:
-    """What another process would find."""
+    """Return a copy of the disk and the table, as another process would find them."""
     copy, map_copy = MemoryDisk(), MemoryMap()
     copy.files = {name: bytearray(content) for name, content in disk.files.items()}
     for name, held in table._databases.items():
@@ -38,37 +38,37 @@ def copy_of(disk: MemoryDisk, table: MemoryMap) -> tuple[MemoryDisk, MemoryMap]:
     return copy, map_copy
 
 
-def written(synced: bool, count: int = 6) -> tuple[MemoryDisk, MemoryMap, list[object]]:
-    """A disk whose journal holds some transactions, and the states after each of them."""
+def write_wal(synced: bool, count: int = 6) -> tuple[MemoryDisk, MemoryMap, list[object]]:
+    """Return a disk whose WAL holds `count` transactions, its table, and the state before and after each."""
     disk, table, rng = MemoryDisk(), MemoryMap(), random.Random(2)
     store = on_seams(disk, table, segment_bytes=SMALL)
-    states = [whole_state_of(store)]
+    states = [full_state_of(store)]
     for turn in range(count):
         if turn % 2:
             batch(store, rng)
-        else:  # one of them changes nothing
+        else:  # the first of these changes no row
             request = Request(f"request-{turn}", bytes(DIGEST_BYTES))
             store.idempotency.transact_once("default", request, lambda txn, turn=turn: turn and add(txn, "once", turn))
         if synced:
             store.flush()
-        states.append(whole_state_of(store))
+        states.append(full_state_of(store))
     store.abandon()
     return disk, table, states
 
 
-def whole_state_of(store: Store) -> tuple[object, object]:
-    """Rows and request ids: a record that is lost takes both with it."""
+def full_state_of(store: Store) -> tuple[object, object]:
+    """Return the rows and the idempotency keys, which a lost record must lose together."""
     return state_of(store), requests_of(store)
 
 
 def used_bytes(disk: MemoryDisk) -> list[tuple[str, int]]:
-    """(file, number of bytes up to the last that is not zero)."""
+    """Return (file name, length without trailing zeros) for each file."""
     return [(name, len(bytes(content).rstrip(b"\0"))) for name, content in sorted(disk.files.items())]
 
 
 @pytest.mark.parametrize("synced", [False, True])
-def test_cut_at_every_byte(synced: bool) -> None:
-    disk, table, states = written(synced)
+def test_wal_truncated_at_any_byte_recovers_a_prefix(synced: bool) -> None:
+    disk, table, states = write_wal(synced)
     lost = 0
     for name, size in used_bytes(disk):
         for at in range(size):
@@ -79,9 +79,9 @@ def test_cut_at_every_byte(synced: bool) -> None:
 
 
 @pytest.mark.parametrize("synced", [False, True])
-def test_zeroed_from_every_byte(synced: bool) -> None:
-    """As a crash leaves it: the file has its size, what was not written is zero."""
-    disk, table, states = written(synced)
+def test_wal_zeroed_from_any_byte_recovers_a_prefix(synced: bool) -> None:
+    """This is what a crash leaves: the file has its full size, and the unwritten part is zeros."""
+    disk, table, states = write_wal(synced)
     for name, size in used_bytes(disk):
         for at in range(size):
             cut, rows = copy_of(disk, table)
@@ -90,8 +90,8 @@ def test_zeroed_from_every_byte(synced: bool) -> None:
 
 
 @pytest.mark.parametrize("synced", [False, True])
-def test_every_byte_flipped(synced: bool) -> None:
-    disk, table, states = written(synced)
+def test_wal_with_any_byte_flipped_recovers_a_prefix(synced: bool) -> None:
+    disk, table, states = write_wal(synced)
     for name, size in used_bytes(disk):
         for at in range(size + 30):
             flipped, rows = copy_of(disk, table)
@@ -100,28 +100,28 @@ def test_every_byte_flipped(synced: bool) -> None:
 
 
 def opens_to_a_prefix(disk: MemoryDisk, table: MemoryMap, states: list[object], synced: bool) -> bool:
-    """Open; True when something was lost."""
+    """Check that the store recovers to one of `states`. Return whether data was lost or corruption was reported."""
     try:
         store = on_seams(disk, table, segment_bytes=SMALL)
     except StoreDamaged as error:
         assert "Journal" in str(error) or "journal" in str(error)
         accepted = on_seams(disk, table, segment_bytes=SMALL, accept_damage=True)
-        assert whole_state_of(accepted) in states
+        assert full_state_of(accepted) in states
         assert accepted.counters["damage_accepted"] == 1
         accepted.transact("default", lambda txn: add(txn, "after", 1))
         return True
-    state = whole_state_of(store)
+    state = full_state_of(store)
     assert state in states
     if synced:
-        assert state == states[-1], "a synced record was lost without a word"
+        assert state == states[-1], "a synced record was silently lost"
     store.transact("default", lambda txn: add(txn, "after", 1))
     again = on_seams(disk, table, segment_bytes=SMALL)
     assert len(rows_of(again)) == len(rows_of(store))
     return state != states[-1]
 
 
-def test_a_missing_segment_is_damage() -> None:
-    disk, table, _ = written(synced=True)
+def test_missing_segment_is_corruption() -> None:
+    disk, table, _ = write_wal(synced=True)
     for name in sorted(disk.files):
         cut, rows = copy_of(disk, table)
         if any(cut.files.pop(name)):
@@ -129,9 +129,9 @@ def test_a_missing_segment_is_damage() -> None:
                 on_seams(cut, rows, segment_bytes=SMALL)
 
 
-def test_a_header_that_was_half_written_ends_the_journal() -> None:
-    """A process that ends, or a disk that fails, while a segment is begun: nothing was in it yet."""
-    disk, table, states = written(synced=True)
+def test_half_written_segment_header_marks_the_end_of_the_wal() -> None:
+    """A crash or disk failure while a segment is being started loses nothing, because the segment is empty."""
+    disk, table, states = write_wal(synced=True)
     last = max(name for name, content in disk.files.items() if any(content))
     following = segment_name((segment_number(last) or 0) + 1)
     for at in range(1, HEADER_SIZE):
@@ -142,14 +142,14 @@ def test_a_header_that_was_half_written_ends_the_journal() -> None:
 
 
 def prepared(segment: bytearray, size: int) -> bytearray:
-    """A segment whose first bytes are as they were before it was begun."""
+    """Return a copy of the segment with its first `size` bytes reset to their preallocated state."""
     header = decode_header(segment)
     assert header is not None
     return bytearray(encode_header(0, 0, header.store, 0, 0).ljust(size, b"\0") + segment[size:])
 
 
-def test_a_segment_without_its_first_sector_was_never_synced_or_is_damage() -> None:
-    """A power cut leaves the sector as it was when the segment was made, and a disk that has lost it leaves zeros."""
+def test_lost_first_sector_is_corruption_unless_the_segment_was_never_synced() -> None:
+    """A power cut leaves the sector in its preallocated state, whereas a disk that lost it returns zeros."""
     disk, table = MemoryDisk(), MemoryMap()
     store = on_seams(disk, table, segment_bytes=SMALL)
     begin_segment(store)
@@ -167,8 +167,8 @@ def test_a_segment_without_its_first_sector_was_never_synced_or_is_damage() -> N
     assert rows_of(on_seams(disk, table, segment_bytes=SMALL))
 
 
-def test_a_segment_that_journal_4_had_prepared_is_unused_though_nothing_else_is_left() -> None:
-    """A sync was refused, and all came to the table as the store was closed: the next version refused to start."""
+def test_lone_spare_segment_of_wal_format_4_is_treated_as_unused() -> None:
+    """A sync failed and close checkpointed everything, so only the all-zero spare is left. The store must open."""
     disk, table = BadDisk(), MemoryMap()
     store = on_seams(disk, table, segment_bytes=SMALL)
     store.transact("default", lambda txn: add(txn, "s", 1))
@@ -189,8 +189,8 @@ def test_a_segment_that_journal_4_had_prepared_is_unused_though_nothing_else_is_
         on_seams(disk, table, segment_bytes=SMALL)
 
 
-def test_a_segment_of_another_store_is_damage() -> None:
-    disk, table, _ = written(synced=True)
+def test_segment_of_another_store_is_corruption() -> None:
+    disk, table, _ = write_wal(synced=True)
     other, other_table = MemoryDisk(), MemoryMap()
     stranger = on_seams(other, other_table, seed=5, segment_bytes=SMALL)
     stranger.transact("default", lambda txn: add(txn, "s", 1))
@@ -200,8 +200,8 @@ def test_a_segment_of_another_store_is_damage() -> None:
         on_seams(disk, table, segment_bytes=SMALL)
 
 
-def test_a_journal_without_its_table_is_damage() -> None:
-    disk, _, _ = written(synced=True)
+def test_wal_without_its_table_is_corruption() -> None:
+    disk, _, _ = write_wal(synced=True)
     with pytest.raises(StoreDamaged):
         on_seams(disk, MemoryMap(), segment_bytes=SMALL)
     store = on_seams(disk, MemoryMap(), segment_bytes=SMALL, accept_damage=True)
@@ -209,8 +209,8 @@ def test_a_journal_without_its_table_is_damage() -> None:
     assert rows_of(store) == {}
 
 
-def test_damaged_segments_are_set_aside_whole() -> None:
-    disk, table, _ = written(synced=True)
+def test_corrupt_segments_are_quarantined_unchanged() -> None:
+    disk, table, _ = write_wal(synced=True)
     name = sorted(disk.files)[0]
     disk.files[name][100] ^= 1
     kept = bytes(disk.files[name])
@@ -218,13 +218,13 @@ def test_damaged_segments_are_set_aside_whole() -> None:
     assert disk.files[f"{name}.damaged"] == kept
 
 
-def test_a_group_larger_than_a_segment_is_all_or_nothing() -> None:
+def test_record_group_larger_than_a_segment_is_atomic() -> None:
     disk, table = MemoryDisk(), MemoryMap()
     store = on_seams(disk, table, segment_bytes=SMALL)
     store.transact("default", lambda txn: add(txn, "s", 0))
     small = state_of(store)
     store.transact("default", lambda txn: set_register(txn, "r", "x" * (5 * SMALL)))
-    whole = state_of(store)
+    complete = state_of(store)
     store.abandon()
     assert len(disk.list()) >= 5
     seen = set()
@@ -236,14 +236,14 @@ def test_a_group_larger_than_a_segment_is_all_or_nothing() -> None:
                 if later > name:
                     cut.files[later] = prepared(cut.files[later], SMALL)
             found = state_of(on_seams(cut, rows, segment_bytes=SMALL))
-            assert found in (small, whole) or not found[0]
-            seen.add(found == whole)
-    assert state_of(on_seams(disk, table, segment_bytes=SMALL)) == whole
+            assert found in (small, complete) or not found[0]
+            seen.add(found == complete)
+    assert state_of(on_seams(disk, table, segment_bytes=SMALL)) == complete
     assert False in seen
 
 
-def test_a_payload_longer_than_a_record_can_be_is_a_group(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A length has 29 bits: in a segment above 512 MiB the journal ended in silence at a record that took more."""
+def test_payload_over_the_record_size_limit_is_split_into_a_group(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The length field has 29 bits. In a segment over 512 MiB, a longer record would silently truncate the WAL."""
     monkeypatch.setattr(journal, "LENGTH", 100)
     disk, table = MemoryDisk(), MemoryMap()
     store = on_seams(disk, table)
@@ -251,13 +251,13 @@ def test_a_payload_longer_than_a_record_can_be_is_a_group(monkeypatch: pytest.Mo
     before = store.wal.last_record
     store.transact("default", lambda txn: set_register(txn, "r", "x" * 250))
     assert store.wal.last_record == before + 3
-    whole = state_of(store)
+    complete = state_of(store)
     store.abandon()
-    assert state_of(on_seams(disk, table)) == whole
+    assert state_of(on_seams(disk, table)) == complete
 
 
 class BadSegment(MemorySegment):
-    """A segment whose disk refuses to sync when told to."""
+    """A segment whose sync fails while `BadDisk.broken` is set."""
 
     def sync(self) -> None:
         if BadDisk.broken:
@@ -301,7 +301,7 @@ def test_a_failed_sync_stops_writes_until_reopened() -> None:
 
 
 def test_a_crash_between_any_two_steps_of_a_checkpoint_loses_nothing() -> None:
-    """The table's commit fails or is done; the journal is there either way."""
+    """Whether or not the table commit completed, the WAL is still there."""
     disk, table, rng = MemoryDisk(), MemoryMap(), random.Random(8)
     store = on_seams(disk, table, segment_bytes=SMALL)
     for _ in range(30):
@@ -316,8 +316,8 @@ def test_a_crash_between_any_two_steps_of_a_checkpoint_loses_nothing() -> None:
         check_inner(found)
 
 
-def test_a_checkpoint_that_fails_is_tried_again_and_loses_nothing() -> None:
-    class Refusing(MemoryMap):
+def test_failed_checkpoint_is_retried_and_loses_nothing() -> None:
+    class FailingMap(MemoryMap):
         refuse = False
 
         def commit(self, changes) -> None:  # type: ignore[no-untyped-def]
@@ -325,7 +325,7 @@ def test_a_checkpoint_that_fails_is_tried_again_and_loses_nothing() -> None:
                 raise OSError(5, "Input/output error")
             super().commit(changes)
 
-    disk, table, rng = MemoryDisk(), Refusing(), random.Random(4)
+    disk, table, rng = MemoryDisk(), FailingMap(), random.Random(4)
     store = on_seams(disk, table, segment_bytes=SMALL)
     for turn in range(6):
         batch(store, rng)

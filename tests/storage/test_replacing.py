@@ -1,4 +1,4 @@
-"""Starting over: the old state can be read until the new one is whole, and a crash leaves one of the two, all of it."""
+"""Full resync: the old state is readable until the new one is complete, and a crash leaves exactly one of them."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ from tests.storage.helpers import (
     add,
     bucket_of,
     check_inner,
+    delta_chunks,
     element,
-    lacking,
     on_seams,
     open_store,
     publish,
@@ -34,8 +34,8 @@ from tests.storage.helpers import (
 SLICE = 3
 
 
-def two(disk: MemoryDisk, table: MemoryMap) -> tuple[Store, Store]:
-    """A store that starts over, and the member whose state it takes; each has rows that the other lacks."""
+def diverged_pair(disk: MemoryDisk, table: MemoryMap) -> tuple[Store, Store]:
+    """Return a store that will resync and the member that it copies from. Each has rows that the other lacks."""
     old, member = on_seams(disk, table, name="old", slice_rows=SLICE), open_store(seed=2, name="member")
     publish(old, member)
     old.transact("default", lambda txn: [add(txn, "s", n) for n in range(10)])
@@ -46,13 +46,13 @@ def two(disk: MemoryDisk, table: MemoryMap) -> tuple[Store, Store]:
     return old, member
 
 
-def again(disk: MemoryDisk, table: MemoryMap) -> Store:
+def reopen(disk: MemoryDisk, table: MemoryMap) -> Store:
     return on_seams(disk, table, seed=9, name="old", slice_rows=SLICE)
 
 
-def take(old: Store, member: Store, scan_clock: dict[int, int] | None = None) -> ApplyResult:
-    """The member's state takes the bucket's place."""
-    parts = lacking(member, "default", scan_clock or {}, 200, NO_BOUND)
+def resync_from(old: Store, member: Store, scan_clock: dict[int, int] | None = None) -> ApplyResult:
+    """Replace the bucket of `old` with the member's state."""
+    parts = delta_chunks(member, "default", scan_clock or {}, 200, NO_BOUND)
     staged = [old.applier.decode("default", part) for part in parts]
     return old.installer.replace(
         "default", staged, member.buckets.clock("default"), {}, 0, member.buckets.clock("default")
@@ -60,7 +60,7 @@ def take(old: Store, member: Store, scan_clock: dict[int, int] | None = None) ->
 
 
 def rescued(disk: MemoryDisk) -> set[bytes]:
-    """Names of the elements in the rescue files."""
+    """Return the row keys in the rescue files."""
     found: set[bytes] = set()
     for name in disk.list():
         if name.startswith("rescue-"):
@@ -73,11 +73,9 @@ UNSENT = {element("unsent", n) for n in range(7)}
 
 
 @pytest.mark.parametrize("by_scan", [False, True])
-def test_a_bucket_given_up_is_read_until_the_new_one_takes_its_place(
-    monkeypatch: pytest.MonkeyPatch, by_scan: bool
-) -> None:
+def test_old_bucket_is_readable_until_the_new_one_replaces_it(monkeypatch: pytest.MonkeyPatch, by_scan: bool) -> None:
     disk, table = MemoryDisk(), MemoryMap()
-    old, member = two(disk, table)
+    old, member = diverged_pair(disk, table)
     first, before, clock = old.identity.actor(), rows_of(old), old.buckets.clock("default")
     seen: list[Any] = []
     monkeypatch.setattr(old.core, "let_others_in", lambda: seen.append((rows_of(old), old.buckets.clock("default"))))
@@ -89,30 +87,30 @@ def test_a_bucket_given_up_is_read_until_the_new_one_takes_its_place(
         part, after = member.deltas.scan("default", b"", PART)
         old.staging.add("default", scan_clock, old.applier.decode("default", part), after)
         member.transact("default", lambda txn: add(txn, "late", 1))
-    told: set[bytes] = set()
-    old.core.on_change.append(lambda bucket, keys, local: told.update(keys))
-    assert take(old, member, scan_clock).rescued == 7
-    whole = [state for state in seen if state != (before, clock)]
-    assert len(whole) < len(seen), "it was looked at before"
-    assert all(state == (rows_of(old), old.buckets.clock("default")) for state in whole)
+    notified: set[bytes] = set()
+    old.core.on_change.append(lambda bucket, keys, local: notified.update(keys))
+    assert resync_from(old, member, scan_clock).rescued == 7
+    new_states = [state for state in seen if state != (before, clock)]
+    assert len(new_states) < len(seen), "the old state was observed at least once"
+    assert all(state == (rows_of(old), old.buckets.clock("default")) for state in new_states)
     assert old.buckets.clock("default") == member.buckets.clock("default") and not old.resync.is_pending("default")
     assert bucket_of(old).digest() == bucket_of(member).digest()
     assert rescued(disk) == UNSENT and old.counters["rows_rescued"] == 7
-    assert told >= UNSENT | set(rows_of(member)), "listeners hear of what is gone, too"
+    assert notified >= UNSENT | set(rows_of(member)), "listeners are also notified of removed rows"
     old.transact("default", lambda txn: add(txn, "s", 9))
     assert old.identity.actor() not in (0, first)
     check_inner(old)
     while old.checkpoint():
         pass
     old.close()
-    old = again(disk, table)
+    old = reopen(disk, table)
     check_inner(old)
     assert len(rows_of(old)) == len(rows_of(member))
     assert len({key[:4] for key in table.database(ROWS)}) == 1
 
 
-class Cut(BaseException):
-    """The process ends here."""
+class Crash(BaseException):
+    """Simulates the end of the process."""
 
 
 @pytest.mark.parametrize("by_scan", [False, True])
@@ -122,13 +120,13 @@ def test_a_crash_leaves_the_old_state_or_the_new_one_with_its_rescue_file(
     states = []
     for steps in range(40):
         disk, table = MemoryDisk(), MemoryMap()
-        old, member = two(disk, table)
+        old, member = diverged_pair(disk, table)
         before, clock, left = rows_of(old), old.buckets.clock("default"), [steps]
 
         def step(run: Any, left: list[int] = left) -> Any:
             def counted(*args: Any) -> Any:
                 if not left[0]:
-                    raise Cut
+                    raise Crash
                 left[0] -= 1
                 return run(*args)
 
@@ -142,19 +140,19 @@ def test_a_crash_leaves_the_old_state_or_the_new_one_with_its_rescue_file(
             if scan_clock:
                 part, after = member.deltas.scan("default", b"", PART)
                 old.staging.add("default", scan_clock, old.applier.decode("default", part), after)
-            take(old, member, scan_clock)
+            resync_from(old, member, scan_clock)
             states.append("all of it")
-        except Cut:
+        except Crash:
             old.abandon()
             monkeypatch.undo()
-            old = again(disk, table)
+            old = reopen(disk, table)
             states.append("new" if rows_of(old) != before else "old")
         if states[-1] == "old":
             assert old.buckets.clock("default") == clock
             if not old.resync.is_pending("default"):
                 old.resync.begin("default")
             old.staging.drop("default")
-            assert take(old, member).rescued == 7
+            assert resync_from(old, member).rescued == 7
         assert bucket_of(old).digest() == bucket_of(member).digest()
         assert rescued(disk) == UNSENT and len([name for name in disk.list() if name.startswith("rescue")]) == 1
         check_inner(old)
@@ -164,9 +162,9 @@ def test_a_crash_leaves_the_old_state_or_the_new_one_with_its_rescue_file(
     assert states == sorted(states, key=["old", "new", "all of it"].index)
 
 
-def test_a_damaged_bucket_is_replaced_without_the_rows_set_aside() -> None:
+def test_corrupt_bucket_is_replaced_without_rescuing_quarantined_rows() -> None:
     disk, table = MemoryDisk(), MemoryMap()
-    old, member = two(disk, table)
+    old, member = diverged_pair(disk, table)
     bucket = bucket_of(old)
     at, rows = physical(bucket.number, element("unsent", 3)), table.database(ROWS)
     rows[at] = rows[at][:-1] + bytes((rows[at][-1] ^ 1,))
@@ -175,15 +173,15 @@ def test_a_damaged_bucket_is_replaced_without_the_rows_set_aside() -> None:
     with pytest.raises(RowDamaged):
         bucket.get(element("unsent", 3))
     old.resync.begin("default")
-    assert take(old, member).rescued == 6
+    assert resync_from(old, member).rescued == 6
     assert not old.buckets.damaged("default")
     assert rescued(disk) == UNSENT - {element("unsent", 3)}
     check_inner(old)
 
 
-def test_what_is_written_to_a_bucket_given_up_is_rescued(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_write_to_a_bucket_awaiting_resync_is_rescued(monkeypatch: pytest.MonkeyPatch) -> None:
     disk, table = MemoryDisk(), MemoryMap()
-    old, member = two(disk, table)
+    old, member = diverged_pair(disk, table)
     old.resync.begin("default")
     late: list[int] = []
 
@@ -193,31 +191,31 @@ def test_what_is_written_to_a_bucket_given_up_is_rescued(monkeypatch: pytest.Mon
             old.transact("default", lambda txn: add(txn, "after", 1))
 
     monkeypatch.setattr(old.core, "let_others_in", write)
-    assert take(old, member).rescued == 8
+    assert resync_from(old, member).rescued == 8
     assert rescued(disk) == UNSENT | {element("after", 1)}
     assert old.identity.actor() == 0
     assert bucket_of(old).digest() == bucket_of(member).digest()
 
 
-def test_a_bad_transfer_leaves_a_bucket_given_up_as_it_was() -> None:
-    old, member = two(MemoryDisk(), MemoryMap())
+def test_bad_transfer_leaves_a_bucket_awaiting_resync_unchanged() -> None:
+    old, member = diverged_pair(MemoryDisk(), MemoryMap())
     before = rows_of(old)
     old.resync.begin("default")
-    (part,) = lacking(member, "default", {}, PART, NO_BOUND)
+    (part,) = delta_chunks(member, "default", {}, PART, NO_BOUND)
     with pytest.raises(BadTransfer):
         old.installer.replace("default", [old.applier.decode("default", part)], {}, {}, 0, {})
     assert old.resync.is_pending("default") and rows_of(old) == before
-    assert take(old, member).rescued == 7
+    assert resync_from(old, member).rescued == 7
 
 
-def test_a_bucket_given_up_stays_so_over_a_start_and_can_be_replaced_by_nothing() -> None:
+def test_pending_resync_survives_a_restart_and_can_install_an_empty_state() -> None:
     disk, table = MemoryDisk(), MemoryMap()
-    old, _ = two(disk, table)
+    old, _ = diverged_pair(disk, table)
     old.resync.begin("default")
     old.resync.begin("default")
     for _ in range(2):
         old.abandon()
-        old = again(disk, table)
+        old = reopen(disk, table)
         assert old.resync.is_pending("default") and len(rows_of(old)) == 17
         old.checkpoint()
     assert old.installer.replace("default", [], {}, {}, 0, {}).rescued == 17
@@ -227,23 +225,23 @@ def test_a_bucket_given_up_stays_so_over_a_start_and_can_be_replaced_by_nothing(
     assert all(bucket.state != DROPPED for bucket in old.core.numbered.values())
 
 
-def test_a_replacement_that_failed_and_took_in_more_is_not_finished_by_what_it_noted_first() -> None:
-    """A rescue file that finds no room ends the first attempt; a crash comes while a second scan is staged."""
+def test_recovery_does_not_finish_a_resync_with_the_state_of_a_failed_attempt() -> None:
+    """The first attempt fails because the rescue file does not fit. A crash follows while a snapshot is staged."""
     disk, table = MemoryDisk(), MemoryMap()
-    old, member = two(disk, table)
+    old, member = diverged_pair(disk, table)
     old.resync.begin("default")
     room, disk.capacity = disk.capacity, sum(map(len, disk.files.values())) + 10
     with pytest.raises(DiskFull):
-        take(old, member)
+        resync_from(old, member)
     disk.capacity = room
     member.transact("default", lambda txn: [remove(txn, "theirs", n) for n in range(10)])
     part, after = member.deltas.scan("default", b"", PART)
     old.staging.add("default", {}, old.applier.decode("default", part), after or b"\xff")
     old.abandon()
-    back = again(disk, table)
+    back = reopen(disk, table)
     for image in rows_of(back).values():
         assert all(seq <= bucket_of(back).clock.get(actor, 0) for actor, seq in row_context(image))
     check_inner(back)
-    take(back, member)
+    resync_from(back, member)
     assert back.buckets.clock("default") == member.buckets.clock("default")
     check_inner(back)

@@ -1,4 +1,4 @@
-"""Runs: what the journal keeps of a counter that is written again and again, and what a crash leaves of it."""
+"""Runs: the WAL record for repeated increments of one counter, its crash recovery, and the write fast path."""
 
 from __future__ import annotations
 
@@ -29,20 +29,20 @@ from tests.laws import implementations
 from tests.storage.helpers import add, check_inner, element, increment, on_seams, open_store, state_of
 from tests.storage.test_damage import damaged_pair
 
-COMPILED = pytest.mark.skipif(kernels.IMPLEMENTATION == "pure", reason="the pure kernels always go the long way")
+COMPILED = pytest.mark.skipif(kernels.IMPLEMENTATION == "pure", reason="the pure kernels have no fast path")
 
 
 class Backend:
-    """As much of a bucket as a counter needs, right above a store."""
+    """The minimal bucket backend that a counter handle needs, directly on top of a store."""
 
     def __init__(self, store: Store, name: str = "default") -> None:
         self.store, self.name = store, name
         self.writer = store.core.writer
         self.writer.batches = CURRENT
-        self.long = 0  # writes that did not take the short way
+        self.slow_writes = 0  # writes that did not take the fast path
 
     def write(self, verb: Verb, place: Place, argument: Any) -> None:
-        self.long += 1
+        self.slow_writes += 1
         if not self.writer.write(self.name, verb, place, argument):
             self.store.transact(self.name, lambda txn: verb.run(txn, place, argument))
 
@@ -58,11 +58,11 @@ def value(store: Store, name: str = "c") -> int:
         return 0 if bucket is None else pncounter.value(bucket.scan(f"{name}\0p".encode()), 0)
 
 
-# -- the bytes
+# -- encoding
 
 
 @pytest.mark.parametrize("make", [MemoryDisk, "plain", "mapped"])
-def test_both_tails_write_the_same_bytes(make: Any, tmp_path: Path) -> None:
+def test_pure_and_compiled_wal_tails_write_the_same_bytes(make: Any, tmp_path: Path) -> None:
     rng, contents = random.Random(5), []
     script = [(rng.choice("arssss"), rng.randbytes(rng.randint(1, 90)), rng.getrandbits(40)) for _ in range(300)]
     for which in implementations():
@@ -92,8 +92,8 @@ def test_both_tails_write_the_same_bytes(make: Any, tmp_path: Path) -> None:
     assert all(content == contents[0] for content in contents)
 
 
-def test_the_crc_is_that_of_zlib() -> None:
-    """Records of every length around the eight bytes that the compiled one takes at a time."""
+def test_compiled_crc_matches_zlib() -> None:
+    """Covers records of every length around the 8-byte stride of the compiled CRC."""
     for which in implementations():
         tail_type = importlib.import_module(
             "crdtsync._native" if which == "native" else "crdtsync.kernels.pure.wal_tail"
@@ -115,8 +115,8 @@ def test_the_crc_is_that_of_zlib() -> None:
 # -- crashes
 
 
-def stepped(disk: MemoryDisk, table: MemoryMap, steps: int) -> tuple[Store, int]:
-    """A store whose counter has been written so often that its run is open; where the run's slots begin."""
+def store_with_open_run(disk: MemoryDisk, table: MemoryMap, steps: int) -> tuple[Store, int]:
+    """Increment a counter `steps` times, leaving its run open. Return the store and the offset of the run's slots."""
     store = on_seams(disk, table)
     handle, _ = counter(store)
     for _ in range(steps):
@@ -126,14 +126,14 @@ def stepped(disk: MemoryDisk, table: MemoryMap, steps: int) -> tuple[Store, int]
     return store, tail.offset - SLOTS_SIZE
 
 
-def copied(disk: MemoryDisk) -> MemoryDisk:
+def copy_disk(disk: MemoryDisk) -> MemoryDisk:
     copy = MemoryDisk()
     copy.files = {name: bytearray(content) for name, content in disk.files.items()}
     return copy
 
 
-def same(table: MemoryMap) -> MemoryMap:
-    """A copy of a table: the next start writes to it."""
+def copy_table(table: MemoryMap) -> MemoryMap:
+    """Return a copy of a table, since opening a store modifies it."""
     copy, changes, snapshot = MemoryMap(), Changes(), table.snapshot()
     for name in (ACTORS, BUCKETS, META, ROWS, LOG):
         changes.put(name, list(snapshot.range(name, b"")))
@@ -143,12 +143,12 @@ def same(table: MemoryMap) -> MemoryMap:
 
 
 @COMPILED
-def test_a_step_that_is_torn_at_any_byte_leaves_the_one_before() -> None:
+def test_step_torn_at_any_byte_recovers_the_previous_step() -> None:
     for steps in (5, 6, 7):
         disk, table = MemoryDisk(), MemoryMap()
-        store, slots = stepped(disk, table, steps)
-        before = copied(disk)
-        counter(store)[0].increment()  # another handle of the same counter goes through the lock, and goes on
+        store, slots = store_with_open_run(disk, table, steps)
+        before = copy_disk(disk)
+        counter(store)[0].increment()  # a second handle takes the lock and continues the same run
         assert store.wal.journal.tail.open and store.wal.journal.tail.offset - SLOTS_SIZE == slots
         name = next(name for name, data in disk.files.items() if data != before.files[name])
         after, old = disk.files[name], before.files[name]
@@ -157,10 +157,10 @@ def test_a_step_that_is_torn_at_any_byte_leaves_the_one_before() -> None:
         start = slots + turn * SLOT.size
         assert slots <= changed[0] and changed[-1] < start + SLOT.size
         for copied_bytes in range(SLOT.size + 1):
-            torn = copied(before)
+            torn = copy_disk(before)
             torn.files[name][start : start + copied_bytes] = after[start : start + copied_bytes]
             expected = steps + 1 if torn.files[name] == after else steps
-            again = on_seams(torn, same(table), seed=2)
+            again = on_seams(torn, copy_table(table), seed=2)
             assert value(again) == expected, copied_bytes
             check_inner(again)
             again.abandon()
@@ -168,74 +168,74 @@ def test_a_step_that_is_torn_at_any_byte_leaves_the_one_before() -> None:
 
 
 @COMPILED
-def test_without_a_good_step_a_run_is_a_torn_tail_or_damage() -> None:
+def test_run_without_a_valid_step_is_a_torn_tail_or_corruption() -> None:
     disk, table = MemoryDisk(), MemoryMap()
-    store, slots = stepped(disk, table, 9)
+    store, slots = store_with_open_run(disk, table, 9)
     name = max(name for name in disk.files if name.startswith("segment-"))
-    lost = copied(disk)
+    lost = copy_disk(disk)
     lost.files[name][slots : slots + SLOTS_SIZE] = bytes(SLOTS_SIZE)
-    again = on_seams(lost, same(table), seed=2)
+    again = on_seams(lost, copy_table(table), seed=2)
     assert value(again) < 9
     check_inner(again)
     again.abandon()
     store.flush()
-    ruined = copied(disk)
-    ruined.files[name][slots : slots + SLOTS_SIZE] = bytes(SLOTS_SIZE)
+    corrupted = copy_disk(disk)
+    corrupted.files[name][slots : slots + SLOTS_SIZE] = bytes(SLOTS_SIZE)
     with pytest.raises(StoreDamaged, match="no step that passes its checksum"):
-        on_seams(ruined, same(table), seed=3)
+        on_seams(corrupted, copy_table(table), seed=3)
 
 
 @COMPILED
 @pytest.mark.parametrize("steps", [5, 6])
-def test_what_follows_a_run_is_lost_with_its_last_step(steps: int) -> None:
-    """A power cut may leave a sector and lose the one before it: a later event counts only with all steps before."""
+def test_records_after_a_run_are_lost_with_its_last_step(steps: int) -> None:
+    """A power cut may keep a sector and lose the previous one. A later event is valid only with all earlier steps."""
     disk, table = MemoryDisk(), MemoryMap()
-    store, slots = stepped(disk, table, steps)
-    before = copied(disk)
+    store, slots = store_with_open_run(disk, table, steps)
+    before = copy_disk(disk)
     counter(store)[0].increment()
-    store.transact("default", verb_run)
+    store.transact("default", add_element)
     name = next(name for name, data in disk.files.items() if data != before.files[name])
-    cut = copied(disk)
+    cut = copy_disk(disk)
     cut.files[name][slots : slots + SLOTS_SIZE] = before.files[name][slots : slots + SLOTS_SIZE]
-    again = on_seams(cut, same(table), seed=2)
+    again = on_seams(cut, copy_table(table), seed=2)
     assert value(again) == steps and sum(again.buckets.clock("default").values()) == steps
     check_inner(again)
     again.abandon()
     store.flush()
-    store.transact("default", verb_run)  # a record that tells of the sync
-    ruined = copied(disk)
-    ruined.files[name][slots : slots + SLOTS_SIZE] = before.files[name][slots : slots + SLOTS_SIZE]
+    store.transact("default", add_element)  # a record that proves the earlier ones were synced
+    corrupted = copy_disk(disk)
+    corrupted.files[name][slots : slots + SLOTS_SIZE] = before.files[name][slots : slots + SLOTS_SIZE]
     with pytest.raises(StoreDamaged, match="fails its checksum"):
-        on_seams(ruined, same(table), seed=3)
+        on_seams(corrupted, copy_table(table), seed=3)
 
 
 @COMPILED
 @pytest.mark.parametrize("steps", [4, 5, 6])
-def test_a_flipped_bit_in_a_run_that_was_synced_is_damage_unless_what_follows_tells_the_last_step(steps: int) -> None:
-    """Not so in one that was not: there a bad slot is what a crash leaves of the step that was being written."""
+def test_bit_flip_in_a_synced_run_is_corruption_unless_the_last_step_is_confirmed(steps: int) -> None:
+    """In an unsynced run, an invalid slot is just a step torn by the crash."""
     disk, table = MemoryDisk(), MemoryMap()
-    store, slots = stepped(disk, table, steps)
+    store, slots = store_with_open_run(disk, table, steps)
     name = max(name for name in disk.files if name.startswith("segment-"))
     written = bytes(disk.files[name][slots : slots + SLOTS_SIZE])
     first, second = (int.from_bytes(written[at : at + 8], "little") for at in (0, SLOT.size))
-    open_run = copied(disk)
+    open_run = copy_disk(disk)
     store.flush()
-    synced = copied(disk)
-    store.transact("default", verb_run)
-    followed = copied(disk)
+    synced = copy_disk(disk)
+    store.transact("default", add_element)
+    followed = copy_disk(disk)
     store.abandon()
     for at in range(SLOTS_SIZE):
         newer = (at >= SLOT.size) == (second > first)
         for before, what in ((open_run, "torn"), (synced, "damage"), (followed, "damage" if newer else "harmless")):
-            harmed = copied(before)
-            harmed.files[name][slots + at] ^= 1 << at % 8
+            flipped = copy_disk(before)
+            flipped.files[name][slots + at] ^= 1 << at % 8
             if what == "damage":
                 with pytest.raises(StoreDamaged, match=f"{name}, offset .* (slot of the run|fails its checksum)"):
-                    on_seams(copied(harmed), same(table), seed=2)
-                again = on_seams(harmed, same(table), seed=3, accept_damage=True)
-                assert again.counters["damage_accepted"] == 1 and f"{name}.damaged" in harmed.files
+                    on_seams(copy_disk(flipped), copy_table(table), seed=2)
+                again = on_seams(flipped, copy_table(table), seed=3, accept_damage=True)
+                assert again.counters["damage_accepted"] == 1 and f"{name}.damaged" in flipped.files
             else:
-                again = on_seams(harmed, same(table), seed=4)
+                again = on_seams(flipped, copy_table(table), seed=4)
             assert value(again) == steps - (newer and what != "harmless")
             check_inner(again)
             again.abandon()
@@ -243,11 +243,11 @@ def test_a_flipped_bit_in_a_run_that_was_synced_is_damage_unless_what_follows_te
 
 @COMPILED
 @pytest.mark.parametrize("slot", [0, 1])
-@pytest.mark.parametrize("steps", [3, 4, 5])  # the third one begins the run
-def test_a_slot_that_a_disk_has_zeroed_was_not_empty(steps: int, slot: int) -> None:
-    """Where a sector begins between the two, what was synced to the second would be gone in silence."""
+@pytest.mark.parametrize("steps", [3, 4, 5])  # the third increment starts the run
+def test_zeroed_slot_is_not_mistaken_for_an_empty_one(steps: int, slot: int) -> None:
+    """Otherwise, if a sector boundary lies between the slots, a synced step could be lost silently."""
     disk, table = MemoryDisk(), MemoryMap()
-    store, slots = stepped(disk, table, steps)
+    store, slots = store_with_open_run(disk, table, steps)
     store.flush()
     store.abandon()
     name = max(name for name in disk.files if name.startswith("segment-"))
@@ -258,11 +258,11 @@ def test_a_slot_that_a_disk_has_zeroed_was_not_empty(steps: int, slot: int) -> N
 
 
 @COMPILED
-def test_slots_and_segments_that_journal_4_left_empty_are_no_damage(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_empty_slots_and_segments_of_wal_format_4_are_not_corruption(monkeypatch: pytest.MonkeyPatch) -> None:
     disk, table = MemoryDisk(), MemoryMap()
     with monkeypatch.context() as patch:
         patch.setattr(framing, "MAJOR", 4)
-        store, slots = stepped(disk, table, 3)
+        store, slots = store_with_open_run(disk, table, 3)
         store.flush()
         store.wal.journal.prepare()
         store.abandon()
@@ -274,18 +274,18 @@ def test_slots_and_segments_that_journal_4_left_empty_are_no_damage(monkeypatch:
 
 @COMPILED
 @pytest.mark.parametrize("synced", [False, True])
-def test_a_step_that_was_torn_or_given_up_is_so_when_that_start_ends_early(
+def test_discarded_step_stays_discarded_if_recovery_is_interrupted(
     synced: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The segment that it made before its first checkpoint is chained on the step that it took for the last one."""
+    """The segment that recovery creates before its first checkpoint is chained to the last step that it accepted."""
     disk, table = MemoryDisk(), MemoryMap()
-    store, slots = stepped(disk, table, 6)
+    store, slots = store_with_open_run(disk, table, 6)
     if synced:
         store.flush()
     name = max(name for name in disk.files if name.startswith("segment-"))
     disk.files[name][slots + SLOT.size] ^= 1
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
-        patch.setattr(Store, "checkpoint", ended)
+        patch.setattr(Store, "checkpoint", raise_interrupt)
         on_seams(disk, table, seed=2, accept_damage=synced)
     assert max(name for name in disk.files if name.startswith("segment-")) > name
     again = on_seams(disk, table, seed=3)
@@ -293,14 +293,14 @@ def test_a_step_that_was_torn_or_given_up_is_so_when_that_start_ends_early(
     check_inner(again)
 
 
-def ended(store: Store) -> None:
+def raise_interrupt(store: Store) -> None:
     raise KeyboardInterrupt
 
 
 @COMPILED
-def test_what_a_sync_or_a_checkpoint_covers_is_not_written_over() -> None:
+def test_synced_or_checkpointed_run_is_not_overwritten() -> None:
     disk, table = MemoryDisk(), MemoryMap()
-    store, _ = stepped(disk, table, 5)
+    store, _ = store_with_open_run(disk, table, 5)
     handle, _ = counter(store)
     for seal in (store.flush, store.checkpoint):
         seal()
@@ -310,12 +310,12 @@ def test_what_a_sync_or_a_checkpoint_covers_is_not_written_over() -> None:
         for _ in range(5):
             handle.increment()
         written = bytes(disk.files[name][: len(frozen)])
-        assert written[80:] == frozen[80:]  # the header's slots tell what has been synced
-    again = on_seams(copied(disk), same(table), seed=2)
+        assert written[80:] == frozen[80:]  # the header changes, since it records the synced position
+    again = on_seams(copy_disk(disk), copy_table(table), seed=2)
     assert value(again) == value(store) == 15
 
 
-# -- the short way and the long one
+# -- fast path and slow path
 
 
 OPERATIONS: list[tuple[Verb, Place, Callable[[random.Random], Any]]] = [
@@ -334,26 +334,26 @@ OPERATIONS: list[tuple[Verb, Place, Callable[[random.Random], Any]]] = [
 
 @COMPILED
 @pytest.mark.parametrize("seed", range(12))
-def test_the_short_way_does_what_the_long_one_does(seed: int, tmp_path: Path) -> None:
-    """The same operations on two stores; one takes the long way only.  Rows, clocks, log and digest are the same."""
+def test_fast_path_matches_the_slow_path(seed: int, tmp_path: Path) -> None:
+    """Apply the same operations to two stores, one on the slow path only, and compare their complete state."""
     rng = random.Random(seed)
     settings = {"segment_bytes": 1 << 21} | ({"dirty_bytes_max": 1 << 40} if seed % 2 else {})
-    short = open_store(tmp_path / "short" if seed % 3 else None, **settings)
-    long = open_store(None, **settings)
-    told: list[bytes] = []
+    fast = open_store(tmp_path / "short" if seed % 3 else None, **settings)
+    slow = open_store(None, **settings)
+    notified: list[bytes] = []
     if seed % 4 == 3:
-        short.core.on_change.append(lambda bucket, keys, local: told.extend(keys))
-    handles = {place.name: PNCounter(Backend(short), place) for _, place, _ in OPERATIONS[1:3]}  # type: ignore[arg-type]
+        fast.core.on_change.append(lambda bucket, keys, local: notified.extend(keys))
+    handles = {place.name: PNCounter(Backend(fast), place) for _, place, _ in OPERATIONS[1:3]}  # type: ignore[arg-type]
     for _ in range(400):
-        verb, place, argue = rng.choice(OPERATIONS)
+        verb, place, make_argument = rng.choice(OPERATIONS)
         for _ in range(rng.choice((1, 1, 2, 6)) if verb is pncounter.ADD else 1):
-            argument = argue(rng)
+            argument = make_argument(rng)
             outcomes = []
-            for store in (short, long):
+            for store in (fast, slow):
                 try:
-                    if store is short and place.name in handles and verb is pncounter.ADD:
+                    if store is fast and place.name in handles and verb is pncounter.ADD:
                         handles[place.name].increment(argument)
-                    elif store is long or not short.core.writer.write("default", verb, place, argument):
+                    elif store is slow or not fast.core.writer.write("default", verb, place, argument):
                         store.transact("default", lambda txn: verb.run(txn, place, argument))  # noqa: B023
                     outcomes.append("")
                 except Exception as error:
@@ -361,34 +361,34 @@ def test_the_short_way_does_what_the_long_one_does(seed: int, tmp_path: Path) ->
             assert outcomes[0] == outcomes[1]
         what = rng.randrange(12)
         if what == 0:
-            short.flush()
+            fast.flush()
         elif what == 1:
-            short.checkpoint()
-            for bucket in short.core.named.values():
-                bucket.cache.clear()  # the next writes find their rows in the table
-        elif what == 2 and short.core.named:
-            check_inner(short)
+            fast.checkpoint()
+            for bucket in fast.core.named.values():
+                bucket.cache.clear()  # so that the next writes read from the table
+        elif what == 2 and fast.core.named:
+            check_inner(fast)
         elif what == 3:
-            assert state_of(short) == state_of(long)
-    assert state_of(short) == state_of(long)
-    check_inner(short)
+            assert state_of(fast) == state_of(slow)
+    assert state_of(fast) == state_of(slow)
+    check_inner(fast)
     if seed % 4 == 3:
-        assert set(told) == set(dict(short.core.named["default"].all_rows()))
+        assert set(notified) == set(dict(fast.core.named["default"].all_rows()))
     if seed % 3:
-        short.abandon()  # as kill -9 leaves it
+        fast.abandon()  # like kill -9
         again = open_store(tmp_path / "short", **settings)
-        assert state_of(again) == state_of(long)
+        assert state_of(again) == state_of(slow)
         check_inner(again)
 
 
 @COMPILED
-def test_the_short_way_leaves_a_damaged_row_of_the_table_to_the_long_one() -> None:
+def test_fast_path_leaves_a_corrupt_row_to_the_slow_path() -> None:
     key = element("s", 3)
     a, _, _ = damaged_pair([key])
     place, three = top("s", orset.CODE), values.encode(3)
-    a.transact("default", lambda txn: add(txn, "other", 1))  # the first write of a start goes the long way
+    a.transact("default", lambda txn: add(txn, "other", 1))  # the first write after opening takes the slow path
     assert a.core.writer.write("default", orset.ADD, place, values.encode(4))
-    for _ in range(2):  # found to be damaged, known to be
+    for _ in range(2):  # first the corruption is detected, then it is already known
         assert not a.core.writer.write("default", orset.ADD, place, three)
     with pytest.raises(RowDamaged):
         a.transact("default", lambda txn: orset.ADD.run(txn, place, three))
@@ -396,23 +396,23 @@ def test_the_short_way_leaves_a_damaged_row_of_the_table_to_the_long_one() -> No
 
 
 @COMPILED
-def test_steps_take_the_short_way_and_whoever_looks_finds_them() -> None:
+def test_increments_take_the_fast_path_and_are_visible_to_readers() -> None:
     store = open_store()
     handle, backend = counter(store)
     for _ in range(1000):
         handle.increment(2)
         handle.decrement()
-    assert backend.long < 10
+    assert backend.slow_writes < 10
     assert value(store) == 1000
     assert store.buckets.clock("default") == {0: 2000} or list(store.buckets.clock("default").values()) == [2000]
     log = store.core.named["default"].active.log
-    assert sum(map(len, log.values())) == 1  # one row, one name
+    assert sum(map(len, log.values())) == 1  # one row, one log entry
     handle.increment()
-    assert backend.long < 12 and value(store) == 1001
+    assert backend.slow_writes < 12 and value(store) == 1001
 
 
 @COMPILED
-def test_another_write_in_between_goes_after_the_steps_before_it(tmp_path: Path) -> None:
+def test_interleaved_write_is_ordered_after_earlier_increments(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s")
     handle, _ = counter(store)
     other = counter(store, "other")[0]
@@ -422,27 +422,27 @@ def test_another_write_in_between_goes_after_the_steps_before_it(tmp_path: Path)
         if turn % 2:
             other.increment()
         else:
-            store.transact("default", lambda txn: verb_run(txn))
+            store.transact("default", lambda txn: add_element(txn))
     store.abandon()
     again = open_store(tmp_path / "s")
     assert value(again) == 200 and value(again, "other") == 25
     check_inner(again)
 
 
-def verb_run(txn: Any) -> None:
+def add_element(txn: Any) -> None:
     orset.ADD.run(txn, top("o", orset.CODE), values.encode(1))
 
 
 @COMPILED
-def test_a_listener_that_writes_ends_the_run_it_was_told_of(tmp_path: Path) -> None:
-    """The step that it was told of is not the last record any more: the next one must not go into another's run."""
+def test_write_from_a_listener_closes_the_current_run(tmp_path: Path) -> None:
+    """The listener's write is now the last record, so the next increment must not be added to its run."""
     store = open_store(tmp_path / "s")
     handle, _ = counter(store)
-    told: list[bytes] = []
+    notified: list[bytes] = []
 
     def listen(bucket: str, keys: list[bytes], local: bool) -> None:
-        told.extend(keys)
-        if keys[0].startswith(b"c\0") and len(told) < 40:
+        notified.extend(keys)
+        if keys[0].startswith(b"c\0") and len(notified) < 40:
             for _ in range(2):
                 store.transact("default", lambda txn: increment(txn, "other"), wait=False)
 

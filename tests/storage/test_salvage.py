@@ -1,4 +1,4 @@
-"""accept_damage on a damaged table: what can be read is kept, what is missing is named, and nothing is invented."""
+"""`accept_damage` on a corrupt table keeps what is readable, reports what is missing, and invents nothing."""
 
 from __future__ import annotations
 
@@ -13,14 +13,27 @@ from crdtsync.storage.integrity import clean_shutdown
 from crdtsync.storage.integrity.check import check
 from crdtsync.storage.integrity.lmdb_pages import HEADER, LEAF, NODE
 from crdtsync.storage.store import Store
-from tests.storage.helpers import add, bucket_of, check_inner, garbage, open_store, publish, remove, rows_of, state_of
+from tests.storage.helpers import (
+    add,
+    bucket_of,
+    check_inner,
+    open_store,
+    overwrite_page,
+    publish,
+    remove,
+    rows_of,
+    state_of,
+)
 
 PAGE = 4096
 LOST = b"s\0o\xabelement 200"  # a row key
 
 
-def made(path: Path, published: bool = True) -> tuple[dict[bytes, bytes], dict[int, int]]:
-    """A closed store of several pages of rows, dead ones, values on overflow pages, and long keys; rows and clock."""
+def make_store(path: Path, published: bool = True) -> tuple[dict[bytes, bytes], dict[int, int]]:
+    """Create and close a store with several pages of rows, tombstones, overflow pages and long keys.
+
+    Return its rows and its version vector.
+    """
     store = open_store(path, seed=1)
     if published:
         publish(store)
@@ -34,15 +47,15 @@ def made(path: Path, published: bool = True) -> tuple[dict[bytes, bytes], dict[i
     return rows, clock
 
 
-def test_what_can_be_read_is_kept_whichever_page_is_lost(tmp_path: Path) -> None:
-    rows, clock = made(tmp_path / "sound")
+def test_readable_rows_are_kept_whichever_page_is_lost(tmp_path: Path) -> None:
+    rows, clock = make_store(tmp_path / "sound")
     expected = state_of(store := open_store(tmp_path / "sound"))
     store.close()
     rng, outcomes = random.Random(3), {"whole": 0, "in part": 0, "refused": 0}
     for page in range((tmp_path / "sound" / "table.mdb").stat().st_size // PAGE):
         path = tmp_path / f"page{page}"
         shutil.copytree(tmp_path / "sound", path)
-        garbage(path / "table.mdb", page, rng)
+        overwrite_page(path / "table.mdb", page, rng)
         damaged = (path / "table.mdb").read_bytes()
         try:
             store = open_store(path, accept_damage=True)
@@ -53,8 +66,8 @@ def test_what_can_be_read_is_kept_whichever_page_is_lost(tmp_path: Path) -> None
             continue
         bucket = bucket_of(store)
         assert store.buckets.clock("default") == clock
-        named = set(bucket.damaged.values())
-        if b"" in named or named:
+        quarantined = set(bucket.damaged.values())
+        if b"" in quarantined or quarantined:
             outcomes["in part"] += 1
         else:
             outcomes["whole"] += 1
@@ -65,9 +78,11 @@ def test_what_can_be_read_is_kept_whichever_page_is_lost(tmp_path: Path) -> None
             try:
                 found[key] = bucket.get(key)
             except RowDamaged:
-                assert key in named or (len(key) > 506 and b"" in named), "a long key can be lost with its row"
+                assert key in quarantined or (len(key) > 506 and b"" in quarantined), (
+                    "a long key can be lost with its row"
+                )
         missing = {key for key, image in found.items() if image is None}
-        assert not missing or b"" in named, "a row that is missing is named, or the bucket says that some are"
+        assert not missing or b"" in quarantined, "a missing row is quarantined, or the bucket reports unknown losses"
         assert all(image == rows[key] for key, image in found.items() if image is not None)
         store.close()
         assert not clean_shutdown.problems(path / "table.mdb")
@@ -76,17 +91,17 @@ def test_what_can_be_read_is_kept_whichever_page_is_lost(tmp_path: Path) -> None
 
 
 def lose_leaf(path: Path, keep_log: bool) -> None:
-    """Overwrite the page that holds one row of the middle; with `keep_log` False every page that names it, too."""
+    """Overwrite the page that holds the row LOST and, unless `keep_log` is set, every page that refers to it."""
     table = path / "table.mdb"
     data, rng = table.read_bytes(), random.Random(1)
     for page in range(2, len(data) // PAGE):
         nodes = leaf_nodes(data[page * PAGE : (page + 1) * PAGE])
         if any(LOST in key or (LOST in value and not keep_log) for key, value in nodes):
-            garbage(table, page, rng)
+            overwrite_page(table, page, rng)
 
 
 def leaf_nodes(page: bytes) -> list[tuple[bytes, bytes]]:
-    """Keys and values of a leaf page; what stands between its nodes is what was there before."""
+    """Return the keys and values of a leaf page, ignoring the stale bytes between its nodes."""
     _, _, flags, lower, _ = HEADER.unpack_from(page)
     found = []
     for at in range(HEADER.size, lower - 1, 2) if flags == LEAF else ():
@@ -97,8 +112,8 @@ def leaf_nodes(page: bytes) -> list[tuple[bytes, bytes]]:
     return found
 
 
-def mend(store: Store, peer: Store) -> None:
-    """As the engine does it: what the peer has under the keys, then a transfer, at once."""
+def repair(store: Store, peer: Store) -> None:
+    """Repair as the replication engine does: apply the peer's rows and then a delta, under one hold of the lock."""
     keys = store.repair.damaged_keys("default")
     with store.lock:
         store.repair.apply("default", keys, peer.repair.rows_at("default", keys))
@@ -108,20 +123,20 @@ def mend(store: Store, peer: Store) -> None:
         store.applier.apply("default", staged, answer.target, answer.floor, answer.stamp_floor)
 
 
-def test_rows_that_the_log_names_are_mended_by_a_peer(tmp_path: Path) -> None:
-    rows, _ = made(tmp_path / "s")
+def test_lost_rows_listed_in_the_event_log_are_repaired_from_a_peer(tmp_path: Path) -> None:
+    rows, _ = make_store(tmp_path / "s")
     shutil.copytree(tmp_path / "s", tmp_path / "peer")
     lose_leaf(tmp_path / "s", keep_log=True)
     with pytest.raises(StoreDamaged, match="opening it would crash LMDB"):
         open_store(tmp_path / "s")
     store = open_store(tmp_path / "s", seed=5, accept_damage=True)
     assert store.counters["tables_salvaged"] == 1
-    named = store.buckets.damaged("default")
-    assert named and b"" not in named and (tmp_path / "s" / "table.mdb.damaged").exists()
+    quarantined = store.buckets.damaged("default")
+    assert quarantined and b"" not in quarantined and (tmp_path / "s" / "table.mdb.damaged").exists()
     with pytest.raises(RowDamaged):
         bucket_of(store).get(LOST)
     peer = open_store(tmp_path / "peer", seed=6)
-    mend(store, peer)
+    repair(store, peer)
     assert not store.buckets.damaged("default")
     assert rows_of(store) == rows
     check_inner(store)
@@ -133,11 +148,11 @@ def test_rows_that_the_log_names_are_mended_by_a_peer(tmp_path: Path) -> None:
     peer.close()
 
 
-def test_rows_that_nothing_names_make_the_bucket_start_over(tmp_path: Path) -> None:
-    made(tmp_path / "s")
+def test_unidentifiable_lost_rows_require_a_full_resync(tmp_path: Path) -> None:
+    make_store(tmp_path / "s")
     lose_leaf(tmp_path / "s", keep_log=False)
     store = open_store(tmp_path / "s", seed=5, accept_damage=True)
-    assert b"" in store.buckets.damaged("default"), "no repair can mend it, so the engine gives the bucket up"
+    assert b"" in store.buckets.damaged("default"), "unrepairable, so the engine does a full resync"
     store.resync.begin("default")
     kept = len(bucket_of(store).scan(b"", b"", 10_000, skip_damaged=True))
     assert store.installer.replace("default", [], {}, {}, 0, {}).rescued == kept > 100
@@ -145,8 +160,8 @@ def test_rows_that_nothing_names_make_the_bucket_start_over(tmp_path: Path) -> N
     store.close()
 
 
-def test_a_store_that_was_never_published_goes_on_with_what_is_left(tmp_path: Path) -> None:
-    rows, _ = made(tmp_path / "s", published=False)
+def test_unpublished_store_continues_with_the_remaining_rows(tmp_path: Path) -> None:
+    rows, _ = make_store(tmp_path / "s", published=False)
     lose_leaf(tmp_path / "s", keep_log=True)
     store = open_store(tmp_path / "s", seed=5, accept_damage=True)
     left = rows_of(store)
@@ -160,15 +175,15 @@ def test_a_store_that_was_never_published_goes_on_with_what_is_left(tmp_path: Pa
     assert check(tmp_path / "s").ok
 
 
-def test_what_the_journal_holds_comes_on_top(tmp_path: Path) -> None:
-    rows, _ = made(tmp_path / "s")
+def test_wal_is_replayed_on_top_of_the_salvaged_table(tmp_path: Path) -> None:
+    rows, _ = make_store(tmp_path / "s")
     store = open_store(tmp_path / "s", seed=4)
     store.transact("default", lambda txn: [add(txn, "s", "element 200"), add(txn, "after", 1)])
     store.abandon()
     lose_leaf(tmp_path / "s", keep_log=True)
     store = open_store(tmp_path / "s", seed=5, accept_damage=True, verify_on_open="always")
     assert bucket_of(store).get(b"after\0o\x01") is not None
-    assert bucket_of(store).get(LOST) is not None, "a record holds the whole row"
+    assert bucket_of(store).get(LOST) is not None, "a WAL record holds the complete row"
     assert LOST not in store.buckets.damaged("default")
     assert set(store.buckets.damaged("default")) < set(rows)
     store.close()

@@ -1,4 +1,4 @@
-"""Long transfers: resumable, with any sender, over crashes, whole or not at all."""
+"""Snapshot transfers are atomic, and can resume from any sender and after a crash."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ from tests.storage.helpers import (
     batch,
     bucket_of,
     check_inner,
+    delta_chunks,
     increment,
-    lacking,
-    live_meaning,
     on_seams,
     open_store,
     publish,
     pull,
+    recomputed_digest,
     reset,
     rows_of,
     set_register,
@@ -48,12 +48,12 @@ def server_with(rows: int, seed: int = 1) -> Store:
 
 def finish(reader: Store, server: Store, t0: dict[int, int]) -> None:
     with server.lock:
-        parts = lacking(server, "default", t0, PART, NO_BOUND) or []
+        parts = delta_chunks(server, "default", t0, PART, NO_BOUND) or []
         target, floor = server.buckets.clock("default"), server.buckets.floor("default")
     reader.installer.finish("default", [reader.applier.decode("default", p) for p in parts], target, floor, 0)
 
 
-def test_a_scan_gives_every_row_once_and_never_cuts_a_counter() -> None:
+def test_scan_returns_every_row_once_and_never_splits_a_counter() -> None:
     server = server_with(40)
     for size in (1, 60, 500, PART):
         rows, after, cursors = [], b"", []
@@ -73,7 +73,7 @@ def test_a_scan_gives_every_row_once_and_never_cuts_a_counter() -> None:
 
 @pytest.mark.parametrize("empty", [True, False])
 @pytest.mark.parametrize("seed", range(6))
-def test_scans_survive_crashes_writes_and_another_sender(seed: int, empty: bool) -> None:
+def test_transfer_survives_crashes_writes_and_a_change_of_sender(seed: int, empty: bool) -> None:
     rng = random.Random(seed)
     first, second = server_with(60, 1), open_store(seed=2, name="s2")
     publish(second)
@@ -99,13 +99,13 @@ def test_scans_survive_crashes_writes_and_another_sender(seed: int, empty: bool)
             break
         if rng.random() < 0.3:
             pull(second, first)
-    assert len(rows_of(reader)) == (0 if empty else 5), "nothing of it is visible before its end"
+    assert len(rows_of(reader)) == (0 if empty else 5), "the snapshot is invisible until it is installed"
     finish(reader, first, t0)
     assert reader.staging.progress("default") is None
     if not empty:
         pull(first, reader)
     assert reader.buckets.clock("default") == first.buckets.clock("default")
-    assert bucket_of(reader).digest() == bucket_of(first).digest() == live_meaning(reader)
+    assert bucket_of(reader).digest() == bucket_of(first).digest() == recomputed_digest(reader)
     check_inner(reader)
     while any(bucket.state == 2 for bucket in reader.core.numbered.values()):
         reader.checkpoint()
@@ -115,7 +115,7 @@ def test_scans_survive_crashes_writes_and_another_sender(seed: int, empty: bool)
     check_inner(reader)
 
 
-def test_a_scan_that_was_complete_is_finished_by_the_next_start() -> None:
+def test_recovery_installs_a_completely_staged_snapshot() -> None:
     for empty in (True, False):
         server, seam = server_with(30), (MemoryDisk(), MemoryMap())
         reader = on_seams(*seam, seed=4, name="r")
@@ -133,7 +133,7 @@ def test_a_scan_that_was_complete_is_finished_by_the_next_start() -> None:
         check_inner(reader)
 
 
-def test_a_second_attempt_to_finish_takes_in_what_became_of_rows_that_only_the_bucket_has(
+def test_retried_install_applies_changes_to_rows_that_only_the_bucket_has(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def cut_off(hidden: Bucket) -> None:
@@ -156,7 +156,7 @@ def test_a_second_attempt_to_finish_takes_in_what_became_of_rows_that_only_the_b
     check_inner(reader)
 
 
-def test_a_scan_with_events_that_were_lost_is_dropped() -> None:
+def test_snapshot_with_lost_events_is_dropped() -> None:
     server = server_with(10)
     reader = open_store(seed=4, name="r")
     publish(reader)
@@ -170,7 +170,7 @@ def test_a_scan_with_events_that_were_lost_is_dropped() -> None:
     assert reader.buckets.is_empty()
 
 
-def test_a_new_scan_replaces_an_old_one_and_drop_forgets() -> None:
+def test_new_snapshot_replaces_a_staged_one_and_drop_discards_it() -> None:
     server, reader = server_with(10), open_store(seed=4, name="r")
     publish(reader)
     part, _ = server.deltas.scan("default", b"", PART)
@@ -190,8 +190,8 @@ def test_a_new_scan_replaces_an_old_one_and_drop_forgets() -> None:
     assert reader.buckets.is_empty()
 
 
-class Guarded(dict[int, Any]):
-    """The buckets of a store by number, which must not be looked through without its lock: writers add to them."""
+class LockCheckedBuckets(dict[int, Any]):
+    """A store's buckets by number. Asserts that iteration holds the lock, since writers add entries."""
 
     def __init__(self, store: Store) -> None:
         super().__init__(store.core.numbered)
@@ -202,12 +202,12 @@ class Guarded(dict[int, Any]):
         return super().values()
 
 
-def test_the_hidden_bucket_is_looked_for_under_the_lock() -> None:
-    """Buckets that other threads make, or a checkpoint removes, meanwhile ended the search with an exception."""
+def test_hidden_bucket_lookup_holds_the_lock() -> None:
+    """Otherwise a bucket created by another thread, or removed by a checkpoint, would make the iteration raise."""
     server, reader = server_with(10), open_store(seed=4, name="r")
     publish(reader)
     reader.transact("default", lambda txn: add(txn, "mine", 1))
-    reader.core.numbered = Guarded(reader)
+    reader.core.numbered = LockCheckedBuckets(reader)
     clock = server.buckets.clock("default")
     for end in (reader.installer.finish, reader.installer.replace):
         part, after = server.deltas.scan("default", b"", PART)
@@ -220,8 +220,8 @@ def test_the_hidden_bucket_is_looked_for_under_the_lock() -> None:
         assert reader.buckets.clock("default").items() >= clock.items()
 
 
-def staged_but_for_its_end() -> tuple[Store, Store, dict[int, int]]:
-    """A server, a reader that has staged a scan of it, and the clock of that; the server has written since."""
+def staged_snapshot() -> tuple[Store, Store, dict[int, int]]:
+    """Return a server, a reader with its snapshot staged, and the snapshot's version vector. The server is ahead."""
     server, reader = server_with(40), open_store(seed=2, name="r", slice_rows=10)
     publish(reader)
     part, cursor = server.deltas.scan("default", b"", PART)
@@ -231,9 +231,9 @@ def staged_but_for_its_end() -> tuple[Store, Store, dict[int, int]]:
     return server, reader, t0
 
 
-def test_what_takes_a_place_is_not_told_as_synced_before_it_has_it_on_the_disk() -> None:
-    """Parts of it may be synced earlier; a power cut would bring back what was there before."""
-    server, reader, t0 = staged_but_for_its_end()
+def test_installed_snapshot_is_not_reported_as_synced_until_it_is_durable() -> None:
+    """Some of it may be synced earlier, but a power cut would still bring back the old bucket."""
+    server, reader, t0 = staged_snapshot()
     slices = reader.staging._slices
 
     def synced_between(rows: list[tuple[bytes, bytes]]) -> Iterator[list[tuple[bytes, bytes]]]:
@@ -250,7 +250,7 @@ def test_what_takes_a_place_is_not_told_as_synced_before_it_has_it_on_the_disk()
 
 
 def by_sync(reader: Store, wait: Callable[[], None], patch: pytest.MonkeyPatch) -> Callable[[], object]:
-    """A sync that waits in its middle."""
+    """Return a sync function that calls `wait` midway."""
     cut = reader.wal.journal.sync_point
 
     def slow() -> object:
@@ -265,7 +265,7 @@ def by_sync(reader: Store, wait: Callable[[], None], patch: pytest.MonkeyPatch) 
 
 
 def by_checkpoint(reader: Store, wait: Callable[[], None], patch: pytest.MonkeyPatch) -> Callable[[], object]:
-    """A checkpoint that waits before it is written."""
+    """Return a checkpoint function that calls `wait` before it commits."""
     commit = reader.core.table.commit
 
     def slow(changes: Any) -> None:
@@ -278,18 +278,18 @@ def by_checkpoint(reader: Store, wait: Callable[[], None], patch: pytest.MonkeyP
 
 
 @pytest.mark.parametrize("way", [by_sync, by_checkpoint])
-def test_a_sync_that_began_before_a_change_of_places_does_not_make_it_durable(
+def test_sync_started_before_the_bucket_swap_does_not_make_it_durable(
     way: Callable[[Store, Callable[[], None], pytest.MonkeyPatch], Callable[[], object]],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """What it has covered is a scan without its end: a power cut would leave the old bucket."""
-    server, reader, t0 = staged_but_for_its_end()
-    begun, go_on = threading.Event(), threading.Event()
+    """That sync covers only an unfinished snapshot, so a power cut would bring back the old bucket."""
+    server, reader, t0 = staged_snapshot()
+    begun, resume = threading.Event(), threading.Event()
     slices = reader.staging._slices
 
     def wait() -> None:
         begun.set()
-        go_on.wait(10.0)
+        resume.wait(10.0)
 
     sync = way(reader, wait, monkeypatch)
     thread = threading.Thread(target=sync)
@@ -301,15 +301,15 @@ def test_a_sync_that_began_before_a_change_of_places_does_not_make_it_durable(
 
     reader.staging._slices = synced_meanwhile  # type: ignore[method-assign, assignment]
     finish(reader, server, t0)
-    go_on.set()
+    resume.set()
     thread.join()
-    told = reader.buckets.synced_clock("default")
+    reported = reader.buckets.synced_clock("default")
     reader.flush()
-    assert (told, reader.buckets.synced_clock("default")) == ({}, server.buckets.clock("default"))
+    assert (reported, reader.buckets.synced_clock("default")) == ({}, server.buckets.clock("default"))
 
 
-def test_damage_in_a_part_that_was_staged_in_part_begins_the_scan_anew() -> None:
-    """A power cut left some slices of it; it comes again, over a row that has been damaged since."""
+def test_corruption_in_a_partly_staged_chunk_restarts_the_transfer() -> None:
+    """A power cut leaves some slices of a chunk. The chunk is resent, over a row that has since been corrupted."""
     seam = MemoryDisk(), MemoryMap()
     server, reader = server_with(40), on_seams(*seam, seed=2, name="r", slice_rows=10)
     publish(reader)
@@ -336,8 +336,8 @@ def test_damage_in_a_part_that_was_staged_in_part_begins_the_scan_anew() -> None
     assert reader.buckets.clock("default") == t0
 
 
-def test_a_table_grows_while_a_long_transfer_is_followed_up(tmp_path: Path) -> None:
-    """Over a slow link that may take hours, and writers cannot wait for it."""
+def test_table_can_grow_while_a_catch_up_delta_is_streamed(tmp_path: Path) -> None:
+    """Over a slow link the catch-up may take hours, and writers cannot wait for it."""
     store = open_store(tmp_path / "s", map_bytes=8 << 20)
     for number in range(3000):
         store.transact("default", lambda txn, number=number: set_register(txn, f"r{number}", "x" * 100))

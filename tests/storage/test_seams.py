@@ -1,4 +1,4 @@
-"""One contract for every disk and one for every ordered map, the simulated ones included."""
+"""Contract tests for every implementation of Disk and OrderedMap, including the in-memory ones."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def table(request: pytest.FixtureRequest, tmp_path: Path) -> OrderedMap:
     return MAPS[request.param](tmp_path)
 
 
-def test_a_segment_is_zeroed_and_takes_writes_anywhere(disk: Disk) -> None:
+def test_segment_starts_zeroed_and_accepts_writes_at_any_offset(disk: Disk) -> None:
     segment = disk.create("a", 5000)
     assert (segment.name, segment.size) == ("a", 5000)
     assert disk.read("a") == bytes(5000)
@@ -90,11 +90,11 @@ def test_the_disk_follows_the_setting_and_the_file_system(tmp_path: Path) -> Non
     assert file_system("/proc") == "proc"
     assert type(open_disk(tmp_path / "e", None, each=True)) is PlainDisk
     assert type(open_disk(tmp_path / "f", True, each=True)) is MappedDisk
-    by_itself = open_disk(tmp_path / "c", None)
-    assert isinstance(by_itself, MappedDisk) == (file_system(tmp_path) not in ("tmpfs", "btrfs", "zfs", "nfs4"))
+    automatic = open_disk(tmp_path / "c", None)
+    assert isinstance(automatic, MappedDisk) == (file_system(tmp_path) not in ("tmpfs", "btrfs", "zfs", "nfs4"))
 
 
-def test_what_a_process_was_making_when_it_ended_is_deleted(tmp_path: Path) -> None:
+def test_half_created_files_are_deleted_on_open(tmp_path: Path) -> None:
     disk = open_disk(tmp_path / "d", False)
     disk.write("whole", b"x")
     (tmp_path / "d" / "half.new").write_bytes(b"x")
@@ -123,7 +123,7 @@ def test_get_and_ranges(table: OrderedMap) -> None:
     table.close()
 
 
-def test_deletes_go_before_puts(table: OrderedMap) -> None:
+def test_deletes_are_applied_before_puts(table: OrderedMap) -> None:
     put(table, {b"a": b"1", b"b": b"1"})
     put(table, {b"a": b"2"}, delete=[b"a", b"b", b"absent"])
     snapshot = table.snapshot()
@@ -132,8 +132,8 @@ def test_deletes_go_before_puts(table: OrderedMap) -> None:
     table.close()
 
 
-def test_of_equal_keys_the_last_one_counts(table: OrderedMap) -> None:
-    """Below the last key that there is, and beyond it."""
+def test_last_put_of_a_duplicate_key_wins(table: OrderedMap) -> None:
+    """Covers keys both below and above the largest existing key."""
     for turn in (b"first", b"second"):
         changes = Changes()
         changes.put("log", [(b"a", b"0"), (b"c", b"0"), (b"b", b"0"), (b"a", turn), (b"c", turn), (b"d", b"0")])
@@ -144,7 +144,7 @@ def test_of_equal_keys_the_last_one_counts(table: OrderedMap) -> None:
     table.close()
 
 
-def test_a_snapshot_does_not_move(table: OrderedMap) -> None:
+def test_snapshot_is_isolated_from_later_commits(table: OrderedMap) -> None:
     rng, model = random.Random(3), {}
     keys = [b"%04d" % n for n in range(700)]
     put(table, dict.fromkeys(keys[::2], b"0"))
@@ -171,8 +171,8 @@ def test_a_snapshot_does_not_move(table: OrderedMap) -> None:
     table.close()
 
 
-def test_a_map_in_memory_keeps_nothing_of_what_is_deleted() -> None:
-    """Of the log, say, whose keys ascend while the oldest go."""
+def test_memory_map_frees_deleted_entries() -> None:
+    """The event log is an example: its keys ascend while the oldest are deleted."""
     table, keys = MemoryMap(), [b"%08d" % number for number in range(3000)]
     for at in range(0, len(keys), 100):
         put(table, dict.fromkeys(keys[at : at + 100], b"x"), keys[max(at - 200, 0) : max(at - 100, 0)])
@@ -182,8 +182,8 @@ def test_a_map_in_memory_keeps_nothing_of_what_is_deleted() -> None:
 
 @pytest.mark.parametrize("held", [4, 40])
 @pytest.mark.parametrize("ends", [False, True])
-def test_who_interrupts_a_commit_in_memory_reads_whole_rows(held: int, ends: bool) -> None:
-    """The handler of a signal waited for its own thread; ^C left keys out of all later ranges."""
+def test_signal_handler_reads_consistent_rows_during_a_memory_map_commit(held: int, ends: bool) -> None:
+    """A signal handler must not deadlock with its own thread, and Ctrl-C must not drop keys from later ranges."""
     rows = {b"%04d" % number: b"1" for number in range(held)}
     first, second, *rest = sorted(rows.items())
     for point in count(1):
@@ -191,7 +191,7 @@ def test_who_interrupts_a_commit_in_memory_reads_whole_rows(held: int, ends: boo
         put(table, rows)
         old = table.snapshot()
 
-        def look(table: MemoryMap = table, old: Snapshot = old, point: int = point) -> None:
+        def read_rows(table: MemoryMap = table, old: Snapshot = old, point: int = point) -> None:
             assert list(old.range("rows", b"")) == [first, second, *rest], point
             new = table.snapshot()
             assert set(rest) <= set(new.range("rows", b""))
@@ -201,28 +201,28 @@ def test_who_interrupts_a_commit_in_memory_reads_whole_rows(held: int, ends: boo
         def change(table: MemoryMap = table) -> None:
             put(table, {first[0]: b"2", b"last": b"1"}, [second[0]])
 
-        met = interrupted(point, change, within="/", handler=look)
+        was_interrupted = interrupted(point, change, within="/", handler=read_rows)
         with suppress(Interrupted):
-            look()
+            read_rows()
         change()
         assert list(table.snapshot().range("rows", b"")) == [(first[0], b"2"), *rest, (b"last", b"1")]
         assert list(old.range("rows", b"")) == [first, second, *rest]
-        if not met:
+        if not was_interrupted:
             assert point > 10
             return
 
 
-def test_an_lmdb_map_gives_back_what_a_large_commit_has_left(tmp_path: Path) -> None:
+def test_lmdb_map_releases_memory_after_a_large_commit(tmp_path: Path) -> None:
     table = LmdbMap(tmp_path / "m", 1 << 30)
     put(table, {b"few": b"1"})
     assert not table.has_excess_memory()
-    expected = {b"%08d" % number: bytes(3000) for number in range(LARGE_COMMIT + 1)}  # a page of 4 KiB each
+    expected = {b"%08d" % number: bytes(3000) for number in range(LARGE_COMMIT + 1)}  # one 4 KiB page each
     put(table, expected)
     held = anonymous()
     snapshot = table.snapshot()
     assert table.has_excess_memory()
     table.trim_memory()
-    assert table.has_excess_memory() and snapshot.get("rows", b"00000000") == bytes(3000)  # it is still open
+    assert table.has_excess_memory() and snapshot.get("rows", b"00000000") == bytes(3000)  # the snapshot is still open
     snapshot.close()
     table.trim_memory()
     malloc_trim()
@@ -239,12 +239,10 @@ def test_an_lmdb_map_gives_back_what_a_large_commit_has_left(tmp_path: Path) -> 
     table.close()
 
 
-def test_an_lmdb_map_that_could_not_be_opened_again_is_by_the_next_call(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_lmdb_map_retries_a_failed_reopen_on_the_next_call(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     table = LmdbMap(tmp_path / "m", 1 << 28)
     put(table, {b"%08d" % number: b"1" for number in range(LARGE_COMMIT + 1)})
-    opening = lmdb.open
+    real_open = lmdb.open
 
     def refuse(*args: object, **settings: object) -> None:
         raise lmdb.DiskError("Too many open files")
@@ -253,18 +251,18 @@ def test_an_lmdb_map_that_could_not_be_opened_again_is_by_the_next_call(
     for call in (table.trim_memory, table.snapshot, table.used, lambda: put(table, {b"x": b"1"})):
         with pytest.raises(StoreDamaged, match="Too many open files"):
             call()
-    monkeypatch.setattr(lmdb, "open", opening)
+    monkeypatch.setattr(lmdb, "open", real_open)
     put(table, {b"x": b"1"})
     snapshot = table.snapshot()
     assert len(list(snapshot.range("rows", b""))) == LARGE_COMMIT + 2
     snapshot.close()
     put(table, {b"%08d" % number: b"2" for number in range(LARGE_COMMIT + 1)})
     table.trim_memory()
-    assert not table.has_excess_memory()  # no snapshot counts as open that could not be had
+    assert not table.has_excess_memory()  # a snapshot that failed to open is not counted as open
     table.close()
 
 
-def test_an_lmdb_map_grows_when_told_and_says_when_it_is_full(tmp_path: Path) -> None:
+def test_lmdb_map_grows_on_reserve_and_raises_when_full(tmp_path: Path) -> None:
     table = LmdbMap(tmp_path / "m", 1 << 20)
     for turn in range(40):
         table.reserve(100_000)

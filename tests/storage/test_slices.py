@@ -1,4 +1,4 @@
-"""Long work lets writers in: it holds the lock for slices that are counted, and readers see one state all the while."""
+"""Long operations hold the lock in bounded slices so that writers can run, while readers see a consistent state."""
 
 from __future__ import annotations
 
@@ -30,31 +30,31 @@ from tests.storage.helpers import (
     check_inner,
     element,
     increment,
-    live_meaning,
     on_seams,
     open_store,
     publish,
     pull,
     random_op,
+    recomputed_digest,
     remove,
     rows_of,
     set_register,
 )
 
 SLICE = 10
-PATIENCE = 30  # s until a writer that does not get the lock counts as shut out
+TIMEOUT = 30  # seconds until a writer waiting for the lock counts as blocked
 
 
-def beside(run: Any) -> None:
-    """Do something on another thread, as long as it takes."""
+def in_thread(run: Any) -> None:
+    """Call `run` on another thread and wait for it to finish."""
     thread = threading.Thread(target=run)
     thread.start()
-    thread.join(PATIENCE)
-    assert not thread.is_alive(), "a writer waits for the end of the work"
+    thread.join(TIMEOUT)
+    assert not thread.is_alive(), "a writer is blocked until the operation ends"
 
 
 def staged(*mine: int, seam: tuple[MemoryDisk, MemoryMap] | None = None) -> tuple[Store, Store]:
-    """A server of 100 elements and a reader with `mine` of its own, and a whole scan staged."""
+    """Return a server with 100 elements, and a reader with the elements `mine` and the server's snapshot staged."""
     server = open_store(seed=1, name="s")
     reader = on_seams(*(seam or (MemoryDisk(), MemoryMap())), seed=2, name="r", slice_rows=SLICE)
     publish(server, reader)
@@ -68,7 +68,7 @@ def staged(*mine: int, seam: tuple[MemoryDisk, MemoryMap] | None = None) -> tupl
 
 
 def fill_half(store: Store, name: str) -> None:
-    """Two hundred events, of which fifty elements are left."""
+    """Add 100 elements and remove 50 of them."""
     store.transact("default", lambda txn: [add(txn, name, n) for n in range(100)])
     store.transact("default", lambda txn: [remove(txn, name, n) for n in range(50)])
 
@@ -78,39 +78,39 @@ def finish(reader: Store, server: Store) -> None:
 
 
 @pytest.mark.parametrize("mine", [(), (1, 2, 1000)], ids=["empty", "not empty"])
-def test_writers_get_in_between_the_slices_of_a_long_transfer(
+def test_writers_run_between_the_slices_of_a_snapshot_install(
     monkeypatch: pytest.MonkeyPatch, mine: tuple[int, ...]
 ) -> None:
     server, reader = staged(*mine)
     before, expected, seen = reader.buckets.clock("default"), set(rows_of(reader)), []
 
     def write() -> None:
-        number = 5 + 20 * len(seen)  # some of the server's elements, and some that nobody else has
+        number = 5 + 20 * len(seen)  # some elements that the server has, and some new ones
         seen.append(set(rows_of(reader)))
         reader.transact("default", lambda txn: [add(txn, "s", number), increment(txn, "c")])
         if len(seen) % 3 == 0:
             reader.transact("default", lambda txn: remove(txn, "s", number))
 
-    monkeypatch.setattr(reader.core, "let_others_in", lambda: beside(write))
-    told: set[bytes] = set()
-    reader.core.on_change.append(lambda bucket, keys, local: told.update(keys))
+    monkeypatch.setattr(reader.core, "let_others_in", lambda: in_thread(write))
+    notified: set[bytes] = set()
+    reader.core.on_change.append(lambda bucket, keys, local: notified.update(keys))
     finish(reader, server)
     counted = 100 // SLICE  # slices of staged rows
-    assert len(seen) >= counted, "the lock is let go of between slices"
+    assert len(seen) >= counted, "the lock is released between slices"
     own = {element("s", 5 + 20 * n) for n in range(len(seen))}
     cell = {key for key in rows_of(reader) if key.startswith(b"c\0")}
-    if mine:  # at least while what was here before is folded in, readers see nothing of the transfer
+    if mine:  # the snapshot stays invisible at least while the existing rows are merged in
         assert all(rows <= expected | own | cell for rows in seen[:counted])
     assert set(rows_of(reader)) == expected | own | cell | set(rows_of(server))
     assert covers(reader.buckets.clock("default"), join(before, server.buckets.clock("default")))
-    assert told >= set(rows_of(server)) - expected, "listeners hear of all that is new"
+    assert notified >= set(rows_of(server)) - expected, "listeners are notified of every new row"
     assert bucket_of(reader).notified_clock is None
     check_inner(reader)
     pull(server, reader)
-    assert bucket_of(server).digest() == bucket_of(reader).digest() == live_meaning(server)
+    assert bucket_of(server).digest() == bucket_of(reader).digest() == recomputed_digest(server)
 
 
-def test_parts_of_a_scan_are_staged_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_snapshot_chunks_are_staged_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     server, reader = staged()
     turns = []
     monkeypatch.setattr(reader.core, "let_others_in", lambda: turns.append(reader.staging.progress("default")))
@@ -119,13 +119,13 @@ def test_parts_of_a_scan_are_staged_in_slices(monkeypatch: pytest.MonkeyPatch) -
     t0 = server.buckets.clock("default")
     reader.staging.add("default", t0, reader.applier.decode("default", part), b"on")
     assert len(turns) == 100 // SLICE - 1
-    # A crash there goes on from before the part: b"" would say that the scan is whole.
+    # A crash here resumes from before the chunk. b"" would mean that the snapshot is complete.
     assert all(turn == (t0, b"\0") for turn in turns)
     assert server.deltas.scan("default", b"\0", PART)[0] == part
     assert reader.staging.progress("default") == (t0, b"on")
 
 
-def test_what_listeners_have_heard_lags_behind_while_they_are_told(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_notified_version_vector_lags_until_listeners_are_notified(monkeypatch: pytest.MonkeyPatch) -> None:
     server, reader = staged(1000)
     before, lag = reader.buckets.clock("default"), []
 
@@ -136,25 +136,25 @@ def test_what_listeners_have_heard_lags_behind_while_they_are_told(monkeypatch: 
     monkeypatch.setattr(reader.core, "let_others_in", look)
     reader.core.on_change.append(lambda bucket, keys, local: None)
     finish(reader, server)
-    assert lag and all(clock == before for clock in lag)  # a watcher's token must not cover what it has not heard of
+    assert lag and all(clock == before for clock in lag)  # a watcher's token must not cover unreported changes
     assert reader.buckets.notified_clock("default") == reader.buckets.clock("default")
 
 
 @pytest.mark.parametrize("checkpoints", [0, 1, 2])
-def test_an_answer_is_of_one_state_while_writers_go_on(monkeypatch: pytest.MonkeyPatch, checkpoints: int) -> None:
+def test_delta_is_read_from_one_state_while_writes_continue(monkeypatch: pytest.MonkeyPatch, checkpoints: int) -> None:
     server, reader = open_store(seed=1, slice_rows=SLICE), open_store(seed=2, name="r")
     publish(server, reader)
     for turn in range(3):
         fill_half(server, f"s{turn}")
         if turn < checkpoints:
             server.checkpoint()
-    before, meant = server.buckets.clock("default"), live_meaning(server)
+    before, digest_before = server.buckets.clock("default"), recomputed_digest(server)
     read = View.rows_beyond
 
     def slow(self: View, clock: dict[int, int]) -> Iterator[list[Row]]:
         for rows in read(self, clock):
-            beside(lambda: server.transact("default", lambda txn: [remove(txn, "s1", 70), add(txn, "late", 1)]))
-            beside(server.checkpoint)
+            in_thread(lambda: server.transact("default", lambda txn: [remove(txn, "s1", 70), add(txn, "late", 1)]))
+            in_thread(server.checkpoint)
             yield rows
 
     monkeypatch.setattr(view, "SLICE", 50)
@@ -166,16 +166,16 @@ def test_an_answer_is_of_one_state_while_writers_go_on(monkeypatch: pytest.Monke
     parts = [reader.applier.decode("default", part) for part in answer.parts]
     assert all(part.beyond(answer.target) < 0 for part in parts)
     reader.applier.apply("default", parts, answer.target, answer.floor, answer.stamp_floor)
-    assert bucket_of(reader).digest() == meant
+    assert bucket_of(reader).digest() == digest_before
     check_inner(reader)
 
 
-def test_an_answer_in_turns_is_of_the_state_of_the_first(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_sliced_delta_is_read_from_the_state_of_its_first_slice(monkeypatch: pytest.MonkeyPatch) -> None:
     server = open_store(seed=1, slice_rows=SLICE)
     publish(server, open_store(seed=2, name="r"))
     fill_half(server, "s")
     monkeypatch.setattr(view, "SLICE", 50)
-    before, whole = server.buckets.clock("default"), server.deltas.read("default", {}, 500, NO_BOUND)
+    before, unsliced = server.buckets.clock("default"), server.deltas.read("default", {}, 500, NO_BOUND)
     turns, count = server.deltas.read_sliced("default", {}, 500, NO_BOUND), 0
     try:
         while True:
@@ -186,15 +186,15 @@ def test_an_answer_in_turns_is_of_the_state_of_the_first(monkeypatch: pytest.Mon
     except StopIteration as end:
         answer = end.value
     assert count > 3 and answer.target == before != server.buckets.clock("default")
-    assert whole is not None and answer.parts == whole.parts
+    assert unsliced is not None and answer.parts == unsliced.parts
 
 
-def test_an_answer_that_is_not_wanted_any_more_lets_go_of_its_snapshot(tmp_path: Path) -> None:
+def test_abandoned_delta_read_releases_its_snapshot(tmp_path: Path) -> None:
     server = open_store(tmp_path / "server", slice_rows=1)
     for number in range(20):
         server.transact("default", lambda txn, number=number: add(txn, "set", number))  # type: ignore[misc]
     server.checkpoint()
-    server.deltas.read("default", {}, PART, NO_BOUND)  # the store's own snapshot is open from here on
+    server.deltas.read("default", {}, PART, NO_BOUND)  # opens the store's own long-lived snapshot
     held = server.core.table._open_snapshots  # type: ignore[attr-defined]
     turns = server.deltas.read_sliced("default", {}, PART, NO_BOUND)
     next(turns)
@@ -205,7 +205,7 @@ def test_an_answer_that_is_not_wanted_any_more_lets_go_of_its_snapshot(tmp_path:
 
 
 @pytest.mark.parametrize("on_disk", [False, True])
-def test_what_is_beyond_a_clock_is_found_by_log_and_by_rows(tmp_path: Path, on_disk: bool) -> None:
+def test_delta_read_through_a_view_matches_a_full_scan(tmp_path: Path, on_disk: bool) -> None:
     server = open_store(tmp_path / "server" if on_disk else None, slice_rows=1)
     publish(server, open_store(seed=2, name="r"))
     rng, clocks = random.Random(5), list[dict[int, int]]()
@@ -218,7 +218,7 @@ def test_what_is_beyond_a_clock_is_found_by_log_and_by_rows(tmp_path: Path, on_d
             server.checkpoint()
     bucket = bucket_of(server)
     for clock in clocks:
-        inward = server.core.actors.to_indexes(clock)
+        by_index = server.core.actors.to_indexes(clock)
         answer = server.deltas.read("default", clock, PART, NO_BOUND)
         assert answer is not None
         found = [
@@ -226,10 +226,9 @@ def test_what_is_beyond_a_clock_is_found_by_log_and_by_rows(tmp_path: Path, on_d
             for part in answer.parts
             for row in server.applier.decode("default", part).local(server.core.actors.index)
         ]
-        assert found == [row for row in rows_of(server).items() if is_beyond(row[1], inward)] and len(found) > 20
-    assert (
-        bucket.small_delta(server.core.actors.to_indexes(clocks[-1]), 8, NO_BOUND) is None
-    )  # or the view is not what was asked
+        assert found == [row for row in rows_of(server).items() if is_beyond(row[1], by_index)] and len(found) > 20
+    # Otherwise the reads above would not have used a View.
+    assert bucket.small_delta(server.core.actors.to_indexes(clocks[-1]), 8, NO_BOUND) is None
     server.close()
 
 
@@ -241,7 +240,7 @@ def damage(store: Store, number: int, key: bytes) -> None:
     rows[at] = rows[at][:-1] + bytes((rows[at][-1] ^ 1,))
 
 
-def test_a_store_opens_with_a_damaged_row_in_a_long_transfer_that_was_interrupted(
+def test_store_opens_with_a_corrupt_row_in_an_interrupted_snapshot_install(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     seam = MemoryDisk(), MemoryMap()
@@ -252,7 +251,7 @@ def test_a_store_opens_with_a_damaged_row_in_a_long_transfer_that_was_interrupte
     def crash() -> None:
         damage(reader, hidden.number, element("s", 99))
         reader.abandon()
-        raise KeyboardInterrupt  # the end of the process, in the middle of the slices
+        raise KeyboardInterrupt  # simulates a crash between slices
 
     monkeypatch.setattr(reader.core, "let_others_in", crash)
     with pytest.raises(KeyboardInterrupt):
@@ -260,14 +259,14 @@ def test_a_store_opens_with_a_damaged_row_in_a_long_transfer_that_was_interrupte
     reader = on_seams(*seam, seed=3, name="r", slice_rows=SLICE)
     assert reader.counters["scans_dropped"] == 1 and "has to come again" in caplog.text
     assert reader.staging.progress("default") is None
-    assert rows_of(reader) == before, "nothing of it is visible"
+    assert rows_of(reader) == before, "the dropped snapshot is invisible"
     check_inner(reader)
     pull(reader, server)
     assert len(rows_of(reader)) == 101
     check_inner(reader)
 
 
-def test_a_hidden_bucket_whose_scan_was_never_journaled_is_dropped() -> None:
+def test_hidden_bucket_without_a_staging_record_is_dropped() -> None:
     seam = MemoryDisk(), MemoryMap()
     reader = on_seams(*seam, seed=2, name="r")
     reader.buckets.add(reader.buckets.new("default", 1))
@@ -283,7 +282,7 @@ LARGE = 200  # rows of 0.2 MB
 
 @pytest.fixture(scope="module", params=[1, 500])
 def large(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest) -> Iterator[Store]:
-    """A store of large rows, which follows its log under the lock, or from a view."""
+    """Yield a store of large rows that reads its event log either under the lock or from a View."""
     settings = {"segment_bytes": 1 << 24, "map_bytes": 1 << 28, "cache_bytes_max": 1, "slice_rows": request.param}
     store = open_store(tmp_path_factory.mktemp("large"), **settings)
     for number in range(LARGE):
@@ -302,7 +301,7 @@ def read_parts(store: Store) -> int:
     return count
 
 
-def read_cut(store: Store, known: dict[int, int]) -> int:
+def read_backup(store: Store, known: dict[int, int]) -> int:
     cut = store.backups.snapshot()
     try:
         return sum(1 for _ in (cut.rows_beyond(cut.buckets[0], known) if known else cut.rows(cut.buckets[0])))
@@ -319,8 +318,8 @@ def read_too_much(store: Store, known: dict[int, int]) -> int:
     [
         lambda store, known: sum(1 for _ in bucket_of(store).all_rows()),
         lambda store, known: read_parts(store),
-        lambda store, known: read_cut(store, {}),
-        lambda store, known: read_cut(store, known),
+        lambda store, known: read_backup(store, {}),
+        lambda store, known: read_backup(store, known),
         lambda store, known: sum(part.count for part in store.deltas.stream("default", {}, PART)[1]),
         lambda store, known: sum(part.count for part in store.deltas.stream("default", known, PART)[1]),
         lambda store, known: read_too_much(store, {}),
@@ -328,19 +327,19 @@ def read_too_much(store: Store, known: dict[int, int]) -> int:
     ],
     ids=["all", "scan", "backup", "backup by log", "changes", "changes by log", "answer", "answer by log"],
 )
-def test_of_large_rows_few_are_read_at_once(large: Store, read: Callable[[Store, dict[int, int]], int]) -> None:
+def test_reading_large_rows_uses_bounded_memory(large: Store, read: Callable[[Store, dict[int, int]], int]) -> None:
     known = dict.fromkeys(large.buckets.clock("default"), 1)
     tracemalloc.start()
     try:
         count = read(large, known)
-        most = tracemalloc.get_traced_memory()[1]
+        peak = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
-    assert count in (LARGE, LARGE - 1)  # `known` has the first one
-    assert most < 30_000_000 < 200_000 * LARGE
+    assert count in (LARGE, LARGE - 1)  # `known` covers the first row
+    assert peak < 30_000_000 < 200_000 * LARGE
 
 
-def test_sorting_in_turns_sorts() -> None:
+def test_sliced_sort_matches_sorted() -> None:
     items = [b"%d" % ((n * 7919) % 50_021) for n in range(5 * SORT_SLICE)]
     assert sort_by_key(items) == sorted(items)
     assert sort_by_key([(item, None) for item in items]) == [(item, None) for item in sorted(items)]

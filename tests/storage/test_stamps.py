@@ -1,4 +1,4 @@
-"""Stamps that the compiled write path makes by itself: those of the hybrid clock, whatever the wall tells."""
+"""The compiled write path produces the same timestamps as the hybrid clock, for any wall-clock time."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ TIMES = [-5, 0, 1_700_000_000_000, 2**47 - 1, 2**47, 2**47 + 1, (STAMP_LAST >> 1
 
 @pytest.mark.parametrize("before", TIMES)
 @pytest.mark.parametrize("now", TIMES)
-def test_a_register_is_stamped_as_the_clock_says(before: int, now: int) -> None:
+def test_register_timestamp_matches_the_hybrid_clock(before: int, now: int) -> None:
     wall = [before]
     disk, table, place = MemoryDisk(), MemoryMap(), top("r", lwwregister.CODE)
     store = Store.open(None, config(), disk=disk, maps=lambda: table, random=random.Random(1), now_ms=lambda: wall[0])

@@ -1,4 +1,4 @@
-"""Transactions: all or nothing, numbered, journaled; and what a checkpoint and a new start must not change."""
+"""Transactions are atomic, numbered and logged, and checkpoints and restarts do not change what is visible."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from tests.storage.helpers import (
 )
 
 
-def test_a_transaction_is_visible_whole_and_numbered() -> None:
+def test_transaction_is_applied_atomically_and_numbered() -> None:
     store = open_store()
     store.transact("default", lambda txn: [add(txn, "s", item) for item in range(5)])
     assert store.buckets.clock("default") == {0: 5}
@@ -38,22 +38,22 @@ def test_a_transaction_is_visible_whole_and_numbered() -> None:
     check_inner(store)
 
 
-def test_a_clock_once_given_stays_and_the_next_is_that_of_now() -> None:
+def test_returned_version_vector_is_immutable_and_the_next_is_current() -> None:
     store = open_store()
     store.transact("default", lambda txn: add(txn, "s", 1))
     first = store.buckets.clock("default")
-    assert store.buckets.clock("default") is first  # made once for each state
+    assert store.buckets.clock("default") is first  # cached per state
     store.transact("default", lambda txn: add(txn, "s", 2))
     second = store.buckets.clock("default")
     assert (first, second) == ({0: 1}, {0: 2})
     store.identity.publish(7)
     third = store.buckets.clock("default")
-    assert third != second == {0: 2} and list(third.values()) == [2]  # the private actor has its id
+    assert third != second == {0: 2} and list(third.values()) == [2]  # publishing gives the private actor an id
     store.applier.apply("default", [], {5: 3}, {}, 0)
     assert store.buckets.clock("default") == third | {5: 3} and 5 not in third
 
 
-def test_reads_see_what_the_transaction_has_put() -> None:
+def test_transaction_reads_its_own_writes() -> None:
     store = open_store()
     store.transact("default", lambda txn: add(txn, "s", 1))
 
@@ -70,7 +70,7 @@ def test_reads_see_what_the_transaction_has_put() -> None:
     check_inner(store)
 
 
-def test_an_exception_leaves_nothing() -> None:
+def test_exception_rolls_back_the_transaction() -> None:
     store = open_store()
     store.transact("default", lambda txn: add(txn, "s", 1))
     before, record = state_of(store), store.wal.last_record
@@ -88,7 +88,7 @@ def test_an_exception_leaves_nothing() -> None:
     assert store.buckets.get("fresh") is None
 
 
-def test_an_event_without_its_put_is_our_bug() -> None:
+def test_unpaired_event_or_put_violates_an_invariant() -> None:
     store = open_store()
 
     def twice(txn):  # type: ignore[no-untyped-def]
@@ -104,7 +104,7 @@ def test_an_event_without_its_put_is_our_bug() -> None:
     assert store.buckets.clock("default") == {}
 
 
-def test_a_batch_beyond_its_bound_is_refused_and_counted() -> None:
+def test_oversized_batch_is_rejected_and_counted() -> None:
     store = open_store(segment_bytes=1 << 24)
     with pytest.raises(BatchTooLarge):
         store.transact("default", lambda txn: [set_register(txn, f"r{n}", "x" * 1_000_000) for n in range(5)])
@@ -112,7 +112,7 @@ def test_a_batch_beyond_its_bound_is_refused_and_counted() -> None:
     assert store.buckets.clock("default") == {}
 
 
-def test_stamps_follow_time_the_replaced_stamp_and_the_floor() -> None:
+def test_timestamp_follows_the_clock_the_previous_stamp_and_the_stamp_floor() -> None:
     store = open_store()
     store.transact("default", lambda txn: set_register(txn, "r", 1))
     first = row_latest(rows_of(store)[register("r")])[0]
@@ -124,16 +124,16 @@ def test_stamps_follow_time_the_replaced_stamp_and_the_floor() -> None:
     assert row_latest(rows_of(store)[register("other")])[0] == first + 1001
 
 
-def test_listeners_hear_what_changed_and_their_errors_are_their_own() -> None:
-    store, heard = open_store(), []
+def test_listeners_receive_changes_and_their_errors_are_isolated() -> None:
+    store, notified = open_store(), []
     store.core.on_change.append(lambda *change: 1 / 0)
-    store.core.on_change.append(lambda *change: heard.append(change))
+    store.core.on_change.append(lambda *change: notified.append(change))
     store.transact("default", lambda txn: add(txn, "s", 1))
-    assert heard == [("default", [element("s", 1)], True)]
+    assert notified == [("default", [element("s", 1)], True)]
     assert store.counters["listener_failed"] == 1
 
 
-def test_a_checkpoint_changes_nothing_that_can_be_seen() -> None:
+def test_checkpoint_changes_no_visible_state() -> None:
     store, rng = open_store(), random.Random(5)
     for _ in range(40):
         batch(store, rng)
@@ -148,8 +148,8 @@ def test_a_checkpoint_changes_nothing_that_can_be_seen() -> None:
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_against_a_dumb_model_over_checkpoints_and_starts(seed: int, tmp_path: Path) -> None:
-    """Whatever happens in between, a reader sees the rows of a dict that took every put."""
+def test_store_matches_a_dict_model_across_checkpoints_and_restarts(seed: int, tmp_path: Path) -> None:
+    """Across checkpoints and restarts, the rows equal those of a dict that received every put."""
     rng, path = random.Random(seed), tmp_path / "store"
     settings = {"cache_bytes_max": rng.choice([1, 4096, 1 << 20])}
     store, model = open_store(path, seed, **settings), {}
@@ -178,7 +178,7 @@ def test_against_a_dumb_model_over_checkpoints_and_starts(seed: int, tmp_path: P
     store.close()
 
 
-def test_scans_are_sorted_merged_and_bounded_over_all_layers() -> None:
+def test_scans_are_sorted_merged_and_limited_across_memtables_and_the_table() -> None:
     disk, table = MemoryDisk(), MemoryMap()
     store, keys = on_seams(disk, table), set()
     rng = random.Random(3)
@@ -202,7 +202,7 @@ def test_scans_are_sorted_merged_and_bounded_over_all_layers() -> None:
     assert bucket.scan(b"zzz", b"", 5) == []
 
 
-def test_long_keys_keep_their_order_and_come_back(tmp_path: Path) -> None:
+def test_long_keys_keep_their_order_and_round_trip(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s")
     items = [letter * size for letter in "abc" for size in (1, 400, 480, 490, 500, 510, 600, 5000)]
     store.transact("default", lambda txn: [add(txn, "s", item) for item in items])
@@ -243,7 +243,7 @@ def test_the_cache_is_bounded(tmp_path: Path) -> None:
     store.close()
 
 
-def test_writers_stall_at_the_bound_and_then_are_refused() -> None:
+def test_writers_stall_at_the_dirty_limit_and_are_then_rejected() -> None:
     store = open_store(dirty_bytes_max=2000, write_stall_max=0.01)
     with pytest.raises(Overloaded):
         for item in range(100):
@@ -253,7 +253,7 @@ def test_writers_stall_at_the_bound_and_then_are_refused() -> None:
     store.transact("default", lambda txn: add(txn, "s", "again"))
 
 
-def test_a_closed_store_says_so() -> None:
+def test_closed_store_raises_closed() -> None:
     store = open_store()
     store.close()
     store.close()
@@ -269,7 +269,7 @@ def test_durability_each_returns_after_the_sync() -> None:
     assert store.buckets.synced_clock("default") == {0: 1}
 
 
-def test_the_synced_clock_moves_with_flush_and_with_checkpoint() -> None:
+def test_flush_and_checkpoint_advance_the_synced_version_vector() -> None:
     store = open_store()
     store.transact("default", lambda txn: add(txn, "s", 1))
     assert store.buckets.synced_clock("default") == {}
@@ -281,14 +281,14 @@ def test_the_synced_clock_moves_with_flush_and_with_checkpoint() -> None:
     store.wal.wait_durable(store.wal.last_record)
 
 
-def test_writers_rest_the_longer_the_nearer_the_bound_is(monkeypatch: pytest.MonkeyPatch) -> None:
-    """While a checkpoint is under way, which may take long; without one a rest would be of no use."""
+def test_write_delay_grows_as_dirty_bytes_approach_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Writers are delayed only while a checkpoint is running. Without one, a delay would not help."""
     store = open_store(dirty_bytes_max=100_000)
-    rests: list[float] = []
-    monkeypatch.setattr(store.core.changed, "wait", rests.append)
+    delays: list[float] = []
+    monkeypatch.setattr(store.core.changed, "wait", delays.append)
     for checkpointing in (False, True):
         store.checkpointer.running = checkpointing
         for dirty in (10_000, 84_000, 86_000, 92_000, 99_000):
             store.core.dirty = dirty
             store.transact("default", lambda txn: add(txn, "s", 1))
-    assert len(rests) == 3 and 0 < rests[0] < rests[1] < rests[2] < LONGEST_DELAY
+    assert len(delays) == 3 and 0 < delays[0] < delays[1] < delays[2] < LONGEST_DELAY

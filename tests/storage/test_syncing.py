@@ -1,4 +1,4 @@
-"""Syncs of the journal while writers go on, and what tells later that a record had been synced."""
+"""WAL syncs concurrent with writes, and how the WAL records which records were synced."""
 
 from __future__ import annotations
 
@@ -24,44 +24,44 @@ SMALL = 1 << 11
 
 
 class SlowSegment(MemorySegment):
-    """What its disk is sure to hold is what it was given before the last sync began."""
+    """A segment for which only the data written before the last sync started is durable."""
 
     def __init__(self, name: str, content: bytearray, disk: SlowDisk) -> None:
         super().__init__(name, content)
         self.disk = disk
 
     def sync(self) -> None:
-        sure = bytes(self.memory)
+        durable = bytes(self.memory)
         self.disk.meanwhile()
-        self.disk.sure[id(self.memory)] = sure
+        self.disk.durable[id(self.memory)] = durable
 
 
 class SlowDisk(MemoryDisk):
-    """A disk whose syncs take long enough for something else to happen."""
+    """A disk that calls `meanwhile` in the middle of each sync."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.sure: dict[int, bytes] = {}
+        self.durable: dict[int, bytes] = {}
         self.meanwhile: Callable[[], object] = lambda: None
 
     def create(self, name: str, size: int, head: bytes = b"") -> SlowSegment:
         super().create(name, size, head)
-        self.sure[id(self.files[name])] = bytes(self.files[name])
+        self.durable[id(self.files[name])] = bytes(self.files[name])
         return SlowSegment(name, self.files[name], self)
 
     def write(self, name: str, data: bytes) -> None:
         super().write(name, data)
-        self.sure[id(self.files[name])] = data
+        self.durable[id(self.files[name])] = data
 
     def cut_power(self) -> MemoryDisk:
-        """What is left of it at the worst."""
+        """Return a disk with only the durable data: the worst case after a power cut."""
         left = MemoryDisk()
-        left.files = {name: bytearray(self.sure[id(content)]) for name, content in self.files.items()}
+        left.files = {name: bytearray(self.durable[id(content)]) for name, content in self.files.items()}
         return left
 
 
 def test_a_segment_that_fills_up_while_it_is_synced_is_synced_again() -> None:
-    """What came into it meanwhile is in no sync yet, though the segment is done with."""
+    """Records appended during the sync are not covered by it, even though the segment is now full."""
     disk, table = SlowDisk(), MemoryMap()
     store = on_seams(disk, table, segment_bytes=SMALL)
     store.transact("default", lambda txn: add(txn, "s", 0))
@@ -78,8 +78,8 @@ def test_a_segment_that_fills_up_while_it_is_synced_is_synced_again() -> None:
     assert state_of(on_seams(disk.cut_power(), table, segment_bytes=SMALL)) == state
 
 
-def test_a_checkpoint_names_no_segment_that_the_disk_may_not_have() -> None:
-    """A power cut would leave a journal whose header is gone, which is damage."""
+def test_checkpoint_refers_to_no_unsynced_segment() -> None:
+    """Otherwise a power cut would leave a segment without its header, which recovery treats as corruption."""
     disk, table = SlowDisk(), MemoryMap()
     store = on_seams(disk, table, segment_bytes=SMALL)
     begin_segment(store)
@@ -89,8 +89,8 @@ def test_a_checkpoint_names_no_segment_that_the_disk_may_not_have() -> None:
     assert state_of(on_seams(disk.cut_power(), table, segment_bytes=SMALL)) == state
 
 
-def test_a_checkpoint_begins_though_a_segment_fills_up_during_each_sync() -> None:
-    """On a disk that is slower than the writers it waited until those had to stand still."""
+def test_checkpoint_starts_even_if_a_segment_fills_up_during_each_sync() -> None:
+    """On a disk slower than the writers, the checkpoint must not be delayed until they stall."""
     disk, table = SlowDisk(), MemoryMap()
     store = on_seams(disk, table, segment_bytes=SMALL)
     written = 0
@@ -98,9 +98,9 @@ def test_a_checkpoint_begins_though_a_segment_fills_up_during_each_sync() -> Non
     def fill() -> None:
         nonlocal written
         begun = store.wal.journal.segments()
-        while store.wal.journal.segments() == begun and not store.lock._is_owned():  # others wait for it
+        while store.wal.journal.segments() == begun and not store.lock._is_owned():  # writers would block on it
             written += 1
-            assert written < 1000, "it does not begin"
+            assert written < 1000, "the checkpoint never starts"
             store.transact("default", lambda txn, number=written: add(txn, "s", number))
 
     fill()
@@ -109,8 +109,8 @@ def test_a_checkpoint_begins_though_a_segment_fills_up_during_each_sync() -> Non
 
 
 @pytest.mark.parametrize("by_checkpoint", [False, True])
-def test_a_checkpoint_of_a_failed_journal_names_no_segment_that_the_disk_may_not_have(by_checkpoint: bool) -> None:
-    """Its disk refuses the first sync of a segment; then power or process go, before old ones are deleted or after."""
+def test_checkpoint_after_a_wal_failure_refers_to_no_unsynced_segment(by_checkpoint: bool) -> None:
+    """A segment's first sync fails. A power cut or crash follows, before or after old segments are deleted."""
     disk, table = SlowDisk(), MemoryMap()
     store = on_seams(disk, table, segment_bytes=SMALL)
     begin_segment(store)
@@ -132,8 +132,8 @@ def test_a_checkpoint_of_a_failed_journal_names_no_segment_that_the_disk_may_not
         assert state_of(on_seams(left, copy_of(disk, table)[1], segment_bytes=SMALL)) == state
 
 
-def noted(store: Store) -> int:
-    """What the header of the current segment says has been synced."""
+def synced_in_header(store: Store) -> int:
+    """Return the synced record number from the header of the current segment."""
     header = decode_header(store.core.disk.read(store.wal.journal._segment.name))
     assert header is not None
     return header.synced
@@ -145,29 +145,27 @@ def write_and_wait(store: Store, count: int) -> None:
         assert store.wal.synced_record == store.wal.last_record
 
 
-def test_the_header_is_not_written_for_each_record_that_is_waited_for(tmp_path: Path) -> None:
+def test_header_is_not_rewritten_for_each_synced_record(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s", durability="each")
     write_and_wait(store, 2)
-    before = noted(store)
+    before = synced_in_header(store)
     write_and_wait(store, 5)
-    assert noted(store) == before
+    assert synced_in_header(store) == before
     background = Background(store)
     background.start()
-    wait_for(
-        lambda: noted(store) == store.wal.last_record
-    )  # the round of the flusher that the last write has called for
+    wait_for(lambda: synced_in_header(store) == store.wal.last_record)  # the last write triggered a flusher round
     write_and_wait(store, 5)
-    wait_for(lambda: noted(store) == store.wal.last_record)
+    wait_for(lambda: synced_in_header(store) == store.wal.last_record)
     background.stop()
     store.close()
 
 
-@pytest.mark.parametrize("told", [False, True])
-def test_a_spoilt_last_record_is_damage_once_the_header_tells_of_it(tmp_path: Path, told: bool) -> None:
-    """Before that, and when it spoils all that follows the last note, it cannot be told from a torn tail."""
+@pytest.mark.parametrize("flushed", [False, True])
+def test_bad_last_record_is_corruption_once_the_header_marks_it_synced(tmp_path: Path, flushed: bool) -> None:
+    """Until then, corruption of everything after the recorded position is indistinguishable from a torn tail."""
     store = open_store(tmp_path / "s", durability="each")
     write_and_wait(store, 5)
-    if told:
+    if flushed:
         store.flush()
     name, last = store.wal.journal._segment.name, store.wal.journal.tail.offset - 1
     store.abandon()
@@ -176,15 +174,15 @@ def test_a_spoilt_last_record_is_damage_once_the_header_tells_of_it(tmp_path: Pa
         byte = file.read(1)[0]
         file.seek(last)
         file.write(bytes([byte ^ 1]))
-    if told:
+    if flushed:
         with pytest.raises(StoreDamaged, match="fails its checksum"):
             open_store(tmp_path / "s")
     else:
         assert len(rows_of(open_store(tmp_path / "s"))) == 4
 
 
-@pytest.mark.skipif(kernels.IMPLEMENTATION == "pure", reason="the pure kernels always go the long way")
-def test_the_short_way_takes_one_file_that_nobody_else_syncs(tmp_path: Path) -> None:
+@pytest.mark.skipif(kernels.IMPLEMENTATION == "pure", reason="the pure kernels have no fast path")
+def test_fast_path_sync_needs_a_single_segment_and_no_running_sync(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s", durability="each", segment_bytes=1 << 12)
     write_and_wait(store, 2)
     assert store.core.writer.sync()
@@ -201,13 +199,13 @@ def test_the_short_way_takes_one_file_that_nobody_else_syncs(tmp_path: Path) -> 
     assert not store.core.writer.sync()
 
 
-@pytest.mark.skipif(kernels.IMPLEMENTATION == "pure", reason="the pure kernels always go the long way")
-def test_a_sync_that_fails_on_the_short_way_ends_the_journal(tmp_path: Path) -> None:
+@pytest.mark.skipif(kernels.IMPLEMENTATION == "pure", reason="the pure kernels have no fast path")
+def test_failed_fast_path_sync_fails_the_wal(tmp_path: Path) -> None:
     store = open_store(tmp_path / "s", durability="each")
     write_and_wait(store, 2)
     store.transact("default", lambda txn: add(txn, "s", "last"), wait=False)
     reading, writing = os.pipe()
-    os.dup2(reading, store.wal.journal._segment.file)  # type: ignore[attr-defined]  # which nothing can sync
+    os.dup2(reading, store.wal.journal._segment.file)  # type: ignore[attr-defined]  # a pipe cannot be synced
     for _ in range(2):
         with pytest.raises(JournalFailed):
             store.wal.wait_durable(store.wal.last_record)
@@ -218,8 +216,8 @@ def test_a_sync_that_fails_on_the_short_way_ends_the_journal(tmp_path: Path) -> 
     store.close()
 
 
-def test_who_waits_for_the_disk_while_the_store_is_closed_has_it() -> None:
-    """Its write is there after the next start: an error would have it repeated."""
+def test_wait_durable_succeeds_after_close_for_a_written_record() -> None:
+    """The write is durable, so an error would make the caller repeat it."""
     store = on_seams(MemoryDisk(), MemoryMap())
     store.transact("a", lambda txn: add(txn, "s", 1))
     record = store.wal.last_record

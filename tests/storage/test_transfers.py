@@ -1,4 +1,4 @@
-"""Transfers between stores: exact ranges, whole claims, refusals that change nothing."""
+"""Deltas between stores contain exactly the missing rows, and an invalid delta is rejected without any effect."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ from tests.storage.helpers import (
     beyond,
     bucket_of,
     check_inner,
+    delta_chunks,
     element,
     increment,
-    lacking,
-    live_meaning,
     on_seams,
     open_store,
     publish,
     pull,
+    recomputed_digest,
     remove,
     rows_of,
     set_register,
@@ -73,12 +73,12 @@ def test_random_histories_converge_with_checkpoints_and_crashes() -> None:
         assert clocks[0] == clocks[1] == clocks[2]
         assert len({bucket_of(store).digest() for store in stores}) == 1
         for store in stores:
-            assert bucket_of(store).digest() == live_meaning(store)
+            assert bucket_of(store).digest() == recomputed_digest(store)
             check_inner(store)
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_lacking_is_what_a_brute_force_scan_finds(seed: int, tmp_path: Path) -> None:
+def test_delta_matches_a_brute_force_scan(seed: int, tmp_path: Path) -> None:
     rng = random.Random(seed)
     store, other = open_store(tmp_path / "a", seed=1, name="a"), open_store(seed=2, name="b")
     publish(store, other)
@@ -89,14 +89,14 @@ def test_lacking_is_what_a_brute_force_scan_finds(seed: int, tmp_path: Path) -> 
         if rng.random() < 0.2:
             store.checkpoint()
         clock = {actor: rng.randint(0, seq) for actor, seq in store.buckets.clock("default").items()}
-        parts = lacking(store, "default", clock, rng.choice([50, PART]), NO_BOUND)
+        parts = delta_chunks(store, "default", clock, rng.choice([50, PART]), NO_BOUND)
         assert parts is not None
-        inward = store.core.actors.to_indexes(clock)
-        expected = sorted(row for row in rows_of(store).items() if beyond(row[1], inward))
+        by_index = store.core.actors.to_indexes(clock)
+        expected = sorted(row for row in rows_of(store).items() if beyond(row[1], by_index))
         got = [row for part in parts for row in store.applier.decode("default", part).local(store.core.actors.index)]
         assert sorted(got) == expected
-    assert lacking(store, "default", {}, PART, 10) is None
-    assert lacking(store, "nowhere", {}, PART, NO_BOUND) == []
+    assert delta_chunks(store, "default", {}, PART, 10) is None
+    assert delta_chunks(store, "nowhere", {}, PART, NO_BOUND) == []
     store.close()
 
 
@@ -109,12 +109,12 @@ def test_a_second_delivery_changes_nothing_and_writes_no_record() -> None:
     assert b.wal.last_record == record
 
 
-def test_parts_name_few_enough_actors() -> None:
+def test_chunks_respect_the_actor_limit() -> None:
     a, b = pair(actors_per_part_max=3)
     for start in range(6):
         a.identity.new_actor()
         a.writes.transact("default", lambda txn, start=start: add(txn, "s", start), ignore_actor_limit=True)
-    parts = lacking(a, "default", {}, PART, NO_BOUND)
+    parts = delta_chunks(a, "default", {}, PART, NO_BOUND)
     assert parts is not None
     assert len(parts) > 1 and all(len(part.actors) <= 3 for part in parts)
     pull(b, a)
@@ -129,18 +129,18 @@ def test_conflicts_are_counted_and_remembered() -> None:
     (conflict,) = a.applier.conflicts
     assert conflict.winner == b.identity.actor() and conflict.loser == a.identity.actor()
     assert conflict.won_stamp > conflict.lost_stamp
-    assert pull(b, a).conflicts == 0, "a's row has met b's write by now"
+    assert pull(b, a).conflicts == 0, "a's row already includes b's write"
     assert rows_of(a).keys() == rows_of(b).keys()
     a.transact("default", lambda txn: set_register(txn, "r", "seen both"))
     assert pull(b, a).conflicts == 0
     assert a.counters["conflicts"] == 1
 
 
-def test_rows_beyond_the_claim_are_refused() -> None:
+def test_rows_beyond_the_senders_version_vector_are_rejected() -> None:
     a, b = pair()
     a.transact("default", lambda txn: [add(txn, "s", n) for n in range(3)])
     before = state_of(b)
-    (part,) = lacking(a, "default", {}, PART, NO_BOUND) or []
+    (part,) = delta_chunks(a, "default", {}, PART, NO_BOUND) or []
     for target in ({}, {a.identity.actor(): 2}, {a.identity.actor() + 1: 3}):
         with pytest.raises(BadTransfer):
             b.applier.apply("default", [b.applier.decode("default", part)], target, {}, 0)
@@ -149,7 +149,7 @@ def test_rows_beyond_the_claim_are_refused() -> None:
     assert b.counters["bad_transfer"] == 3
 
 
-def test_events_of_our_own_that_we_never_wrote_are_refused() -> None:
+def test_local_events_that_this_store_never_wrote_are_rejected() -> None:
     b = pair()[1]
     b.transact("default", lambda txn: add(txn, "s", 1))
     own = b.identity.actor()
@@ -169,7 +169,7 @@ def _one_row(seq: int) -> tuple[int, bytes, bytes]:
     return 1, *rows_pack([(b"s\0o\x01", presence_add(None, 0, seq))], {0: 0})
 
 
-def test_impossible_claims_are_refused() -> None:
+def test_invalid_version_vectors_are_rejected() -> None:
     _, b = pair()
     for target, floor, stamp in (
         ({0: 1}, {}, 0), ({5: 0}, {}, 0), ({5: -1}, {}, 0), ({2**64: 1}, {}, 0), ({5: 2**64}, {}, 0),
@@ -180,10 +180,10 @@ def test_impossible_claims_are_refused() -> None:
     assert b.buckets.clock("default") == {} and b.buckets.names() == []
 
 
-def test_parts_that_do_not_check_out_are_refused() -> None:
+def test_malformed_chunks_are_rejected() -> None:
     a, b = pair()
     a.transact("default", lambda txn: [add(txn, "s", n) for n in range(3)] + [set_register(txn, "r", {"k": [1]})])
-    (part,) = lacking(a, "default", {}, PART, NO_BOUND) or []
+    (part,) = delta_chunks(a, "default", {}, PART, NO_BOUND) or []
     bad = [
         PackedRows(part.actors, part.count + 1, part.keys, part.images),
         PackedRows(part.actors, part.count - 1, part.keys, part.images),
@@ -212,7 +212,7 @@ def test_parts_that_do_not_check_out_are_refused() -> None:
     assert b.buckets.clock("default") == {}
 
 
-def test_values_that_are_not_canonical_are_refused() -> None:
+def test_non_canonical_values_are_rejected() -> None:
     from crdtsync.kernels import latest_set, presence_add
 
     _, b = pair()
@@ -220,17 +220,17 @@ def test_values_that_are_not_canonical_are_refused() -> None:
         (b"r\0l", latest_set(None, 0, 1, 5, b"\xcc\x05")),  # 5 in a longer form
         (b"r\0l", latest_set(None, 0, 1, 5, b"\xc1")),
         (b"s\0o\xd9\x01a", presence_add(None, 0, 1)),
-        (b"s\0o\x80", presence_add(None, 0, 1)),  # a dict is no element
+        (b"s\0o\x80", presence_add(None, 0, 1)),  # a dict is not a valid element
     ]
     for row in rows:
         with pytest.raises(BadTransfer):
             b.applier.decode("default", PackedRows((5,), 1, *rows_pack([row], {0: 0})))
 
 
-def test_a_row_that_comes_twice_is_refused() -> None:
+def test_duplicate_row_is_rejected() -> None:
     a, b = pair()
     a.transact("default", lambda txn: add(txn, "s", 1))
-    (part,) = lacking(a, "default", {}, PART, NO_BOUND) or []
+    (part,) = delta_chunks(a, "default", {}, PART, NO_BOUND) or []
     staged = b.applier.decode("default", part)
     with pytest.raises(BadTransfer, match="twice"):
         b.applier.apply("default", [staged, staged], a.buckets.clock("default"), {}, 0)
@@ -238,13 +238,13 @@ def test_a_row_that_comes_twice_is_refused() -> None:
 
 
 def under_one_event(*items: int) -> PackedRows:
-    """A part with elements that one event is said to have added."""
+    """Return a chunk whose elements all claim to have been added by the same event."""
     rows = [(element("s", item), presence_add(None, 0, 1)) for item in items]
     return PackedRows((5,), len(rows), *rows_pack(rows, {0: 0}))
 
 
-def test_a_part_with_two_rows_under_one_event_is_refused() -> None:
-    """Of a push as of a long transfer: the log can name only one of them to others."""
+def test_chunk_with_two_rows_under_one_dot_is_rejected() -> None:
+    """This applies to deltas and snapshots alike: the event log can map a dot to only one row."""
     store = open_store()
     with pytest.raises(BadTransfer, match="one event"):
         store.applier.decode("default", under_one_event(1, 2))
@@ -252,7 +252,7 @@ def test_a_part_with_two_rows_under_one_event_is_refused() -> None:
 
 
 @pytest.mark.parametrize("long", [False, True])
-def test_two_parts_with_rows_under_one_event_do_not_stop_the_checkpoints(tmp_path: Path, long: bool) -> None:
+def test_two_chunks_with_rows_under_one_dot_do_not_break_checkpoints(tmp_path: Path, long: bool) -> None:
     store = open_store(tmp_path / "s")
     publish(store)
     staged = [store.applier.decode("default", under_one_event(item)) for item in (1, 2)]
@@ -267,11 +267,11 @@ def test_two_parts_with_rows_under_one_event_do_not_stop_the_checkpoints(tmp_pat
     assert len(rows_of(open_store(tmp_path / "s"))) == 2
 
 
-def test_removed_and_collected_rows_do_not_come_back() -> None:
+def test_removed_and_collected_rows_are_not_resurrected() -> None:
     a, b = pair()
     a.transact("default", lambda txn: add(txn, "s", 1))
     pull(b, a)
-    old = lacking(a, "default", {}, PART, NO_BOUND), a.buckets.clock("default")
+    old = delta_chunks(a, "default", {}, PART, NO_BOUND), a.buckets.clock("default")
     b.transact("default", lambda txn: remove(txn, "s", 1))
     pull(a, b)
     for store in (a, b):
@@ -283,7 +283,7 @@ def test_removed_and_collected_rows_do_not_come_back() -> None:
     assert a.buckets.floor("default") == b.buckets.floor("default") == b.buckets.clock("default")
 
 
-def test_a_private_store_keeps_one_actor_and_publishes_it_for_good(tmp_path: Path) -> None:
+def test_private_store_keeps_one_actor_and_publishing_is_permanent(tmp_path: Path) -> None:
     path = tmp_path / "s"
     for start in range(3):
         store = open_store(path, seed=start)
@@ -306,7 +306,7 @@ def test_a_private_store_keeps_one_actor_and_publishes_it_for_good(tmp_path: Pat
     store.close()
 
 
-def test_every_start_of_a_published_store_writes_under_a_new_actor(tmp_path: Path) -> None:
+def test_every_incarnation_of_a_published_store_writes_under_a_new_actor(tmp_path: Path) -> None:
     actors, starts = set(), []
     for start in range(4):
         store = open_store(tmp_path / "s", seed=start)
@@ -326,7 +326,7 @@ def test_every_start_of_a_published_store_writes_under_a_new_actor(tmp_path: Pat
     assert open_store(tmp_path / "s", seed=9).identity.start > before + 1000
 
 
-def test_publishing_forgets_the_private_floor() -> None:
+def test_publishing_clears_the_private_gc_horizon() -> None:
     store = open_store()
     store.transact("default", lambda txn: add(txn, "s", 1))
     store.transact("default", lambda txn: remove(txn, "s", 1))
@@ -336,7 +336,7 @@ def test_publishing_forgets_the_private_floor() -> None:
     assert store.buckets.floor("default") == {}
 
 
-def test_members_are_joined_and_kept(tmp_path: Path) -> None:
+def test_member_records_are_merged_and_persisted(tmp_path: Path) -> None:
     from crdtsync.membership.records import EVICTED, MEMBER, MemberRecord
 
     store = open_store(tmp_path / "s")
@@ -353,7 +353,7 @@ def test_members_are_joined_and_kept(tmp_path: Path) -> None:
     store.close()
 
 
-def test_every_state_and_ballot_of_a_member_is_kept(tmp_path: Path) -> None:
+def test_every_member_state_and_ballot_is_persisted(tmp_path: Path) -> None:
     from crdtsync.membership.records import RANK, Ballot, MemberRecord
 
     ballot = Ballot(proposer="a", epoch=2, start=3, number=4, victim="b", victim_epoch=5, config=2**64 - 1)
@@ -369,7 +369,7 @@ def test_every_state_and_ballot_of_a_member_is_kept(tmp_path: Path) -> None:
         store.close()
 
 
-def test_empty_parts_stage(tmp_path: Path) -> None:
+def test_empty_chunk_decodes_to_no_rows(tmp_path: Path) -> None:
     store = open_store()
     assert store.applier.decode("default", NO_ROWS).rows == []
     assert store.buckets.is_empty()

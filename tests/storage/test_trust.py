@@ -1,4 +1,4 @@
-"""A table that was not left in good order is verified before LMDB may touch it; garbage on a page ends no process."""
+"""After an unclean shutdown the table is verified before LMDB opens it, so a corrupt page cannot crash the process."""
 
 from __future__ import annotations
 
@@ -22,19 +22,19 @@ PAGE = 4096
 
 @pytest.fixture
 def verified(monkeypatch: pytest.MonkeyPatch) -> list[Path]:
-    """Tables that were verified."""
+    """Return a list that records each table that is verified."""
     seen: list[Path] = []
     problems = clean_shutdown.problems
 
-    def look(table: Path) -> list[str]:
+    def record(table: Path) -> list[str]:
         seen.append(table)
         return problems(table)
 
-    monkeypatch.setattr(clean_shutdown, "problems", look)
+    monkeypatch.setattr(clean_shutdown, "problems", record)
     return seen
 
 
-def closed(path: Path, count: int = 300) -> Store:
+def make_closed_store(path: Path, count: int = 300) -> Store:
     store = open_store(path)
     for turn in range(3):
         fill(store, turn, count)
@@ -47,8 +47,8 @@ def fill(store: Store, turn: int, count: int) -> None:
     store.transact("default", lambda txn: [add(txn, f"s{turn}", n) for n in range(count)])
 
 
-def opened(path: Path, verified: list[Path], **settings: Any) -> bool:
-    """Whether the next open verifies the table; it is closed again."""
+def open_verifies(path: Path, verified: list[Path], **settings: Any) -> bool:
+    """Open and close the store, and return whether opening it verified the table."""
     verified.clear()
     open_store(path, **settings).close()
     return bool(verified)
@@ -61,66 +61,64 @@ def crash(path: Path) -> None:
     store.abandon()
 
 
-def test_a_table_that_was_closed_is_not_verified(tmp_path: Path, verified: list[Path]) -> None:
-    closed(tmp_path)
-    assert not opened(tmp_path, verified)
-    assert check(tmp_path).ok  # which verifies, and changes nothing
-    assert not opened(tmp_path, verified)
-    assert opened(tmp_path, verified, verify_on_open="always")
+def test_cleanly_closed_table_is_not_verified(tmp_path: Path, verified: list[Path]) -> None:
+    make_closed_store(tmp_path)
+    assert not open_verifies(tmp_path, verified)
+    assert check(tmp_path).ok  # verifies the table, but changes nothing
+    assert not open_verifies(tmp_path, verified)
+    assert open_verifies(tmp_path, verified, verify_on_open="always")
 
 
 def test_a_table_that_changed_while_it_was_closed_is_verified(tmp_path: Path, verified: list[Path]) -> None:
-    closed(tmp_path)
+    make_closed_store(tmp_path)
     table = tmp_path / "table.mdb"
-    table.write_bytes(table.read_bytes())  # another time stamp is all that this leaves
-    assert opened(tmp_path, verified)
-    assert not opened(tmp_path, verified)
+    table.write_bytes(table.read_bytes())  # changes only the timestamp
+    assert open_verifies(tmp_path, verified)
+    assert not open_verifies(tmp_path, verified)
     for garbled in (b'{"closed": true, "size": "', b'{"closed": true, "boot": "\xe1"}'):
         (tmp_path / clean_shutdown.STATE_FILE).write_bytes(garbled)
-        assert opened(tmp_path, verified)
-    (tmp_path / clean_shutdown.STATE_FILE).unlink()  # as a store of an earlier version
-    assert opened(tmp_path, verified)
-    assert not opened(tmp_path, verified, verify_on_open="never")
+        assert open_verifies(tmp_path, verified)
+    (tmp_path / clean_shutdown.STATE_FILE).unlink()  # like a store from an earlier version
+    assert open_verifies(tmp_path, verified)
+    assert not open_verifies(tmp_path, verified, verify_on_open="never")
 
 
-def test_of_processes_that_end_in_the_middle_every_second_has_the_table_verified(
-    tmp_path: Path, verified: list[Path]
-) -> None:
-    closed(tmp_path)
+def test_table_is_verified_after_every_second_process_crash(tmp_path: Path, verified: list[Path]) -> None:
+    make_closed_store(tmp_path)
     crash(tmp_path)
     crash(tmp_path)
-    assert not verified, "the machine ran on, so nothing can have happened to the table"
+    assert not verified, "the machine did not reboot, so the table is intact"
     crash(tmp_path)
-    assert len(verified) == 1, "unless the table is what ended them"
+    assert len(verified) == 1, "repeated crashes may be caused by the table"
     crash(tmp_path)
     assert len(verified) == 1
     crash(tmp_path)
     assert len(verified) == 2
 
 
-@pytest.mark.parametrize("boot", ["another", None], ids=["another start", "nobody can tell"])
-def test_a_machine_that_stopped_has_the_table_verified(
+@pytest.mark.parametrize("boot", ["another", None], ids=["rebooted", "no boot id"])
+def test_table_is_verified_after_a_machine_crash(
     tmp_path: Path, verified: list[Path], monkeypatch: pytest.MonkeyPatch, boot: str | None
 ) -> None:
-    closed(tmp_path / "s")
+    make_closed_store(tmp_path / "s")
     where = tmp_path / "boot_id"
     where.write_text("one\n")
     monkeypatch.setattr(clean_shutdown, "BOOT", where if boot else tmp_path / "nowhere")
     crash(tmp_path / "s")
     if boot:
         where.write_text(boot)
-    assert opened(tmp_path / "s", verified)
+    assert open_verifies(tmp_path / "s", verified)
 
 
 def test_a_copy_of_a_table_in_use_is_verified(tmp_path: Path, verified: list[Path]) -> None:
     store = open_store(tmp_path / "s")
     shutil.copytree(tmp_path / "s", tmp_path / "copy")
     store.close()
-    assert opened(tmp_path / "copy", verified)
+    assert open_verifies(tmp_path / "copy", verified)
 
 
 def test_garbage_on_any_page_is_refused_or_harmless(tmp_path: Path) -> None:
-    store = closed(tmp_path / "sound", 60)
+    store = make_closed_store(tmp_path / "sound", 60)
     store = open_store(tmp_path / "sound")
     expected = state_of(store)
     store.close()
@@ -144,16 +142,16 @@ def test_garbage_on_any_page_is_refused_or_harmless(tmp_path: Path) -> None:
     assert refused >= pages // 2
 
 
-@pytest.mark.parametrize("spoilt", [b"middle\0e", b"middme\0g", b"middle\1g"], ids=["type", "name", "separator"])
-def test_a_damaged_key_that_keeps_its_place_is_found(spoilt: bytes, tmp_path: Path) -> None:
-    """LMDB's verifier sees keys in order, and a read of the counter never meets the row: it would count from 0."""
+@pytest.mark.parametrize("bad_key", [b"middle\0e", b"middme\0g", b"middle\1g"], ids=["type", "name", "separator"])
+def test_corrupt_key_that_keeps_its_sort_position_is_detected(bad_key: bytes, tmp_path: Path) -> None:
+    """LMDB's verifier sees ordered keys, and a read of the counter misses the row, so it would restart from 0."""
     with crdtsync.open(tmp_path) as node:
         for name in ("first", "middle", "tail"):
             node.gcounter(name).increment(7)
     table, bucket = tmp_path / "table.mdb", prefix(1)
-    table.write_bytes(table.read_bytes().replace(bucket + b"middle\0g", bucket + spoilt))
+    table.write_bytes(table.read_bytes().replace(bucket + b"middle\0g", bucket + bad_key))
     assert not clean_shutdown.problems(table)
-    for when in ("always", "never"):  # what was found is remembered
+    for when in ("always", "never"):  # the quarantine is persistent
         with crdtsync.open(tmp_path, verify_on_open=when) as node:
             with pytest.raises(RowDamaged):
                 _ = node.gcounter("middle").value
@@ -162,34 +160,34 @@ def test_a_damaged_key_that_keeps_its_place_is_found(spoilt: bytes, tmp_path: Pa
             assert node.gcounter("first").value == node.gcounter("tail").value == 7
 
 
-def test_a_verifier_that_stumbles_refuses(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_verifier_exception_fails_the_open(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     from lmdb import verify
 
-    closed(tmp_path)
+    make_closed_store(tmp_path)
 
-    def stumble(*args: Any, **kwargs: Any) -> None:
+    def fail(*args: Any, **kwargs: Any) -> None:
         raise IndexError("beyond")
 
-    monkeypatch.setattr(verify, "verify", stumble)
+    monkeypatch.setattr(verify, "verify", fail)
     with pytest.raises(StoreDamaged, match="verifier failed: beyond"):
         open_store(tmp_path, verify_on_open="always")
     open_store(tmp_path).close()
 
 
-def test_a_note_that_cannot_be_written_costs_a_verification(
+def test_unwritable_state_file_causes_a_verification(
     tmp_path: Path, verified: list[Path], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     def full(*args: Any) -> None:
         raise OSError(28, "No space left on device")
 
-    closed(tmp_path)
+    make_closed_store(tmp_path)
     with monkeypatch.context() as patched:
         patched.setattr(Path, "write_bytes", full)
         open_store(tmp_path).close()
     assert "verifies the table" in caplog.text
-    assert opened(tmp_path, verified)
+    assert open_verifies(tmp_path, verified)
 
 
-def test_the_setting_is_one_of_three() -> None:
+def test_verify_on_open_rejects_unknown_values() -> None:
     with pytest.raises(ConfigError, match="unclean, always, never"):
         config(verify_on_open="often").validate()
