@@ -12,7 +12,7 @@ from crdtsync.errors import TokenTooOld
 from crdtsync.storage.integrity.check import check
 from tests.storage.golden import GOLDEN, SETTINGS, describe, make
 from tests.storage.helpers import add, check_inner, open_store
-from tests.storage.test_deletions import changed_heads
+from tests.storage.test_deletion_log import changed_heads
 from tests.system.integration.released import Released, ReleasedError, unpack_release
 
 STORES = sorted(path for path in GOLDEN.parent.glob("storage-v*") if path.is_dir())

@@ -58,7 +58,7 @@ from tests.storage.interrupting import (
     raising_signal,
 )
 from tests.storage.test_runs import Backend, counter, value
-from tests.storage.test_syncing import SMALL, SlowDisk, write_and_wait
+from tests.storage.test_wal_sync import SMALL, SlowDisk, write_and_wait
 
 
 def test_interrupt_while_a_sync_waits_for_the_lock_aborts_the_sync() -> None:

@@ -24,7 +24,7 @@ from tests.storage.test_interrupts import (
     store_with_gc_horizon,
 )
 from tests.storage.test_runs import COMPILED, counter, value
-from tests.storage.test_syncing import SlowDisk
+from tests.storage.test_wal_sync import SlowDisk
 
 testing = pytest.importorskip("_testcapi")
 pytestmark = [

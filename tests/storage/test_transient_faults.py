@@ -33,7 +33,7 @@ from tests.storage.helpers import (
 from tests.storage.interrupting import Interrupted
 from tests.storage.test_background import wait_for
 from tests.storage.test_damage import damaged_pair, repair
-from tests.storage.test_syncing import SMALL, SlowDisk
+from tests.storage.test_wal_sync import SMALL, SlowDisk
 
 SEGMENT = 1 << 16
 

@@ -13,7 +13,7 @@ import pytest
 from crdtsync.storage.table.kv import MemoryMap
 from tests.storage.helpers import add, on_seams, open_store
 from tests.storage.test_runs import COMPILED
-from tests.storage.test_syncing import SlowDisk
+from tests.storage.test_wal_sync import SlowDisk
 
 MAX_FAILURES = 100  # the handler stops raising after this many records, so that a failing test terminates
 
