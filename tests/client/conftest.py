@@ -1,4 +1,4 @@
-"""Served nodes for clients: in this process, behind proxies that break, and as processes that are killed."""
+"""Fixtures that serve nodes to clients: in-process behind a fault-injecting proxy, or as a killable subprocess."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ import pytest
 import crdtsync
 from crdtsync.devtools.demo.proxy import Proxy
 
-DEADLINE = 30.0  # s before a condition counts as never met
+DEADLINE = 30.0  # seconds to wait for a condition
 QUICK = {"heartbeat_interval": 0.1, "pull_interval": 0.1, "reconnect_max": 0.2, "close_timeout": 1.0}
 SERVE = """
 import sys, crdtsync
@@ -33,7 +33,7 @@ def until(condition: Callable[[], Any], what: str) -> None:
     """Wait for a condition."""
     end = time.monotonic() + DEADLINE
     while not condition():
-        assert time.monotonic() < end, f"never: {what}"
+        assert time.monotonic() < end, f"timed out waiting for: {what}"
         time.sleep(0.005)
 
 
@@ -69,7 +69,7 @@ def cluster(stack: ExitStack) -> list[Served]:
 
 
 class Process:
-    """A node that runs as a process, with a directory and an address that stay."""
+    """A node in a subprocess. It keeps its directory and address across restarts."""
 
     def __init__(self, directory: Path, name: str = "a") -> None:
         self._directory, self._name = directory, name
@@ -87,7 +87,7 @@ class Process:
         assert self._running.stdout.readline() == "ready\n"
 
     def kill(self) -> None:
-        """kill -9."""
+        """Kill the node with SIGKILL."""
         if self._running is not None:
             self._running.send_signal(signal.SIGKILL)
             self._running.wait()

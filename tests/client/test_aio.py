@@ -1,4 +1,4 @@
-"""The asyncio client: the same behaviour, awaited."""
+"""The asyncio client, which must behave like the blocking one."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ async def connected(served: Served, **settings: Any) -> AsyncIterator[AsyncClien
         yield client
 
 
-def test_every_handle(served: Served) -> None:
+def test_every_handle_type_reads_and_writes(served: Served) -> None:
     async def main() -> None:
         async with connected(served) as client:
             await client.gcounter("c").increment(4)
@@ -96,18 +96,18 @@ def test_every_handle(served: Served) -> None:
     run(main())
 
 
-def test_twins_have_all_verbs_of_their_handles(crdtsync_node: crdtsync.Node) -> None:
-    for plain in (type(getattr(crdtsync_node, name)("k")) for name in BY_NAME):
-        twin = getattr(handles, f"Async{plain.__name__}")
-        assert twin.KIND is plain
-        for verb, member in vars(plain).items():
-            if not verb.startswith("_") and inspect.isfunction(member) and verb != "fields":
-                assert inspect.iscoroutinefunction(getattr(twin, verb))
-                assert getattr(twin, verb).__doc__ == member.__doc__
-        assert hasattr(twin, "value")
+def test_async_handles_have_every_method_of_the_sync_handles(crdtsync_node: crdtsync.Node) -> None:
+    for sync_class in (type(getattr(crdtsync_node, name)("k")) for name in BY_NAME):
+        async_class = getattr(handles, f"Async{sync_class.__name__}")
+        assert async_class.KIND is sync_class
+        for method, member in vars(sync_class).items():
+            if not method.startswith("_") and inspect.isfunction(member) and method != "fields":
+                assert inspect.iscoroutinefunction(getattr(async_class, method))
+                assert getattr(async_class, method).__doc__ == member.__doc__
+        assert hasattr(async_class, "value")
 
 
-def test_bad_calls_are_refused_before_they_are_sent(served: Served) -> None:
+def test_invalid_calls_are_rejected_before_sending(served: Served) -> None:
     async def main() -> None:
         async with connected(served) as client:
             before = served.server.status()["methods"].get("Data.Apply")
@@ -146,7 +146,7 @@ def test_batches(served: Served) -> None:
                 async with client.bucket("default").batch():
                     await client.orset("s").remove("x")
                 await asyncio.create_task(client.pncounter("b").increment())  # another task is not in the batch
-                assert await client.pncounter("a").value() == 0, "reads see the state before"
+                assert await client.pncounter("a").value() == 0, "reads see the state before the batch"
                 assert await client.pncounter("b").value() == 1
                 with pytest.raises(BatchMisuse):
                     await client.bucket("other").flag("f").enable()
@@ -173,7 +173,7 @@ def test_batches(served: Served) -> None:
     run(main())
 
 
-def test_listings_and_where_the_node_stands(served: Served) -> None:
+def test_listings_digests_and_tokens_match_the_node(served: Served) -> None:
     async def main() -> None:
         async with connected(served, page_items=10) as client:
             for number in range(35):
@@ -200,7 +200,7 @@ def test_listings_and_where_the_node_stands(served: Served) -> None:
     run(main())
 
 
-def test_watching(served: Served) -> None:
+def test_watch_delivers_changes_across_a_reconnect(served: Served) -> None:
     async def main() -> None:
         async with connected(served, backoff_max=0.1) as client:
             with client.deadline(5.0):
@@ -210,16 +210,16 @@ def test_watching(served: Served) -> None:
             with client.deadline(0.0), pytest.raises(DeadlineExceeded):
                 await client.token()
             asyncio.get_running_loop().call_later(0.01, served.node.pncounter("k1").increment)
-            told = [await anext(changes)]
+            received = [await anext(changes)]
             served.proxy.cut()
             served.node.pncounter("k2").increment()
             served.proxy.heal()
             async for change in changes:
-                told.append(change)
+                received.append(change)
                 if change.key == "k2":
                     break
-            assert {(change.key, change.value) for change in told} == {("k1", 1), ("k2", 1)}
-            assert changes.token == told[-1].token
+            assert {(change.key, change.value) for change in received} == {("k1", 1), ("k2", 1)}
+            assert changes.token == received[-1].token
             assert client.status()["counters"]["watch_reconnects"] > 0
             with pytest.raises(InvalidKey):
                 client.watch("\0")
@@ -233,7 +233,7 @@ def test_watching(served: Served) -> None:
     run(main())
 
 
-def test_a_task_that_watches_and_is_cancelled_leaves_nothing_behind(served: Served) -> None:
+def test_cancelling_a_watching_task_releases_the_watcher(served: Served) -> None:
     async def follow(source: Any) -> None:
         async for _ in source.watch("k"):
             pass
@@ -252,7 +252,7 @@ def test_a_task_that_watches_and_is_cancelled_leaves_nothing_behind(served: Serv
     run(main())
 
 
-def test_streams(served: Served) -> None:
+def test_write_streams(served: Served) -> None:
     async def main() -> None:
         async with connected(served, backoff_max=0.05, stream_operations=10, stream_window=8) as client:
             await client.map("m").lwwregister("f").set(1)
@@ -273,11 +273,11 @@ def test_streams(served: Served) -> None:
                     stream.batch()
             assert await client.gcounter("k").value() == 3_000
             assert client.status()["counters"]["stream_reconnects"] > 0
-            async with client.stream() as stream:  # a call's rows go into the stream's batches
+            async with client.stream() as stream:  # bulk operations are split across the stream's batches
                 keys = [f"bulk:{number}" for number in range(95)]
                 await stream.increment_many(keys, range(95), type="gcounter")
                 await stream.flush()
-                assert stream.answered == 94, "a step of 0 is no operation"
+                assert stream.answered == 94, "an increment of 0 is not sent"
             assert (await client.read_many(keys, type="gcounter")).tolist() == list(range(95))
             with pytest.raises(ZeroDivisionError):
                 async with client.stream() as stream:
@@ -288,7 +288,7 @@ def test_streams(served: Served) -> None:
     run(main())
 
 
-def test_what_waits_ends_when_the_client_is_closed_or_the_task_cancelled(served: Served) -> None:
+def test_pending_calls_end_on_close_or_cancellation(served: Served) -> None:
     async def main() -> None:
         served.node.gcounter("k").increment()
         served.node.sessions.lost = lambda clocks: False
@@ -315,15 +315,15 @@ def test_what_waits_ends_when_the_client_is_closed_or_the_task_cancelled(served:
 
 
 async def count(client: AsyncClient, request_id: str) -> bool:
-    """Increment a counter under an id; whether that had been done before."""
+    """Increment a counter under `request_id`, and return whether the request was a duplicate."""
     async with client.batch(request_id=request_id) as batch:
         await client.gcounter("k").increment()
     return batch.repeated
 
 
 @pytest.mark.parametrize("times", [1, 2])
-def test_a_cancelled_write_is_open_when_its_caller_goes_on(served: Served, times: int) -> None:
-    """Also while gRPC's loop is busy, and when it is cancelled again: a retry must find who may have taken it."""
+def test_cancelled_write_is_recorded_as_unsettled_before_the_caller_resumes(served: Served, times: int) -> None:
+    """Even if gRPC's loop is busy or the task is cancelled twice, a retry must find the node that may have it."""
 
     async def main() -> None:
         async with connected(served) as client:
@@ -345,12 +345,12 @@ def test_a_cancelled_write_is_open_when_its_caller_goes_on(served: Served, times
     run(main())
 
 
-def test_an_answer_that_comes_too_late_to_be_heard_leaves_the_write_open(served: Served) -> None:
+def test_write_cancelled_before_its_response_is_read_stays_unsettled(served: Served) -> None:
     async def main() -> None:
         async with connected(served) as client:
             writing = asyncio.create_task(count(client, "mine"))
             await asyncio.sleep(0)
-            until(lambda: client.status()["unsettled"], "the answer")  # while this loop does nothing else
+            until(lambda: client.status()["unsettled"], "the response")  # blocks this event loop
             writing.cancel()
             with pytest.raises(asyncio.CancelledError):
                 await writing
@@ -361,8 +361,8 @@ def test_an_answer_that_comes_too_late_to_be_heard_leaves_the_write_open(served:
     run(main())
 
 
-def test_what_is_cancelled_at_once_does_what_needs_no_waiting() -> None:
-    """As to take in an answer of a stream: nobody else would, and later ones would be taken for it."""
+def test_coroutine_cancelled_at_once_still_runs_to_its_first_await() -> None:
+    """That step may consume a stream's response. If it were skipped, later responses would be mismatched."""
     done: list[str] = []
 
     async def work() -> None:
@@ -372,17 +372,17 @@ def test_what_is_cancelled_at_once_does_what_needs_no_waiting() -> None:
 
     async def main() -> None:
         shared_loop().call_soon_threadsafe(time.sleep, 0.02)
-        hopping = asyncio.create_task(on_grpc_loop(work()))
+        task = asyncio.create_task(on_grpc_loop(work()))
         await asyncio.sleep(0)
-        hopping.cancel()
+        task.cancel()
         with pytest.raises(asyncio.CancelledError):
-            await hopping
+            await task
 
     run(main())
     assert done == ["this"]
 
 
-def test_many_calls_at_a_time(served: Served) -> None:
+def test_concurrent_calls_are_all_applied(served: Served) -> None:
     async def main() -> None:
         async with connected(served) as client:
             await asyncio.gather(*(client.gcounter("c").increment() for _ in range(300)))
@@ -391,7 +391,7 @@ def test_many_calls_at_a_time(served: Served) -> None:
     run(main())
 
 
-def test_failures(cluster: list[Served]) -> None:
+def test_failover_and_retry_after_an_unknown_outcome(cluster: list[Served]) -> None:
     a, b = cluster
 
     async def main() -> None:
@@ -417,7 +417,7 @@ def test_failures(cluster: list[Served]) -> None:
     run(main())
 
 
-def test_nobody_there(served: Served) -> None:
+def test_connect_raises_unreachable_if_nothing_listens(served: Served) -> None:
     async def main() -> None:
         served.proxy.close()
         with pytest.raises(Unreachable):
@@ -426,7 +426,7 @@ def test_nobody_there(served: Served) -> None:
     run(main())
 
 
-def test_a_watch_that_is_closed_as_it_begins_ends(served: Served) -> None:
+def test_watch_closed_while_starting_ends(served: Served) -> None:
     async def closed(watcher: AsyncWatcher) -> None:
         watcher.close()
 
@@ -434,13 +434,13 @@ def test_a_watch_that_is_closed_as_it_begins_ends(served: Served) -> None:
         async with crdtsync.aio.connect(served.address, timeout=DEADLINE * 10) as client:
             watcher = client.watch()
             reading = asyncio.create_task(watcher.next())
-            await asyncio.create_task(closed(watcher))  # before the task that takes in has had its first turn
+            await asyncio.create_task(closed(watcher))  # before the receiving task has first run
             assert await asyncio.wait_for(reading, DEADLINE) is None
 
     run(main())
 
 
-def test_a_watch_that_cannot_begin_ends(served: Served) -> None:
+def test_watch_that_cannot_start_raises(served: Served) -> None:
     async def main() -> None:
         async with connected(served, timeout=0.3, backoff_max=0.05) as client, asyncio.timeout(DEADLINE):
             served.proxy.cut()

@@ -1,4 +1,4 @@
-"""What a call does when something fails, line by line of the table in docs/guide/client.md, and by the dice."""
+"""Retries and failover: each row of the failure table in docs/guide/client.md, then random faults."""
 
 from __future__ import annotations
 
@@ -47,13 +47,13 @@ def read(world: World) -> int:
 
 
 def once(fault: str, method: str, node: str = "n1") -> Any:
-    """A fault that comes once."""
+    """Return a fault function that injects `fault` once."""
     left = [fault]
     return lambda at, asked: left.pop() if left and asked == method and at.name == node else ""
 
 
-def test_what_is_refused_to_the_end_is_not_sent_once_more_without_time() -> None:
-    """The node's answer would not come in time, and a write that was refused each time be in doubt."""
+def test_rejected_write_is_not_retried_at_the_deadline() -> None:
+    """The last attempt would time out, and a write that was always rejected would get an unknown outcome."""
     world, asked = World(1, timeout=1.0), []
 
     def refuse(node: FakeNode, method: str) -> str:
@@ -66,7 +66,7 @@ def test_what_is_refused_to_the_end_is_not_sent_once_more_without_time() -> None
     assert len(asked) > 3 and max(asked) < 1.0
 
 
-def test_a_node_that_lags_does_not_take_the_time_of_the_next() -> None:
+def test_lagging_node_does_not_use_up_the_deadline() -> None:
     world = World(3, timeout=6.0, attempt_timeout=1.0)
     write(world)
     first, second, third = world.nodes.values()
@@ -75,17 +75,17 @@ def test_a_node_that_lags_does_not_take_the_time_of_the_next() -> None:
     assert read(world) == 1 and world.time < 2.0
 
 
-def test_calls_beyond_the_limit_of_grpc_were_not_taken() -> None:
+def test_grpc_concurrency_limit_is_a_retryable_rejection() -> None:
     failure = failed(Status("RESOURCE_EXHAUSTED", "Concurrent RPC limit exceeded!"))
     assert isinstance(failure.error, ServerBusy) and not failure.maybe_applied and not failure.final
 
 
 def total(world: World) -> int:
-    return sum(sum(node.carried_out.values()) for node in world.nodes.values())
+    return sum(sum(node.applied.values()) for node in world.nodes.values())
 
 
 @pytest.mark.parametrize("fault", ["refused", "before", "after", "late", "StartingOver", "ServerBusy", "Overloaded"])
-def test_a_read_goes_to_the_next_node(fault: str) -> None:
+def test_read_fails_over(fault: str) -> None:
     world = World(2)
     world.fault = once(fault, "Read")
     assert read(world) == 0
@@ -98,7 +98,7 @@ def test_a_read_goes_to_the_next_node(fault: str) -> None:
     [("refused", "Apply"), ("StartingOver", "Apply"), ("Unavailable", "Apply"), ("Overloaded", "Apply"),
      ("before", "Describe"), ("after", "Describe"), ("late", "Describe")],
 )  # fmt: skip
-def test_a_write_that_nobody_has_goes_to_the_next_node(fault: str, where: str) -> None:
+def test_write_that_was_not_applied_fails_over(fault: str, where: str) -> None:
     world = World(2)
     world.fault = once(fault, where)
     write(world)
@@ -106,7 +106,7 @@ def test_a_write_that_nobody_has_goes_to_the_next_node(fault: str, where: str) -
 
 
 @pytest.mark.parametrize("fault", ["before", "after", "late", "Closed"])
-def test_a_write_that_may_have_been_taken_goes_to_the_same_node_again(fault: str) -> None:
+def test_write_that_may_have_been_applied_is_retried_on_the_same_node(fault: str) -> None:
     world = World(2)
     world.fault = once(fault, "Apply")
     answer = write(world)
@@ -116,7 +116,7 @@ def test_a_write_that_may_have_been_taken_goes_to_the_same_node_again(fault: str
 
 
 @pytest.mark.parametrize("fault", ["before", "after"])
-def test_a_node_that_stays_away_leaves_the_outcome_unknown(fault: str) -> None:
+def test_node_that_stays_down_leaves_the_outcome_unknown(fault: str) -> None:
     world = World(2)
     down = world.nodes["127.0.0.1:1"]
     world.fault = once(fault + "!", "Apply")
@@ -124,20 +124,20 @@ def test_a_node_that_stays_away_leaves_the_outcome_unknown(fault: str) -> None:
         write(world)
     error = caught.value
     assert (error.node, error.address, error.bucket) == ("n1", "127.0.0.1:1", "default")
-    assert world.nodes["127.0.0.1:2"].carried_out == {}
+    assert world.nodes["127.0.0.1:2"].applied == {}
     assert "applied once or not at all" in str(error)
     assert error.request_id in str(error)
     write(world)
-    assert world.sent[-1] == ("n2", "Apply"), "other writes go on elsewhere"
+    assert world.sent[-1] == ("n2", "Apply"), "other writes fail over"
     down.reachable, world.fault = True, lambda node, method: ""
     write(world, request_id=error.request_id)
-    assert world.sent[-1] == ("n1", "Apply"), "this one goes to the node that may have it"
-    assert down.carried_out[error.request_id] == 1
+    assert world.sent[-1] == ("n1", "Apply"), "the retry goes to the node that may have applied it"
+    assert down.applied[error.request_id] == 1
     assert world.caller.status()["unsettled"] == 0
 
 
 def interrupt(world: World, request_id: str | None) -> None:
-    """Begin a write, and leave it once a node has taken it."""
+    """Start a write, and abandon it once a node has applied it."""
     steps = rpcs.write(world.caller, "default", INCREMENT, request_id, False)
     step = next(steps)
     while getattr(step, "method", "") != "Apply":
@@ -146,27 +146,27 @@ def interrupt(world: World, request_id: str | None) -> None:
     steps.close()
 
 
-def test_an_interrupted_write_goes_to_the_same_node_again() -> None:
+def test_interrupted_write_is_retried_on_the_same_node() -> None:
     world = World(2)
     first, second = world.nodes.values()
     interrupt(world, "order-17")
     assert world.caller.status()["unsettled"] == 1
     world.caller.nodes.fail_over(world.caller.nodes.current)
     assert write(world, request_id="order-17").repeated
-    assert (first.carried_out["order-17"], second.carried_out) == (1, {})
+    assert (first.applied["order-17"], second.applied) == (1, {})
     assert world.caller.status()["unsettled"] == 0
 
 
-def test_interrupted_writes_without_an_id_of_the_caller_are_not_kept() -> None:
-    """Nobody can repeat them, and they would push out ids that somebody can."""
+def test_interrupted_writes_without_an_explicit_request_id_are_not_tracked() -> None:
+    """The caller cannot retry them, and they would evict the ids of writes that it can retry."""
     world = World(2)
     interrupt(world, "order-17")
     interrupt(world, None)
     assert (total(world), world.caller.status()["unsettled"]) == (2, 1)
 
 
-def test_a_stream_that_is_ended_unread_goes_to_the_same_node_again() -> None:
-    """The node has carried out what it could not tell any more."""
+def test_stream_ended_for_not_reading_resumes_on_the_same_node() -> None:
+    """The node may have applied batches whose responses it could no longer send."""
     world = World(2)
     first, second = world.nodes.values()
     batching = WriteStreamState(world.caller, "default")
@@ -182,13 +182,13 @@ def test_a_stream_that_is_ended_unread_goes_to_the_same_node_again() -> None:
         world.run(batching.settle())
     with pytest.raises(OutcomeUnknown):
         world.run(batching.resume())
-    assert second.carried_out == {}
+    assert second.applied == {}
     first.reachable = True
     world.run(batching.resume())
-    assert (first.carried_out[batch.request_id], batching.answered, len(world.caller.unsettled)) == (1, 1, 0)
+    assert (first.applied[batch.request_id], batching.answered, len(world.caller.unsettled)) == (1, 1, 0)
 
 
-def test_another_node_at_the_address_does_not_know_the_request() -> None:
+def test_write_is_not_retried_on_another_node_at_the_same_address() -> None:
     world = World(1)
 
     def fail(node: FakeNode, method: str) -> str:
@@ -203,7 +203,7 @@ def test_another_node_at_the_address_does_not_know_the_request() -> None:
     assert total(world) == 1
 
 
-def test_a_fresh_directory_under_the_old_name_does_not_know_the_request() -> None:
+def test_write_is_not_retried_on_a_new_store_with_the_same_name() -> None:
     world = World(1)
     (node,) = world.nodes.values()
     world.fault = once("after!", "Apply")
@@ -217,7 +217,7 @@ def test_a_fresh_directory_under_the_old_name_does_not_know_the_request() -> Non
     assert total(world) == 1
 
 
-def test_a_restart_knows_the_request() -> None:
+def test_retry_is_deduplicated_after_a_restart() -> None:
     world = World(1)
     (node,) = world.nodes.values()
     world.fault = once("after!", "Apply")
@@ -229,8 +229,8 @@ def test_a_restart_knows_the_request() -> None:
     assert total(world) == 1
 
 
-def test_a_connection_that_moves_in_silence_is_noticed_by_the_next_call() -> None:
-    """To a node that lacks what was written, and to a later start that lost it: both are waited for."""
+def test_silent_reconnect_is_detected_by_the_next_call() -> None:
+    """The call waits for the session, both on another node and on a new incarnation that lost the write."""
     for restart in (False, True):
         world = World(1)
         (node,), other = world.nodes.values(), FakeNode(2)
@@ -247,14 +247,14 @@ def test_a_connection_that_moves_in_silence_is_noticed_by_the_next_call() -> Non
         assert world.caller.counters.plain()["silent_reconnects"] == 1
 
 
-def test_a_write_is_not_sent_again_over_a_connection_that_has_moved_in_silence() -> None:
+def test_write_is_not_retried_after_a_silent_reconnect_to_another_node() -> None:
     world = World(1)
     other = FakeNode(2)
 
     def fault(node: FakeNode, method: str) -> str:
         if method != "Apply":
             return ""
-        if node.carried_out:  # it has said who it is once more, and then the connection moves
+        if node.applied:  # the node has answered Describe again, and now the connection moves
             world.nodes["127.0.0.1:1"] = other
             return ""
         return "after"
@@ -262,11 +262,11 @@ def test_a_write_is_not_sent_again_over_a_connection_that_has_moved_in_silence()
     world.fault = fault
     with pytest.raises(OutcomeUnknown, match=r"n1 .* now leads to node n2"):
         write(world)
-    assert (total(world), other.carried_out) == (0, {})
+    assert (total(world), other.applied) == (0, {})
 
 
-def test_an_address_that_leads_to_nodes_in_turn_is_given_up() -> None:
-    """A balancer that does so for every call keeps no session; the next address may be a better one."""
+def test_round_robin_address_is_abandoned() -> None:
+    """A session cannot work through a balancer that switches nodes on every call, so the next address is tried."""
     world = World(2, attempts=6)
     first, turn = [world.nodes["127.0.0.1:1"], FakeNode(3)], iter(range(1000))
 
@@ -277,10 +277,10 @@ def test_an_address_that_leads_to_nodes_in_turn_is_given_up() -> None:
     world.fault = fault
     write(world)
     assert world.caller.nodes.current.name == "n2"
-    assert sum(node.carried_out.total() for node in [*first, *world.nodes.values()]) == 1
+    assert sum(node.applied.total() for node in [*first, *world.nodes.values()]) == 1
 
 
-def test_what_a_node_refuses_is_raised() -> None:
+def test_rejection_by_the_node_is_raised() -> None:
     world = World(2)
     world.fault = lambda node, method: "FieldTypeError" if method == "Apply" else ""
     with pytest.raises(FieldTypeError):
@@ -291,7 +291,7 @@ def test_what_a_node_refuses_is_raised() -> None:
         write(world)
 
 
-def test_a_refusal_after_a_lost_answer_is_believed_only_if_it_is_about_the_operations() -> None:
+def test_rejection_after_a_lost_response_is_final_only_if_about_the_operations() -> None:
     for name, expected in (("FieldTypeError", FieldTypeError), ("KeyError", KeyError), ("DiskFull", OutcomeUnknown),
                            ("StartingOver", OutcomeUnknown)):  # fmt: skip
         world = World(2)
@@ -302,7 +302,7 @@ def test_a_refusal_after_a_lost_answer_is_believed_only_if_it_is_about_the_opera
         assert len(world.caller.unsettled) == (expected is OutcomeUnknown)
 
 
-def test_idempotent_writes_go_elsewhere_when_that_is_allowed() -> None:
+def test_idempotent_writes_fail_over_if_allowed() -> None:
     for settings, operations, request_id, goes in (
         ({}, ADD, None, False), ({"retry_elsewhere": "idempotent"}, ADD, None, True),
         ({"retry_elsewhere": "idempotent"}, ADD, "chosen", False),
@@ -314,7 +314,7 @@ def test_idempotent_writes_go_elsewhere_when_that_is_allowed() -> None:
         assert world.sent[-1] == ("n2" if goes else "n1", "Apply")
 
 
-def test_nobody_answers() -> None:
+def test_unreachable_is_raised_after_bounded_backoff() -> None:
     world = World(3)
     world.fault = lambda node, method: "refused"
     with pytest.raises(Unreachable, match=r"127\.0\.0\.1:3"):
@@ -325,7 +325,7 @@ def test_nobody_answers() -> None:
 
 
 @pytest.mark.parametrize("count", [1, 3])
-def test_nodes_that_have_all_left_are_not_waited_for(count: int) -> None:
+def test_write_fails_without_backoff_if_all_nodes_have_left(count: int) -> None:
     world = World(count)
     asked: list[str] = []
 
@@ -342,8 +342,8 @@ def test_nodes_that_have_all_left_are_not_waited_for(count: int) -> None:
     assert len(world.caller.unsettled) == 0
 
 
-def test_a_node_that_has_left_may_still_have_the_write() -> None:
-    """It was sent before: that the node takes no more says nothing of what it took."""
+def test_node_that_has_left_may_have_applied_an_earlier_attempt() -> None:
+    """A node that rejects writes now may still have applied the first attempt."""
     world = World(2)
     faults = iter(["before"])
     world.fault = lambda node, method: next(faults, "MembershipMisuse") if method == "Apply" else ""
@@ -352,7 +352,7 @@ def test_a_node_that_has_left_may_still_have_the_write() -> None:
     assert len(world.caller.unsettled) == 1
 
 
-def test_the_deadline() -> None:
+def test_timeout_bounds_reads_and_writes() -> None:
     world = World(1)
     world.fault = lambda node, method: "late" if method == "Read" else ""
     with pytest.raises(DeadlineExceeded) as caught:
@@ -365,7 +365,7 @@ def test_the_deadline() -> None:
     assert total(world) == 1
 
 
-def test_a_deadline_around_several_calls() -> None:
+def test_deadline_spans_several_calls() -> None:
     world = World(1)
     with world.caller.deadline(2.0):
         assert read(world) == 0
@@ -392,7 +392,7 @@ def test_attempts_are_bounded() -> None:
     assert len(asked) == 3
 
 
-def test_you_read_your_writes_after_a_failover() -> None:
+def test_read_your_writes_holds_after_a_failover() -> None:
     world = World(2)
     one, two = world.nodes.values()
     write(world)
@@ -411,7 +411,7 @@ def test_you_read_your_writes_after_a_failover() -> None:
     assert read(world) == 2
 
 
-def test_a_node_that_lags_is_passed_over() -> None:
+def test_lagging_node_is_skipped() -> None:
     world = World(3)
     one, _, three = world.nodes.values()
     write(world)
@@ -421,7 +421,7 @@ def test_a_node_that_lags_is_passed_over() -> None:
     assert world.caller.nodes.current.name == "n3"
 
 
-def test_what_was_read_counts_if_asked_for() -> None:
+def test_session_tracks_reads_only_in_reads_mode() -> None:
     for mode, waits in (("writes", False), ("reads", True), ("none", False)):
         world = World(2, session=mode)
         one, two = world.nodes.values()
@@ -437,8 +437,8 @@ def test_what_was_read_counts_if_asked_for() -> None:
         assert read(world) == 3
 
 
-def test_tokens_of_a_store_that_gets_its_first_peer_are_had_anew() -> None:
-    """Its old ones carry its name, and mean nothing to the peer."""
+def test_tokens_are_refreshed_when_a_standalone_node_gets_its_first_peer() -> None:
+    """The old tokens carry the node's name instead of a cluster id, so the peer cannot use them."""
     world = World(2)
     one, two = world.nodes.values()
     one.cluster = one.name  # type: ignore[assignment]
@@ -455,8 +455,8 @@ def test_tokens_of_a_store_that_gets_its_first_peer_are_had_anew() -> None:
 
 
 @pytest.mark.parametrize("elsewhere", [True, False], ids=["another node answers", "nobody answers"])
-def test_tokens_that_cannot_be_had_anew_are_lost_and_the_write_is_not(elsewhere: bool) -> None:
-    """The node goes away between the write and the question for its older tokens."""
+def test_failed_token_refresh_loses_the_session_but_not_the_write(elsewhere: bool) -> None:
+    """The node goes down between the write and the request that refreshes the older tokens."""
     world = World(2, timeout=1.0)
     one, two = world.nodes.values()
     one.cluster = one.name  # type: ignore[assignment]
@@ -483,7 +483,7 @@ def test_tokens_that_cannot_be_had_anew_are_lost_and_the_write_is_not(elsewhere:
     assert read(world) == 2
 
 
-def test_a_session_that_no_node_can_have_ends_with_forget() -> None:
+def test_forget_clears_a_session_that_no_node_can_satisfy() -> None:
     for name, error in (("TokenLost", TokenLost), ("InvalidToken", InvalidToken)):
         world = World(2)
         write(world)
@@ -510,7 +510,7 @@ def test_nodes_of_another_cluster_are_not_used() -> None:
     lambda caller: rpcs.elements(caller, "default", keys.top("s", gset.CODE), b"", 10),
     lambda caller: rpcs.fields(caller, "default", keys.top("m", BY_NAME["map"].code)),
 ])  # fmt: skip
-def test_a_node_that_pages_for_ever_is_not_followed(ask: Any) -> None:
+def test_endless_pagination_raises_bad_frame(ask: Any) -> None:
     world = World(1)
     pages = iter([pb.Elements(cursor=b"x")] * 10)
     next(iter(world.nodes.values())).read = lambda request: pb.ReadResponse(results=[pb.Result(elements=next(pages))])
@@ -519,7 +519,7 @@ def test_a_node_that_pages_for_ever_is_not_followed(ask: Any) -> None:
     assert world.caller.counters.plain()["bad_frame"] == 1
 
 
-def test_the_end() -> None:
+def test_closed_client_sends_nothing() -> None:
     world = World(1)
     world.caller.closed = True
     with pytest.raises(Closed):
@@ -531,8 +531,8 @@ FAULTS = ["", "", "", "", "refused", "before", "after", "late", "StartingOver", 
 
 
 @pytest.mark.parametrize("block", range(4))
-def test_by_the_dice_no_write_is_lost_or_made_twice(block: int) -> None:
-    """Whatever fails: a write that returned is there once, one that raised is not, but for those that are unknown."""
+def test_random_faults_never_lose_or_duplicate_a_write(block: int) -> None:
+    """A write is applied once if it returned, at most once if its outcome is unknown, and never on other errors."""
     unknown = 0
     for seed in range(block * 100, block * 100 + 100):
         world = World(3, seed, attempts=6)
@@ -552,21 +552,21 @@ def test_by_the_dice_no_write_is_lost_or_made_twice(block: int) -> None:
                 write(world, request_id=name)
             except OutcomeUnknown as error:
                 unknown += 1
-                assert sum(node.carried_out[name] for node in nodes) <= 1
+                assert sum(node.applied[name] for node in nodes) <= 1
                 assert error.request_id == name
             except CrdtsyncError:
-                assert sum(node.carried_out[name] for node in nodes) == 0
+                assert sum(node.applied[name] for node in nodes) == 0
             else:
                 written += 1
-                assert sum(node.carried_out[name] for node in nodes) == 1
+                assert sum(node.applied[name] for node in nodes) == 1
             try:
                 assert read(world) >= written
             except CrdtsyncError:
                 pass
-    assert unknown, "the dice never left a write unknown: the test shows nothing"
+    assert unknown, "no write had an unknown outcome, so the test proves nothing"
 
 
-def test_waiting_for_a_token_has_an_end_while_no_node_answers() -> None:
+def test_wait_for_times_out_while_no_node_is_reachable() -> None:
     world = World(1)
     write(world)
     (node,) = world.nodes.values()

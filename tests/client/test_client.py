@@ -1,4 +1,4 @@
-"""The client itself: addresses, bounds, threads, forks, large data, and answers that no node gives."""
+"""The blocking client: addresses, limits, threads, forks, large data and malformed responses."""
 
 from __future__ import annotations
 
@@ -51,12 +51,12 @@ def test_bad_addresses(bad: Any) -> None:
 
 
 def test_bad_settings() -> None:
-    for settings, words in (
+    for settings, fragment in (
         ({"timout": 1}, "timeout"), ({"timeout": 0}, "above 0"), ({"timeout": "5"}, "timeout"),
         ({"session": "all"}, "none, writes, reads"), ({"retry_elsewhere": "yes"}, "idempotent"),
         ({"tls_ca": "x"}, "tls_cert, tls_key"), ({"tls_node": "a"}, "TLS"),
     ):  # fmt: skip
-        with pytest.raises(ConfigError, match=words):
+        with pytest.raises(ConfigError, match=fragment):
             crdtsync.connect("127.0.0.1:1", **settings)
     with pytest.raises(InsecureAddress):
         crdtsync.connect("192.0.2.1:5")
@@ -73,14 +73,14 @@ def test_a_unix_socket(tmp_path: Path) -> None:
             crdtsync.connect(f"unix:{tmp_path}/nothing")
 
 
-def test_nobody_there_is_told_at_once(served: Served) -> None:
+def test_connect_fails_fast_if_nothing_listens(served: Served) -> None:
     address = served.address
     served.proxy.close()
     with pytest.raises(Unreachable, match=address):
         crdtsync.connect([address])
 
 
-def test_what_the_client_tells_of_itself(served: Served) -> None:
+def test_properties_status_and_repr_before_and_after_close(served: Served) -> None:
     with crdtsync.connect(["127.0.0.1:1", served.address], timeout=3.0) as client:
         assert (client.name, client.address, client.closed) == ("a", served.address, False)
         assert repr(client) == f"<crdtsync client of a at {served.address}>"
@@ -127,7 +127,7 @@ def test_waiting_calls_end_when_the_client_is_closed(served: Served) -> None:
     assert isinstance(errors[0], Closed)
 
 
-def test_waiting_has_an_end(served: Served) -> None:
+def test_wait_for_times_out(served: Served) -> None:
     served.node.gcounter("k").increment()
     served.node.sessions.lost = lambda clocks: False
     with crdtsync.connect(served.address) as client:
@@ -149,7 +149,7 @@ def test_many_threads_share_a_client(served: Served) -> None:
         assert (client.gcounter("c").value, len(client.orset("s"))) == (200, 100)
 
 
-def forked(client: crdtsync.Client, answers: Any) -> None:
+def write_in_child(client: crdtsync.Client, answers: Any) -> None:
     try:
         client.flag("f").enable()
     except Forked as error:
@@ -157,12 +157,12 @@ def forked(client: crdtsync.Client, answers: Any) -> None:
         answers.put(str(error))
 
 
-@pytest.mark.filterwarnings("ignore::DeprecationWarning")  # of forking with threads: that is what is tested
-def test_a_forked_child_is_refused(served: Served) -> None:
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")  # forking with threads is what this tests
+def test_inherited_client_raises_in_a_forked_child(served: Served) -> None:
     with crdtsync.connect(served.address) as client:
         context = multiprocessing.get_context("fork")
         answers = context.SimpleQueue()
-        child = context.Process(target=forked, args=(client, answers), daemon=True)
+        child = context.Process(target=write_in_child, args=(client, answers), daemon=True)
         child.start()
         assert "forked" in answers.get()
         child.kill()
@@ -183,15 +183,15 @@ print(status, client.gcounter("visits").value)
 """
 
 
-def test_a_forked_child_makes_its_own_client(served: Served) -> None:
-    """Which takes gRPC's fork handlers: this process goes without them."""
+def test_forked_child_can_create_its_own_client(served: Served) -> None:
+    """This needs gRPC's fork handlers, which are disabled in the test process, so it uses a subprocess."""
     variables = {name: value for name, value in os.environ.items() if name != "GRPC_ENABLE_FORK_SUPPORT"}
     arguments = [sys.executable, "-c", FORK, served.address]
     done = subprocess.run(arguments, env=variables, capture_output=True, text=True, timeout=60)
     assert done.stdout == "0 2\n", done.stderr
 
 
-def watched(watcher: Any, answers: Any) -> None:
+def watch_in_child(watcher: Any, answers: Any) -> None:
     try:
         watcher.next(5.0)
         answers.put("nothing")
@@ -201,11 +201,11 @@ def watched(watcher: Any, answers: Any) -> None:
 
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
-def test_a_watcher_in_a_forked_child_waits_for_nobody(served: Served) -> None:
+def test_inherited_watcher_raises_in_a_forked_child(served: Served) -> None:
     with crdtsync.connect(served.address) as client, client.watch() as watcher:
         context = multiprocessing.get_context("fork")
         answers = context.SimpleQueue()
-        child = context.Process(target=watched, args=(watcher, answers), daemon=True)
+        child = context.Process(target=watch_in_child, args=(watcher, answers), daemon=True)
         child.start()
         assert "forked" in answers.get()
         child.kill()
@@ -240,7 +240,7 @@ def test_large_data(stack: ExitStack) -> None:
     assert (change.key, change.value, change.deleted) == ("set", None, False)
 
 
-def test_a_reader_that_is_too_slow_is_told_so(stack: ExitStack) -> None:
+def test_slow_watcher_raises_slow_consumer_and_can_resume(stack: ExitStack) -> None:
     node = stack.enter_context(crdtsync.open(None, watch_pending_max=50))
     server = stack.enter_context(crdtsync.serve(node, page_bytes=1024))
     client = stack.enter_context(crdtsync.connect(server.address, watch_ahead=1))
@@ -259,25 +259,25 @@ def test_a_reader_that_is_too_slow_is_told_so(stack: ExitStack) -> None:
 
 
 def client_is_behind(node: crdtsync.Node) -> bool:
-    """Whether its watcher is; the client may hear of it only once it reads, and there is room for that again."""
-    told = node.status()["counters"].get("slow_consumer", 0) > 0
-    return told or any(watcher._behind for watcher in node.notifier.watchers)
+    """Return whether the watcher has fallen behind. The client may only find out after it resumes reading."""
+    reported = node.status()["counters"].get("slow_consumer", 0) > 0
+    return reported or any(watcher._behind for watcher in node.notifier.watchers)
 
 
-def test_streams_make_their_own_batches(served: Served) -> None:
+def test_write_streams_do_their_own_batching(served: Served) -> None:
     with crdtsync.connect(served.address) as client, client.stream("b") as stream:
         with pytest.raises(BatchMisuse):
             stream.batch()
         stream.map("m").orset("s").update(["x", "y"])
         stream.delete("nothing")
-        assert stream.map("m").value == {}, "it has not left"
+        assert stream.map("m").value == {}, "the batch has not been sent"
         stream.flush()
         assert stream.map("m").value == {"s": {"x", "y"}}
         assert stream.unanswered == []
         stream.increment_many(["a", "b", "a", "c"], [1, 2, 3, 0])
         stream.flush()
         assert stream.read_many(["a", "b", "c"]).tolist() == [4, 2, 0]
-        assert stream.answered == 5, "two operations before, and no event for a step of 0"
+        assert stream.answered == 5, "two earlier operations, and none for the increment of 0"
         stream.flag("dropped").enable()
         with pytest.raises(ZeroDivisionError), client.stream("b") as other:
             other.flag("dropped too").enable()
@@ -285,11 +285,11 @@ def test_streams_make_their_own_batches(served: Served) -> None:
     assert list(served.node.bucket("b").keys()) == ["a", "b", "dropped", "m"]
 
 
-# ---- answers that no node gives
+# ---- malformed responses
 
 
-class Nonsense(grpc.GenericRpcHandler):  # type: ignore[misc]
-    """A server that describes itself well, and answers everything else as it is told to."""
+class ScriptedHandler(grpc.GenericRpcHandler):  # type: ignore[misc]
+    """A server that answers Describe correctly, and every other call with `answer` or the error in `trailer`."""
 
     def __init__(self) -> None:
         self.answer = b""
@@ -315,8 +315,8 @@ class Nonsense(grpc.GenericRpcHandler):  # type: ignore[misc]
 
 
 @contextmanager
-def nonsense(**settings: Any) -> Iterator[tuple[Nonsense, crdtsync.Client]]:
-    server, handler = grpc.server(futures.ThreadPoolExecutor(4)), Nonsense()
+def scripted_server(**settings: Any) -> Iterator[tuple[ScriptedHandler, crdtsync.Client]]:
+    server, handler = grpc.server(futures.ThreadPoolExecutor(4)), ScriptedHandler()
     server.add_generic_rpc_handlers((handler,))
     port = server.add_insecure_port("127.0.0.1:0")
     server.start()
@@ -327,8 +327,8 @@ def nonsense(**settings: Any) -> Iterator[tuple[Nonsense, crdtsync.Client]]:
         server.stop(0).wait()
 
 
-def test_answers_that_cannot_be_read() -> None:
-    with nonsense() as (handler, client):
+def test_malformed_responses_raise() -> None:
+    with scripted_server() as (handler, client):
         calls: list[Callable[[], Any]] = [
             lambda: client.flag("f").value, client.flag("f").enable, lambda: list(client.keys()), client.token,
             lambda: len(client.orset("s")), lambda: client.watch().next(),
@@ -357,8 +357,8 @@ def test_answers_that_cannot_be_read() -> None:
         assert client.status()["counters"]["bad_frame"] >= len(calls) + len(results)
 
 
-def test_errors_that_cannot_be_read() -> None:
-    with nonsense() as (handler, client):
+def test_malformed_error_trailers_raise() -> None:
+    with scripted_server() as (handler, client):
         for trailer, expected in (
             (b"\xff\xff", (DeadlineExceeded, Unreachable)),
             (pb.Error(name="SystemExit", message="m").SerializeToString(), CrdtsyncError),
@@ -374,15 +374,15 @@ def test_errors_that_cannot_be_read() -> None:
             client.flag("f").enable()
 
 
-def test_an_answer_that_takes_long(served: Served) -> None:
+def test_slow_response_within_the_attempt_timeout_succeeds(served: Served) -> None:
     served.proxy.delay(0.3)
     with crdtsync.connect(served.address, attempt_timeout=5.0) as client:
         began = time.monotonic()
         client.flag("f").enable()
-        assert time.monotonic() - began >= 0.3, "the proxy delays nothing: the test shows nothing"
+        assert time.monotonic() - began >= 0.3, "the proxy added no delay, so the test proves nothing"
 
 
-def test_waits_longer_than_a_message_can_say(served: Served) -> None:
+def test_timeouts_too_large_for_their_wire_fields_work(served: Served) -> None:
     century = 3e9
     served.node.gcounter("k").increment()
     with crdtsync.serve(served.node, connection_age_max=1e9, connection_idle_max=1e9, wait_max=0.05) as server:
@@ -393,7 +393,7 @@ def test_waits_longer_than_a_message_can_say(served: Served) -> None:
             later = make_token(served.node.name, {"default": {0: 2}})
             waiting = threading.Thread(target=client.wait_for, args=(later, century))
             waiting.start()
-            until(lambda: served.node.local.store.counters["wait_timeout"] > 2, "waits that the node ends")
+            until(lambda: served.node.local.store.counters["wait_timeout"] > 2, "waits to time out on the node")
             assert waiting.is_alive()
             served.node.gcounter("k").increment()
             waiting.join(DEADLINE)

@@ -23,7 +23,7 @@ from tests.service.caller import Caller, Refused
 from tests.test_docs import ROOT, fenced
 
 
-def test_readers_go_on_at_another_member_after_a_collected_deletion(stack: ExitStack) -> None:
+def test_readers_resume_on_another_node_after_a_tombstone_is_collected(stack: ExitStack) -> None:
     settings = {"listen": "127.0.0.1:0", "collect_interval": 0.05, **QUICK}
     a = Served(stack, name="a", **settings)
     b = Served(stack, name="b", join=[a.node.address], **settings)
@@ -34,7 +34,7 @@ def test_readers_go_on_at_another_member_after_a_collected_deletion(stack: ExitS
     assert [change.key for change in consumer.next(0) or ()] == names[:4]
     a.server.stop()
     a.node.delete(names[0])
-    until(lambda: b.node.local.store.buckets.floor("default"), "the deletion is collected")
+    until(lambda: b.node.local.store.buckets.floor("default"), "the tombstone to be garbage-collected")
     assert keys_of(consumer) == [*names[4:], names[0]]
     consumer.commit()
     assert (client.name, consumer.lag()) == ("b", 0)
@@ -65,7 +65,7 @@ def test_a_value_too_large_for_a_response_is_marked(stack: ExitStack) -> None:
 
 @pytest.mark.parametrize("value", [1, ["p", "no token", None], ["p"], "abc"])
 def test_only_a_cursor_can_be_committed(served: Served, value: object) -> None:
-    """Peers would refuse any other row, and with it all that follows."""
+    """Peers would reject any other row, which would block replication of everything after it."""
     with crdtsync.connect(served.address) as client, pytest.raises(InvalidValue):
         client.bucket("default").write(cursor.COMMIT, cursor.place_of("c"), values.encode(value))
     assert served.node.clock() == {}

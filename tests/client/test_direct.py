@@ -1,4 +1,4 @@
-"""Streams that the thread that waits deals with itself, when ^C comes in the middle of a step."""
+"""CygrpcStream, which the calling thread drives itself, when Ctrl-C arrives in the middle of a step."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from crdtsync.client.sync.sticky_stream import IN_A_ROW
 from tests.client.conftest import Served, until
 
 
-class Interrupted:
-    """A call of gRPC; ^C comes during its next `step` and is raised, as CPython does, when that has returned."""
+class InterruptedCall:
+    """Wraps a gRPC call. Its next `step` completes and then raises KeyboardInterrupt, as CPython would."""
 
     def __init__(self, call: Any, step: str) -> None:
         self._call, self._step = call, step
@@ -34,17 +34,17 @@ class Interrupted:
 
 
 @pytest.mark.parametrize("step", ["operate", "next_event"])
-def test_an_interrupted_step_leaves_nobody_waiting_for_what_never_comes(served: Served, step: str) -> None:
+def test_interrupted_step_leaves_no_thread_blocked(served: Served, step: str) -> None:
     with crdtsync.connect(served.address) as client:
         for _ in range(2 * IN_A_ROW):
             client.gcounter("k").increment()
         [lane] = client._conn._lanes.values()
-        flow = lane._stream
-        assert isinstance(flow, CygrpcStream)
-        flow._call = Interrupted(flow._call, step)
+        stream = lane._stream
+        assert isinstance(stream, CygrpcStream)
+        stream._call = InterruptedCall(stream._call, step)
         with pytest.raises(KeyboardInterrupt), client.batch(request_id="mine"):
             client.gcounter("k").increment()
-        until(lambda: "crdtsync-lane" not in [thread.name for thread in threading.enumerate()], "the thread's end")
+        until(lambda: "crdtsync-lane" not in [thread.name for thread in threading.enumerate()], "the thread to exit")
         with client.batch(request_id="mine"):
             client.gcounter("k").increment()
         for _ in range(2 * IN_A_ROW):

@@ -1,4 +1,4 @@
-"""Connections that break and nodes that are killed: every write is accounted for."""
+"""Broken connections and killed nodes: no write is lost or applied twice."""
 
 from __future__ import annotations
 
@@ -37,8 +37,8 @@ from crdtsync.transport.pb import data_pb2 as data
 from tests.client.conftest import QUICK, Process, Served, until
 
 
-class Account:
-    """A thread that increments a counter, one by one, and keeps books."""
+class CountingWriter:
+    """A thread that increments a counter in a loop and records the outcome of each write."""
 
     def __init__(self, client: crdtsync.Client, key: str = "account") -> None:
         self.client, self.key = client, key
@@ -64,7 +64,7 @@ class Account:
         self._thread.join()
 
     def settle(self) -> None:
-        """Find out what became of the unknown ones, as docs/guide/client.md says."""
+        """Resolve the unknown outcomes by retrying with the same request ids, as docs/guide/client.md describes."""
         while self.unknown:
             with self.client.batch(request_id=self.unknown[0].request_id):
                 self.client.gcounter(self.key).increment()
@@ -72,7 +72,7 @@ class Account:
             del self.unknown[0]
 
     def is_settled(self) -> bool:
-        """The same, on a machine that may be too busy for it."""
+        """Try `settle`, and return whether it succeeded. It can time out on a busy machine."""
         try:
             self.settle()
         except OutcomeUnknown:
@@ -80,25 +80,25 @@ class Account:
         return True
 
 
-def test_a_connection_that_is_cut_again_and_again(served: Served) -> None:
+def test_repeated_disconnects_lose_no_writes(served: Served) -> None:
     with crdtsync.connect(served.address, backoff_max=0.05) as client:
-        account = Account(client)
+        writer = CountingWriter(client)
         for _ in range(15):
-            before = account.done
-            until(lambda before=before: account.done > before + 2, "writes between two cuts")
+            before = writer.done
+            until(lambda before=before: writer.done > before + 2, "writes between two cuts")
             served.proxy.cut()
             time.sleep(0.005)
             served.proxy.heal()
-        account.stop()
-        assert (account.unknown, account.refused) == ([], 0)
-        assert client.gcounter("account").value == served.node.gcounter("account").value == account.done
+        writer.stop()
+        assert (writer.unknown, writer.refused) == ([], 0)
+        assert client.gcounter("account").value == served.node.gcounter("account").value == writer.done
         counters = client.status()["counters"]
         assert counters["retries"] > 0
         assert counters["connects"] > 5
 
 
-def test_answers_that_never_come(served: Served) -> None:
-    """The node carries writes out, and nobody hears of it."""
+def test_lost_response_leaves_the_outcome_unknown_until_retried(served: Served) -> None:
+    """The node applies the write, but its response never reaches the client."""
     with crdtsync.connect(served.address, attempt_timeout=0.2) as client:
         client.gcounter("k").increment()
         served.proxy.blackhole(FROM_TARGET)
@@ -113,64 +113,64 @@ def test_answers_that_never_come(served: Served) -> None:
         assert (batch.repeated, client.gcounter("k").value) == (True, 2)
 
 
-def test_a_client_that_is_closed_between_two_tries_leaves_the_write_unknown(served: Served) -> None:
+def test_closing_between_attempts_leaves_the_outcome_unknown(served: Served) -> None:
     with ThreadPoolExecutor(1) as pool:
         with crdtsync.connect(served.address, attempt_timeout=0.2, backoff_min=1.0, backoff_max=1.0) as client:
             client.gcounter("warm").increment()
             served.proxy.blackhole(FROM_TARGET)
             write = pool.submit(client.gcounter("k").increment)
-            until(lambda: client.status()["counters"].get("retries"), "the first try to fail")
+            until(lambda: client.status()["counters"].get("retries"), "the first attempt to fail")
         with pytest.raises(OutcomeUnknown):
             write.result()
     assert served.node.gcounter("k").value == 1
 
 
-def account_of_kills(process: Process, kills: int) -> None:
+def check_writes_across_kills(process: Process, kills: int) -> None:
     with crdtsync.connect(process.address, timeout=30.0, backoff_max=0.2, attempts=1000) as client:
-        account = Account(client)
+        writer = CountingWriter(client)
         for _ in range(kills):
-            before = account.done
-            until(lambda before=before: account.done > before + 20, "writes between two kills")
+            before = writer.done
+            until(lambda before=before: writer.done > before + 20, "writes between two kills")
             process.kill()
             process.start()
-        until(lambda: not account.unknown or client.gcounter("account").value, "the node to be back")
-        account.stop()
-        assert account.refused == 0
-        account.settle()
-        assert client.gcounter("account").value == account.done
+        until(lambda: not writer.unknown or client.gcounter("account").value, "the node to be back")
+        writer.stop()
+        assert writer.refused == 0
+        writer.settle()
+        assert client.gcounter("account").value == writer.done
 
 
-def test_kill_9_counts_nothing_twice_and_loses_nothing(process: Process) -> None:
-    account_of_kills(process, 2)
+def test_sigkill_neither_loses_nor_duplicates_writes(process: Process) -> None:
+    check_writes_across_kills(process, 2)
 
 
 @pytest.mark.long
 def test_many_kills(process: Process) -> None:
-    account_of_kills(process, 40)
+    check_writes_across_kills(process, 40)
 
 
-def test_a_node_that_is_gone_leaves_writes_unknown_and_says_which(process: Process, tmp_path: Path) -> None:
+def test_unknown_writes_can_only_be_settled_by_the_original_node(process: Process, tmp_path: Path) -> None:
     with (
         Proxy(process.address) as proxy,
         crdtsync.connect(proxy.address, timeout=1.0, backoff_max=0.1) as client,
     ):
-        account = Account(client)
-        until(lambda: account.done > 20, "writes")
+        writer = CountingWriter(client)
+        until(lambda: writer.done > 20, "writes")
         proxy.blackhole(FROM_TARGET)
-        until(lambda: account.unknown, "a write whose answer does not come")
-        account.stop()
+        until(lambda: writer.unknown, "a write with an unknown outcome")
+        writer.stop()
         process.kill()
         proxy.heal()
         with pytest.raises(Unreachable, match=proxy.address):
             client.gcounter("account").increment()
-        assert account.unknown[0].address == proxy.address
+        assert writer.unknown[0].address == proxy.address
         process.start(name="stranger", directory=tmp_path / "other")
         with pytest.raises(OutcomeUnknown, match="stranger"):
-            account.settle()
+            writer.settle()
         process.kill()
         process.start()
-        until(account.is_settled, "the node to tell")
-        until(lambda: client.gcounter("account").value == account.done, "the node to have it all")
+        until(writer.is_settled, "the unknown writes to be settled")
+        until(lambda: client.gcounter("account").value == writer.done, "the node to have every write")
 
 
 def test_failover_reads_its_own_writes(cluster: list[Served]) -> None:
@@ -187,15 +187,15 @@ def test_failover_reads_its_own_writes(cluster: list[Served]) -> None:
         assert client.status()["counters"]["failovers"] >= 20
 
 
-def test_a_new_connection_is_asked_who_is_there(stack: ExitStack) -> None:
-    """Nothing fails when another node comes to the address between two calls, or the same one without its data."""
+def test_node_identity_is_checked_on_every_new_connection(stack: ExitStack) -> None:
+    """No call fails if the node at an address is replaced, or loses its data, between two calls."""
     a, b = Served(stack, name="a"), Served(stack, name="b")
     with crdtsync.connect(a.address, attempts=6, backoff_max=0.05) as client:
         client.flag("f").enable()
         a.proxy.target = b.server.address
         a.proxy.cut()
         a.proxy.heal()
-        until(lambda: not client._caller.nodes.current.known, "the end of the connection to be noticed")
+        until(lambda: not client._caller.nodes.current.known, "the disconnect to be noticed")
         with pytest.raises(InvalidToken, match=r"b at .* cannot catch up with this session"):
             _ = client.flag("f").value
         client.forget()
@@ -217,8 +217,8 @@ def test_a_new_connection_is_asked_who_is_there(stack: ExitStack) -> None:
     asyncio.run(main())
 
 
-def test_what_was_written_before_the_first_peer_is_read_at_it(stack: ExitStack) -> None:
-    """A node that was alone signs its tokens with its own name; they have to be had anew."""
+def test_writes_to_a_standalone_node_are_readable_on_its_first_peer(stack: ExitStack) -> None:
+    """A standalone node's tokens carry its own name, so the client must refresh them."""
     later = stack.enter_context(Proxy())
     a = Served(stack, name="a", listen="127.0.0.1:0", **QUICK)
     with crdtsync.connect([a.address, later.address], timeout=10.0) as client:
@@ -236,23 +236,23 @@ def test_what_was_written_before_the_first_peer_is_read_at_it(stack: ExitStack) 
 def test_increments_during_failovers(cluster: list[Served]) -> None:
     a, b = cluster
     with crdtsync.connect([a.address, b.address], timeout=3.0, backoff_max=0.05) as client:
-        account = Account(client)
+        writer = CountingWriter(client)
         for _ in range(4):
             for served in (a, b):
-                before = account.done
-                until(lambda before=before: account.done > before + 5, "writes between two failures")
+                before = writer.done
+                until(lambda before=before: writer.done > before + 5, "writes between two failures")
                 served.proxy.cut()
-                before = account.done
-                until(lambda before=before: account.done > before + 5 or account.unknown, "writes elsewhere")
+                before = writer.done
+                until(lambda before=before: writer.done > before + 5 or writer.unknown, "writes elsewhere")
                 served.proxy.heal()
-        account.stop()
-        assert account.refused == 0
-        until(account.is_settled, "the nodes to tell")
+        writer.stop()
+        assert writer.refused == 0
+        until(writer.is_settled, "the unknown writes to be settled")
         until(lambda: a.node.digest() == b.node.digest(), "both nodes to agree")
-        assert a.node.gcounter("account").value == account.done
+        assert a.node.gcounter("account").value == writer.done
 
 
-def test_a_stream_that_is_cut(served: Served) -> None:
+def test_stream_survives_disconnects(served: Served) -> None:
     with crdtsync.connect(served.address, backoff_max=0.05, stream_operations=10, stream_window=8) as client:
         total = 6_000
         with client.stream() as stream:
@@ -267,7 +267,7 @@ def test_a_stream_that_is_cut(served: Served) -> None:
         assert client.status()["counters"]["stream_reconnects"] > 0
 
 
-def test_a_stream_through_kill_9(process: Process) -> None:
+def test_stream_survives_sigkill(process: Process) -> None:
     with crdtsync.connect(process.address, timeout=30.0, attempts=1000, stream_operations=50) as client:
         with client.stream() as stream:
             counter = stream.gcounter("k")
@@ -279,7 +279,7 @@ def test_a_stream_through_kill_9(process: Process) -> None:
         assert client.gcounter("k").value == 20_000
 
 
-def test_a_stream_whose_node_stays_away(process: Process) -> None:
+def test_stream_keeps_its_batches_while_the_node_is_down(process: Process) -> None:
     with crdtsync.connect(process.address, stream_operations=10, stream_window=4) as client:
         stream = client.stream()
         for _ in range(100):
@@ -296,7 +296,7 @@ def test_a_stream_whose_node_stays_away(process: Process) -> None:
         assert client.gcounter("k").value == stream.answered
 
 
-def test_a_stream_goes_to_no_other_node_after_an_unknown_outcome(cluster: list[Served]) -> None:
+def test_stream_does_not_fail_over_after_an_unknown_outcome(cluster: list[Served]) -> None:
     a, b = cluster
     times = {"timeout": 0.6, "attempt_timeout": 0.2, "connect_timeout": 0.2, "backoff_max": 0.05}
     with crdtsync.connect([a.address, b.address], **times) as client:
@@ -319,7 +319,7 @@ def test_a_stream_goes_to_no_other_node_after_an_unknown_outcome(cluster: list[S
         assert (a.node.gcounter("k").value, stream.answered, client.status()["unsettled"]) == (3, 3, 0)
 
 
-def test_refused_batches_of_a_stream_are_told(served: Served) -> None:
+def test_stream_reports_rejected_batches(served: Served) -> None:
     with crdtsync.connect(served.address, stream_operations=3) as client:
         client.map("m").lwwregister("f").set(1)
         stream = client.stream()
@@ -341,15 +341,15 @@ def test_refused_batches_of_a_stream_are_told(served: Served) -> None:
         assert {item.key: item.value for item in client.items()} == {"a": 3, "c": 1, "m": {"f": 1}}
 
 
-def test_without_a_connection_nothing_was_taken() -> None:
-    """How gRPC says so is all that tells it from a connection that was lost; a release that says it anew fails here."""
+def test_refused_connection_means_the_write_was_not_applied() -> None:
+    """Only gRPC's error text distinguishes this from a lost connection. This fails if a release rewords it."""
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{probe.getsockname()[1]}"
     config = ConnectConfig()
     caller = Caller(Nodes(address, config, random.Random()), config, random.Random())
     apply = UnaryCall(caller.nodes.current, "Apply", b"", 5.0)
-    blocking, awaiting = SyncDriver(caller), AsyncDriver(caller)
+    blocking, asynchronous = SyncDriver(caller), AsyncDriver(caller)
     with pytest.raises(CallFailed) as caught:
         blocking._take(apply)
     assert not caught.value.maybe_applied
@@ -358,43 +358,43 @@ def test_without_a_connection_nothing_was_taken() -> None:
 
     async def main() -> None:
         with pytest.raises(CallFailed) as caught:
-            await on_grpc_loop(awaiting._take(apply))
+            await on_grpc_loop(asynchronous._take(apply))
         assert not caught.value.maybe_applied
-        await awaiting.close()
+        await asynchronous.close()
 
     asyncio.run(main())
 
 
-def test_a_watcher_goes_on_at_the_next_node(cluster: list[Served]) -> None:
+def test_watcher_resumes_on_the_next_node(cluster: list[Served]) -> None:
     a, b = cluster
     with crdtsync.connect([a.address, b.address], backoff_max=0.1) as client:
-        told: dict[str, Any] = {}
+        seen: dict[str, Any] = {}
         with client.watch() as changes:
             for number in range(6):
                 there = a if number % 2 == 0 else b
                 b.node.orset(f"s{number}").add(number)
-                while f"s{number}" not in told:
+                while f"s{number}" not in seen:
                     change = changes.next(30.0)
                     assert change is not None
-                    told[change.key] = change.value
+                    seen[change.key] = change.value
                 there.proxy.cut()
                 a.node.orset(f"during{number}").add(number)
-                until(lambda number=number: client.status()["counters"].get("watch_reconnects", 0) > 0, "a new try")
+                until(lambda number=number: client.status()["counters"].get("watch_reconnects", 0) > 0, "a reconnect")
                 there.proxy.heal()
-            while not {f"during{number}" for number in range(6)} <= told.keys():
+            while not {f"during{number}" for number in range(6)} <= seen.keys():
                 change = changes.next(30.0)
                 assert change is not None
-                told[change.key] = change.value
-        assert told == {f"{name}{number}": {number} for number in range(6) for name in ("s", "during")}
+                seen[change.key] = change.value
+        assert seen == {f"{name}{number}": {number} for number in range(6) for name in ("s", "during")}
 
 
-def test_a_watcher_that_looks_for_a_node_ends_with_its_client(served: Served) -> None:
+def test_reconnecting_watcher_ends_when_the_client_closes(served: Served) -> None:
     settings: dict[str, Any] = {"timeout": 10.0, "backoff_min": 0.001, "backoff_max": 0.002}
     for _ in range(3):
         with crdtsync.connect(served.address, **settings) as client:
             changes = client.watch()
             served.proxy.cut()
-            until(lambda client=client: client.status()["counters"].get("retries", 0) > 1, "a second look")
+            until(lambda client=client: client.status()["counters"].get("retries", 0) > 1, "a second retry")
         assert changes.next(30.0) is None
         served.proxy.heal()
 
@@ -411,8 +411,8 @@ def test_a_watcher_that_looks_for_a_node_ends_with_its_client(served: Served) ->
 
 
 @pytest.fixture
-def dying(stack: ExitStack, monkeypatch: pytest.MonkeyPatch) -> Served:
-    """A node that answers from its disk, which refuses every sync."""
+def failing_disk(stack: ExitStack, monkeypatch: pytest.MonkeyPatch) -> Served:
+    """A node that syncs before each response, on a disk where every sync fails."""
 
     async def fail(workers: Workers) -> None:
         raise JournalFailed("The disk is gone.")
@@ -421,9 +421,9 @@ def dying(stack: ExitStack, monkeypatch: pytest.MonkeyPatch) -> Served:
     return Served(stack, name="a", durability="each")
 
 
-def test_a_write_that_the_disk_refuses_to_keep_is_unknown(dying: Served, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It is in the journal, and there after most crashes: whoever writes it again counts twice."""
-    with crdtsync.connect(dying.address, timeout=1.0, backoff_max=0.05) as client:
+def test_failed_sync_leaves_the_outcome_unknown(failing_disk: Served, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The write is in the WAL and survives most crashes, so repeating it under a new id would apply it twice."""
+    with crdtsync.connect(failing_disk.address, timeout=1.0, backoff_max=0.05) as client:
         with pytest.raises(OutcomeUnknown) as caught:
             client.gcounter("k").increment()
         assert client.status()["unsettled"] == 1
@@ -439,12 +439,12 @@ def test_a_write_that_the_disk_refuses_to_keep_is_unknown(dying: Served, monkeyp
         assert (batch.repeated, client.gcounter("k").value, client.status()["unsettled"]) == (True, 2, 0)
 
 
-def test_a_write_that_a_broken_journal_does_not_take_is_refused(dying: Served, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_write_rejected_by_a_failed_wal_is_not_unknown(failing_disk: Served, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(*arguments: Any, **more: Any) -> None:
         raise JournalFailed("The disk is gone.")
 
-    monkeypatch.setattr(dying.node.local, "apply_batch", refuse)
-    with crdtsync.connect(dying.address) as client:
+    monkeypatch.setattr(failing_disk.node.local, "apply_batch", refuse)
+    with crdtsync.connect(failing_disk.address) as client:
         with pytest.raises(JournalFailed):
             client.gcounter("k").increment()
         stream = client.stream()
@@ -454,10 +454,10 @@ def test_a_write_that_a_broken_journal_does_not_take_is_refused(dying: Served, m
         assert (len(stream.refused_batches), client.status()["unsettled"]) == (1, 0)
 
 
-def test_a_batch_interrupted_after_its_answer_stays_with_its_node(
+def test_batch_interrupted_after_its_response_stays_on_its_node(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Another node would carry it out once more."""
+    """Another node would apply it a second time."""
 
     def interrupted(caller: Caller, kind: Any, answer: bytes) -> Any:
         if kind is data.ApplyResponse:
@@ -481,8 +481,8 @@ def test_a_batch_interrupted_after_its_answer_stays_with_its_node(
         assert (client.gcounter("k").value, client.status()["unsettled"]) == (2, 0)
 
 
-def test_an_interrupted_watch_ends(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nobody has the watcher that could close it."""
+def test_watch_interrupted_while_starting_is_closed(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The caller never received the watcher, so it cannot close it."""
 
     def interrupted(watcher: RemoteWatcher, patience: float) -> None:
         until(lambda: served.server.status()["watches"] == 1, "the watch")
@@ -492,10 +492,10 @@ def test_an_interrupted_watch_ends(served: Served, monkeypatch: pytest.MonkeyPat
     with crdtsync.connect(served.address) as client:
         with pytest.raises(KeyboardInterrupt):
             client.watch()
-        until(lambda: served.server.status()["watches"] == 0, "its end at the node")
+        until(lambda: served.server.status()["watches"] == 0, "the watch to end on the node")
 
 
-def test_a_watch_begins_at_a_node_that_has_room(stack: ExitStack) -> None:
+def test_watch_fails_over_from_a_node_at_its_watcher_limit(stack: ExitStack) -> None:
     full, free = (stack.enter_context(crdtsync.open(None, name=name)) for name in "ab")
     addresses = [
         stack.enter_context(crdtsync.serve(node, stop_grace=0.1, watchers_max=most)).address
@@ -509,7 +509,7 @@ def test_a_watch_begins_at_a_node_that_has_room(stack: ExitStack) -> None:
         assert change is not None and change.key == "f"
 
 
-def test_a_watcher_whose_reader_has_stopped_ends_with_its_client(served: Served) -> None:
+def test_watcher_with_a_full_queue_ends_when_the_client_closes(served: Served) -> None:
     before = set(threading.enumerate())
     with crdtsync.connect(served.address, watch_ahead=1) as client:
         changes = client.watch()
@@ -517,10 +517,10 @@ def test_a_watcher_whose_reader_has_stopped_ends_with_its_client(served: Served)
             served.node.flag(f"f{number}").enable()
         until(lambda: changes._queue.full(), "a full queue")
         watching = set(threading.enumerate()) - before
-    until(lambda: not any(thread.is_alive() for thread in watching if "watch" in thread.name), "its end")
+    until(lambda: not any(thread.is_alive() for thread in watching if "watch" in thread.name), "the thread to exit")
 
 
-def test_answers_that_one_message_cannot_hold_come_in_several(stack: ExitStack) -> None:
+def test_results_larger_than_one_message_are_paged(stack: ExitStack) -> None:
     node = stack.enter_context(crdtsync.open(None))
     server = stack.enter_context(crdtsync.serve(node, stop_grace=0.1, message_bytes_max=128 * KIB, page_bytes=2000))
     client = stack.enter_context(crdtsync.connect(server.address))

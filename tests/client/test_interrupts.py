@@ -1,4 +1,4 @@
-"""^C in a blocking call: whoever uses the client afterwards, on whatever thread, gets answers."""
+"""After Ctrl-C in a blocking call, the client still works from any thread."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 
 from tests.client.conftest import DEADLINE
 
-ROUNDS = 12  # more than one interrupt in three used to leave the channel's lock held; each takes gRPC 0.2 s to notice
+ROUNDS = 12  # a leak of the channel's lock shows in about one round in three; gRPC takes 0.2 s to notice each interrupt
 SCRIPT = f"""
 import os, signal, sys, threading
 import crdtsync
@@ -40,8 +40,8 @@ print("answered", flush=True)
 """
 
 
-def test_an_interrupted_call_keeps_no_other_thread_waiting(tmp_path: Path) -> None:
-    """In a process of its own, which would hang at the end as well."""
+def test_interrupted_call_does_not_block_other_threads(tmp_path: Path) -> None:
+    """Runs in a subprocess, because a leaked lock would also hang the process at exit."""
     arguments = [sys.executable, "-c", SCRIPT, f"unix:{tmp_path}/admin"]
     done = subprocess.run(arguments, capture_output=True, text=True, timeout=4 * DEADLINE)
     assert (done.stdout, done.returncode) == ("answered\n", 0), done.stderr

@@ -1,4 +1,4 @@
-"""Single writes in a row travel on one stream; nothing else changes by that."""
+"""Sticky streams: consecutive single writes reuse one gRPC stream, with the same semantics as unary calls."""
 
 from __future__ import annotations
 
@@ -29,55 +29,55 @@ from tests.client.conftest import Served, until
 NODE = Node("127.0.0.1:1", ConnectConfig())
 
 
-def calls_of(served: Served) -> dict[str, int]:
-    """{method: calls} of writes."""
+def write_calls(served: Served) -> dict[str, int]:
+    """Return the number of calls to each write method."""
     status = served.server.status()
     return {name: tally["calls"] for name, tally in status["methods"].items() if "Apply" in name}
 
 
-# -- with a node
+# -- against a real node
 
 
 @pytest.fixture(params=[CygrpcStream, BidiStream], autouse=True)
 def kind(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> type[CygrpcStream | BidiStream]:
-    """Both kinds of streams that a lane may have."""
+    """Run each test with both stream implementations."""
     if request.param is BidiStream:
         monkeypatch.setattr("crdtsync.client.sync.driver.begin", lambda *arguments: None)
     found: type[CygrpcStream | BidiStream] = request.param
     return found
 
 
-def test_a_stream_is_dealt_with_directly(served: Served, kind: type[CygrpcStream | BidiStream]) -> None:
-    """A grpc whose insides have changed shows here."""
+def test_expected_stream_implementation_is_used(served: Served, kind: type[CygrpcStream | BidiStream]) -> None:
+    """Fails if a gRPC release changes the internals that CygrpcStream relies on."""
     with crdtsync.connect(served.address) as client:
         for _ in range(2 * IN_A_ROW):
             client.flag("f").enable()
-        [lane] = client._conn._lanes.values()
-        assert type(lane._stream) is kind
+        [sticky] = client._conn._lanes.values()
+        assert type(sticky._stream) is kind
 
 
-def test_writes_in_a_row_share_a_stream_that_ends_when_they_do(served: Served) -> None:
+def test_consecutive_writes_share_a_stream_that_closes_when_idle(served: Served) -> None:
     with crdtsync.connect(served.address, lane_idle=0.2) as client:
         for number in range(1, 101):
             client.pncounter("k").increment()
             assert served.node.pncounter("k").value == number
-        assert calls_of(served) == {"Data.Apply": IN_A_ROW, "Data.ApplyStream": 1}
+        assert write_calls(served) == {"Data.Apply": IN_A_ROW, "Data.ApplyStream": 1}
         until(lambda: served.server.status()["running"] == 0, "the end of the stream")
         for _ in range(2 * IN_A_ROW):
             client.pncounter("k").increment()
-        assert calls_of(served) == {"Data.Apply": 2 * IN_A_ROW, "Data.ApplyStream": 2}
+        assert write_calls(served) == {"Data.Apply": 2 * IN_A_ROW, "Data.ApplyStream": 2}
         assert client.status()["counters"] == {"connects": 1}
 
 
-def test_single_writes_begin_no_stream(served: Served) -> None:
+def test_occasional_writes_open_no_stream(served: Served) -> None:
     with crdtsync.connect(served.address, lane_idle=0.001) as client:
         for _ in range(3 * IN_A_ROW):
             client.flag("f").enable()
             threading.Event().wait(0.005)
-        assert calls_of(served) == {"Data.Apply": 3 * IN_A_ROW}
+        assert write_calls(served) == {"Data.Apply": 3 * IN_A_ROW}
 
 
-def test_a_refused_write_raises_the_same_error_and_the_lane_goes_on(served: Served) -> None:
+def test_rejected_write_raises_the_usual_error_and_keeps_the_stream(served: Served) -> None:
     with crdtsync.connect(served.address) as client:
         for number in range(IN_A_ROW + 4):
             with pytest.raises(KeyError, match="x"):
@@ -86,21 +86,21 @@ def test_a_refused_write_raises_the_same_error_and_the_lane_goes_on(served: Serv
         client.map("m").gcounter("f").increment()
         with pytest.raises(FieldTypeError):
             client.map("m").flag("f").enable()
-        assert calls_of(served) == {"Data.Apply": IN_A_ROW, "Data.ApplyStream": 1}
+        assert write_calls(served) == {"Data.Apply": IN_A_ROW, "Data.ApplyStream": 1}
         assert client.status()["counters"]["key_error"] == IN_A_ROW + 4
 
 
-def test_a_large_write_is_a_call_of_its_own(served: Served) -> None:
+def test_large_write_uses_a_unary_call(served: Served) -> None:
     with crdtsync.connect(served.address) as client:
         for _ in range(2 * IN_A_ROW):
             client.flag("f").enable()
-        before = calls_of(served)["Data.Apply"]
+        before = write_calls(served)["Data.Apply"]
         client.lwwregister("r").set(b"x" * (REQUEST_BYTES + 1))
-        assert calls_of(served)["Data.Apply"] == before + 1
+        assert write_calls(served)["Data.Apply"] == before + 1
         assert len(served.node.lwwregister("r").value) == REQUEST_BYTES + 1
 
 
-def test_a_node_without_room_for_streams_is_written_to_in_single_calls(stack: ExitStack) -> None:
+def test_writes_fall_back_to_unary_calls_if_the_node_rejects_the_stream(stack: ExitStack) -> None:
     node = stack.enter_context(crdtsync.open(None))
     server = stack.enter_context(crdtsync.serve(node, calls_max=2, stop_grace=0.1))
     with crdtsync.connect(server.address) as client, client.watch() as watcher:
@@ -113,7 +113,7 @@ def test_a_node_without_room_for_streams_is_written_to_in_single_calls(stack: Ex
         assert next(watcher).key == "k"
 
 
-def test_many_threads_lose_nothing(served: Served) -> None:
+def test_concurrent_threads_lose_no_writes(served: Served) -> None:
     with crdtsync.connect(served.address) as client:
 
         def write() -> None:
@@ -126,10 +126,10 @@ def test_many_threads_lose_nothing(served: Served) -> None:
         for thread in threads:
             thread.join()
         assert client.pncounter("k").value == served.node.pncounter("k").value == 200
-        assert calls_of(served)["Data.ApplyStream"] >= 1
+        assert write_calls(served)["Data.ApplyStream"] >= 1
 
 
-def test_a_server_that_stops_is_left_at_once_and_nothing_is_unknown(cluster: list[Served]) -> None:
+def test_graceful_stop_fails_over_without_unknown_outcomes(cluster: list[Served]) -> None:
     a, b = cluster
     with crdtsync.connect([a.address, b.address]) as client:
         for _ in range(2 * IN_A_ROW):
@@ -140,7 +140,7 @@ def test_a_server_that_stops_is_left_at_once_and_nothing_is_unknown(cluster: lis
         assert (client.name, client.gcounter("k").value) == ("b", 4 * IN_A_ROW)
 
 
-def test_answers_that_stop_coming_and_connections_that_break(served: Served) -> None:
+def test_lost_responses_and_disconnects_apply_each_write_once(served: Served) -> None:
     with crdtsync.connect(served.address, attempt_timeout=0.3, backoff_max=0.05) as client:
         for _ in range(2 * IN_A_ROW):
             client.gcounter("k").increment()
@@ -160,7 +160,7 @@ def test_answers_that_stop_coming_and_connections_that_break(served: Served) -> 
         assert client.gcounter("k").value == served.node.gcounter("k").value == 6 * IN_A_ROW + 1
 
 
-def test_an_interrupted_write_is_not_taken_for_the_next_one(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_interrupted_write_is_not_confused_with_the_next_one(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
     with crdtsync.connect(served.address) as client:
         for _ in range(2 * IN_A_ROW):
             client.gcounter("k").increment()
@@ -178,14 +178,14 @@ def test_an_interrupted_write_is_not_taken_for_the_next_one(served: Served, monk
             client.orset("s").remove("x")
         for _ in range(2 * IN_A_ROW):
             client.gcounter("k").increment()
-        with client.batch(request_id="mine"):  # whether it had left or not
+        with client.batch(request_id="mine"):  # works whether or not the first attempt was sent
             client.gcounter("k").increment()
         assert client.status()["unsettled"] == 0
         assert served.node.gcounter("k").value == 4 * IN_A_ROW + 1
 
 
-def test_a_client_that_is_closed_ends_its_streams(served: Served) -> None:
-    """At once, and whoever waits for an answer hears of it."""
+def test_closing_the_client_ends_its_streams(served: Served) -> None:
+    """They end immediately, and a write that is waiting for its response raises."""
     client = crdtsync.connect(served.address)
     for _ in range(2 * IN_A_ROW):
         client.gcounter("k").increment()
@@ -207,11 +207,11 @@ def test_a_client_that_is_closed_ends_its_streams(served: Served) -> None:
     assert isinstance(failure, OutcomeUnknown)
     until(
         lambda: not [t for t in threading.enumerate() if t.name in ("crdtsync-lane", "crdtsync-stream")],
-        "the threads' end",
+        "the threads to exit",
     )
 
 
-def test_a_program_may_end_without_a_word(served: Served) -> None:
+def test_program_exits_cleanly_without_closing_the_client(served: Served) -> None:
     program = (
         f"import crdtsync; c = crdtsync.connect({served.server.address!r}).gcounter('k')\n"
         f"for _ in range({3 * IN_A_ROW}): c.increment()"
@@ -221,11 +221,11 @@ def test_a_program_may_end_without_a_word(served: Served) -> None:
     assert served.node.gcounter("k").value == 3 * IN_A_ROW
 
 
-# -- without one
+# -- against a fake stream
 
 
 class FakeStream:
-    """A gRPC stream: a thread of ours takes requests and puts what `answer` makes of them."""
+    """A fake gRPC stream. A thread reads each request and queues `answer(request)` as the response."""
 
     def __init__(self, requests: Iterator[bytes], answer: Callable[[bytes], bytes]) -> None:
         self.answers: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
@@ -245,109 +245,109 @@ class FakeStream:
         self.cancelled = True
 
 
-def lane_of(answer: Callable[[bytes], bytes]) -> tuple[StickyStream, list[FakeStream]]:
-    """A lane that is open from the next write on, and the streams that it begins."""
+def make_sticky(answer: Callable[[bytes], bytes]) -> tuple[StickyStream, list[FakeStream]]:
+    """Return a StickyStream that will stream its next write, and the list of streams that it opens."""
     streams: list[FakeStream] = []
 
     def begin(requests: Iterator[bytes]) -> FakeStream:
         streams.append(FakeStream(requests, answer))
         return streams[-1]
 
-    lane = StickyStream(lambda rests: BidiStream(begin, 10.0, rests), idle=10.0)
-    come_in_a_row(lane)
-    return lane, streams
+    sticky = StickyStream(lambda rests: BidiStream(begin, 10.0, rests), idle=10.0)
+    warm_up(sticky)
+    return sticky, streams
 
 
-def come_in_a_row(lane: StickyStream) -> None:
-    """So many writes that the next one is on a stream."""
+def warm_up(sticky: StickyStream) -> None:
+    """Make enough consecutive writes that the next one uses a stream."""
     for _ in range(IN_A_ROW):
-        assert lane.exchange(asked(b"early")) is None
+        assert sticky.exchange(apply_call(b"early")) is None
 
 
-def asked(request: bytes, timeout: float = 10.0) -> UnaryCall:
+def apply_call(request: bytes, timeout: float = 10.0) -> UnaryCall:
     return UnaryCall(NODE, "Apply", request, timeout)
 
 
-def told(request: bytes) -> bytes:
+def response_to(request: bytes) -> bytes:
     return pb.ApplyResponse(token=request.decode()).SerializeToString()
 
 
-def test_an_answer_that_comes_late_is_no_other_writes_answer() -> None:
+def test_late_response_is_not_matched_to_a_later_write() -> None:
     late = threading.Event()
 
     def answer(request: bytes) -> bytes:
         if request == b"one":
             late.wait(10)
-        return told(request)
+        return response_to(request)
 
-    lane, streams = lane_of(answer)
+    sticky, streams = make_sticky(answer)
     with pytest.raises(CallFailed, match="no answer in time") as caught:
-        lane.exchange(asked(b"one", timeout=TIMEOUT_MIN))
+        sticky.exchange(apply_call(b"one", timeout=TIMEOUT_MIN))
     assert (caught.value.timed_out, caught.value.maybe_applied, caught.value.error) == (True, True, None)
     late.set()
     assert streams[0].cancelled
-    come_in_a_row(lane)
-    assert lane.exchange(asked(b"two")) == told(b"two")
+    warm_up(sticky)
+    assert sticky.exchange(apply_call(b"two")) == response_to(b"two")
     assert len(streams) == 2
 
 
-def test_an_interrupted_write_leaves_no_answer_behind(monkeypatch: pytest.MonkeyPatch) -> None:
-    lane, streams = lane_of(told)
-    assert lane.exchange(asked(b"one")) == told(b"one")
+def test_interrupted_write_leaves_no_stale_response(monkeypatch: pytest.MonkeyPatch) -> None:
+    sticky, streams = make_sticky(response_to)
+    assert sticky.exchange(apply_call(b"one")) == response_to(b"one")
 
-    def interrupted(flow: Any, timeout: float) -> bytes:
+    def interrupted(stream: Any, timeout: float) -> bytes:
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patch:
         patch.setattr(BidiStream, "next", interrupted)
         with pytest.raises(KeyboardInterrupt):
-            lane.exchange(asked(b"two"))
+            sticky.exchange(apply_call(b"two"))
     assert streams[0].cancelled
-    come_in_a_row(lane)
-    assert lane.exchange(asked(b"three")) == told(b"three")
+    warm_up(sticky)
+    assert sticky.exchange(apply_call(b"three")) == response_to(b"three")
 
 
-def test_a_refusal_of_what_passes_ends_the_stream() -> None:
+def test_transient_rejection_ends_the_stream() -> None:
     refusal = pb.ApplyResponse(error=pb.Error(name="StartingOver", message="soon")).SerializeToString()
-    answers = [refusal, told(b"two")]
-    lane, streams = lane_of(lambda request: answers.pop(0))
+    answers = [refusal, response_to(b"two")]
+    sticky, streams = make_sticky(lambda request: answers.pop(0))
     with pytest.raises(CallFailed, match="soon") as caught:
-        lane.exchange(asked(b"one"))
+        sticky.exchange(apply_call(b"one"))
     assert isinstance(caught.value.error, StartingOver)
     assert (caught.value.final, caught.value.maybe_applied) == (False, False)
-    come_in_a_row(lane)
-    assert lane.exchange(asked(b"two")) == told(b"two")
+    warm_up(sticky)
+    assert sticky.exchange(apply_call(b"two")) == response_to(b"two")
     assert [stream.cancelled for stream in streams] == [True, False]
 
 
-def test_a_write_finds_the_lane_taken() -> None:
+def test_write_falls_back_while_the_stream_is_busy() -> None:
     go, arrived = threading.Event(), threading.Event()
 
     def answer(request: bytes) -> bytes:
         arrived.set()
         go.wait(10)
-        return told(request)
+        return response_to(request)
 
-    lane, _ = lane_of(answer)
+    sticky, _ = make_sticky(answer)
     found: list[bytes | None] = []
-    thread = threading.Thread(target=lambda: found.append(lane.exchange(asked(b"one"))))
+    thread = threading.Thread(target=lambda: found.append(sticky.exchange(apply_call(b"one"))))
     thread.start()
     assert arrived.wait(10)
-    assert lane.exchange(asked(b"two")) is None
+    assert sticky.exchange(apply_call(b"two")) is None
     go.set()
     thread.join()
-    assert found == [told(b"one")]
+    assert found == [response_to(b"one")]
 
 
-def test_an_old_stream_is_replaced_and_answers_what_it_was_sent(monkeypatch: pytest.MonkeyPatch) -> None:
-    lane, streams = lane_of(told)
-    assert lane.exchange(asked(b"one")) == told(b"one")
+def test_old_stream_is_replaced_without_being_cancelled(monkeypatch: pytest.MonkeyPatch) -> None:
+    sticky, streams = make_sticky(response_to)
+    assert sticky.exchange(apply_call(b"one")) == response_to(b"one")
     monkeypatch.setattr(sticky_stream, "AGE_MAX", 0.0)
-    assert lane.exchange(asked(b"two")) == told(b"two")
+    assert sticky.exchange(apply_call(b"two")) == response_to(b"two")
     assert [stream.cancelled for stream in streams] == [False, False]
     assert len(streams) == 2
 
 
-def test_what_is_no_answer_is_left_to_the_reader() -> None:
-    lane, _ = lane_of(lambda request: b"\xff")
-    assert lane.exchange(asked(b"one")) == b"\xff"
+def test_malformed_response_is_passed_to_the_caller() -> None:
+    sticky, _ = make_sticky(lambda request: b"\xff")
+    assert sticky.exchange(apply_call(b"one")) == b"\xff"

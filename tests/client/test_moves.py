@@ -1,4 +1,4 @@
-"""Connections that lead to another node, or to a later start of it, without anything having failed for the client."""
+"""Silent reconnects: gRPC connects to another node or a new incarnation without any call failing."""
 
 from __future__ import annotations
 
@@ -18,31 +18,31 @@ from tests.client.conftest import Process, Served, until
 
 
 def move(client: Any, served: Served, target: Served) -> None:
-    """Have connections to an address lead to another node, and gRPC connect anew before the client looks."""
+    """Point the proxy of `served` at `target`, and make gRPC reconnect before the client's next call."""
     served.proxy.target = target.server.address
     served.proxy.cut()
     served.proxy.heal()
-    connect_again(client)
+    reconnect(client)
 
 
-def connect_again(client: Any) -> None:
-    """Once a connection is lost: have a new one, as when another thread's call was first."""
+def reconnect(client: Any) -> None:
+    """Wait for the disconnect, then reconnect the channel as a call from another thread would."""
     node = client._caller.nodes.current
-    until(lambda: not node.connected(), "the end of the connection to be noticed")
-    ask = UnaryCall(node, "Describe", b"", 10.0)
+    until(lambda: not node.connected(), "the disconnect to be noticed")
+    describe = UnaryCall(node, "Describe", b"", 10.0)
     if isinstance(client, AsyncClient):
-        asyncio.run(on_grpc_loop(client._conn._take(ask)))
+        asyncio.run(on_grpc_loop(client._conn._take(describe)))
     else:
-        client._conn._take(ask)
+        client._conn._take(describe)
     assert node.connected()
 
 
-def moves(client: crdtsync.Client) -> int:
+def silent_reconnects(client: crdtsync.Client) -> int:
     return int(client.status()["counters"].get("silent_reconnects", 0))
 
 
 def test_reads_and_writes_wait_for_the_session(stack: ExitStack) -> None:
-    """Nodes that do not know each other: what was written at one can never be read at the other."""
+    """The nodes are not peers, so a write to one never becomes readable on the other."""
     a, b = Served(stack, name="a"), Served(stack, name="b")
     with crdtsync.connect(a.address, attempts=3, backoff_max=0.02) as client:
         client.flag("f").enable()
@@ -52,7 +52,7 @@ def test_reads_and_writes_wait_for_the_session(stack: ExitStack) -> None:
             with pytest.raises(InvalidToken, match=r"b at .* cannot catch up with this session"):
                 call()
         assert list(b.node.keys()) == []
-        assert (b.node.status()["counters"]["other_instance"], moves(client)) == (1, 1)
+        assert (b.node.status()["counters"]["other_instance"], silent_reconnects(client)) == (1, 1)
         client.forget()
         assert (client.flag("f").value, client.name) == (False, "b")
 
@@ -73,7 +73,7 @@ def test_reads_and_writes_wait_for_the_session_on_asyncio(stack: ExitStack) -> N
     assert list(b.node.keys()) == []
 
 
-def test_you_read_your_writes_wherever_the_connection_leads(cluster: list[Served]) -> None:
+def test_read_your_writes_holds_across_silent_reconnects(cluster: list[Served]) -> None:
     a, b = cluster
     with crdtsync.connect(a.address, timeout=30.0) as client:
         for number in range(10):
@@ -81,10 +81,10 @@ def test_you_read_your_writes_wherever_the_connection_leads(cluster: list[Served
             move(client, a, b if client.name == "a" else a)
             assert number in client.orset("seen")
             assert client.name == "ba"[number % 2]
-        assert moves(client) == 10
+        assert silent_reconnects(client) == 10
 
 
-def test_a_write_without_an_answer_is_not_made_again_elsewhere(stack: ExitStack) -> None:
+def test_write_with_an_unknown_outcome_is_not_retried_on_another_node(stack: ExitStack) -> None:
     a, b = Served(stack, name="a"), Served(stack, name="b")
     with crdtsync.connect(a.address, attempt_timeout=0.2, session="none") as client:
         client.gcounter("k").increment()
@@ -106,21 +106,21 @@ def test_a_write_without_an_answer_is_not_made_again_elsewhere(stack: ExitStack)
         assert (batch.repeated, a.node.gcounter("k").value) == (True, 2)
 
 
-def test_a_later_start_of_the_same_directory_knows_what_was_asked(process: Process) -> None:
+def test_new_incarnation_deduplicates_earlier_requests(process: Process) -> None:
     with crdtsync.connect(process.address, timeout=30.0) as client:
         with client.batch(request_id="order-17"):
             client.gcounter("k").increment()
         process.kill()
         process.start()
-        connect_again(client)
+        reconnect(client)
         with client.batch(request_id="order-17") as batch:
             client.gcounter("k").increment()
-        assert (batch.repeated, client.gcounter("k").value, moves(client)) == (True, 1, 1)
+        assert (batch.repeated, client.gcounter("k").value, silent_reconnects(client)) == (True, 1, 1)
 
 
 @pytest.mark.parametrize("what", ["Watch", "ApplyStream"])
-def test_a_stream_that_is_begun_elsewhere_is_begun_again(cluster: list[Served], what: str) -> None:
-    """The node says who it is, and before the stream is there the connection leads to the other one."""
+def test_stream_opened_on_an_unexpected_node_is_reopened(cluster: list[Served], what: str) -> None:
+    """The connection moves to the other node between Describe and the start of the stream."""
     a, b = cluster
     with crdtsync.connect(a.address, timeout=30.0) as client:
         client.gcounter("k").increment()
@@ -142,5 +142,5 @@ def test_a_stream_that_is_begun_elsewhere_is_begun_again(cluster: list[Served], 
             with client.stream() as stream:
                 stream.gcounter("k").increment()
             assert client.gcounter("k").value == 2
-        assert (client.name, moves(client)) == ("b", 1)
+        assert (client.name, silent_reconnects(client)) == ("b", 1)
         assert b.node.status()["counters"]["other_instance"] == 1

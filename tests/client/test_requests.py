@@ -1,4 +1,4 @@
-"""Requests that are put together by hand are what the generated code makes of the same operations."""
+"""The client's request encoder produces the same messages as the generated protobuf code."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def arguments(name: str, rng: random.Random) -> list[Any]:
 
 
 @pytest.mark.parametrize("name", sorted(VERBS))
-def test_operations(name: str) -> None:
+def test_encoded_operations_match_the_generated_code(name: str) -> None:
     rng = random.Random(name)
     kind = name.partition(".")[0]
     places = [everything_under("k"), everything_under("k\u00e9y" * 40, "orset")]
@@ -54,14 +54,14 @@ def test_operations(name: str) -> None:
         places = [keys.top("k", code), keys.top("x" * 255, code), keys.top("m", b"m").inside("", code),
                   keys.top("m", b"m").inside("f" * 200, b"m").inside("g\u00e9", code)]  # fmt: skip
     operations = [(VERBS[name], place, argument) for place in places for argument in arguments(name, rng)]
-    for _ in range(2):  # the second time from what is remembered
+    for _ in range(2):  # the second pass hits the cache
         encoded = [encode.operation(*operation) for operation in operations]
         read = pb.ApplyRequest.FromString(encode.apply("b\u00fccket", encoded, "id", True))
         assert list(read.operations) == [message(*operation) for operation in operations]
         assert (read.bucket, read.request_id, read.sync, read.after) == ("b\u00fccket", "id", True, "")
 
 
-def test_what_is_remembered_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_encoder_caches_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(encode, "KEPT_MAX", 10)
     for number in range(100):
         encode.operation(DELETE, everything_under(f"k{number}"), None)
@@ -69,7 +69,7 @@ def test_what_is_remembered_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     assert len(encode._heads) <= 10
 
 
-def test_a_client_loads_no_store() -> None:
+def test_client_does_not_import_storage_or_replication() -> None:
     code = (
         "import sys, crdtsync; crdtsync.connect, crdtsync.Client, crdtsync.aio.connect; import crdtsync.client.aio; "
         "print([n for n in ('lmdb', 'crdtsync.node', 'crdtsync.storage', 'crdtsync.replication') if n in sys.modules])"

@@ -1,4 +1,4 @@
-"""Streams whose node cannot take a batch now: it is sent again, none overtakes another, and nothing is dropped."""
+"""Write streams under transient failures: batches are retried in order, and none is dropped."""
 
 from __future__ import annotations
 
@@ -21,20 +21,20 @@ BATCHES = 200
 QUICK_RETRIES = {"stream_operations": 1, "stream_window": 8, "backoff_min": 0.001, "backoff_max": 0.002}
 
 
-class Refusing:
-    """Stands before the writes of a node; `refusal()` says what to refuse the next one with, None to let it through."""
+class WriteRejector:
+    """Intercepts a node's writes. `refusal()` returns the error to reject the next one with, or None to allow it."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, node: crdtsync.Node) -> None:
         self.refusal: Callable[[], CrdtsyncError | None] = lambda: None
-        self.after = False  # refuse what has been carried out
-        self.values: list[Any] = []  # that were written, in their order
+        self.after = False  # apply the write before raising the error
+        self.values: list[Any] = []  # the values written, in order
         self.refused = 0
-        self._carry_out = node.local.apply_batch
+        self._apply = node.local.apply_batch
         monkeypatch.setattr(node.local, "apply_batch", self._decide)
 
     def _decide(self, bucket: str, operations: Any, *rest: Any, **more: Any) -> Any:
         error = self.refusal()
-        answer = None if error is not None and not self.after else self._carry_out(bucket, operations, *rest, **more)
+        answer = None if error is not None and not self.after else self._apply(bucket, operations, *rest, **more)
         if answer is not None and not answer.repeated:
             self.values += [argument for _, _, argument in operations]
         if error is not None:
@@ -57,7 +57,7 @@ def write_all(address: str) -> dict[str, int]:
         return dict(client.status()["counters"])
 
 
-def write_all_awaiting(address: str) -> dict[str, int]:
+def write_all_async(address: str) -> dict[str, int]:
     async def main() -> dict[str, int]:
         async with crdtsync.aio.connect(address, **QUICK_RETRIES) as client:
             async with client.stream() as stream:
@@ -69,88 +69,88 @@ def write_all_awaiting(address: str) -> dict[str, int]:
     return asyncio.run(main())
 
 
-@pytest.mark.parametrize("write", [write_all, write_all_awaiting])
-def test_batches_that_are_refused_for_now_are_sent_again_in_their_order(
+@pytest.mark.parametrize("write", [write_all, write_all_async])
+def test_transiently_rejected_batches_are_retried_in_order(
     served: Served, monkeypatch: pytest.MonkeyPatch, write: Callable[[str], dict[str, int]]
 ) -> None:
-    refusing = Refusing(monkeypatch, served.node)
-    refusing.refusal = sometimes(0.2)
+    rejector = WriteRejector(monkeypatch, served.node)
+    rejector.refusal = sometimes(0.2)
     counters = write(served.address)
-    assert len(refusing.values) == BATCHES
+    assert len(rejector.values) == BATCHES
     assert served.node.lwwregister("r").value == BATCHES - 1
-    assert refusing.values == sorted(refusing.values), "none overtakes another"
-    assert refusing.refused > 5
+    assert rejector.values == sorted(rejector.values), "batches are applied in order"
+    assert rejector.refused > 5
     assert counters["stream_reconnects"] > 0
 
 
-def test_a_refusal_that_lasts_is_raised_and_the_batches_are_kept(
+def test_persistent_rejection_is_raised_and_the_batches_are_kept(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    refusing = Refusing(monkeypatch, served.node)
+    rejector = WriteRejector(monkeypatch, served.node)
     with crdtsync.connect(served.address, attempts=20, **QUICK_RETRIES) as client:
         stream = client.stream()
-        refusing.refusal = lambda: Overloaded("Not now.")
+        rejector.refusal = lambda: Overloaded("Not now.")
         for number in range(5):
             stream.lwwregister("r").set(number)
         with pytest.raises(Overloaded):
             stream.flush()
-        assert (len(stream.unanswered), stream.answered, refusing.values) == (5, 0, [])
+        assert (len(stream.unanswered), stream.answered, rejector.values) == (5, 0, [])
         assert client.status()["counters"]["overloaded"] >= 1
         assert client.status()["unsettled"] == 0
-        refusing.refusal = lambda: None
+        rejector.refusal = lambda: None
         stream.close()
         assert (stream.unanswered, stream.answered, stream.refused_batches) == ([], 5, [])
         assert served.node.lwwregister("r").value == 4
 
 
-def test_batches_that_nobody_has_go_to_the_next_node(cluster: list[Served], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_batches_that_were_not_applied_fail_over(cluster: list[Served], monkeypatch: pytest.MonkeyPatch) -> None:
     a, b = cluster
-    refusing = Refusing(monkeypatch, a.node)
+    rejector = WriteRejector(monkeypatch, a.node)
     with crdtsync.connect([a.address, b.address], **QUICK_RETRIES) as client:
         with client.stream() as stream:
             for number in range(40):
                 stream.gcounter("k").increment()
                 if number == 20:
                     stream.flush()
-                    refusing.refusal = lambda: StartingOver("Not now.")
+                    rejector.refusal = lambda: StartingOver("Not now.")
         assert (stream.answered, stream.refused_batches, client.name) == (40, [], "b")
         assert client.gcounter("k").value == 40
         until(lambda: a.node.digest() == b.node.digest(), "both nodes to agree")
-        assert len(refusing.values) == 21
+        assert len(rejector.values) == 21
 
 
-def test_a_batch_that_may_have_been_carried_out_goes_to_no_other_node(
+def test_batch_that_may_have_been_applied_does_not_fail_over(
     cluster: list[Served], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A node that is closed while a batch waits for the disk has carried it out, and says Closed."""
+    """A node that closes while a batch waits for its sync returns Closed, although it has applied the batch."""
     a, b = cluster
-    refusing = Refusing(monkeypatch, a.node)
+    rejector = WriteRejector(monkeypatch, a.node)
     with crdtsync.connect([a.address, b.address], **QUICK_RETRIES) as client:
         stream = client.stream()
         left = [Closed("While it waited.")]
-        refusing.refusal, refusing.after = lambda: left.pop() if left else None, True
+        rejector.refusal, rejector.after = lambda: left.pop() if left else None, True
         for _ in range(10):
             stream.gcounter("k").increment()
         stream.close()
-        assert (stream.answered, stream.refused_batches, refusing.refused, client.name) == (10, [], 1, "a")
+        assert (stream.answered, stream.refused_batches, rejector.refused, client.name) == (10, [], 1, "a")
         until(lambda: a.node.digest() == b.node.digest(), "both nodes to agree")
-        assert (a.node.gcounter("k").value, len(refusing.values)) == (10, 10)
+        assert (a.node.gcounter("k").value, len(rejector.values)) == (10, 10)
 
 
 class Interrupted(BaseException):
-    """^C, or a task that is cancelled."""
+    """Stands in for Ctrl-C or task cancellation."""
 
 
 def lose_connection(served: Served) -> None:
-    """After the node has carried a batch out, and before it is heard."""
+    """Cut the connection after the node has applied the batch, before the response arrives."""
     until(lambda: served.node.gcounter("k").value == 2, "the batch")
     served.proxy.cut()
 
 
-def test_an_interruption_as_the_connection_is_lost_leaves_the_batches_open(
+def test_interrupt_during_a_disconnect_leaves_the_batches_unsettled(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Else the next flush could send them to another node."""
+    """Otherwise the next flush could send them to another node."""
     end = WriteStream._end
 
     def interrupted(stream: WriteStream) -> None:
@@ -173,7 +173,9 @@ def test_an_interruption_as_the_connection_is_lost_leaves_the_batches_open(
         assert served.node.gcounter("k").value == 2
 
 
-def test_the_same_on_asyncio(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_interrupt_during_a_disconnect_leaves_the_batches_unsettled_on_asyncio(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
     end = AsyncWriteStream._end
 
     async def interrupted(stream: AsyncWriteStream) -> None:
@@ -199,8 +201,8 @@ def test_the_same_on_asyncio(served: Served, monkeypatch: pytest.MonkeyPatch) ->
     asyncio.run(main())
 
 
-def test_a_stream_whose_time_is_up_says_what_may_have_happened(served: Served) -> None:
-    """It said that nothing was changed, of a batch that had been carried out."""
+def test_stream_past_its_deadline_raises_outcome_unknown(served: Served) -> None:
+    """The batch may have been applied, so the error must not claim that nothing changed."""
     with crdtsync.connect(served.address, **QUICK_RETRIES) as client:
         stream = client.stream()
         stream.gcounter("k").increment()
@@ -214,12 +216,10 @@ def test_a_stream_whose_time_is_up_says_what_may_have_happened(served: Served) -
         assert served.node.gcounter("k").value == 2
 
 
-def test_a_batch_that_an_interrupt_kept_from_leaving_leaves_later(
-    served: Served, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The answers of later ones were taken for its own."""
+def test_batch_interrupted_before_sending_is_sent_later(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise the responses to later batches would be matched to it."""
 
-    def interrupted(flow: BidiStream, request: bytes) -> None:
+    def interrupted(stream: BidiStream, request: bytes) -> None:
         raise Interrupted
 
     with crdtsync.connect(served.address) as client:

@@ -1,4 +1,4 @@
-"""A client over TLS: in, kept out with the reason in words, and through a change of certificates."""
+"""The client over TLS: successful connections, diagnosed failures and certificate rotation."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def secured(tmp_path: Path) -> Any:
 
 
 def denied(address: str, paths: Paths | None, **more: Any) -> str:
-    """Why a client is kept out, blocking and on asyncio."""
+    """Return the message of the Denied error, which must be the same for the blocking and asyncio clients."""
     tls = {} if paths is None else settings(paths)
     with pytest.raises(Denied) as caught:
         crdtsync.connect(address, connect_timeout=2.0, **tls | more)
@@ -43,7 +43,7 @@ def denied(address: str, paths: Paths | None, **more: Any) -> str:
     return caught.value.message
 
 
-def test_in(secured: Secured, tmp_path: Path) -> None:
+def test_valid_certificate_is_accepted(secured: Secured, tmp_path: Path) -> None:
     _, server = secured
     paths = write(tmp_path / "c", client_pair("app"))
     for more in ({}, {"tls_node": "n1"}):
@@ -58,7 +58,7 @@ def test_in(secured: Secured, tmp_path: Path) -> None:
     assert asyncio.run(main()) == 3
 
 
-def test_kept_out(secured: Secured, tmp_path: Path) -> None:
+def test_denied_connection_reports_the_cause(secured: Secured, tmp_path: Path) -> None:
     _, server = secured
     assert "uses TLS, but this side uses plaintext" in denied(server.address, None)
     stranger = write(tmp_path / "1", client_pair("app", "other"), "other")
@@ -71,14 +71,14 @@ def test_kept_out(secured: Secured, tmp_path: Path) -> None:
         crdtsync.connect(server.address, tls_ca="/none", tls_cert="/none", tls_key="/none")
 
 
-def test_a_node_without_tls(tmp_path: Path) -> None:
+def test_tls_client_reports_a_plaintext_node(tmp_path: Path) -> None:
     paths = write(tmp_path, client_pair("app"))
     with crdtsync.open(None) as node, crdtsync.serve(node) as server:
         assert "uses plaintext, but this side uses TLS" in denied(server.address, paths)
 
 
-def test_certificates_are_replaced(secured: Secured, tmp_path: Path) -> None:
-    """The client's files change, then the authority does: a client that stays connects anew with what is there then."""
+def test_client_reconnects_with_rotated_certificates(secured: Secured, tmp_path: Path) -> None:
+    """Both sides move to a new CA. A long-lived client reconnects with the files that are on disk by then."""
     node, server = secured
     paths = write(tmp_path / "c", client_pair("app"), "test", "other")
     with Proxy(server.address) as proxy, crdtsync.connect(proxy.address, **settings(paths)) as client:

@@ -1,4 +1,4 @@
-"""A world of nodes without sockets and clocks, in which the steps of calls are taken: every fault comes by a dice."""
+"""Simulated nodes with injected faults. They run the client's sans-IO calls without sockets or real time."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ CLUSTER = 7
 
 
 class Status(Exception):
-    """What gRPC raises."""
+    """A fake `grpc.RpcError`."""
 
     def __init__(self, name: str, details: str = "", error: pb.Error | None = None) -> None:
         super().__init__(name, details)
@@ -40,13 +40,13 @@ def refusal(name: str) -> Status:
 
 
 class FakeNode:
-    """One node: writes are events of its actor, remembered by request id."""
+    """A node that records each write as an event of its actor, and deduplicates by request id."""
 
     def __init__(self, actor: int) -> None:
         self.name, self.actor = f"n{actor}", actor
         self.clock: dict[int, int] = {}
         self.answers: dict[str, str] = {}  # request id -> token
-        self.carried_out: Counter[str] = Counter()
+        self.applied: Counter[str] = Counter()
         self.reachable = True
         self.cluster = CLUSTER
         self.instance, self.store = 1000 + actor, 2000 + actor
@@ -61,7 +61,7 @@ class FakeNode:
         )  # fmt: skip
 
     def restart(self) -> None:
-        """A later start, from the same directory."""
+        """Start a new incarnation on the same store."""
         self.instance += 10_000
 
     def apply(self, request: bytes) -> Any:
@@ -69,12 +69,12 @@ class FakeNode:
         if message.request_id in self.answers:
             return pb.ApplyResponse(token=self.answers[message.request_id], repeated=True)
         seq = self.clock[self.actor] = self.clock.get(self.actor, 0) + 1
-        self.carried_out[message.request_id] += 1
+        self.applied[message.request_id] += 1
         token = self.answers[message.request_id] = self.token({self.actor: seq})
         return pb.ApplyResponse(token=token)
 
     def read(self, request: bytes) -> Any:
-        """The value of everything is the sum of all events."""
+        """Return the total number of events as the value, whatever the key."""
         value = pb.Value(integer=sum(self.clock.values()))
         wanted = pb.ReadRequest.FromString(request).token
         return pb.ReadResponse(results=[pb.Result(value=value)], token=self.token(self.clock) if wanted else "")
@@ -96,11 +96,17 @@ REQUESTS: dict[str, Any] = {
 
 
 class World:
-    """Takes steps.
+    """A driver that runs the effects of a call against fake nodes.
 
-    `fault(node, method)` says what goes wrong: "" nothing, "refused" no connection, "before" and "after" the request is
-    carried out the connection is lost, "late" no answer in time, else the name of an error of the node; with a "!" at
-    the end, the node goes away, too.
+    `fault(node, method)` returns the fault to inject:
+
+    - "": none.
+    - "refused": the connection is refused.
+    - "before", "after": the connection is lost before or after the request is applied.
+    - "late": the request is applied, but the response times out.
+    - Anything else: the name of an error that the node returns.
+
+    With a trailing "!", the node also becomes unreachable.
     """
 
     def __init__(self, count: int, seed: int = 0, **settings: Any) -> None:
@@ -134,18 +140,18 @@ class World:
             return None
         if isinstance(step, Diagnose):
             return None
-        answer = self._ask(step)
+        answer = self._call(step)
         return ([answer], True) if isinstance(step, StreamingCall) else answer
 
-    def _ask(self, step: UnaryCall | StreamingCall) -> bytes:
+    def _call(self, step: UnaryCall | StreamingCall) -> bytes:
         node = self.nodes[step.node.address]
         self.time += 0.001
         try:
-            return bytes(self._answer(node, step).SerializeToString())
+            return bytes(self._respond(node, step).SerializeToString())
         except Status as status:
             raise failed(status) from None
 
-    def _answer(self, node: FakeNode, step: UnaryCall | StreamingCall) -> Any:
+    def _respond(self, node: FakeNode, step: UnaryCall | StreamingCall) -> Any:
         reachable = node.reachable
         fault = self.fault(node, step.method)
         if fault.endswith("!"):
@@ -156,7 +162,7 @@ class World:
             raise Status("UNAVAILABLE", "Socket closed")
         if fault not in ("", "after", "late"):
             raise refusal(fault)
-        node = self.nodes[step.node.address]  # the fault may have been that the connection has moved in silence
+        node = self.nodes[step.node.address]  # the fault function may have moved the address to another node
         if REQUESTS[step.method].FromString(step.request).instance not in (0, node.instance):
             raise refusal("OtherInstance")
         self.sent.append((node.name, step.method))
@@ -171,9 +177,9 @@ class World:
         return answer
 
     def swap(self, one: str, other: str) -> None:
-        """Connections to either address lead to the node of the other one from now on, and nobody is told."""
+        """Swap the nodes behind two addresses without the client noticing."""
         self.nodes[one], self.nodes[other] = self.nodes[other], self.nodes[one]
 
     def gossip(self, source: FakeNode, target: FakeNode) -> None:
-        """The target gets what the source has."""
+        """Replicate the events of `source` to `target`."""
         target.clock = join(target.clock, source.clock)
