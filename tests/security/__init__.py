@@ -1,3 +1,3 @@
-"""Tests of TLS: certificates, identities, diagnoses, and nodes that use them."""
+"""Tests of mutual TLS: certificate files, identities, failure diagnosis and clusters that use TLS."""
 
-import crdtsync.security  # noqa: F401  it keeps gRPC quiet, if loaded first
+import crdtsync.security  # noqa: F401  silences gRPC's logging if imported first

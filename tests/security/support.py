@@ -1,4 +1,4 @@
-"""Authorities, certificates and nodes for the tests of TLS."""
+"""CAs, certificates and nodes for the TLS tests."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from crdtsync.security.identity import CLIENT, NODE, OPERATOR, Identity
 from crdtsync.security.issue import Pair, issue, make_authority
 from crdtsync.security.keypair import Paths
 
-DEADLINE = 20.0  # s before a condition counts as never met
+DEADLINE = 20.0  # seconds to wait for a condition
 QUICK = {"heartbeat_interval": 0.1, "pull_interval": 0.1, "reconnect_max": 0.2, "close_timeout": 1.0}
 
 
@@ -36,7 +36,7 @@ def operator_pair(name: str, ca: str = "test", days: float = 100) -> Pair:
 
 
 def write(directory: Path, pair: Pair, *cas: str) -> Paths:
-    """The three files, put in place one after the other as an operator would."""
+    """Install the CA bundle, certificate and key with one rename each, as an operator would."""
     directory.mkdir(parents=True, exist_ok=True)
     bundle = b"".join(authority(ca).cert for ca in cas or ("test",))
     texts = {"ca.crt": bundle, "cert.crt": pair.cert, "cert.key": pair.key}
@@ -69,7 +69,7 @@ def open_node(paths: Paths | None, **more: Any) -> crdtsync.Node:
 def until(condition: Callable[[], Any], what: str) -> None:
     end = time.monotonic() + DEADLINE
     while not condition():
-        assert time.monotonic() < end, f"never: {what}"
+        assert time.monotonic() < end, f"timed out waiting for: {what}"
         time.sleep(0.005)
 
 

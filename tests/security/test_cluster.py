@@ -1,4 +1,4 @@
-"""Nodes over TLS: they find each other, make their links anew with new certificates, and refuse everybody else."""
+"""Clusters over TLS: joining, renewing links after a certificate change, and rejecting untrusted nodes."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from crdtsync.security.keypair import Paths
 from tests.security.support import agree, closing, node_pair, open_node, settings, until, write
 
 
-def test_three_nodes(tmp_path: Path) -> None:
+def test_three_nodes_replicate_over_tls(tmp_path: Path) -> None:
     with closing([]) as nodes:
         for name in ("n1", "n2", "n 3/ü"):
             join = {"join": nodes[0].address} if nodes else {}
@@ -21,7 +21,7 @@ def test_three_nodes(tmp_path: Path) -> None:
         assert [node.name for node in nodes] == ["n1", "n2", "n 3/ü"]
         for node in nodes:
             node.pncounter("x").increment(1)
-        until(lambda: all(node.pncounter("x").value == 3 for node in nodes), "all have counted")
+        until(lambda: all(node.pncounter("x").value == 3 for node in nodes), "all nodes have every increment")
         agree(nodes)
         status = nodes[0].status()
         assert status["encryption"] == "tls"
@@ -29,13 +29,13 @@ def test_three_nodes(tmp_path: Path) -> None:
         assert status["unreachable"] == {}
 
 
-def test_links_are_made_anew_with_new_certificates(tmp_path: Path) -> None:
+def test_links_are_renewed_after_a_certificate_change(tmp_path: Path) -> None:
     with closing([]) as nodes:
         nodes.append(open_node(write(tmp_path / "1", node_pair("n1"))))
         nodes.append(open_node(write(tmp_path / "2", node_pair("n2")), join=nodes[0].address))
         before = nodes[0].status()["tls"]["serial"]
         write(tmp_path / "1", node_pair("n1"))
-        until(lambda: nodes[0].status()["counters"].get("links_renewed"), "a link is made anew")
+        until(lambda: nodes[0].status()["counters"].get("links_renewed"), "a link is renewed")
         until(lambda: all(node.status()["reachable"] for node in nodes), "linked again")
         assert nodes[0].status()["tls"]["serial"] != before
         nodes[1].pncounter("x").increment(1)
@@ -44,27 +44,27 @@ def test_links_are_made_anew_with_new_certificates(tmp_path: Path) -> None:
 
 def test_links_and_diagnoses_go_through_a_proxy(tmp_path: Path) -> None:
     with Proxy(connect=True) as proxy, closing([]) as nodes:
-        way = {"connect_proxy": proxy.address}
-        nodes.append(open_node(write(tmp_path / "1", node_pair("n1")), **way))
-        nodes.append(open_node(write(tmp_path / "2", node_pair("n2")), join=nodes[0].address, **way))
+        via_proxy = {"connect_proxy": proxy.address}
+        nodes.append(open_node(write(tmp_path / "1", node_pair("n1")), **via_proxy))
+        nodes.append(open_node(write(tmp_path / "2", node_pair("n2")), join=nodes[0].address, **via_proxy))
         nodes[1].pncounter("x").increment(1)
         until(lambda: nodes[0].pncounter("x").value == 1, "the write arrives")
         with pytest.raises(JoinError, match="certificate of node 'n1', which is not signed by an authority"):
-            stranger = write(tmp_path / "3", node_pair("n3", "other"), "other")
-            open_node(stranger, join=nodes[0].address, join_timeout=1.0, **way)
+            untrusted = write(tmp_path / "3", node_pair("n3", "other"), "other")
+            open_node(untrusted, join=nodes[0].address, join_timeout=1.0, **via_proxy)
         proxy.cut()
-        with pytest.raises(JoinError) as caught:  # the way without the proxy is open
-            open_node(stranger, join=nodes[0].address, join_timeout=1.0, **way)
+        with pytest.raises(JoinError) as caught:  # a direct connection would still work, and must not be tried
+            open_node(untrusted, join=nodes[0].address, join_timeout=1.0, **via_proxy)
         assert "not signed by" not in str(caught.value)
 
 
 def test_a_node_with_tls_may_listen_beyond_loopback(tmp_path: Path) -> None:
-    """At an address that is nobody's here: it is not refused for being open to others, but cannot be had."""
+    """The address is not local, so it passes the loopback check and then fails to bind."""
     with pytest.raises(ListenFailed, match=r"203\.0\.113\.1"):
         crdtsync.open(None, listen="203.0.113.1:0", **settings(write(tmp_path / "1", node_pair("n1"))))
 
 
-def test_certificates_are_found_again_from_another_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_relative_certificate_paths_survive_chdir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     write(tmp_path / "1", node_pair("n1"))
     monkeypatch.chdir(tmp_path)
     with closing([]) as nodes:

@@ -1,4 +1,4 @@
-"""Each of the usual mistakes, made towards a real gRPC server, gets the words that say which."""
+"""`diagnose` identifies each common TLS misconfiguration against a real gRPC server."""
 
 from __future__ import annotations
 
@@ -24,19 +24,19 @@ from crdtsync.security.selftest import client_context
 from tests.security.support import authority, client_pair, node_pair, write
 
 
-class Answers(grpc.GenericRpcHandler):
-    """A server that tells its callers who they are."""
+class IdentityHandler(grpc.GenericRpcHandler):
+    """A handler that returns the caller's identity URI."""
 
     def service(self, details: Any) -> Any:
         return grpc.unary_unary_rpc_method_handler(lambda request, context: caller(context).uri.encode())
 
 
 class Server:
-    """gRPC on two ports of loopback: TLS as node n1, and plaintext."""
+    """A gRPC server on two loopback ports: one with TLS as node n1, and one in plaintext."""
 
     def __init__(self, paths: Paths) -> None:
         self._pool = ThreadPoolExecutor(2)
-        self._server = grpc.server(self._pool, [Answers()], options=[("grpc.so_reuseport", 0)])
+        self._server = grpc.server(self._pool, [IdentityHandler()], options=[("grpc.so_reuseport", 0)])
         self.credentials = ServerCredentials(TlsFiles(paths))
         self.tls = f"127.0.0.1:{self._server.add_secure_port('127.0.0.1:0', self.credentials.grpc)}"
         self.plain = f"127.0.0.1:{self._server.add_insecure_port('127.0.0.1:0')}"
@@ -58,7 +58,7 @@ def material(directory: Path, pair: Pair, *cas: str) -> Material:
     return load(write(directory, pair, *cas))
 
 
-def test_a_good_caller_is_known_by_name(server: Server, tmp_path: Path) -> None:
+def test_valid_caller_is_identified(server: Server, tmp_path: Path) -> None:
     for pair, uri in (
         (client_pair("bob ü"), b"crdtsync://client/bob%20%C3%BC"),
         (node_pair("n2"), b"crdtsync://node/n2"),
@@ -93,27 +93,27 @@ def test_plaintext_to_a_plaintext_port(server: Server) -> None:
     assert diagnose(server.plain, None).code == "fine"
 
 
-def test_a_server_of_another_authority(server: Server, tmp_path: Path) -> None:
+def test_server_signed_by_another_ca(server: Server, tmp_path: Path) -> None:
     found = diagnose(server.tls, material(tmp_path, client_pair("bob", "other"), "other"))
     assert found.code == "wrong_ca"
     assert "presented the certificate of node 'n1', which is not signed by an authority in our tls_ca" in found.text
 
 
-def test_a_server_that_does_not_know_our_authority(server: Server, tmp_path: Path) -> None:
+def test_server_that_does_not_trust_our_ca(server: Server, tmp_path: Path) -> None:
     found = diagnose(server.tls, material(tmp_path, client_pair("bob", "other"), "other", "test"))
     assert found.code == "refused_ours"
     assert "client 'bob'" in found.text and "tls_ca" in found.hint
 
 
 @pytest.mark.parametrize("name", [server_name("n2"), "example.org"])
-def test_a_server_of_another_name(server: Server, tmp_path: Path, name: str) -> None:
+def test_server_with_another_name(server: Server, tmp_path: Path, name: str) -> None:
     found = diagnose(server.tls, material(tmp_path, client_pair("bob")), name)
     assert found.code == "wrong_name"
     assert "certificate of node 'n1'" in found.text and repr(name) in found.text
     assert "n1.node.crdtsync" in found.hint
 
 
-def test_the_host_that_is_dialled_is_the_name(server: Server, tmp_path: Path) -> None:
+def test_dialled_host_is_the_default_server_name(server: Server, tmp_path: Path) -> None:
     ours = material(tmp_path, client_pair("bob"))
     assert diagnose(server.tls.replace("127.0.0.1", "localhost"), ours).code == "fine"
     with Proxy(server.tls, listen="127.0.0.2:0") as elsewhere:
@@ -121,7 +121,7 @@ def test_the_host_that_is_dialled_is_the_name(server: Server, tmp_path: Path) ->
 
 
 def test_no_certificate(server: Server, tmp_path: Path) -> None:
-    """gRPC only hangs up on a caller without one; others say so in an alert."""
+    """gRPC just disconnects a caller that has no certificate. Other servers send a TLS alert."""
     ours = material(tmp_path, client_pair("bob"))
     bare = msgspec.structs.replace(
         ours, dialling=client_context(None, False), verifying=client_context(ours.ca.decode(), True)
@@ -129,8 +129,8 @@ def test_no_certificate(server: Server, tmp_path: Path) -> None:
     assert diagnose(server.tls, bare).code in ("refused_ours", "no_certificate")
 
 
-def test_a_certificate_that_has_ended_since(tmp_path: Path) -> None:
-    """What was good when the server loaded it may have ended; a client's, too."""
+def test_certificate_that_expired_after_loading(tmp_path: Path) -> None:
+    """A certificate that was valid when it was loaded can expire while in use."""
     ended = write(tmp_path / "ended", node_pair("n1"))
     server = Server(ended)
     try:
@@ -146,12 +146,12 @@ def test_a_certificate_that_has_ended_since(tmp_path: Path) -> None:
         server.stop()
 
 
-# ---- what is no gRPC at all
+# ---- peers that are not gRPC servers
 
 
-def test_nobody_there(tmp_path: Path) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as line:
-        address = f"127.0.0.1:{line.getsockname()[1]}"
+def test_refused_connection_is_unreachable(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        address = f"127.0.0.1:{listener.getsockname()[1]}"
     for ours in (None, material(tmp_path, client_pair("bob"))):
         found = diagnose(address, ours)
         assert (found.code, found.text) == ("unreachable", f"{address} cannot be reached: Connection refused.")
@@ -161,16 +161,16 @@ def test_nobody_there(tmp_path: Path) -> None:
     "words", [b"", b"HTTP/1.1 400 Bad Request\r\n\r\n", b"\0" * 64, b"\x16\x03\x01", b"SSH-2.0-x\r\n"]
 )
 @pytest.mark.parametrize("encrypted", [True, False])
-def test_somebody_else(tmp_path: Path, words: bytes, encrypted: bool) -> None:
-    """Whatever a stranger says: a diagnosis comes back, in time, and nothing is raised."""
+def test_other_protocols_are_diagnosed_without_raising(tmp_path: Path, words: bytes, encrypted: bool) -> None:
+    """Whatever bytes the peer sends, `diagnose` returns a result in time."""
     ours = material(tmp_path, client_pair("bob")) if encrypted else None
-    with socket.create_server(("127.0.0.1", 0)) as line:
-        line.settimeout(10)
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(10)
 
         def answer() -> None:
             try:
                 while True:
-                    with line.accept()[0] as caller:
+                    with listener.accept()[0] as caller:
                         caller.sendall(words)
             except OSError:
                 return
@@ -178,15 +178,15 @@ def test_somebody_else(tmp_path: Path, words: bytes, encrypted: bool) -> None:
         thread = threading.Thread(target=answer)
         thread.start()
         try:
-            found = diagnose(f"127.0.0.1:{line.getsockname()[1]}", ours, timeout=0.5)
+            found = diagnose(f"127.0.0.1:{listener.getsockname()[1]}", ours, timeout=0.5)
         finally:
-            line.shutdown(socket.SHUT_RDWR)
+            listener.shutdown(socket.SHUT_RDWR)
             thread.join()
     assert found.code in ("odd", "plaintext", "unreachable", "needs_tls")
     assert found.text
 
 
-def test_a_silent_one_is_given_up(tmp_path: Path) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as line:
-        found = diagnose(f"127.0.0.1:{line.getsockname()[1]}", material(tmp_path, client_pair("bob")), timeout=0.2)
+def test_silent_peer_times_out(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        found = diagnose(f"127.0.0.1:{listener.getsockname()[1]}", material(tmp_path, client_pair("bob")), timeout=0.2)
     assert found.code == "unreachable" and "timed out" in found.text

@@ -1,4 +1,4 @@
-"""The three files: what is wrong with them is told by name, and a changed set is used only when it is good."""
+"""The CA, certificate and key files: errors name the faulty setting, and only a valid set is reloaded."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ from tests.security.support import (
 )
 
 
-def test_good_files(tmp_path: Path) -> None:
+def test_valid_files_load(tmp_path: Path) -> None:
     material = load(write(tmp_path, node_pair("n1")))
     assert material.identity == Identity(NODE, "n1")
     assert set(material.hosts) == {"node.crdtsync", "n1.node.crdtsync", "127.0.0.1", "localhost"}
@@ -45,7 +45,7 @@ def test_good_files(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "given", [("tls_ca",), ("tls_cert",), ("tls_key",), ("tls_ca", "tls_cert"), ("tls_ca", "tls_key")]
 )
-def test_all_three_or_none(given: tuple[str, ...]) -> None:
+def test_tls_settings_must_be_given_together(given: tuple[str, ...]) -> None:
     with pytest.raises(ConfigError) as caught:
         crdtsync.open(None, **dict.fromkeys(given, "/nowhere"))
     missing = {"tls_ca", "tls_cert", "tls_key"} - set(given)
@@ -53,22 +53,24 @@ def test_all_three_or_none(given: tuple[str, ...]) -> None:
     assert not any(setting in caught.value.message.partition("missing")[2] for setting in given)
 
 
-# ---- what can be wrong, and what is said of it
+# ---- invalid files and their error messages
 
 
 def _without(setting: str) -> Callable[[Paths], None]:
     return lambda paths: os.unlink(getattr(paths, setting))
 
 
-def _as(setting: str, text: bytes) -> Callable[[Paths], None]:
+def _with_content(setting: str, text: bytes) -> Callable[[Paths], None]:
     def put(paths: Paths) -> None:
         Path(getattr(paths, setting)).write_bytes(text)
 
     return put
 
 
-def _pair(pair: Pair) -> Callable[[Paths], None]:
-    return lambda paths: [_as("tls_cert", pair.cert)(paths), _as("tls_key", pair.key)(paths), None][2]
+def _with_pair(pair: Pair) -> Callable[[Paths], None]:
+    return lambda paths: [_with_content("tls_cert", pair.cert)(paths), _with_content("tls_key", pair.key)(paths), None][
+        2
+    ]
 
 
 def _encrypted() -> bytes:
@@ -78,7 +80,7 @@ def _encrypted() -> bytes:
 
 
 def _signed(*names: x509.GeneralName) -> Pair:
-    """A certificate of the test authority with names of our choice."""
+    """Return a certificate from the test CA with these subject alternative names."""
     ca, ca_key = read_pair(authority("test"))
     model = x509.load_pem_x509_certificate(node_pair("n1").cert)
     pair = node_pair("n1")
@@ -101,41 +103,44 @@ MISTAKES = {
     "no ca": (_without("tls_ca"), r"tls_ca: '.*ca.crt' cannot be read: No such file"),
     "no cert": (_without("tls_cert"), r"tls_cert: '.*cert.crt' cannot be read: No such file"),
     "no key": (_without("tls_key"), r"tls_key: '.*cert.key' cannot be read: No such file"),
-    "ca is no PEM": (_as("tls_ca", b"\xff\0garbage"), "tls_ca: .* holds no certificate in PEM form"),
-    "ca is empty": (_as("tls_ca", b""), "tls_ca: .* holds no certificate"),
-    "ca is a leaf": (_as("tls_ca", node_pair("n1").cert), "tls_ca: .* holds no CA certificate"),
-    "cert is a key": (_as("tls_cert", node_pair("n1").key), "tls_cert: .* holds no certificate in PEM form"),
-    "key is a cert": (_as("tls_key", node_pair("n1").cert), "tls_key: .* holds no private key"),
-    "key of another": (_as("tls_key", node_pair("n1").key), "tls_key: .* does not belong to the certificate in"),
-    "key with password": (_as("tls_key", _encrypted()), "tls_key: .* is encrypted"),
-    "file too large": (_as("tls_ca", b"#" * (FILE_BYTES_MAX + 1)), "tls_ca: .* is larger than"),
-    "other ca": (_pair(node_pair("n1", "other")), "tls_cert: .* is not signed by an authority in .*ca.crt"),
-    "expired": (_pair(node_pair("n1", days=-1)), "tls_cert: .* expired on "),
-    "no identity": (_pair(_signed(x509.DNSName("n1"))), "tls_cert: .* must have one URI .*; it has none"),
+    "ca is no PEM": (_with_content("tls_ca", b"\xff\0garbage"), "tls_ca: .* holds no certificate in PEM form"),
+    "ca is empty": (_with_content("tls_ca", b""), "tls_ca: .* holds no certificate"),
+    "ca is a leaf": (_with_content("tls_ca", node_pair("n1").cert), "tls_ca: .* holds no CA certificate"),
+    "cert is a key": (_with_content("tls_cert", node_pair("n1").key), "tls_cert: .* holds no certificate in PEM form"),
+    "key is a cert": (_with_content("tls_key", node_pair("n1").cert), "tls_key: .* holds no private key"),
+    "key of another": (
+        _with_content("tls_key", node_pair("n1").key),
+        "tls_key: .* does not belong to the certificate in",
+    ),
+    "key with password": (_with_content("tls_key", _encrypted()), "tls_key: .* is encrypted"),
+    "file too large": (_with_content("tls_ca", b"#" * (FILE_BYTES_MAX + 1)), "tls_ca: .* is larger than"),
+    "other ca": (_with_pair(node_pair("n1", "other")), "tls_cert: .* is not signed by an authority in .*ca.crt"),
+    "expired": (_with_pair(node_pair("n1", days=-1)), "tls_cert: .* expired on "),
+    "no identity": (_with_pair(_signed(x509.DNSName("n1"))), "tls_cert: .* must have one URI .*; it has none"),
     "two identities": (
-        _pair(_signed(URI("crdtsync://node/n1"), URI("crdtsync://node/n2"))),
+        _with_pair(_signed(URI("crdtsync://node/n1"), URI("crdtsync://node/n2"))),
         "must have one URI .*crdtsync://node/n2",
     ),
-    "no server name": (_pair(_signed(URI("crdtsync://node/n1"))), "lacks the DNS name node.crdtsync"),
+    "no server name": (_with_pair(_signed(URI("crdtsync://node/n1"))), "lacks the DNS name node.crdtsync"),
     "name of another": (
-        _pair(_signed(URI("crdtsync://node/n1"), x509.DNSName("node.crdtsync"), x509.DNSName("n2.node.crdtsync"))),
+        _with_pair(_signed(URI("crdtsync://node/n1"), x509.DNSName("node.crdtsync"), x509.DNSName("n2.node.crdtsync"))),
         "is for node 'n1', but lacks the DNS name n1.node.crdtsync",
     ),
-    "client": (_pair(client_pair("bob")), "is for client 'bob', not for a node"),
+    "client": (_with_pair(client_pair("bob")), "is for client 'bob', not for a node"),
 }
 
 
 @pytest.mark.parametrize("mistake", MISTAKES)
-def test_each_mistake_is_told_by_name(tmp_path: Path, mistake: str) -> None:
-    make, said = MISTAKES[mistake]
+def test_each_invalid_file_raises_a_specific_error(tmp_path: Path, mistake: str) -> None:
+    make, pattern = MISTAKES[mistake]
     paths = write(tmp_path / "tls", node_pair("n1"))
     make(paths)
-    with pytest.raises(CertificateError, match=said):
+    with pytest.raises(CertificateError, match=pattern):
         crdtsync.open(tmp_path / "store", listen="127.0.0.1:0", **settings(paths))
     assert not (tmp_path / "store").exists()
 
 
-def test_the_certificate_names_the_node(tmp_path: Path) -> None:
+def test_node_name_must_match_the_certificate(tmp_path: Path) -> None:
     paths = write(tmp_path / "tls", node_pair("n1"))
     with pytest.raises(CertificateError, match="is for node 'n1', not for node 'n2'"):
         crdtsync.open(None, name="n2", **settings(paths))
@@ -144,15 +149,15 @@ def test_the_certificate_names_the_node(tmp_path: Path) -> None:
 
 
 def _intermediate(days: float = 50) -> tuple[Pair, Pair]:
-    """A root, and an authority that it has signed, which lasts so long."""
+    """Return a root CA and an intermediate CA that is valid for `days`."""
     key, root_key = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
     now = dt.datetime.now(dt.UTC)
     made = []
-    for subject, its_key, lasts in (("root", root_key, 50), ("between", key, days)):
+    for subject, its_key, valid_days in (("root", root_key, 50), ("between", key, days)):
         name, issuer = (x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, text)]) for text in (subject, "root"))
         builder = x509.CertificateBuilder().subject_name(name).issuer_name(issuer).public_key(its_key.public_key())
         builder = builder.serial_number(x509.random_serial_number()).not_valid_before(now - dt.timedelta(days=1))
-        builder = builder.not_valid_after(now + dt.timedelta(days=lasts))
+        builder = builder.not_valid_after(now + dt.timedelta(days=valid_days))
         builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
         text = builder.sign(root_key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
         plain = serialization.NoEncryption()
@@ -162,12 +167,12 @@ def _intermediate(days: float = 50) -> tuple[Pair, Pair]:
     return made[0], made[1]
 
 
-def test_intermediate_authorities_follow_the_certificate(tmp_path: Path) -> None:
-    root, between = _intermediate()
+def test_intermediate_cas_are_read_from_the_certificate_file(tmp_path: Path) -> None:
+    root, intermediate = _intermediate()
     with closing([]) as nodes:
         for name in ("n1", "n2"):
-            pair = issue(between, Identity(NODE, name), [], 10)
-            paths = write(tmp_path / name, Pair(pair.cert + between.cert, pair.key))
+            pair = issue(intermediate, Identity(NODE, name), [], 10)
+            paths = write(tmp_path / name, Pair(pair.cert + intermediate.cert, pair.key))
             Path(paths.tls_ca).write_bytes(root.cert)
             nodes.append(open_node(paths, **({"join": nodes[0].address} if nodes else {})))
         agree(nodes)
@@ -177,47 +182,47 @@ def test_intermediate_authorities_follow_the_certificate(tmp_path: Path) -> None
             load(alone)
 
 
-def test_an_intermediate_authority_that_ends_first_is_what_counts(tmp_path: Path) -> None:
-    root, between = _intermediate(5)
-    pair = issue(between, Identity(NODE, "n1"), [], 10)
-    for shown, trusted in ((between.cert, b""), (between.cert, between.cert), (b"", between.cert)):
+def test_intermediate_ca_that_expires_first_sets_the_expiry(tmp_path: Path) -> None:
+    root, intermediate = _intermediate(5)
+    pair = issue(intermediate, Identity(NODE, "n1"), [], 10)
+    for shown, trusted in ((intermediate.cert, b""), (intermediate.cert, intermediate.cert), (b"", intermediate.cert)):
         paths = write(tmp_path, Pair(pair.cert + shown, pair.key))
         Path(paths.tls_ca).write_bytes(root.cert + trusted)
         assert load(paths).ca_not_after - time.time() < 6 * DAY
 
 
-# ---- looked at again
+# ---- reloading
 
 
-def test_a_changed_set_is_used(tmp_path: Path) -> None:
+def test_changed_files_are_reloaded(tmp_path: Path) -> None:
     files = TlsFiles(write(tmp_path, node_pair("n1")))
-    told: list[int] = []
-    files.on_change(lambda: told.append(1))
-    assert not files.reload() and not told
+    observed: list[int] = []
+    files.on_change(lambda: observed.append(1))
+    assert not files.reload() and not observed
     fresh = node_pair("n1")
     write(tmp_path, fresh)
-    assert files.reload() and told == [1]
+    assert files.reload() and observed == [1]
     assert files.material.cert == fresh.cert
     assert files.counters["tls_reloads"] == 1
-    write(tmp_path, fresh)  # other files, the same in them
-    assert not files.reload() and told == [1]
-    files.forget(told.clear)
+    write(tmp_path, fresh)  # new files with the same content
+    assert not files.reload() and observed == [1]
+    files.forget(observed.clear)
     assert files.status()["last_error"] == ""
 
 
-def test_a_broken_set_is_not_used(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_mismatched_files_are_not_loaded(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     first = node_pair("n1")
     files = TlsFiles(write(tmp_path, first))
     second = node_pair("n1")
-    (tmp_path / "cert.crt").write_bytes(second.cert)  # half of a change
+    (tmp_path / "cert.crt").write_bytes(second.cert)  # the first half of a rotation
     with caplog.at_level(logging.ERROR, "crdtsync.security"):
-        assert not files.reload() and not caplog.records  # it may be no more than half a change
+        assert not files.reload() and not caplog.records  # not logged yet: a rotation may be in progress
         for _ in range(3):
             assert not files.reload()
     assert files.material.cert == first.cert
     assert files.counters["tls_reloads_failed"] == 1 == len(caplog.records)
     assert "does not belong" in files.status()["last_error"] and "stay in use" in caplog.text
-    (tmp_path / "cert.key").write_bytes(second.key)  # the other half
+    (tmp_path / "cert.key").write_bytes(second.key)  # the second half
     assert files.reload()
     assert files.material.cert == second.cert
     assert files.status()["last_error"] == ""
@@ -226,7 +231,7 @@ def test_a_broken_set_is_not_used(tmp_path: Path, caplog: pytest.LogCaptureFixtu
 @pytest.mark.parametrize(
     "pair", [node_pair("n2"), client_pair("n1"), node_pair("n1", "other"), node_pair("n1", days=-1)]
 )
-def test_no_node_becomes_another(tmp_path: Path, pair: Pair) -> None:
+def test_reload_rejects_another_identity_or_an_invalid_certificate(tmp_path: Path, pair: Pair) -> None:
     first = node_pair("n1")
     files = TlsFiles(write(tmp_path, first))
     write(tmp_path, pair)
@@ -235,7 +240,7 @@ def test_no_node_becomes_another(tmp_path: Path, pair: Pair) -> None:
     assert files.status()["last_error"]
 
 
-def test_files_that_vanish_leave_what_is_in_use(tmp_path: Path) -> None:
+def test_deleted_files_leave_the_loaded_certificate_in_use(tmp_path: Path) -> None:
     files = TlsFiles(write(tmp_path, node_pair("n1")))
     for path in tmp_path.iterdir():
         path.unlink()
@@ -243,7 +248,7 @@ def test_files_that_vanish_leave_what_is_in_use(tmp_path: Path) -> None:
     assert "cannot be read" in files.status()["last_error"]
 
 
-def test_it_looks_by_itself(tmp_path: Path) -> None:
+def test_files_are_polled_in_the_background(tmp_path: Path) -> None:
     files = TlsFiles(write(tmp_path, node_pair("n1")), interval=0.01)
     files.start()
     try:
@@ -254,7 +259,9 @@ def test_it_looks_by_itself(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("days", "level"), [(200, None), (29, logging.WARNING), (6, logging.ERROR)])
-def test_the_end_is_announced(tmp_path: Path, days: int, level: int | None, caplog: pytest.LogCaptureFixture) -> None:
+def test_approaching_expiry_is_logged(
+    tmp_path: Path, days: int, level: int | None, caplog: pytest.LogCaptureFixture
+) -> None:
     files = TlsFiles(write(tmp_path, node_pair("n1", days=days)))
     with caplog.at_level(logging.WARNING, "crdtsync.security"):
         files.reload()
@@ -264,30 +271,30 @@ def test_the_end_is_announced(tmp_path: Path, days: int, level: int | None, capl
     assert days - 1 < files.status()["days_left"] <= days
 
 
-def test_each_threshold_is_told_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_expiry_threshold_warns_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     files = TlsFiles(write(tmp_path, node_pair("n1", days=100)))
-    told = []
+    observed = []
     for left in (99.0, 31.0, 30.0, 8.0, 7.0, 0.5, 0.0, -3.0):
         monkeypatch.setattr(files, "days_left", lambda left=left: left)
         files.reload()
-        told.append(files.counters["tls_expiry_warnings"])
-    assert told == [0, 0, 1, 1, 2, 2, 3, 3]
+        observed.append(files.counters["tls_expiry_warnings"])
+    assert observed == [0, 0, 1, 1, 2, 2, 3, 3]
 
 
-def test_a_key_that_all_can_read_is_told(tmp_path: Path) -> None:
+def test_world_readable_key_is_reported(tmp_path: Path) -> None:
     paths = write(tmp_path, node_pair("n1"))
     os.chmod(paths.tls_key, 0o644)
     assert TlsFiles(paths).counters["tls_key_readable_by_others"] == 1
 
 
-def test_an_authority_that_ends_first_is_what_counts(tmp_path: Path) -> None:
+def test_certificate_does_not_outlive_its_ca(tmp_path: Path) -> None:
     pair = issue(authority("test"), Identity(NODE, "n1"), [], 36_000)
     material = load(write(tmp_path, pair))
     assert material.not_after == material.ca_not_after
 
 
 @pytest.mark.parametrize("name", ["old", "test"])
-def test_an_authority_that_is_being_replaced_is_not_what_counts(tmp_path: Path, name: str) -> None:
+def test_expiry_ignores_a_ca_that_is_not_in_the_chain(tmp_path: Path, name: str) -> None:
     old, paths = make_authority(name, 5), write(tmp_path, node_pair("n1"))
     new = authority("test").cert
     for both in (old.cert + new, new + old.cert):
@@ -297,7 +304,7 @@ def test_an_authority_that_is_being_replaced_is_not_what_counts(tmp_path: Path, 
         assert files.days_left() > 99 and not files.counters["tls_expiry_warnings"]
         assert files.material.ca_not_after - time.time() > 364 * DAY
     pair = node_pair("n1")
-    write(tmp_path, Pair(pair.cert + old.cert, pair.key))  # nobody needs a root there
+    write(tmp_path, Pair(pair.cert + old.cert, pair.key))  # a root CA in the certificate file is ignored
     assert load(paths).ca_not_after - time.time() > 364 * DAY
     write(tmp_path, issue(old, Identity(NODE, "n1"), [], 3))
     Path(paths.tls_ca).write_bytes(old.cert + new)

@@ -1,4 +1,4 @@
-"""Names in certificates: every node name has its own, and nothing else is taken for one."""
+"""Identities in certificates: each node name has a unique encoding, and nothing else parses as one."""
 
 from __future__ import annotations
 
@@ -36,14 +36,14 @@ def test_uri_round_trip(role: str, name: str) -> None:
 
 
 @given(NAMES, NAMES)
-def test_server_names_are_dns_names_of_one_node_each(one: str, other: str) -> None:
+def test_server_names_are_valid_and_unique_dns_names(one: str, other: str) -> None:
     assert re.fullmatch(r"[a-z0-9-]{1,63}\.node\.crdtsync", server_name(one))
     assert (server_name(one) == server_name(other)) == (one == other)
 
 
 @pytest.mark.parametrize("name", ["N1", "n1", "x--n1", "-n1", "n1-", "a.b", "ü", "n" * 64, "node", "node-0a1b"])
-def test_no_server_name_is_that_of_another_in_dns(name: str) -> None:
-    """DNS knows no upper case, and a wildcard or a suffix must not reach into another node's name."""
+def test_server_names_do_not_collide_in_dns(name: str) -> None:
+    """DNS is case-insensitive, and a wildcard or suffix must not match another node's name."""
     shown = server_name(name)
     assert shown == shown.lower()
     assert shown != ANY_NODE
@@ -57,7 +57,7 @@ def test_no_server_name_is_that_of_another_in_dns(name: str) -> None:
         "crdtsync://node/",
         "crdtsync://node",
         "crdtsync://admin/n1",
-        "crdtsync://node/n%31",  # not as we write it: two ways to write a name are one too many
+        "crdtsync://node/n%31",  # not canonical: each name has exactly one encoding
         "crdtsync://node/%2f",
         "crdtsync://node/%ff",
         "crdtsync://node/a%00b",
@@ -68,13 +68,13 @@ def test_no_server_name_is_that_of_another_in_dns(name: str) -> None:
         " crdtsync://node/n1",
     ],
 )
-def test_what_is_no_identity(uri: str) -> None:
+def test_malformed_uri_is_not_an_identity(uri: str) -> None:
     assert parse_uri(uri) is None
     with pytest.raises(BadIdentity):
         identity_of([uri])
 
 
-def test_one_identity_a_certificate() -> None:
+def test_certificate_must_have_exactly_one_identity() -> None:
     assert identity_of(["https://example.org", "crdtsync://client/bob"]) == Identity(CLIENT, "bob")
     with pytest.raises(BadIdentity, match="it has none"):
         identity_of(["https://example.org"])
@@ -91,14 +91,14 @@ def test_one_identity_a_certificate() -> None:
         "\uff4e1.node.crdtsync", "n1.node\u3002crdtsync", "", " a", "a b", "a:1", "http://a", "a@b", "\uff5e\uff0f",
     ],
 )  # fmt: skip
-def test_no_host_is_the_name_of_a_node(host: str) -> None:
-    """However it is written: DNS knows no case, and IDNA maps many characters to one."""
+def test_extra_hosts_must_be_valid_and_not_node_names(host: str) -> None:
+    """This holds for every spelling: DNS is case-insensitive, and IDNA maps many characters to one."""
     with pytest.raises(CertificateError):
         issue(authority("test"), Identity(NODE, "n2"), [host], 1)
 
 
 @pytest.mark.parametrize("days", [1, 364 * 20, 364 * 40])  # from 2050 on the year has four digits
-def test_the_end_of_a_certificate_is_read(days: float) -> None:
+def test_expiry_is_parsed_from_a_certificate(days: float) -> None:
     pair = issue(make_authority("lasting", days), Identity(CLIENT, "shop"), [], days)
     for pem in (pair.cert, make_authority("lasting", days).cert):
         assert not_after(pem) == read_certificates(pem)[0].not_valid_after_utc.timestamp()

@@ -1,4 +1,4 @@
-"""Nodes that must not get in: each is refused, and both sides say why."""
+"""Mutual TLS between nodes: unauthorized peers are rejected, and both sides report why."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from grpc.experimental import session_cache
 import crdtsync
 from crdtsync.config import Config
 from crdtsync.errors import InsecureAddress, JoinError
-from crdtsync.node import node as shell
+from crdtsync.node import node as node_module
 from crdtsync.security import credentials
 from crdtsync.security.credentials import channel_credentials, name_options
 from crdtsync.security.failed_handshakes import FailedHandshakes
@@ -41,41 +41,41 @@ def join_fails(paths: Paths | None, address: str, **more: Any) -> str:
 
 
 @pytest.fixture
-def lying(monkeypatch: pytest.MonkeyPatch) -> Any:
-    """Makes nodes that call themselves something else than their certificates do."""
+def claim_name(monkeypatch: pytest.MonkeyPatch) -> Any:
+    """Return a function that makes new nodes claim a name other than the one in their certificate."""
 
-    def lie(name: str) -> None:
+    def claim(name: str) -> None:
         monkeypatch.setattr(TlsFiles, "require", lambda *_: None)
-        monkeypatch.setattr(shell, "named", lambda config, files: msgspec.structs.replace(config, name=name))
+        monkeypatch.setattr(node_module, "named", lambda config, files: msgspec.structs.replace(config, name=name))
 
-    yield lie
-
-
-# ---- the four usual mistakes, between nodes
+    yield claim
 
 
-def test_no_certificate(tmp_path: Path) -> None:
+# ---- common misconfigurations between nodes
+
+
+def test_plaintext_node_cannot_join_a_tls_node(tmp_path: Path) -> None:
     with closing([open_node(write(tmp_path, node_pair("n1")), connect_timeout=0.2)]) as (node,):
         assert f"{node.address} uses TLS, but this side uses plaintext" in join_fails(None, node.address)
-        until(lambda: node.status()["counters"].get("tls_handshakes_failed"), "the server has noticed")
+        until(lambda: node.status()["counters"].get("tls_handshakes_failed"), "the server counts the failed handshake")
 
 
-def test_other_authority(tmp_path: Path) -> None:
+def test_node_from_another_ca_cannot_join(tmp_path: Path) -> None:
     with closing([open_node(write(tmp_path / "1", node_pair("n1")))]) as (node,):
-        stranger = write(tmp_path / "2", node_pair("n2", "other"), "other")
-        assert "certificate of node 'n1', which is not signed by an authority" in join_fails(stranger, node.address)
-        stranger = write(tmp_path / "2", node_pair("n2", "other"), "other", "test")
-        assert "connection after receiving our certificate (node 'n2')" in join_fails(stranger, node.address)
+        untrusted = write(tmp_path / "2", node_pair("n2", "other"), "other")
+        assert "certificate of node 'n1', which is not signed by an authority" in join_fails(untrusted, node.address)
+        untrusted = write(tmp_path / "2", node_pair("n2", "other"), "other", "test")
+        assert "connection after receiving our certificate (node 'n2')" in join_fails(untrusted, node.address)
         assert node.members() == {}
 
 
 def test_plaintext_node_dialled_with_tls(tmp_path: Path) -> None:
     with closing([open_node(None)]) as (node,):
-        said = join_fails(write(tmp_path, node_pair("n2")), node.address)
-        assert f"{node.address} uses plaintext, but this side uses TLS" in said
+        reported = join_fails(write(tmp_path, node_pair("n2")), node.address)
+        assert f"{node.address} uses plaintext, but this side uses TLS" in reported
 
 
-def test_the_reason_is_in_status_and_log(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_dial_failure_reason_is_in_status_and_log(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     with closing([open_node(None)]) as nodes:
         address = nodes[0].address
         with caplog.at_level(logging.INFO, "crdtsync.transport"):
@@ -85,13 +85,13 @@ def test_the_reason_is_in_status_and_log(tmp_path: Path, caplog: pytest.LogCaptu
                 for times in range(1, WARN_AFTER_ATTEMPTS + 3):
                     transport.connect(address)
                     until(lambda times=times: len(owner.failures) == times, "the dial has failed")  # type: ignore[misc]
-                said = transport.stats()["unreachable"][address]
+                reported = transport.stats()["unreachable"][address]
             finally:
                 transport.stop()
-    assert "uses plaintext" in said["reason"] and said["times"] == WARN_AFTER_ATTEMPTS + 2
+    assert "uses plaintext" in reported["reason"] and reported["times"] == WARN_AFTER_ATTEMPTS + 2
     assert transport.counters["tls_mistakes_plaintext"] == WARN_AFTER_ATTEMPTS + 2
-    told = [record.levelno for record in caplog.records if "uses plaintext" in record.getMessage()]
-    assert told == [logging.INFO, logging.WARNING]  # at once, and when it lasts
+    levels = [record.levelno for record in caplog.records if "uses plaintext" in record.getMessage()]
+    assert levels == [logging.INFO, logging.WARNING]  # once immediately, and again when the failure persists
 
 
 def tls(directory: Path) -> dict[str, str]:
@@ -102,24 +102,24 @@ def tls(directory: Path) -> dict[str, str]:
 # ---- a name that is not in the certificate
 
 
-def test_acceptor_refuses_a_name_that_is_not_in_the_certificate(tmp_path: Path, lying: Any) -> None:
+def test_acceptor_refuses_a_name_that_is_not_in_the_certificate(tmp_path: Path, claim_name: Any) -> None:
     with closing([open_node(write(tmp_path / "1", node_pair("n1")))]) as (node,):
-        lying("n3")
-        said = join_fails(write(tmp_path / "2", node_pair("n2")), node.address)
-        assert "the certificate is for node 'n2', and the name told is 'n3'" in said
+        claim_name("n3")
+        reported = join_fails(write(tmp_path / "2", node_pair("n2")), node.address)
+        assert "the certificate is for node 'n2', and the name told is 'n3'" in reported
         assert node.status()["counters"]["refused_identity"] >= 1
         assert node.members() == {} and node.status()["peers"] == {}
 
 
 def test_dialler_refuses_a_name_that_is_not_in_the_certificate(
-    tmp_path: Path, lying: Any, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, claim_name: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    lying("n3")
+    claim_name("n3")
     with closing([open_node(write(tmp_path / "2", node_pair("n2")))]) as (liar,):
         monkeypatch.undo()
         assert liar.name == "n3"
-        said = join_fails(write(tmp_path / "1", node_pair("n1")), liar.address)
-        assert "No member at" in said
+        reported = join_fails(write(tmp_path / "1", node_pair("n1")), liar.address)
+        assert "No member at" in reported
         counters = liar.status()["counters"]
         assert counters["refused_by_peer_identity"] >= 1 and liar.members() == {}
 
@@ -129,25 +129,25 @@ def test_dialler_refuses_a_server_that_introduces_itself_as_another(
 ) -> None:
     monkeypatch.setattr(Encryption, "name", "n1")
     with closing([open_node(write(tmp_path / "2", node_pair("n2")))]) as (liar,):
-        said = join_fails(write(tmp_path / "3", node_pair("n3")), liar.address)
-        assert "certificate of node 'n2', which lacks the name 'n1.node.crdtsync'" in said
+        reported = join_fails(write(tmp_path / "3", node_pair("n3")), liar.address)
+        assert "certificate of node 'n2', which lacks the name 'n1.node.crdtsync'" in reported
         assert liar.members() == {}
 
 
-# ---- a client is no node
+# ---- client certificates cannot act as nodes
 
 
 @pytest.mark.parametrize("pair", [client_pair, operator_pair])
-def test_no_other_certificate_speaks_node_to_node(tmp_path: Path, lying: Any, pair: Callable[[str], Pair]) -> None:
+def test_only_node_certificates_may_replicate(tmp_path: Path, claim_name: Any, pair: Callable[[str], Pair]) -> None:
     with closing([open_node(write(tmp_path / "1", node_pair("n1")))]) as (node,):
-        lying("bob")
-        said = join_fails(write(tmp_path / "2", pair("bob")), node.address)
-        assert "'bob', but only nodes may replicate" in said
+        claim_name("bob")
+        reported = join_fails(write(tmp_path / "2", pair("bob")), node.address)
+        assert "'bob', but only nodes may replicate" in reported
         assert node.status()["counters"]["bad_identity"] >= 1
 
 
 @pytest.mark.parametrize("method", [EXCHANGE, INTRODUCE, "/crdtsync.v1.Replication/Other"])
-def test_no_method_is_open_to_clients(tmp_path: Path, method: str) -> None:
+def test_no_replication_method_is_open_to_clients(tmp_path: Path, method: str) -> None:
     files = TlsFiles(write(tmp_path / "2", client_pair("bob")))
     with (
         closing([open_node(write(tmp_path / "1", node_pair("n1")))]) as (node,),
@@ -159,15 +159,15 @@ def test_no_method_is_open_to_clients(tmp_path: Path, method: str) -> None:
         assert caught.value.code() == wanted
 
 
-def test_a_server_with_a_client_certificate_is_nobodys_node(tmp_path: Path, lying: Any) -> None:
-    lying("bob")
-    with closing([open_node(write(tmp_path / "2", client_pair("bob")))]) as (false,):
-        lying("n1")
-        said = join_fails(write(tmp_path / "1", node_pair("n1")), false.address)
-        assert "has the wrong extended key usage for this role" in said
+def test_server_with_a_client_certificate_is_rejected(tmp_path: Path, claim_name: Any) -> None:
+    claim_name("bob")
+    with closing([open_node(write(tmp_path / "2", client_pair("bob")))]) as (impostor,):
+        claim_name("n1")
+        reported = join_fails(write(tmp_path / "1", node_pair("n1")), impostor.address)
+        assert "has the wrong extended key usage for this role" in reported
 
 
-def test_no_ended_certificate_gets_in_with_a_saved_session(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_expired_certificate_is_rejected_on_a_resumed_session(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     paths = write(tmp_path / "1", node_pair("n1"))
     saved = ("grpc.ssl_session_cache", session_cache.ssl_session_cache_lru(4))
     with closing([open_node(paths)]) as (node,):
@@ -187,14 +187,14 @@ def test_no_ended_certificate_gets_in_with_a_saved_session(tmp_path: Path, monke
 # ---- plaintext beyond loopback
 
 
-def test_plaintext_beyond_loopback_needs_its_name() -> None:
+def test_plaintext_beyond_loopback_requires_insecure() -> None:
     with pytest.raises(InsecureAddress, match=r"0\.0\.0\.0"):
         crdtsync.open(None, listen="0.0.0.0:0")
     with pytest.raises(InsecureAddress, match=r"192\.0\.2\.1"):
         crdtsync.open(None, listen="127.0.0.1:0", join="192.0.2.1:7000")
 
 
-def test_plaintext_beyond_loopback_is_counted_and_told_once(caplog: pytest.LogCaptureFixture) -> None:
+def test_plaintext_beyond_loopback_is_counted_and_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     counted: list[str] = []
     encryption = Encryption(Config(insecure=True), None, lambda name, amount: counted.append(name))
     with caplog.at_level(logging.WARNING, "crdtsync.transport"):
@@ -213,18 +213,18 @@ def test_tls_may_listen_anywhere(tmp_path: Path) -> None:
     assert encryption.kind == "tls"
 
 
-# ---- connections that bring no call
+# ---- connections that never make a call
 
 
 def test_connections_without_a_call_are_counted_once() -> None:
     counted: list[int] = []
     handshakes = FailedHandshakes(lambda name, amount: counted.append(amount))
-    handshakes.check(3)  # they may still be shaking hands
+    handshakes.check(3)  # their handshakes may still be in progress
     assert counted == []
     handshakes.arrived()
     handshakes.check(4)
     assert counted == [2]
-    handshakes.arrived()  # the fourth was in time
+    handshakes.arrived()  # the fourth connection made its call in time
     for _ in range(3):
         handshakes.check(4)
     assert counted == [2]

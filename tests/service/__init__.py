@@ -1,1 +1,1 @@
-"""Tests of what a served node says to programs and operators."""
+"""Tests of a node's gRPC Data and Admin services."""

@@ -1,4 +1,4 @@
-"""A caller over plain gRPC: messages of data.proto and admin.proto, and errors as they come."""
+"""A minimal gRPC client that sends raw data.proto and admin.proto messages and does not translate errors."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class Refused(Exception):
 
 
 class Caller:
-    """One channel."""
+    """Makes calls on one plaintext channel, without retries."""
 
     def __init__(self, address: str, **options: Any) -> None:
         self.channel = grpc.insecure_channel(
@@ -47,7 +47,7 @@ class Caller:
         self.channel.close()
 
     def start(self, name: str, request: Any, timeout: float | None = TIMEOUT) -> Any:
-        """A call under way; `request` is a message, bytes, or an iterable of them for a stream of requests."""
+        """Start a call. `request` is a message or bytes, or an iterable of them for a client-streaming method."""
         method = SERVICES[name]
         multi = (
             self.channel.stream_stream if method.client_streaming and method.server_streaming
@@ -61,7 +61,7 @@ class Caller:
         return call.future(request, timeout=timeout)
 
     def call(self, name: str, request: Any, timeout: float | None = TIMEOUT) -> Any:
-        """The response, or the list of responses of a stream.  Raises Refused."""
+        """Return the response, or the list of responses of a stream. Raises Refused."""
         try:
             running = self.start(name, request, timeout)
             return list(running) if SERVICES[name].server_streaming else running.result()
@@ -89,7 +89,7 @@ def place(type: str, key: str, *path: str) -> pb.Place:
 
 
 def value(content: Any) -> pb.Value:
-    """A value of the simple kinds."""
+    """Return a Value message for a scalar."""
     kinds = {bool: "boolean", int: "integer", float: "real", str: "text", bytes: "binary"}
     return pb.Value(none=True) if content is None else pb.Value(**{kinds[type(content)]: content})
 
@@ -97,7 +97,7 @@ def value(content: Any) -> pb.Value:
 def operation(
     verb: str, key: str, *path: str, argument: Any = ..., arguments: Iterable[Any] | None = None
 ) -> pb.Operation:
-    """An operation on an object of the verb's own type."""
+    """Return an Operation message. The object's type is taken from the prefix of `verb`."""
     made = pb.Operation(place=place(verb.partition(".")[0], key, *path), verb=verb)
     if argument is not ...:
         made.argument.CopyFrom(argument if isinstance(argument, pb.Value) else value(argument))
@@ -112,5 +112,5 @@ def add(key: str, step: int = 1) -> pb.Operation:
 
 
 def messages(responses: Iterator[Any], count: int) -> list[Any]:
-    """The next `count` responses of a stream."""
+    """Return the next `count` responses of a stream."""
     return [next(responses) for _ in range(count)]

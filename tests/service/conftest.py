@@ -1,4 +1,4 @@
-"""A node that is served, and a caller that knows nothing but the messages."""
+"""Fixtures: a served node, and raw gRPC callers for its Data and Admin listeners."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The Admin service: apart from the Data service, and each of its calls against the node that it is about."""
+"""The Admin service: its separation from the Data listener, and the effect of each call on the node."""
 
 from __future__ import annotations
 
@@ -34,20 +34,20 @@ def administered(node: crdtsync.Node, tmp_path: Path, **settings: Any) -> Iterat
         yield caller
 
 
-def test_operators_are_not_heard_on_the_data_listener(caller: Caller) -> None:
+def test_admin_is_not_served_on_the_data_listener(caller: Caller) -> None:
     with pytest.raises(Refused) as refused:
         caller.call("Evict", pb.EvictRequest(node="b", force=True))
     assert refused.value.code == grpc.StatusCode.UNIMPLEMENTED
 
 
-def test_status_and_members_are_those_of_the_node(node: crdtsync.Node, operator: Caller) -> None:
-    told = json.loads(operator.call("Status", pb.StatusRequest()).json)
-    assert told.keys() == node.status().keys()
-    assert (told["node"], told["service"][0]["methods"]["Admin.Status"]["calls"]) == ("a", 1)
-    assert not operator.call("Members", pb.MembersRequest()).members  # it has never met anybody
+def test_status_and_members_match_the_node(node: crdtsync.Node, operator: Caller) -> None:
+    reported = json.loads(operator.call("Status", pb.StatusRequest()).json)
+    assert reported.keys() == node.status().keys()
+    assert (reported["node"], reported["service"][0]["methods"]["Admin.Status"]["calls"]) == ("a", 1)
+    assert not operator.call("Members", pb.MembersRequest()).members  # the node has never had a peer
 
 
-def test_a_lone_node_joins_with_what_it_holds_and_comes_back_after_leaving(tmp_path: Path) -> None:
+def test_standalone_node_joins_with_its_data_and_rejoins_after_leaving(tmp_path: Path) -> None:
     with opened("a") as a, opened("b") as b, administered(b, tmp_path) as operator:
         a.pncounter("x").increment(1)
         b.pncounter("x").increment(2)
@@ -65,7 +65,7 @@ def test_a_lone_node_joins_with_what_it_holds_and_comes_back_after_leaving(tmp_p
         until(lambda: a.pncounter("x").value == b.pncounter("x").value == 15, 20)
 
 
-def test_a_join_that_nobody_answers_leaves_everything_as_it_was(tmp_path: Path) -> None:
+def test_failed_join_leaves_the_node_writable(tmp_path: Path) -> None:
     with opened("a") as a, administered(a, tmp_path) as operator:
         a.flag("f").enable()
         with pytest.raises(Refused) as refused:
@@ -75,7 +75,7 @@ def test_a_join_that_nobody_answers_leaves_everything_as_it_was(tmp_path: Path) 
         a.flag("g").enable()
 
 
-def test_a_node_that_joins_takes_no_writes(tmp_path: Path) -> None:
+def test_joining_node_rejects_writes(tmp_path: Path) -> None:
     with opened("a") as a:
         done: list[Any] = []
 
@@ -101,7 +101,7 @@ def test_a_member_of_one_cluster_is_refused_by_another(tmp_path: Path) -> None:
         assert a.state == "member" and set(a.members()) == {"a", "b"}
 
 
-def test_joining_makes_no_sense_without_a_network(operator: Caller) -> None:
+def test_join_is_rejected_without_a_listen_address(operator: Caller) -> None:
     with pytest.raises(Refused) as refused:
         operator.call("Join", pb.JoinClusterRequest(addresses=["127.0.0.1:1"]))
     assert (refused.value.name, refused.value.code) == ("MembershipMisuse", grpc.StatusCode.FAILED_PRECONDITION)
@@ -120,7 +120,7 @@ def test_evicting_needs_a_member_and_a_majority(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["", "nothing", "../../etc/passwd", "rescue-\n"])
-def test_rescue_files_that_there_are_not(operator: Caller, name: str) -> None:
+def test_unknown_rescue_file_names_are_rejected(operator: Caller, name: str) -> None:
     assert operator.call("ListRescue", pb.ListRescueRequest(contents=True)).json == "[]"
     replay, drop = pb.ReplayRescueRequest(name=name), pb.DropRescueRequest(name=name)
     for call, request in (("ReplayRescue", replay), ("DropRescue", drop)):
@@ -129,13 +129,13 @@ def test_rescue_files_that_there_are_not(operator: Caller, name: str) -> None:
         assert refused.value.name == "MembershipMisuse"
 
 
-def test_a_backup_is_streamed_and_merged_again(tmp_path: Path) -> None:
+def test_backup_is_streamed_and_restored(tmp_path: Path) -> None:
     with opened("a") as a, opened("b", join=a.address), administered(a, tmp_path) as operator:
         a.orset("s").update(range(500))
         pieces = operator.call("Backup", pb.BackupRequest())
-        whole = b"".join(piece.data for piece in pieces)
-        half = len(whole) // 2
-        chunks = [pb.RestoreChunk(data=whole[:half]), pb.RestoreChunk(data=whole[half:], last=True)]
+        backup_bytes = b"".join(piece.data for piece in pieces)
+        half = len(backup_bytes) // 2
+        chunks = [pb.RestoreChunk(data=backup_bytes[:half]), pb.RestoreChunk(data=backup_bytes[half:], last=True)]
         assert isinstance(json.loads(operator.call("Restore", iter(chunks)).json), dict)
         assert len(a.orset("s")) == 500
     (tmp_path / "c").mkdir()
@@ -144,14 +144,12 @@ def test_a_backup_is_streamed_and_merged_again(tmp_path: Path) -> None:
         assert c.orset("s").value == set(range(500))
 
 
-def test_a_backup_that_nobody_waits_for_any_more_holds_no_snapshot(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    begun, go_on, made, make = threading.Event(), threading.Event(), threading.Event(), crdtsync.Node.backup_stream
+def test_backup_cancelled_while_starting_releases_its_snapshot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    begun, proceed, made, make = threading.Event(), threading.Event(), threading.Event(), crdtsync.Node.backup_stream
 
     def slow(node: crdtsync.Node, **options: Any) -> Any:
         begun.set()
-        go_on.wait(20)
+        proceed.wait(20)
         stream = make(node, **options)
         made.set()
         return stream
@@ -163,7 +161,7 @@ def test_a_backup_that_nobody_waits_for_any_more_holds_no_snapshot(
         assert begun.wait(20)
         call.cancel()
         until(lambda: a.status()["service"][0]["running"] == 0, 20)
-        go_on.set()
+        proceed.set()
         assert made.wait(20) and a.local.store.core.readers.backups
         until(lambda: all(cut.closed for cut in a.local.store.core.readers.backups), 20)
 
@@ -178,9 +176,7 @@ def test_a_backup_that_nobody_waits_for_any_more_holds_no_snapshot(
         ([b"\xff\xff\xff"], "BadRequest"),
     ],
 )
-def test_a_restore_of_what_is_no_backup_changes_nothing(
-    node: crdtsync.Node, tmp_path: Path, chunks: list[Any], name: str
-) -> None:
+def test_invalid_restore_changes_nothing(node: crdtsync.Node, tmp_path: Path, chunks: list[Any], name: str) -> None:
     with administered(node, tmp_path, restore_bytes_max=1000) as operator:
         before = node.digest()
         with pytest.raises(Refused) as refused:
@@ -188,7 +184,7 @@ def test_a_restore_of_what_is_no_backup_changes_nothing(
         assert (refused.value.name, node.digest()) == (name, before)
 
 
-def test_a_backup_that_nobody_takes_is_let_go_of(tmp_path: Path) -> None:
+def test_backup_cancelled_mid_stream_is_released(tmp_path: Path) -> None:
     with opened("a") as a, opened("b", join=a.address), administered(a, tmp_path, page_bytes=1024) as operator:
         a.orset("s").update(range(5000))
         backup = operator.start("Backup", pb.BackupRequest())
@@ -198,12 +194,12 @@ def test_a_backup_that_nobody_takes_is_let_go_of(tmp_path: Path) -> None:
         assert operator.call("Backup", pb.BackupRequest())
 
 
-def test_stopping_is_up_to_the_program_around_the_node(node: crdtsync.Node, operator: Caller, tmp_path: Path) -> None:
+def test_stop_requires_an_on_stop_callback(node: crdtsync.Node, operator: Caller, tmp_path: Path) -> None:
     with pytest.raises(Refused) as refused:
         operator.call("Stop", pb.StopRequest())
     assert (refused.value.name, refused.value.code) == ("NotOffered", grpc.StatusCode.UNIMPLEMENTED)
-    asked = threading.Event()
-    with crdtsync.serve(node, serve="", admin=f"unix:{tmp_path}/other", on_stop=asked.set) as server:
+    stop_requested = threading.Event()
+    with crdtsync.serve(node, serve="", admin=f"unix:{tmp_path}/other", on_stop=stop_requested.set) as server:
         with Caller(server.admin_address) as other:
             other.call("Stop", pb.StopRequest())
-        assert asked.wait(10)
+        assert stop_requested.wait(10)

@@ -1,4 +1,4 @@
-"""The unary calls of the Data service: every verb and query against the Python API of the node that is served."""
+"""The Data service's unary calls: every operation and query is checked against the node's Python API."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ from tests.system.integration.waiting import until
 SET = [1, "x", b"y"]
 
 
-def test_describe_tells_who_serves_and_its_bounds(node: crdtsync.Node, caller: Caller) -> None:
+def test_describe_returns_the_node_and_its_limits(node: crdtsync.Node, caller: Caller) -> None:
     node.flag("f").enable()
-    told = caller.call("Describe", pb.DescribeRequest())
-    assert (told.node, told.state, told.version) == ("a", "member", crdtsync.__version__)
-    assert (told.depth_max, told.key_bytes_max, list(told.buckets)) == (16, 255, ["default"])
+    response = caller.call("Describe", pb.DescribeRequest())
+    assert (response.node, response.state, response.version) == ("a", "member", crdtsync.__version__)
+    assert (response.depth_max, response.key_bytes_max, list(response.buckets)) == (16, 255, ["default"])
 
 
-def test_every_verb_does_what_the_handle_does(node: crdtsync.Node, caller: Caller) -> None:
-    done = [
+def test_every_operation_matches_its_handle_method(node: crdtsync.Node, caller: Caller) -> None:
+    operations = [
         operation("gcounter.increment", "g", argument=3),
         operation("pncounter.add", "p", argument=-5),
         operation("pncounter.reset", "q"),
@@ -81,8 +81,8 @@ def test_every_verb_does_what_the_handle_does(node: crdtsync.Node, caller: Calle
         pb.Operation(place=pb.Place(key="stepwise"), verb="delete_step", argument=pb.Value(none=True)),
         pb.Operation(place=pb.Place(key="g"), verb="expire", argument=pb.Value(integer=100)),
     ]
-    assert {each.verb for each in done} == set(VERBS)
-    assert caller.apply(*done).result.boolean
+    assert {each.verb for each in operations} == set(VERBS)
+    assert caller.apply(*operations).result.boolean
     assert node.get_many(["g2", "p2", "cas", "r", "gone", "forms", "ledger", "stock", "stepwise"]) == [
         2, -2, "v", {"b": 1, "e": {}}, None, {"ranked": "v", "max": 1, "min": 1, "fww": "v"}, 7, 17, None,
     ]  # fmt: skip
@@ -94,7 +94,7 @@ def test_every_verb_does_what_the_handle_does(node: crdtsync.Node, caller: Calle
     assert not node.pncounter("p").exists
 
 
-def test_deleting_takes_one_type_or_all_of_a_key_or_field(node: crdtsync.Node, caller: Caller) -> None:
+def test_delete_removes_one_type_or_all_types_of_a_key_or_field(node: crdtsync.Node, caller: Caller) -> None:
     for key in ("k", "j"):
         node.flag(key).enable()
         node.gcounter(key).increment()
@@ -110,7 +110,7 @@ def test_deleting_takes_one_type_or_all_of_a_key_or_field(node: crdtsync.Node, c
     assert list(node.keys()) == ["k"]
 
 
-def test_a_batch_is_all_or_nothing_and_its_token_names_its_last_event(node: crdtsync.Node, caller: Caller) -> None:
+def test_batch_is_atomic_and_its_token_covers_its_last_event(node: crdtsync.Node, caller: Caller) -> None:
     token = caller.apply(add("x", 2), add("y"), bucket="b", sync=True).token
     assert node.sessions.read(token) == {"b": node.bucket("b").clock()}
     caller.call("WaitFor", pb.WaitForRequest(token=token))
@@ -123,14 +123,14 @@ def test_a_batch_is_all_or_nothing_and_its_token_names_its_last_event(node: crdt
     assert caller.apply().token == ""
 
 
-def test_absent_elements_are_named(caller: Caller) -> None:
+def test_key_error_carries_the_missing_element(caller: Caller) -> None:
     with pytest.raises(Refused) as refused:
         caller.apply(operation("orset.remove", "o", argument="absent"))
     assert (refused.value.name, refused.value.code) == ("KeyError", grpc.StatusCode.NOT_FOUND)
     assert refused.value.error.argument.text == "absent"
 
 
-def test_every_query_answers_as_the_handle_does(node: crdtsync.Node, caller: Caller) -> None:
+def test_every_query_matches_its_handle_method(node: crdtsync.Node, caller: Caller) -> None:
     node.orset("o").update(SET)
     node.map("m").gset("s").update(["a"])
     node.map("m").mvregister("v").set([1, (2, {"k": None})])
@@ -159,46 +159,46 @@ def test_every_query_answers_as_the_handle_does(node: crdtsync.Node, caller: Cal
     assert answers[10].value.none
 
 
-def test_sets_are_told_exactly_and_page_by_page(node: crdtsync.Node, caller: Caller) -> None:
+def test_sets_are_returned_exactly_in_full_or_in_pages(node: crdtsync.Node, caller: Caller) -> None:
     node.orset("o").update([1, 1.0, True, *range(2, 300)])
-    whole = caller.value("orset", "o").set.values
-    assert len(whole) == 301
+    full = caller.value("orset", "o").set.values
+    assert len(full) == 301
     paged: list[Any] = []
     cursor = b""
     while cursor or not paged:
         (page,) = caller.read(pb.Query(place=place("orset", "o"), elements=pb.Page(after=cursor, limit=100)))
         paged += page.elements.elements
         cursor = page.elements.cursor
-    assert paged == list(whole)
+    assert paged == list(full)
 
 
-def test_packed_answers_are_the_canonical_bytes(node: crdtsync.Node, caller: Caller) -> None:
+def test_packed_values_are_the_canonical_bytes(node: crdtsync.Node, caller: Caller) -> None:
     from crdtsync.rows.values import encode
 
     node.lwwregister("l").set({"a": (1, 2)})
     node.map("m").orset("s").add("x")
     assert caller.value("lwwregister", "l", packed=True).packed == encode({"a": (1, 2)})
-    told = caller.value("map", "m", packed=True).dict.fields["s"].set.values
-    assert [each.packed for each in told] == [encode("x")]
+    response = caller.value("map", "m", packed=True).dict.fields["s"].set.values
+    assert [each.packed for each in response] == [encode("x")]
     caller.apply(operation("lwwregister.set", "l", argument=pb.Value(packed=encode([None, 2**70]))))
     assert node.lwwregister("l").value == [None, 2**70]
 
 
-def test_position_is_where_the_node_stands(node: crdtsync.Node, caller: Caller) -> None:
+def test_position_returns_the_digests_token_and_version_vectors(node: crdtsync.Node, caller: Caller) -> None:
     node.flag("f").enable()
     node.bucket("b").flag("f").enable()
-    told = caller.call("Position", pb.PositionRequest(sync=True))
-    assert told.digest.hex() == node.digest()
-    assert told.token == node.token()
-    assert [(each.bucket, each.digest.hex()) for each in told.buckets] == [
+    response = caller.call("Position", pb.PositionRequest(sync=True))
+    assert response.digest.hex() == node.digest()
+    assert response.token == node.token()
+    assert [(each.bucket, each.digest.hex()) for each in response.buckets] == [
         ("b", node.bucket("b").digest()), ("default", node.bucket("default").digest()),
     ]  # fmt: skip
-    assert dict(zip(told.buckets[1].actors, told.buckets[1].seqs, strict=True)) == node.clock()
+    assert dict(zip(response.buckets[1].actors, response.buckets[1].seqs, strict=True)) == node.clock()
     only = caller.call("Position", pb.PositionRequest(buckets=["b"]))
     assert only.token == node.bucket("b").token() and len(only.buckets) == 1
 
 
-def test_waiting_ends_with_the_event_or_with_the_time(node: crdtsync.Node, caller: Caller) -> None:
+def test_wait_for_ends_on_the_event_or_the_timeout(node: crdtsync.Node, caller: Caller) -> None:
     elsewhere = node.sessions.token_of({"default": {0: 1}})
     with pytest.raises(Refused) as refused:
         caller.call("WaitFor", pb.WaitForRequest(token=elsewhere, timeout_ms=50))
@@ -209,17 +209,17 @@ def test_waiting_ends_with_the_event_or_with_the_time(node: crdtsync.Node, calle
     assert caller.value("flag", "f", after=elsewhere).boolean
 
 
-def test_figures_of_calls_are_in_the_status(node: crdtsync.Node, caller: Caller) -> None:
+def test_call_statistics_are_in_the_status(node: crdtsync.Node, caller: Caller) -> None:
     caller.apply(add("x"), add("y"))
     with pytest.raises(Refused):
         caller.apply(operation("gcounter.increment", "g", argument=-1))
-    told = {"calls": 2, "errors": 1, "running": 0}
-    until(lambda: node.status()["service"][0]["methods"]["Data.Apply"] == told, 10)
+    expected = {"calls": 2, "errors": 1, "running": 0}
+    until(lambda: node.status()["service"][0]["methods"]["Data.Apply"] == expected, 10)
     assert node.status()["service"][0]["operations"] == 2
     assert node.status()["counters"]["negative_step"] == 1
 
 
-def test_a_request_id_makes_a_retry_harmless(node: crdtsync.Node, caller: Caller) -> None:
+def test_request_id_makes_a_retry_idempotent(node: crdtsync.Node, caller: Caller) -> None:
     first = caller.apply(add("x"), request_id="r1", sync=True)
     again = caller.apply(add("x"), request_id="r1")
     assert (first.repeated, again.repeated, again.token) == (False, True, first.token)
@@ -240,9 +240,7 @@ REQUESTS = [
 
 
 @pytest.mark.parametrize(("name", "request_"), REQUESTS, ids=[name for name, _ in REQUESTS])
-def test_a_call_that_is_meant_for_another_instance_does_nothing(
-    node: crdtsync.Node, caller: Caller, name: str, request_: Any
-) -> None:
+def test_call_for_another_instance_is_rejected(node: crdtsync.Node, caller: Caller, name: str, request_: Any) -> None:
     request_.instance = caller.call("Describe", pb.DescribeRequest()).instance
     if name == "WaitFor":
         request_.token = node.token()
@@ -255,17 +253,17 @@ def test_a_call_that_is_meant_for_another_instance_does_nothing(
     assert (node.digest(), node.status()["counters"]["other_instance"]) == (before, 1)
 
 
-def test_a_stream_that_is_meant_for_another_instance_does_nothing(node: crdtsync.Node, caller: Caller) -> None:
+def test_stream_for_another_instance_is_rejected(node: crdtsync.Node, caller: Caller) -> None:
     other = caller.call("Describe", pb.DescribeRequest()).instance + 1
     with pytest.raises(Refused, match="another node or an earlier run of a"):
         caller.call("Watch", pb.WatchRequest(instance=other))
     requests = [pb.ApplyRequest(operations=[add("x")], instance=each) for each in (other, 0)]
     answers = caller.call("ApplyStream", iter(requests))
-    assert [answer.error.name for answer in answers] == ["OtherInstance", "OtherInstance"], "none overtakes another"
+    assert [answer.error.name for answer in answers] == ["OtherInstance", "OtherInstance"], "later batches fail too"
     assert not node.pncounter("x").value
 
 
-def test_a_store_is_the_same_over_restarts_and_an_instance_is_not(tmp_path: Path) -> None:
+def test_restart_keeps_the_store_id_and_changes_the_instance(tmp_path: Path) -> None:
     seen = []
     for directory in ("a", "a", "b"):
         with (

@@ -1,6 +1,6 @@
-"""Requests that no correct caller makes: each gets a typed status and one count, and changes nothing.
+"""Invalid requests: each gets a typed status, increments one counter, and changes nothing.
 
-The tables are the list; `test_the_list_is_long` says how many rows they have.
+The cases are in the tables below. `test_case_count_meets_the_minimum` checks how many there are.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ from tests.service.caller import Caller, Refused, add, operation, place, value
 from tests.system.integration.waiting import until
 
 Code = grpc.StatusCode
-ONE = pb.ApplyRequest(operations=[add("hostile", 7)]).SerializeToString()
-TOP = 2**63 - 1
-FAR = pb.WaitForRequest(token=make_token("a", {"default": {0: 1_000_000}}))  # of an event that does not come
+VALID = pb.ApplyRequest(operations=[add("hostile", 7)]).SerializeToString()
+INT64_MAX = 2**63 - 1
+ENDLESS_WAIT = pb.WaitForRequest(token=make_token("a", {"default": {0: 1_000_000}}))  # an event that never happens
 
 
 def field(number: int, data: bytes) -> bytes:
-    """A length-delimited field."""
+    """Encode a length-delimited protobuf field."""
     size, head = len(data), bytearray()
     while size > 127:
         head.append(size & 127 | 128)
@@ -61,29 +61,29 @@ def nested(depth: int) -> pb.Value:
 
 
 def nested_bytes(depth: int) -> bytes:
-    """As `nested`, deeper than protobuf itself would write."""
+    """Encode a request with a value like `nested`, but deeper than protobuf would serialize."""
     made = b""
     for _ in range(depth):
         made = field(8, field(1, made))
     return field(2, field(1, field(1, b"r") + field(3, b"lwwregister")) + field(2, b"lwwregister.set") + field(3, made))
 
 
-def whole(**kinds: Any) -> pb.Value:
+def raw(**kinds: Any) -> pb.Value:
     return pb.Value(**kinds)
 
 
 BYTES = [
-    *((f"cut at {at}", "Apply", ONE[:at], "BadRequest") for at in range(1, len(ONE))),
+    *((f"cut at {at}", "Apply", VALID[:at], "BadRequest") for at in range(1, len(VALID))),
     ("nested too deep to decode", "Apply", nested_bytes(200), "BadRequest"),
     ("a length beyond the end", "Apply", b"\x12\x7f\x01", "BadRequest"),
     ("a length beyond 2^31", "Apply", b"\x12\xff\xff\xff\xff\x0f\x01", "BadRequest"),
     ("a length beyond 2^63", "Apply", b"\x12" + b"\xff" * 9 + b"\x01", "BadRequest"),
-    ("a varint without an end", "Apply", b"\x20" + b"\xff" * 12, "BadRequest"),
+    ("an unterminated varint", "Apply", b"\x20" + b"\xff" * 12, "BadRequest"),
     ("a group that is not closed", "Apply", b"\x0b", "BadRequest"),
     ("a field number 0", "Apply", b"\x02\x00", "BadRequest"),
-    ("text that is no UTF-8", "Apply", field(1, b"\xff\xfe"), "BadRequest"),
-    ("an operation of nothing, a million times", "Apply", b"\x12\x00" * 1_000_000, "BatchTooLarge"),
-    *((f"{name} of no bytes of its own", name, b"\xff\xff\xff", "BadRequest")
+    ("invalid UTF-8", "Apply", field(1, b"\xff\xfe"), "BadRequest"),
+    ("a million empty operations", "Apply", b"\x12\x00" * 1_000_000, "BatchTooLarge"),
+    *((f"{name} with undecodable bytes", name, b"\xff\xff\xff", "BadRequest")
       for name in ("Describe", "Read", "WaitFor", "Position", "Scan", "Watch")),
 ]  # fmt: skip
 OPERATIONS = [
@@ -97,20 +97,20 @@ OPERATIONS = [
     ("no arguments", apply(operation("orset.update", "s")), "BadRequest"),
     ("one argument instead of several", apply(operation("orset.update", "s", argument=1)), "BadRequest"),
     ("several instead of one", apply(operation("orset.add", "s", arguments=[1])), "InvalidValue"),
-    ("an argument too much", apply(operation("flag.enable", "f", argument=1)), "BadRequest"),
-    ("a second that fails", apply(add("x"), operation("gcounter.increment", "g", argument=-1)), "NegativeStep"),
+    ("an unexpected argument", apply(operation("flag.enable", "f", argument=1)), "BadRequest"),
+    ("a failing second write", apply(add("x"), operation("gcounter.increment", "g", argument=-1)), "NegativeStep"),
     ("a step that is text", apply(operation("pncounter.add", "p", argument="1")), "InvalidValue"),
     ("a step that is true", apply(operation("pncounter.add", "p", argument=True)), "InvalidValue"),
-    ("a step of 2^63", apply(operation("pncounter.add", "p", argument=whole(big_integer=str(2**63)))),
+    ("a step of 2^63", apply(operation("pncounter.add", "p", argument=raw(big_integer=str(2**63)))),
      "CounterOverflow"),
     ("a step of -2^63", apply(operation("pncounter.add", "p", argument=-(2**63))), "CounterOverflow"),
-    ("steps beyond a cell", apply(add("p", TOP), add("p", TOP)), "CounterOverflow"),
+    ("steps that overflow together", apply(add("p", INT64_MAX), add("p", INT64_MAX)), "CounterOverflow"),
     ("an element that is not there", apply(operation("orset.remove", "s", argument="x")), "KeyError"),
-    ("a field of no text", apply(operation("map.remove", "m", argument=1)), "InvalidKey"),
+    ("a field name that is not text", apply(operation("map.remove", "m", argument=1)), "InvalidKey"),
     ("a field of another type", apply(operation("flag.enable", "m", "taken")), "FieldTypeError"),
-    ("a key of nothing", apply(add("")), "InvalidKey"),
+    ("an empty key", apply(add("")), "InvalidKey"),
     ("a key of 256 bytes", apply(add("k" * 256)), "InvalidKey"),
-    ("a key of 128 letters of two bytes", apply(add("é" * 128)), "InvalidKey"),
+    ("a key of 128 two-byte characters", apply(add("é" * 128)), "InvalidKey"),
     ("a key with NUL", apply(add("a\0b")), "InvalidKey"),
     ("a field with NUL", apply(operation("flag.enable", "m", "a\0b")), "InvalidKey"),
     ("a field of 256 bytes", apply(operation("flag.enable", "m", "f" * 256)), "InvalidKey"),
@@ -119,7 +119,7 @@ OPERATIONS = [
     ("a bucket with NUL", apply(add("k"), bucket="\0"), "InvalidKey"),
     ("a request id of 10,000 bytes", apply(add("k"), request_id="r" * 10_000), "InvalidKey"),
     ("a request id with NUL", apply(add("k"), request_id="r\0"), "InvalidKey"),
-    ("a token that is none", apply(add("k"), after="c1.nonsense"), "InvalidToken"),
+    ("a malformed token", apply(add("k"), after="c1.nonsense"), "InvalidToken"),
     ("a token of another cluster", apply(add("k"), after=make_token(77, {"default": {1: 1}})), "InvalidToken"),
     ("an element of 70,000 bytes", element(value("x" * 70_000)), "ValueTooLarge"),
     ("a value of 2 MiB", register(value("x" * (2 << 20))), "ValueTooLarge"),
@@ -127,47 +127,47 @@ OPERATIONS = [
      "BatchTooLarge"),
 ]  # fmt: skip
 VALUES = [
-    ("no kind", whole(), "InvalidValue"),
-    ("none that is false", whole(none=False), "InvalidValue"),
+    ("no kind", raw(), "InvalidValue"),
+    ("none that is false", raw(none=False), "InvalidValue"),
     ("NaN", value(float("nan")), "InvalidValue"),
-    ("a set of 1 and true", whole(set=pb.Values(values=[value(1), value(True)])), "InvalidValue"),
-    ("a value without a kind in a list", whole(list=pb.Values(values=[value(1), whole()])), "InvalidValue"),
-    ("a value without a kind in a dict", whole(dict=pb.Fields(fields={"k": whole()})), "InvalidValue"),
+    ("a set of 1 and true", raw(set=pb.Values(values=[value(1), value(True)])), "InvalidValue"),
+    ("a value without a kind in a list", raw(list=pb.Values(values=[value(1), raw()])), "InvalidValue"),
+    ("a value without a kind in a dict", raw(dict=pb.Fields(fields={"k": raw()})), "InvalidValue"),
     ("17 lists deep", nested(17), "InvalidValue"),
-    *((f"the integer {text[:20]!r}", whole(big_integer=text), "InvalidValue")
+    *((f"the integer {text[:20]!r}", raw(big_integer=text), "InvalidValue")
       for text in ("", "0x10", "1_000", "+1", "01", "-0", "1.0", " 1", "١", "9" * 4301)),
-    *((f"the decimal {text!r}", whole(decimal=text), "InvalidValue")
+    *((f"the decimal {text!r}", raw(decimal=text), "InvalidValue")
       for text in ("", "NaN", "sNaN", "1,5", "1e", "0x1", "Inf", "1" + "e9" * 30, "1E999999999999999999999")),
-    *((f"the timestamp {text!r}", whole(timestamp=text), "InvalidValue")
+    *((f"the timestamp {text!r}", raw(timestamp=text), "InvalidValue")
       for text in ("", "now", "2026-01-01", "2026-01-01T25:00:00", "2026-02-30T00:00:00", "20260101T000000",
                    "2026-01-01T00:00:00+99:00", "2026-01-01T00:00:00+00:00:00.5", "0000-01-01T00:00:00",
                    "2026-W01-1T00:00:00")),
-    *((f"a uuid of {size} bytes", whole(uuid=b"u" * size), "InvalidValue") for size in (0, 15, 17, 1000)),
-    *((f"packed {data!r}", whole(packed=data), "InvalidValue")
+    *((f"a uuid of {size} bytes", raw(uuid=b"u" * size), "InvalidValue") for size in (0, 15, 17, 1000)),
+    *((f"packed {data!r}", raw(packed=data), "InvalidValue")
       for data in (b"", b"\xc1", b"\xcc\x01", b"\x01\x01", b"\xcb\x7f\xf8" + bytes(6), b"\x82\xa1b\x01\xa1a\x01",
                    b"\xd4\x63\x00", b"\x91" * 500, b"\xdb\xff\xff\xff\xff", b"\xca\x3f\x80\x00\x00")),
-    ("packed within a list, not canonical", whole(list=pb.Values(values=[whole(packed=b"\xcc\x01")])), "InvalidValue"),
+    ("packed within a list, not canonical", raw(list=pb.Values(values=[raw(packed=b"\xcc\x01")])), "InvalidValue"),
 ]  # fmt: skip
 ELEMENTS = [
-    ("a list", whole(list=pb.Values()), "InvalidValue"),
-    ("a dict in a tuple", whole(tuple=pb.Values(values=[whole(dict=pb.Fields())])), "InvalidValue"),
-    ("a packed list", whole(packed=encode([])), "InvalidValue"),
+    ("a list", raw(list=pb.Values()), "InvalidValue"),
+    ("a dict in a tuple", raw(tuple=pb.Values(values=[raw(dict=pb.Fields())])), "InvalidValue"),
+    ("a packed list", raw(packed=encode([])), "InvalidValue"),
 ]
-ASKED: list[tuple[str, str, Any, str]] = [
-    ("a query of nothing", "Read", read(pb.Query(place=place("flag", "f"))), "BadRequest"),
+QUERIES: list[tuple[str, str, Any, str]] = [
+    ("a query without a kind", "Read", read(pb.Query(place=place("flag", "f"))), "BadRequest"),
     ("a value that is false", "Read", read(pb.Query(place=place("flag", "f"), value=False)), "BadRequest"),
     ("the fields of a set", "Read", read(pb.Query(place=place("orset", "s"), fields=True)), "BadRequest"),
-    ("what a counter contains", "Read", read(pb.Query(place=place("gcounter", "g"), contains=value(1))), "BadRequest"),
-    ("the count of every type", "Read", read(pb.Query(place=place("", "g"), count=True)), "BadRequest"),
-    ("containing no kind", "Read", read(pb.Query(place=place("orset", "s"), contains=whole())), "InvalidValue"),
-    ("the value of a key of nothing", "Read", read(pb.Query(place=place("flag", ""), value=True)), "InvalidKey"),
+    ("contains on a counter", "Read", read(pb.Query(place=place("gcounter", "g"), contains=value(1))), "BadRequest"),
+    ("a count without a type", "Read", read(pb.Query(place=place("", "g"), count=True)), "BadRequest"),
+    ("contains with an unset value", "Read", read(pb.Query(place=place("orset", "s"), contains=raw())), "InvalidValue"),
+    ("the value of an empty key", "Read", read(pb.Query(place=place("flag", ""), value=True)), "InvalidKey"),
     ("the value of an unknown type", "Read", read(pb.Query(place=place("vector", "v"), value=True)), "InvalidValue"),
     ("a cursor longer than an element", "Read",
      read(pb.Query(place=place("orset", "s"), elements=pb.Page(after=b"x" * 70_000))), "InvalidToken"),
     ("a bucket with NUL", "Read", pb.ReadRequest(bucket="\0"), "InvalidKey"),
     ("a forged token", "Read", pb.ReadRequest(after="c1.AAAA"), "InvalidToken"),
-    ("a cursor that is none", "Scan", pb.ScanRequest(cursor=b"x"), "InvalidToken"),
-    ("a cursor with a wrong sum", "Scan", pb.ScanRequest(cursor=b"\x01\0\0\0\0abc"), "InvalidToken"),
+    ("a malformed cursor", "Scan", pb.ScanRequest(cursor=b"x"), "InvalidToken"),
+    ("a cursor with a wrong checksum", "Scan", pb.ScanRequest(cursor=b"\x01\0\0\0\0abc"), "InvalidToken"),
     ("a cursor of a later version", "Scan", pb.ScanRequest(cursor=b"\x02\0\0\0\0abc"), "InvalidToken"),
     ("a prefix of 256 bytes", "Scan", pb.ScanRequest(prefix="p" * 256), "InvalidKey"),
     ("a prefix with NUL", "Scan", pb.ScanRequest(prefix="\0"), "InvalidKey"),
@@ -177,7 +177,7 @@ ASKED: list[tuple[str, str, Any, str]] = [
     ("a watch of a prefix with NUL", "Watch", pb.WatchRequest(prefix="\0"), "InvalidKey"),
     ("no token", "WaitFor", pb.WaitForRequest(), "BadRequest"),
     ("a forged token", "WaitFor", pb.WaitForRequest(token="c1.AAAA"), "InvalidToken"),
-    ("a token of 100,000 letters", "WaitFor", pb.WaitForRequest(token="c1." + "A" * 100_000), "InvalidToken"),
+    ("a token of 100,000 characters", "WaitFor", pb.WaitForRequest(token="c1." + "A" * 100_000), "InvalidToken"),
     ("the position of a bucket with NUL", "Position", pb.PositionRequest(buckets=["\0"]), "InvalidKey"),
 ]  # fmt: skip
 CASES: list[tuple[str, str, Any, str]] = [
@@ -185,29 +185,29 @@ CASES: list[tuple[str, str, Any, str]] = [
     *((text, "Apply", request, name) for text, request, name in OPERATIONS),
     *((f"the value {text}", "Apply", register(argument), name) for text, argument, name in VALUES),
     *((f"the element {text}", "Apply", element(argument), name) for text, argument, name in ELEMENTS),
-    *ASKED,
+    *QUERIES,
 ]
-OPERATORS: list[tuple[str, str, Any, str]] = [
-    *((f"{name} of no bytes of its own", name, b"\xff\xff\xff", "BadRequest")
+ADMIN_CASES: list[tuple[str, str, Any, str]] = [
+    *((f"{name} with undecodable bytes", name, b"\xff\xff\xff", "BadRequest")
       for name in ("Status", "Members", "Join", "Leave", "Evict", "ListRescue", "ReplayRescue", "DropRescue", "Backup",
                    "Stop")),
-    ("nobody to evict", "Evict", admin.EvictRequest(), "BadRequest"),
+    ("no node to evict", "Evict", admin.EvictRequest(), "BadRequest"),
     ("an unknown node to evict", "Evict", admin.EvictRequest(node="x" * 10_000, force=True), "MembershipMisuse"),
-    ("leaving alone", "Leave", admin.LeaveRequest(), "MembershipMisuse"),
+    ("leaving a standalone node", "Leave", admin.LeaveRequest(), "MembershipMisuse"),
     ("a path for a rescue file", "DropRescue", admin.DropRescueRequest(name="../data"), "MembershipMisuse"),
     ("a backup since a forged token", "Backup", admin.BackupRequest(since="c1.AAAA"), "InvalidToken"),
 ]  # fmt: skip
 
 
-def filled(node: crdtsync.Node) -> str:
-    """A few objects that requests are about; the digest with them."""
+def populate(node: crdtsync.Node) -> str:
+    """Write the objects that the requests refer to, and return the node's digest."""
     node.orset("s").update(range(10))
     node.map("m").gcounter("taken").increment()
     return node.digest()
 
 
-def refuse(node: crdtsync.Node, caller: Caller, method: str, request: Any, name: str) -> None:
-    """The call is refused by this name and its status, counted once."""
+def assert_rejected(node: crdtsync.Node, caller: Caller, method: str, request: Any, name: str) -> None:
+    """Assert that the call fails with the error `name` and its status, and is counted once."""
     kind = KeyError if name == "KeyError" else getattr(errors, name)
     counter = "key_error" if name == "KeyError" else errors.counter_name(kind)
     before = node.local.store.counters[counter]
@@ -219,11 +219,11 @@ def refuse(node: crdtsync.Node, caller: Caller, method: str, request: Any, name:
     assert node.local.store.counters[counter] == before + 1
 
 
-def test_every_bad_request_is_refused_by_name_and_changes_nothing(node: crdtsync.Node, caller: Caller) -> None:
-    before = filled(node)
+def test_every_bad_request_gets_its_error_and_changes_nothing(node: crdtsync.Node, caller: Caller) -> None:
+    before = populate(node)
     for text, method, request, name in CASES:
         try:
-            refuse(node, caller, method, request, name)
+            assert_rejected(node, caller, method, request, name)
         except BaseException as failed:
             raise AssertionError(f"{method}: {text}") from failed
         assert node.digest() == before, text
@@ -231,30 +231,30 @@ def test_every_bad_request_is_refused_by_name_and_changes_nothing(node: crdtsync
     assert caller.value("orset", "s").set.values
 
 
-def test_every_bad_wish_of_an_operator_is_refused_by_name(node: crdtsync.Node, operator: Caller) -> None:
-    before = filled(node)
-    for text, method, request, name in OPERATORS:
+def test_every_bad_admin_request_gets_its_error(node: crdtsync.Node, operator: Caller) -> None:
+    before = populate(node)
+    for text, method, request, name in ADMIN_CASES:
         try:
-            refuse(node, operator, method, request, name)
+            assert_rejected(node, operator, method, request, name)
         except BaseException as failed:
             raise AssertionError(f"{method}: {text}") from failed
     assert (node.digest(), node.state) == (before, "member")
 
 
-def test_the_list_is_long() -> None:
-    assert len(CASES) + len(OPERATORS) + RANDOM + len(TRANSPORT) >= 390
+def test_case_count_meets_the_minimum() -> None:
+    assert len(CASES) + len(ADMIN_CASES) + RANDOM + len(TRANSPORT) >= 390
 
 
 RANDOM = 200
 
 
 def test_random_bytes_change_nothing(node: crdtsync.Node, caller: Caller) -> None:
-    before, rng = filled(node), random.Random(5)
+    before, rng = populate(node), random.Random(5)
     for number in range(RANDOM):
         method = ("Apply", "Read", "Scan", "WaitFor")[number % 4]
-        data = bytearray(rng.randbytes(rng.randrange(1, 60)) if number % 2 else ONE)
+        data = bytearray(rng.randbytes(rng.randrange(1, 60)) if number % 2 else VALID)
         if not number % 2:
-            data[rng.randrange(2)] ^= 1 << rng.randrange(8)  # the head of the one operation
+            data[rng.randrange(2)] ^= 1 << rng.randrange(8)  # corrupt the tag or length of the only operation
         try:
             caller.call(method, bytes(data))
         except Refused as refused:
@@ -263,26 +263,26 @@ def test_random_bytes_change_nothing(node: crdtsync.Node, caller: Caller) -> Non
     assert node.local.store.counters["internal_error"] == 0
 
 
-def test_what_nobody_knows_is_passed_over(node: crdtsync.Node, caller: Caller) -> None:
+def test_unknown_fields_are_ignored(node: crdtsync.Node, caller: Caller) -> None:
     unknown = field(15, b"x" * (1 << 20)) + b"\x78\x01"
-    caller.call("Apply", ONE + unknown)
+    caller.call("Apply", VALID + unknown)
     assert node.pncounter("hostile").value == 7
 
 
-def test_the_last_of_equal_names_in_a_dict_counts(node: crdtsync.Node, caller: Caller) -> None:
+def test_last_duplicate_dict_key_wins(node: crdtsync.Node, caller: Caller) -> None:
     twice = b"".join(field(1, field(1, b"k") + field(2, pb.Value(integer=n).SerializeToString())) for n in (1, 2))
     message = pb.Value.FromString(field(11, twice))
     caller.call("Apply", register(message))
     assert node.lwwregister("r").value == {"k": 2}
 
 
-def test_values_at_their_bounds_are_taken(node: crdtsync.Node, caller: Caller) -> None:
-    bounds = [0, -1, 2**31, 2**53, TOP, -(2**63), float("inf"), -0.0, "", b"", "x" * ((1 << 20) - 5)]
+def test_values_at_the_limits_are_accepted(node: crdtsync.Node, caller: Caller) -> None:
+    bounds = [0, -1, 2**31, 2**53, INT64_MAX, -(2**63), float("inf"), -0.0, "", b"", "x" * ((1 << 20) - 5)]
     for content in bounds:
         caller.call("Apply", register(value(content)))
         assert node.lwwregister("r").value == content
     for number in (2**63, 2**64 - 1, 2**64, -(2**63) - 1, 10**4000):
-        caller.call("Apply", register(whole(big_integer=str(number))))
+        caller.call("Apply", register(raw(big_integer=str(number))))
         assert node.lwwregister("r").value == number
         assert caller.value("lwwregister", "r").big_integer == str(number)
     node.lwwregister("r").set(10**5000)
@@ -291,34 +291,34 @@ def test_values_at_their_bounds_are_taken(node: crdtsync.Node, caller: Caller) -
     caller.call("Apply", apply(add("k" * 255), operation("flag.enable", "m", *"abcdefghijklmnop")))
 
 
-# ---- below the messages
+# ---- transport-level failures
 
 TRANSPORT = [
     ("an unknown method", "/crdtsync.v1.Data/Explode", b"", {}, Code.UNIMPLEMENTED),
     ("an unknown service", "/crdtsync.v2.Data/Apply", b"", {}, Code.UNIMPLEMENTED),
     ("no method at all", "/", b"", {}, Code.UNIMPLEMENTED),
-    ("a deadline of 1 ns", "/crdtsync.v1.Data/WaitFor", FAR.SerializeToString(), {"timeout": 1e-9},
+    ("a deadline of 1 ns", "/crdtsync.v1.Data/WaitFor", ENDLESS_WAIT.SerializeToString(), {"timeout": 1e-9},
      Code.DEADLINE_EXCEEDED),
     ("a message of 9 MiB", "/crdtsync.v1.Data/Apply", b"\x7a" * (9 << 20), {}, Code.RESOURCE_EXHAUSTED),
     ("a gzip bomb", "/crdtsync.v1.Data/Apply", bytes(40 << 20), {"compression": grpc.Compression.Gzip},
      Code.RESOURCE_EXHAUSTED),
     ("a deflate bomb", "/crdtsync.v1.Data/Apply", bytes(40 << 20), {"compression": grpc.Compression.Deflate},
      Code.RESOURCE_EXHAUSTED),
-    ("20 KiB of metadata", "/crdtsync.v1.Data/Apply", ONE, {"metadata": [("x", "y" * 20_000)]},
+    ("20 KiB of metadata", "/crdtsync.v1.Data/Apply", VALID, {"metadata": [("x", "y" * 20_000)]},
      Code.RESOURCE_EXHAUSTED),
-    ("1000 metadata keys", "/crdtsync.v1.Data/Apply", ONE, {"metadata": [(f"x{n}", "y" * 20) for n in range(1000)]},
+    ("1000 metadata keys", "/crdtsync.v1.Data/Apply", VALID, {"metadata": [(f"x{n}", "y" * 20) for n in range(1000)]},
      Code.RESOURCE_EXHAUSTED),
 ]  # fmt: skip
 
 
-def test_what_gRPC_refuses_never_reaches_the_node(node: crdtsync.Node, server: crdtsync.Server) -> None:
-    before = filled(node)
+def test_requests_rejected_by_grpc_never_reach_the_node(node: crdtsync.Node, server: crdtsync.Server) -> None:
+    before = populate(node)
     options = {"grpc.max_send_message_length": -1, "grpc.max_metadata_size": 1 << 20,
                "grpc.absolute_max_metadata_size": 1 << 20}  # fmt: skip
     with Caller(server.address, **options) as caller:
-        for text, path, request, how, code in TRANSPORT:
+        for text, path, request, call_options, code in TRANSPORT:
             with pytest.raises(grpc.RpcError) as refused:
-                caller.channel.unary_unary(path)(request, **{"timeout": 20, **how})
+                caller.channel.unary_unary(path)(request, **{"timeout": 20, **call_options})
             assert refused.value.code() == code, text
             assert node.digest() == before, text
     assert node.local.store.counters["unknown_methods"] == 3
@@ -326,38 +326,40 @@ def test_what_gRPC_refuses_never_reaches_the_node(node: crdtsync.Node, server: c
 
 def test_garbage_in_binary_metadata_does_no_harm(node: crdtsync.Node, caller: Caller) -> None:
     call = caller.channel.unary_unary("/crdtsync.v1.Data/Apply")
-    call(ONE, metadata=[("junk-bin", bytes(range(256))), ("crdtsync-error-bin", b"\xff")], timeout=20)
+    call(VALID, metadata=[("junk-bin", bytes(range(256))), ("crdtsync-error-bin", b"\xff")], timeout=20)
     assert node.pncounter("hostile").value == 7
 
 
-def test_an_error_full_of_names_still_arrives_whole(node: crdtsync.Node, caller: Caller) -> None:
-    """Callers take 8 KiB of trailers; names may be longer, above all as HTTP/2 writes them."""
+def test_error_with_long_names_fits_in_the_trailers(node: crdtsync.Node, caller: Caller) -> None:
+    """Clients accept 8 KiB of trailers. Names can exceed that, especially once encoded for HTTP/2."""
     path = ["\N{GRINNING FACE}" * 63] * 15
     caller.apply(operation("flag.enable", "m", *path))
-    refuse(node, caller, "Apply", apply(operation("gcounter.increment", "m", *path, argument=1)), "FieldTypeError")
+    assert_rejected(
+        node, caller, "Apply", apply(operation("gcounter.increment", "m", *path, argument=1)), "FieldTypeError"
+    )
     missing = "\N{GRINNING FACE}" * 400
-    refuse(node, caller, "Apply", apply(operation("orset.remove", "s", argument=missing)), "KeyError")
+    assert_rejected(node, caller, "Apply", apply(operation("orset.remove", "s", argument=missing)), "KeyError")
 
 
-def test_calls_are_bounded(node: crdtsync.Node) -> None:
+def test_concurrent_calls_are_limited(node: crdtsync.Node) -> None:
     with crdtsync.serve(node, calls_max=3) as server, Caller(server.address) as caller:
-        waiting = [caller.start("WaitFor", FAR) for _ in range(3)]
+        waiting = [caller.start("WaitFor", ENDLESS_WAIT) for _ in range(3)]
         until(lambda: node.status()["service"][0]["running"] == 3, 10)
-        refuse(node, caller, "Describe", pb.DescribeRequest(), "ServerBusy")
+        assert_rejected(node, caller, "Describe", pb.DescribeRequest(), "ServerBusy")
         for each in waiting:
             each.cancel()
         until(lambda: node.status()["service"][0]["running"] == 0, 10)
         assert caller.call("Describe", pb.DescribeRequest()).node == "a"
 
 
-def test_streams_that_say_nothing_or_are_not_read_hold_up_nobody(node: crdtsync.Node, caller: Caller) -> None:
-    for number in range(200):  # more than lies on the way to a reader that does not read
+def test_idle_or_unread_streams_do_not_block_other_calls(node: crdtsync.Node, caller: Caller) -> None:
+    for number in range(200):  # more than the flow-control buffers hold for a client that does not read
         node.lwwregister(f"large-{number}").set("x" * 65_536)
     released = threading.Event()
     silent = [caller.start("ApplyStream", iter(released.wait, True)) for _ in range(5)]
     unread = [caller.start("Scan", pb.ScanRequest()) for _ in range(5)]
     until(lambda: node.status()["service"][0]["running"] == 10, 10)
-    filled(node)
+    populate(node)
     assert caller.value("orset", "s").set.values
     assert node.status()["service"][0]["running"] == 10
     released.set()
@@ -366,7 +368,7 @@ def test_streams_that_say_nothing_or_are_not_read_hold_up_nobody(node: crdtsync.
     until(lambda: node.status()["service"][0]["running"] == 0, 10)
 
 
-def test_buckets_that_are_only_asked_for_are_not_kept(node: crdtsync.Node) -> None:
+def test_buckets_that_are_only_read_are_not_retained(node: crdtsync.Node) -> None:
     with crdtsync.open(None, buckets_max=4) as small, crdtsync.serve(small) as server, Caller(server.address) as caller:
         for number in range(20):
             assert not caller.read(pb.Query(place=place("flag", "f"), exists=True), bucket=f"b{number}")[0].truth
@@ -378,7 +380,7 @@ def test_buckets_that_are_only_asked_for_are_not_kept(node: crdtsync.Node) -> No
         assert refused.value.name == "ValueTooLarge"
 
 
-def test_a_bug_of_ours_says_nothing_of_our_insides(
+def test_internal_error_does_not_leak_details(
     node: crdtsync.Node, caller: Caller, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(type(node), "buckets", lambda self: 1 / 0)

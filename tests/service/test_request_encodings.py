@@ -1,7 +1,7 @@
 """The fast request reader and its caches agree with protobuf on every valid encoding, over sequences of requests.
 
 Protobuf allows fields in any order, repeated singular fields (the last scalar wins, messages merge), unknown fields
-and padded varints.  Few keys and verbs are used, so that unusual requests share cache entries with ordinary ones.
+and padded varints. Few keys and verbs are used, so that unusual requests share cache entries with ordinary ones.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ def comparable(operations: list[Any]) -> list[Any]:
 
 
 def by_protobuf(data: bytes) -> Any:
-    """The meaning of a request to a reader with empty caches; None if it is refused."""
+    """Decode a request with protobuf and empty caches. Return None if it is rejected."""
     request = pb.ApplyRequest.FromString(data)
     try:
         operations = Operations(CLUSTER, Places(CLUSTER)).of(request.operations)

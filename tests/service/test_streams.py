@@ -1,4 +1,4 @@
-"""Scan, Watch and ApplyStream: order, pages, resumption, bounds, and their end."""
+"""Scan, Watch and ApplyStream: ordering, paging, resumption, limits and shutdown."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def fill(node: crdtsync.Node, count: int) -> None:
             node.flag(f"k{number:04}").enable()
 
 
-def test_a_scan_tells_all_items_in_order_and_in_pages(node: crdtsync.Node, paging: Caller) -> None:
+def test_scan_returns_all_items_in_order_in_pages(node: crdtsync.Node, paging: Caller) -> None:
     fill(node, 300)
     pages = paging.call("Scan", pb.ScanRequest(prefix="k0"))
     assert [(item.key, item.type) for page in pages for item in page.items] == [
@@ -48,7 +48,7 @@ def test_a_scan_tells_all_items_in_order_and_in_pages(node: crdtsync.Node, pagin
     assert max(page.ByteSize() for page in pages) < 2 * SMALL_PAGES
 
 
-def test_a_scan_goes_on_behind_a_cursor(node: crdtsync.Node, paging: Caller) -> None:
+def test_scan_resumes_after_a_cursor(node: crdtsync.Node, paging: Caller) -> None:
     fill(node, 50)
     for keys_only in (False, True):
         found: list[str] = []
@@ -64,7 +64,7 @@ def test_a_scan_goes_on_behind_a_cursor(node: crdtsync.Node, paging: Caller) -> 
         assert found == list(node.keys()) if keys_only else [item.key for item in node.items()]
 
 
-def test_a_scan_of_one_type_tells_only_that(node: crdtsync.Node, caller: Caller) -> None:
+def test_scan_filters_by_type(node: crdtsync.Node, caller: Caller) -> None:
     fill(node, 5)
     (page,) = caller.call("Scan", pb.ScanRequest(type="flag", packed=True))
     assert [(item.type, item.value.boolean) for item in page.items] == [("flag", True)] * 5
@@ -72,7 +72,7 @@ def test_a_scan_of_one_type_tells_only_that(node: crdtsync.Node, caller: Caller)
     assert [item.key for item in page.items] == list(node.keys())
 
 
-def test_a_value_larger_than_a_response_is_left_out_by_name(node: crdtsync.Node) -> None:
+def test_value_larger_than_a_response_is_marked_omitted(node: crdtsync.Node) -> None:
     node.orset("huge").update(range(20_000))
     node.flag("small").enable()
     server = crdtsync.serve(node, message_bytes_max=64 * 1024, page_bytes=32 * 1024)
@@ -94,7 +94,7 @@ def test_a_forged_cursor_is_refused(caller: Caller, cursor: bytes) -> None:
 # ---- Watch
 
 
-def test_a_watch_tells_changes_from_its_first_token_on(node: crdtsync.Node, caller: Caller) -> None:
+def test_watch_sends_a_token_and_then_changes(node: crdtsync.Node, caller: Caller) -> None:
     watch = caller.start("Watch", pb.WatchRequest(prefix="p", heartbeat_ms=60_000))
     first = next(watch)
     assert (first.token, len(first.changes)) == (node.bucket("default").token(), 0)
@@ -102,19 +102,19 @@ def test_a_watch_tells_changes_from_its_first_token_on(node: crdtsync.Node, call
         node.pncounter("p1").increment(4)
         node.map("p2").orset("f").add("x")
         node.flag("other").enable()
-    told = next(watch)
-    assert [(c.place.key, c.place.type, list(c.place.path)) for c in told.changes] == [
+    received = next(watch)
+    assert [(c.place.key, c.place.type, list(c.place.path)) for c in received.changes] == [
         ("p1", "pncounter", []), ("p2", "orset", ["f"]),
     ]  # fmt: skip
-    assert told.changes[0].value.integer == 4
-    assert told.changes[1].value.set.values[0].text == "x"
+    assert received.changes[0].value.integer == 4
+    assert received.changes[1].value.set.values[0].text == "x"
     node.map("p2").clear()
     assert [c.deleted for c in next(watch).changes] == [True]
     watch.cancel()
     until(lambda: not node.notifier.watchers, 10)
 
 
-def test_a_watch_goes_on_from_a_token(node: crdtsync.Node, caller: Caller) -> None:
+def test_watch_resumes_from_a_token(node: crdtsync.Node, caller: Caller) -> None:
     token = node.token()
     node.flag("f").enable()
     node.bucket("b").flag("f").enable()
@@ -126,18 +126,18 @@ def test_a_watch_goes_on_from_a_token(node: crdtsync.Node, caller: Caller) -> No
     watch.cancel()
 
 
-def test_a_silent_watch_is_told_its_token(node: crdtsync.Node, caller: Caller) -> None:
+def test_idle_watch_gets_heartbeats_with_the_current_token(node: crdtsync.Node, caller: Caller) -> None:
     watch = caller.start("Watch", pb.WatchRequest(prefix="x", heartbeat_ms=100))
     before = next(watch).token
     node.flag("not watched").enable()
     beats = [next(watch) for _ in range(3)]
     assert all(not beat.changes for beat in beats)
-    until(lambda: next(watch).token != before, 10)  # which has the write that it is not told
+    until(lambda: next(watch).token != before, 10)  # the token covers the write that was filtered out
     watch.cancel()
 
 
-def test_a_stream_whose_batches_are_dropped_does_not_end_well(node: crdtsync.Node) -> None:
-    """Its caller has sent all that it has to say, and the server is stopped before all was carried out."""
+def test_stream_with_dropped_batches_does_not_end_with_ok(node: crdtsync.Node) -> None:
+    """The client has finished sending, and the server stops before it has applied every batch."""
     operations = [operation("gcounter.increment", f"k{number}", argument=1) for number in range(2000)]
     requests = [pb.ApplyRequest(operations=operations).SerializeToString() for _ in range(15)]
     server = crdtsync.serve(node, stop_grace=20.0)
@@ -171,15 +171,15 @@ def test_a_reader_that_falls_behind_gets_slow_consumer() -> None:
             assert ended.value.code() == grpc.StatusCode.RESOURCE_EXHAUSTED
             error = pb.Error.FromString(dict(ended.value.trailing_metadata())["crdtsync-error-bin"])
             assert (error.name, error.token) == ("SlowConsumer", responses[-1].token)
-            told = {change.place.key for response in responses for change in response.changes}
+            received = {change.place.key for response in responses for change in response.changes}
             again = caller.start("Watch", pb.WatchRequest(after=error.token))
-            while len(told) < 100:
-                told |= {change.place.key for change in next(again).changes}
+            while len(received) < 100:
+                received |= {change.place.key for change in next(again).changes}
             again.cancel()
     assert node.local.store.counters["slow_consumer"] == 1
 
 
-def test_a_reader_that_does_not_read_at_all_is_ended(node: crdtsync.Node) -> None:
+def test_watch_that_is_never_read_is_ended(node: crdtsync.Node) -> None:
     with crdtsync.serve(node, stall_max=0.2) as server, Caller(server.address) as caller:
         watch = caller.start("Watch", pb.WatchRequest())
         next(watch)
@@ -214,7 +214,7 @@ def test_a_backlog_larger_than_backlog_max_is_streamed(node: crdtsync.Node) -> N
         watch.cancel()
 
 
-def test_a_caller_that_leaves_before_its_watch_has_begun_leaves_no_watcher(
+def test_watch_cancelled_while_starting_leaves_no_watcher(
     node: crdtsync.Node, caller: Caller, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     begun, gone, made = threading.Event(), threading.Event(), threading.Event()
@@ -268,22 +268,22 @@ def test_a_stream_of_batches_is_answered_in_order(node: crdtsync.Node, caller: C
     caller.call("WaitFor", pb.WaitForRequest(token=responses[-1].token))
 
 
-def test_a_stream_takes_large_requests_and_broken_ones(node: crdtsync.Node, caller: Caller) -> None:
+def test_stream_handles_large_and_malformed_requests(node: crdtsync.Node, caller: Caller) -> None:
     large = pb.ApplyRequest(operations=[add(f"k{number}") for number in range(3000)])
     responses = caller.call("ApplyStream", iter([large, b"\xff\xff", large]))
     assert [response.error.name for response in responses] == ["", "BadRequest", ""]
     assert node.pncounter("k7").value == 2
 
 
-def test_what_follows_a_batch_that_is_refused_for_now_is_not_carried_out_before_it(
+def test_batches_after_a_transient_rejection_are_rejected_too(
     node: crdtsync.Node, caller: Caller, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    left, carry_out = [ServerBusy("Not now.")], node.local.apply_batch
+    left, real_apply = [ServerBusy("Not now.")], node.local.apply_batch
 
     def once(bucket: str, operations: Any, *rest: Any, **more: Any) -> Any:
         if operations[0][1].name == "full" and left:
             raise left.pop()
-        return carry_out(bucket, operations, *rest, **more)
+        return real_apply(bucket, operations, *rest, **more)
 
     monkeypatch.setattr(node.local, "apply_batch", once)
     names = ["before", "full", "after", "after"]
@@ -291,11 +291,11 @@ def test_what_follows_a_batch_that_is_refused_for_now_is_not_carried_out_before_
     assert [response.error.name for response in responses] == ["", "ServerBusy", "ServerBusy", "ServerBusy"]
     assert sorted(node.keys()) == ["before"]
     assert node.status()["counters"]["server_busy"] == 1
-    anew = caller.call("ApplyStream", iter([pb.ApplyRequest(operations=[add("full")])]))
-    assert [response.error.name for response in anew] == [""]
+    retried = caller.call("ApplyStream", iter([pb.ApplyRequest(operations=[add("full")])]))
+    assert [response.error.name for response in retried] == [""]
 
 
-def test_a_stream_left_half_way_changes_only_what_came(node: crdtsync.Node, caller: Caller) -> None:
+def test_cancelled_stream_applies_only_the_batches_received(node: crdtsync.Node, caller: Caller) -> None:
     sent: queue.Queue[Any] = queue.Queue()
     stream = caller.start("ApplyStream", iter(sent.get, None))
     sent.put(pb.ApplyRequest(operations=[add("x")]))
@@ -316,7 +316,7 @@ def test_a_stream_waits_for_a_token_of_its_own_earlier_batch(node: crdtsync.Node
     assert list(stream) == []
 
 
-def test_stopping_ends_what_waits_at_once_and_answers_what_was_taken(node: crdtsync.Node) -> None:
+def test_stop_ends_waiting_calls_at_once_and_keeps_applied_batches(node: crdtsync.Node) -> None:
     server = crdtsync.serve(node, stop_grace=30.0, page_bytes=SMALL_PAGES)
     fill(node, 300)
     with Caller(server.address) as caller:
@@ -337,7 +337,9 @@ def test_stopping_ends_what_waits_at_once_and_answers_what_was_taken(node: crdts
     assert (node.pncounter("x").value, node.status()["service"]) == (5, [])
 
 
-def test_what_does_not_end_within_the_grace_is_cut(node: crdtsync.Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_calls_that_outlast_the_grace_period_are_cancelled(
+    node: crdtsync.Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
     hold = threading.Event()
     monkeypatch.setattr(type(node), "members", lambda self: hold.wait(20) and {})
     server = crdtsync.serve(node, serve="", admin="127.0.0.1:0")
@@ -351,8 +353,8 @@ def test_what_does_not_end_within_the_grace_is_cut(node: crdtsync.Node, monkeypa
     assert node.status()["service"] == []
 
 
-def test_a_call_whose_caller_has_gone_ends_as_a_cancelled_one(node: crdtsync.Node) -> None:
-    """Of any other exception grpc writes a traceback, which callers could have as many of as they like."""
+def test_call_whose_caller_disconnected_ends_as_cancelled(node: crdtsync.Node) -> None:
+    """gRPC logs a traceback for any other exception, which would let clients flood the log."""
     calls = Interceptor(node.local, crdtsync.ServeConfig(), verified=False)
 
     async def gone(*_: Any) -> Any:

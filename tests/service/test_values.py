@@ -1,4 +1,4 @@
-"""Values cross the wire and come back as the same canonical bytes."""
+"""Values round-trip through protobuf to the same canonical bytes."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def test_every_value_survives_the_wire(value: Any) -> None:
     assert Limits(17, 1 << 20).payload(nested, "argument") == encode([value], 17)
 
 
-def test_a_bad_value_is_named_by_its_place() -> None:
+def test_invalid_value_error_gives_its_path() -> None:
     inner = pb.Value(list=pb.Values(values=[pb.Value(integer=1), pb.Value()]))
     message = pb.Value(dict=pb.Fields(fields={"k": pb.Value(tuple=pb.Values(values=[inner]))}))
     with pytest.raises(InvalidValue, match=r"^argument\['k'\]\[0\]\[1\]: No kind of value is set"):
@@ -40,7 +40,7 @@ def test_a_bad_value_is_named_by_its_place() -> None:
 
 
 @pytest.mark.parametrize("text", ["2026-01-31T23:59:59Z", "2026-01-31T23:59:59.5+02:00", "2026-01-31T23:59:59"])
-def test_timestamps_of_other_languages_are_taken(text: str) -> None:
+def test_timestamp_formats_of_other_languages_are_accepted(text: str) -> None:
     assert read_value(pb.Value(timestamp=text), "argument").year == 2026
 
 

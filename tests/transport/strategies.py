@@ -14,7 +14,7 @@ ACTOR = st.integers(1, 2**64 - 1)
 
 
 def text(limit: int, least: int = 0) -> st.SearchStrategy[str]:
-    """Text without surrogates and NUL, of `least` characters up to `limit` UTF-8 bytes."""
+    """Return a strategy for text without surrogates or NUL, from `least` characters to `limit` UTF-8 bytes."""
     characters = st.characters(exclude_categories=("Cs",), exclude_characters="\0")
     return st.text(characters, min_size=least, max_size=min(limit // 4, 40)) | st.just("x" * limit)
 

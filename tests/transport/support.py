@@ -1,4 +1,4 @@
-"""A network of transports of either kind, and an owner that writes down what it is told."""
+"""A test network of gRPC or in-memory transports, and an owner that records their events."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from crdtsync.replication import messages as m
 from crdtsync.transport.grpc import GrpcTransport
 from crdtsync.transport.memory import InlineScheduler, MemoryNetwork, MemoryTransport
 
-DEADLINE = 20.0  # s of real time before a condition counts as never met
-STEP = 0.02  # s: how finely virtual time passes
+DEADLINE = 20.0  # seconds to wait for a condition
+STEP = 0.02  # seconds of virtual time per step
 
 AnyTransport = GrpcTransport | MemoryTransport
 
 
 class Owner:
-    """TransportEvents, recorded.  `notice` is called on each, on the transport's thread."""
+    """Records TransportEvents. `notice` is called for each event, on the transport's thread."""
 
     def __init__(self) -> None:
         self.changed = threading.Condition()
@@ -55,7 +55,7 @@ class Owner:
 
 
 class Net:
-    """Transports of one kind.  `until` waits in real time for gRPC and lets virtual time pass in memory."""
+    """Transports of one kind. `until` waits in real time for gRPC, and advances virtual time in memory."""
 
     def __init__(self, kind: str) -> None:
         self.kind = kind
@@ -79,25 +79,25 @@ class Net:
         while not condition():
             if self.kind == "memory":
                 self.turns.advance(STEP)
-                end -= STEP  # virtual seconds count: a condition never met is found at once
+                end -= STEP  # count virtual time too, so that a failing test ends quickly
             else:
                 time.sleep(0.001)
-            assert time.monotonic() < end, f"never: {what or condition}"
+            assert time.monotonic() < end, f"timed out waiting for: {what or condition}"
 
     def pair(self, **settings: Any) -> tuple[AnyTransport, Owner, int, AnyTransport, Owner, int]:
-        """Two transports with a link: the caller's with its number for it, the called one's with its own."""
+        """Link two new transports. Return (transport, owner, link id) of the dialler, then of the acceptor."""
         (a, ours), (b, theirs) = self.started(**settings), self.started(**settings)
         return (a, ours, *self.join(a, ours, b, theirs)[:1], b, theirs, theirs.ups[-1][0])
 
     def join(self, a: AnyTransport, ours: Owner, b: AnyTransport, theirs: Owner) -> tuple[int, int]:
-        """Link a to b: the numbers of the link at either."""
+        """Link `a` to `b`, and return the link's id on each side."""
         before = len(ours.ups), len(theirs.ups)
         a.connect(b.address)
         self.until(lambda: (len(ours.ups), len(theirs.ups)) == (before[0] + 1, before[1] + 1), "link up")
         return ours.ups[-1][0], theirs.ups[-1][0]
 
     def post_raw(self, transport: AnyTransport, link: int, frame: bytes) -> None:
-        """Put bytes on a link that no encoder made."""
+        """Send raw bytes on a link, bypassing the encoder."""
         if isinstance(transport, GrpcTransport):
             transport._links[link].post(frame)
         else:
@@ -109,12 +109,12 @@ class Net:
 
 
 def small(number: int) -> m.Credit:
-    """A small message that carries a number."""
+    """Return a small message that carries `number`."""
     return m.Credit(transfer=number, push=False, number=0, window=0)
 
 
 def part(number: int, size: int) -> m.Part:
-    """A message of about `size` bytes."""
+    """Return a chunk of about `size` bytes."""
     return m.Part(
         transfer=number, bucket="b", push=True, node="n", start=1, number=0, base={}, last=True,
         rows=m.PackedRows(actors=(1,), count=1, keys=b"\x00\x01", images=b"x" * size),

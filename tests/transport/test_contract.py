@@ -1,4 +1,4 @@
-"""What every transport promises, asked of the real one and of its twin in memory."""
+"""The Transport contract, tested against both the gRPC and the in-memory implementation."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def test_both_directions(net: Net) -> None:
     assert (theirs.got, ours.got) == ({there: [small(1)]}, {here: [small(2)]})
 
 
-def test_connect_to_nobody(net: Net) -> None:
+def test_connect_to_a_closed_port_fails(net: Net) -> None:
     a, ours = net.started()
     gone, _ = net.started()
     address = gone.address
@@ -75,7 +75,7 @@ def test_connect_to_nobody(net: Net) -> None:
     ],
 )
 def test_connect_to_bad_addresses(net: Net, address: str, counter: str) -> None:
-    """Peers pass addresses on, so a bad one is an event and not an exception."""
+    """Addresses come from peers, so a bad one is reported as an event instead of raising."""
     a, ours = net.started()
     a.connect(address)
     net.until(lambda: ours.failures)
@@ -83,7 +83,7 @@ def test_connect_to_bad_addresses(net: Net, address: str, counter: str) -> None:
     assert a.counters[counter] == 1
 
 
-def test_two_links_between_two(net: Net) -> None:
+def test_two_links_between_the_same_pair(net: Net) -> None:
     a, ours, here, b, theirs, there = net.pair()
     back, forth = net.join(b, theirs, a, ours)
     a.send(here, small(1))
@@ -185,10 +185,10 @@ def test_bytes_are_counted(net: Net) -> None:
     assert sent["queued_bytes"] == 0
 
 
-# ---- ends
+# ---- closing links
 
 
-def test_disconnect_delivers_what_was_sent_and_tells_both(net: Net) -> None:
+def test_disconnect_delivers_queued_messages_and_notifies_both_sides(net: Net) -> None:
     for caller in (True, False):
         a, ours, here, b, theirs, there = net.pair()
         one, mine, link, other, far = (a, ours, here, theirs, there) if caller else (b, theirs, there, ours, here)
@@ -201,11 +201,11 @@ def test_disconnect_delivers_what_was_sent_and_tells_both(net: Net) -> None:
         assert mine.downs == [(link, "enough")]
         assert other.downs[0][0] == far
         assert one.stats()["links"] == {}
-        one.disconnect(link)  # nothing is left to end
+        one.disconnect(link)  # a second disconnect does nothing
         assert not one.send(link, small(1))
 
 
-def test_link_down_is_said_once_and_last(net: Net) -> None:
+def test_link_down_is_reported_once_and_last(net: Net) -> None:
     a, ours, here, b, theirs, there = net.pair()
     b.send(there, small(1))
     net.until(lambda: ours.got)
@@ -229,7 +229,7 @@ def test_reconnect_makes_a_new_link(net: Net) -> None:
     assert theirs.got == {there: [small(7)]}
 
 
-def test_stop_is_heard_and_frees_the_address(net: Net) -> None:
+def test_stop_notifies_peers_and_frees_the_address(net: Net) -> None:
     a, ours, here, b, theirs, there = net.pair()
     b.send(there, small(1))
     address = b.address
@@ -286,7 +286,7 @@ def test_a_stopped_transport_stays_stopped(net: Net) -> None:
     assert owner.log == []
 
 
-# ---- what the other side gets wrong
+# ---- misbehaving peers
 
 
 @pytest.mark.parametrize("frame", [b"garbage that is no frame", b"", b"\x0a\x00", encode(m.JoinDone(node="", epoch=1))])
@@ -305,7 +305,7 @@ def test_bad_frames_end_the_link_and_nothing_else(net: Net, frame: bytes) -> Non
 
 def test_silence_ends_the_link(net: Net) -> None:
     a, ours, here, b, theirs, there = net.pair(connect_timeout=0.2)
-    a.send(here, small(1))  # the caller has spoken, the called one has not
+    a.send(here, small(1))  # only the dialler sends anything
     net.until(lambda: ours.downs and theirs.downs)
     assert ours.downs == [(here, "dropped: the peer sent nothing")]
     assert a.counters["silent_links"] == 1
@@ -313,26 +313,26 @@ def test_silence_ends_the_link(net: Net) -> None:
     assert theirs.got == {there: [small(1)]}
 
 
-def test_one_word_is_enough(net: Net) -> None:
+def test_one_message_disarms_the_silence_timeout(net: Net) -> None:
     a, ours, here, b, theirs, there = net.pair(connect_timeout=0.1)
     a.send(here, small(1))
     b.send(there, small(1))
     late, other = net.started(connect_timeout=0.1)
     net.join(late, other, b, theirs)
-    net.until(lambda: other.downs)  # a link that is silent all the while, made later, has ended
+    net.until(lambda: other.downs)  # a newer, silent link has timed out by now
     assert ours.links() == [here]
     assert there in theirs.links()
 
 
 def fill(transport: object, link: int, size: int) -> int:
-    """Send parts until the queue is full; how many were taken."""
+    """Send chunks until the queue is full, and return how many were accepted."""
     for number in range(4000):
         if not transport.send(link, part(number, size)):  # type: ignore[attr-defined]
             return number
     raise AssertionError("the queue has no bound")
 
 
-def test_a_slow_reader_is_cut_when_the_queue_is_full(net: Net) -> None:
+def test_slow_reader_is_dropped_when_the_queue_is_full(net: Net) -> None:
     a, ours, here, b, theirs, there = net.pair(send_queue_bytes_max=512 * KIB)
     b.pause(there)
     taken = fill(a, here, 100 * KIB)
@@ -345,7 +345,7 @@ def test_a_slow_reader_is_cut_when_the_queue_is_full(net: Net) -> None:
     net.join(a, ours, b, theirs)
 
 
-def test_a_slow_caller_is_cut_too(net: Net) -> None:
+def test_slow_dialler_is_dropped_too(net: Net) -> None:
     a, ours, here, b, theirs, there = net.pair(send_queue_bytes_max=512 * KIB)
     a.pause(here)
     fill(b, there, 100 * KIB)
@@ -355,7 +355,7 @@ def test_a_slow_caller_is_cut_too(net: Net) -> None:
     net.until(lambda: ours.downs)
 
 
-def test_a_paused_link_goes_on_where_it_was(net: Net) -> None:
+def test_paused_link_resumes_without_loss(net: Net) -> None:
     a, ours, here, b, theirs, there = net.pair()
     a.send(here, small(0))
     net.until(lambda: theirs.got)
@@ -363,7 +363,7 @@ def test_a_paused_link_goes_on_where_it_was(net: Net) -> None:
     sent = [part(number, 200 * KIB) for number in range(1, 100)]
     for message in sent:
         assert a.send(here, message)
-    b.send(there, small(1))  # the other direction is free
+    b.send(there, small(1))  # the other direction is not paused
     net.until(lambda: ours.got)
     net.until(lambda: a.stats()["links"][here]["queued_bytes"] > 0)
     assert len(theirs.got[there]) < 60
@@ -376,7 +376,7 @@ def test_a_paused_link_goes_on_where_it_was(net: Net) -> None:
 # ---- addresses
 
 
-def test_two_on_one_port(net: Net) -> None:
+def test_listening_on_a_used_port_fails(net: Net) -> None:
     a, _ = net.started()
     second = net.make(listen=a.address)
     with pytest.raises(ListenFailed, match="in use"):
@@ -386,12 +386,12 @@ def test_two_on_one_port(net: Net) -> None:
 @pytest.mark.parametrize("listen", ["", "nonsense", "127.0.0.1", "127.0.0.1:70000"])
 def test_bad_listen_addresses(net: Net, listen: str) -> None:
     transport = net.make()
-    transport._config = type(transport._config)(listen=listen)  # past validation, as a caller of the class could be
+    transport._config = type(transport._config)(listen=listen)  # bypass validation, as a direct user of the class could
     with pytest.raises(ConfigError):
         transport.start(Owner())
 
 
-def test_beyond_loopback_needs_a_word(net: Net) -> None:
+def test_listening_beyond_loopback_requires_insecure(net: Net) -> None:
     transport = net.make()
     transport._config = type(transport._config)(listen="0.0.0.0:0")
     with pytest.raises(InsecureAddress):

@@ -1,6 +1,6 @@
-"""What arrives at an open port: not HTTP/2, not our method, too much, too slow, or gone in the middle.
+"""Hostile traffic on the replication port: other protocols, unknown methods, floods, stalls and disconnects.
 
-Each costs at most its own connection: afterwards an honest link is made and works.
+Each case may only affect its own connection. Afterwards, a well-behaved peer must still get a working link.
 """
 
 from __future__ import annotations
@@ -46,14 +46,14 @@ class Target:
         limits = [("grpc.max_send_message_length", -1), ("grpc.max_receive_message_length", -1)]
         return grpc.insecure_channel(self.transport.address, options=[*limits, *options])
 
-    def assert_well(self) -> None:
-        """An honest node gets a link, and messages go both ways."""
-        friend, ours = self.net.started()
-        here, there = self.net.join(friend, ours, self.transport, self.owner)
-        assert friend.send(here, small(1))
+    def assert_healthy(self) -> None:
+        """Assert that a well-behaved peer can link and exchange messages in both directions."""
+        peer, ours = self.net.started()
+        here, there = self.net.join(peer, ours, self.transport, self.owner)
+        assert peer.send(here, small(1))
         assert self.transport.send(there, small(2))
         self.net.until(lambda: ours.got.get(here) == [small(2)] and self.owner.got.get(there) == [small(1)])
-        friend.stop()
+        peer.stop()
 
 
 @pytest.fixture
@@ -69,15 +69,15 @@ def target(net: Net) -> Target:
 
 
 def exchange(channel: grpc.Channel, *frames: bytes, **call: Any) -> Any:
-    """Open the stream with these frames and leave it open."""
+    """Open the replication stream, send these frames, and return the call."""
     return channel.stream_stream(PATH)(iter([*frames]), **call)
 
 
 # ---- not gRPC
 
 
-def drained(connection: socket.socket) -> None:
-    """Read until the other side closes; a reset is a close."""
+def drain(connection: socket.socket) -> None:
+    """Read until the peer closes or resets the connection."""
     try:
         while connection.recv(65536):
             pass
@@ -91,7 +91,7 @@ def drained(connection: socket.socket) -> None:
         os.urandom(4096),
         b"\0" * 4096,
         b"GET / HTTP/1.1\r\nHost: x\r\n\r\n",
-        b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + b"\x55" * 512,  # how TLS begins
+        b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + b"\x55" * 512,  # the start of a TLS ClientHello
         PREFACE + b"\xff" * 64,
         PREFACE + os.urandom(1024),
     ],
@@ -100,8 +100,8 @@ def drained(connection: socket.socket) -> None:
 def test_not_grpc(target: Target, data: bytes) -> None:
     with target.connect() as connection:
         connection.sendall(data)
-        drained(connection)
-    target.assert_well()
+        drain(connection)
+    target.assert_healthy()
     assert len(target.owner.ups) == 1
 
 
@@ -110,7 +110,7 @@ def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
 
 
 def headers(path: str) -> bytes:
-    """A HPACK block without compression."""
+    """Return an uncompressed HPACK header block for a call to `path`."""
 
     def literal(name: str, value: str) -> bytes:
         return b"\x00" + bytes([len(name)]) + name.encode() + bytes([len(value)]) + value.encode()
@@ -129,8 +129,8 @@ def test_rapid_reset(target: Target) -> None:
             for stream in range(1, 6001, 2):
                 connection.sendall(frame(1, 4, stream, block) + frame(3, 0, stream, b"\0\0\0\x08"))
         except ConnectionError:
-            pass  # it had enough of us
-    target.assert_well()
+            pass  # the server closed the connection
+    target.assert_healthy()
     target.net.until(lambda: len(target.owner.links()) == 0)
 
 
@@ -142,10 +142,10 @@ def test_ping_flood(target: Target) -> None:
                 connection.sendall(frame(6, 0, 0, b"12345678"))
         except ConnectionError:
             pass
-    target.assert_well()
+    target.assert_healthy()
 
 
-def test_headers_without_end(target: Target) -> None:
+def test_endless_header_block(target: Target) -> None:
     """CONTINUATION frames that never end the header block."""
     with target.connect() as connection:
         connection.sendall(PREFACE + frame(4, 0, 0) + frame(1, 0, 1, headers(PATH)))
@@ -155,21 +155,21 @@ def test_headers_without_end(target: Target) -> None:
                 connection.sendall(frame(9, 0, 1, pair * 50))
         except ConnectionError:
             pass
-    target.assert_well()
+    target.assert_healthy()
 
 
 def test_idle_and_half_open_connections(net: Net) -> None:
     target = Target(net, connect_timeout=0.5)
     idle = [target.connect() for _ in range(200)]
     for number, connection in enumerate(idle):
-        connection.sendall(PREFACE[: number % len(PREFACE)])  # as slow as can be
-    target.assert_well()
+        connection.sendall(PREFACE[: number % len(PREFACE)])  # stall partway through the preface
+    target.assert_healthy()
     for connection in idle:
-        drained(connection)  # returns, since the server closes them
+        drain(connection)  # returns, since the server closes them
         connection.close()
 
 
-# ---- gRPC, but not ours
+# ---- gRPC, but not the replication protocol
 
 
 @pytest.mark.parametrize("path", ["/crdtsync.v1.Replication/Other", "/x/y", "/grpc.health.v1.Health/Check", "/"])
@@ -178,14 +178,14 @@ def test_unknown_method(target: Target, path: str) -> None:
         channel.unary_unary(path)(b"", timeout=20)
     assert raised.value.code() is grpc.StatusCode.UNIMPLEMENTED
     assert target.counters["unknown_methods"] == 1
-    target.assert_well()
+    target.assert_healthy()
 
 
 def test_metadata_beyond_bounds(target: Target) -> None:
     with target.channel() as channel, pytest.raises(grpc.RpcError) as raised:
         list(exchange(channel, HELLO, metadata=[("x", "v" * 20_000)], timeout=20))
     assert raised.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
-    target.assert_well()
+    target.assert_healthy()
 
 
 def test_garbage_in_a_stream(target: Target) -> None:
@@ -194,31 +194,31 @@ def test_garbage_in_a_stream(target: Target) -> None:
     assert raised.value.code() is grpc.StatusCode.ABORTED
     assert "bad frame" in raised.value.details()
     assert target.counters["bad_frame"] == 1
-    target.assert_well()
+    target.assert_healthy()
 
 
 @pytest.mark.parametrize("compression", [grpc.Compression.NoCompression, grpc.Compression.Gzip])
 def test_oversized_frame(net: Net, compression: grpc.Compression) -> None:
-    """Also one that only grows large when it is inflated."""
+    """Includes a frame that only exceeds the limit once it is decompressed."""
     target = Target(net, message_bytes_max=9 * MIB)
     with target.channel() as channel, pytest.raises(grpc.RpcError) as raised:
         list(exchange(channel, HELLO, b"\0" * (100 * MIB), compression=compression, timeout=60))
     assert raised.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
     net.until(lambda: target.owner.downs)
-    target.assert_well()
+    target.assert_healthy()
 
 
 def test_a_stream_that_ends_at_once(target: Target) -> None:
     with target.channel() as channel:
         assert list(exchange(channel, timeout=20)) == []
-        with contextlib.suppress(grpc.RpcError):  # the answer may be faster
+        with contextlib.suppress(grpc.RpcError):  # the call may finish before the deadline fires
             list(exchange(channel, HELLO, timeout=1e-9))
     target.net.until(lambda: not target.owner.links())
-    target.assert_well()
+    target.assert_healthy()
 
 
 def open_stream(target: Target, channel: grpc.Channel) -> tuple[Any, int]:
-    """A stream that says hello and stays; the call, and its link at the target."""
+    """Open a stream that sends one message and stays open. Return the call and its link id on the target."""
     done = threading.Event()
 
     def requests() -> Iterator[bytes]:
@@ -239,7 +239,7 @@ def test_cancel_mid_stream(target: Target) -> None:
             target.transport.send(link, part(1, 100_000))
             call.cancel()
         target.net.until(lambda: not target.owner.links())
-    target.assert_well()
+    target.assert_healthy()
     assert len(target.owner.downs) >= 20
 
 
@@ -253,7 +253,7 @@ def test_a_stream_never_read(net: Net) -> None:
             assert number < 400
         net.until(lambda: link not in target.owner.links())
         assert target.counters["send_queue_overflow"] == 1
-        target.assert_well()
+        target.assert_healthy()
         call.cancel()
 
 
@@ -268,34 +268,34 @@ def test_more_links_than_allowed(net: Net) -> None:
         for call in calls:
             call.cancel()
     net.until(lambda: not target.owner.links())
-    target.assert_well()
+    target.assert_healthy()
 
 
-def test_an_owner_that_fails_costs_its_link(target: Target) -> None:
-    """Events must not raise; when one does, it is our bug, and stays on its link."""
+def test_exception_in_an_event_handler_ends_only_its_link(target: Target) -> None:
+    """Event handlers must not raise. If a bug makes one raise, other links are unaffected."""
 
     def broken(*event: Any) -> None:
         raise RuntimeError("owner is broken")
 
     with target.channel() as channel:
         call, link = open_stream(target, channel)
-        friend, ours = target.net.started()
-        here, _ = target.net.join(friend, ours, target.transport, target.owner)
+        peer, ours = target.net.started()
+        here, _ = target.net.join(peer, ours, target.transport, target.owner)
         target.owner.notice = broken
-        friend.send(here, small(1))
+        peer.send(here, small(1))
         target.net.until(lambda: ours.downs)
         target.owner.notice = lambda *event: None
         assert target.counters["link_failures"] == 1
         assert link in target.owner.links()
         call.cancel()
-    target.assert_well()
+    target.assert_healthy()
 
 
-# ---- networks that fail
+# ---- network faults
 
 
-def through(net: Net, proxy: Proxy, **settings: Any) -> tuple[Any, Owner, int, Any, Owner, int]:
-    """A pair whose link runs through a proxy."""
+def proxied_pair(net: Net, proxy: Proxy, **settings: Any) -> tuple[Any, Owner, int, Any, Owner, int]:
+    """Return a pair like `Net.pair`, linked through `proxy`."""
     (a, ours), (b, theirs) = net.started(**settings), net.started(**settings)
     proxy.target = b.address
     a.connect(proxy.address)
@@ -305,7 +305,7 @@ def through(net: Net, proxy: Proxy, **settings: Any) -> tuple[Any, Owner, int, A
 
 def test_cut_and_heal(net: Net) -> None:
     with Proxy() as proxy:
-        a, ours, _, _, theirs, _ = through(net, proxy)
+        a, ours, _, _, theirs, _ = proxied_pair(net, proxy)
         proxy.cut()
         net.until(lambda: ours.downs and theirs.downs)
         a.connect(proxy.address)
@@ -319,7 +319,7 @@ def test_cut_and_heal(net: Net) -> None:
 
 def test_a_short_black_hole_loses_nothing(net: Net) -> None:
     with Proxy() as proxy:
-        a, ours, here, _, theirs, there = through(net, proxy)
+        a, ours, here, _, theirs, there = proxied_pair(net, proxy)
         proxy.blackhole(TO_TARGET)
         for number in range(100):
             assert a.send(here, small(number))
@@ -329,10 +329,10 @@ def test_a_short_black_hole_loses_nothing(net: Net) -> None:
         assert not ours.downs
 
 
-def test_a_long_black_hole_is_found_out(net: Net) -> None:
+def test_long_black_hole_is_detected_by_keepalives(net: Net) -> None:
     with Proxy() as proxy:
         quick = {"keepalive_interval": 0.2, "keepalive_timeout": 0.3, "connect_timeout": 1.0}
-        a, ours, here, b, theirs, there = through(net, proxy, **quick)
+        a, ours, here, b, theirs, there = proxied_pair(net, proxy, **quick)
         a.send(here, small(1))
         b.send(there, small(1))
         net.until(lambda: ours.got and theirs.got)
@@ -344,22 +344,22 @@ def test_a_long_black_hole_is_found_out(net: Net) -> None:
 
 def test_a_port_that_never_answers(net: Net) -> None:
     a, ours = net.started(connect_timeout=0.3)
-    with socket.create_server(("127.0.0.1", 0)) as mute:
-        a.connect(f"127.0.0.1:{mute.getsockname()[1]}")
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        a.connect(f"127.0.0.1:{silent.getsockname()[1]}")
         net.until(lambda: ours.failures)
     assert a.counters["connects_failed"] == 1
 
 
 def test_stopping_in_the_middle_of_a_dial(net: Net) -> None:
     a, ours = net.started()
-    with socket.create_server(("127.0.0.1", 0)) as mute:
-        a.connect(f"127.0.0.1:{mute.getsockname()[1]}")
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        a.connect(f"127.0.0.1:{silent.getsockname()[1]}")
         a.stop()
     assert ours.ups == []
 
 
 def test_dialling_through_a_connect_proxy(net: Net, monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in ("no_proxy", "no_grpc_proxy", "NO_PROXY"):  # common, and not about nodes
+    for name in ("no_proxy", "no_grpc_proxy", "NO_PROXY"):  # commonly set, and must not override connect_proxy
         monkeypatch.setenv(name, "localhost,127.0.0.1")
     with Proxy(connect=True) as proxy:
         a, ours = net.started(connect_proxy=proxy.address)
@@ -374,7 +374,7 @@ def test_dialling_through_a_connect_proxy(net: Net, monkeypatch: pytest.MonkeyPa
         net.until(lambda: ours.failures)
 
 
-def test_no_proxy_unless_asked(net: Net, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_proxy_environment_variables_are_ignored(net: Net, monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("http_proxy", "https_proxy", "grpc_proxy"):
         monkeypatch.setenv(name, "http://127.0.0.1:9")
     (a, ours), (b, theirs) = net.started(), net.started()

@@ -1,4 +1,4 @@
-"""The transport in a process of its own: what it imports, and how it behaves when the process ends."""
+"""The transport in a subprocess: what it imports, and how it behaves on exit and after a fork."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def run(program: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run([sys.executable, "-W", "error", "-c", program], capture_output=True, text=True, timeout=60)
 
 
-def test_a_process_that_forgets_to_stop_ends_in_good_order() -> None:
+def test_process_exits_cleanly_without_calling_stop() -> None:
     result = run(LINKED)
     assert (result.returncode, result.stderr) == (0, "")
     assert result.stdout == "down\ndown\n"
@@ -62,7 +62,7 @@ assert seen.wait(20)
     assert (result.returncode, result.stderr) == (0, "")
 
 
-def test_the_seam_and_the_wire_need_no_grpc() -> None:
+def test_base_wire_and_memory_modules_do_not_import_grpc() -> None:
     result = run(
         "import sys, crdtsync.transport.base, crdtsync.transport.wire, crdtsync.transport.memory\n"
         "print([name for name in ('grpc', 'numpy', 'asyncio') if name in sys.modules])"

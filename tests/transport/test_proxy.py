@@ -1,4 +1,4 @@
-"""The proxy itself: forwards, cuts, holds, slows, heals, and serves HTTP CONNECT."""
+"""The fault-injecting proxy: forwarding, cuts, black holes, delays, healing and HTTP CONNECT."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ DEADLINE = 10.0
 
 
 class Echo:
-    """A server that sends back what it gets."""
+    """An echo server that records what it receives."""
 
     def __init__(self) -> None:
         self.socket = socket.create_server(("127.0.0.1", 0))
@@ -91,7 +91,7 @@ def test_forwards_both_ways(proxy: Proxy) -> None:
         sender.join(DEADLINE)
 
 
-def test_cut_resets_what_is_and_what_comes(proxy: Proxy) -> None:
+def test_cut_resets_existing_and_new_connections(proxy: Proxy) -> None:
     with call(proxy.address) as connection:
         assert exchange(connection, b"before") == b"before"
         proxy.cut()
@@ -120,7 +120,7 @@ def test_black_hole_holds_and_heals(proxy: Proxy, echo: Echo) -> None:
             assert receive(unserved, 3) == b"too"
 
 
-def test_one_way(proxy: Proxy, echo: Echo) -> None:
+def test_black_hole_in_one_direction(proxy: Proxy, echo: Echo) -> None:
     with call(proxy.address) as connection:
         assert exchange(connection, b"a") == b"a"
         proxy.blackhole(FROM_TARGET)
@@ -145,7 +145,7 @@ def test_delay(proxy: Proxy) -> None:
         proxy.delay(0.05)
         started = time.monotonic()
         assert exchange(connection, b"slow") == b"slow"
-        assert time.monotonic() - started >= 0.1  # no upper bound: only that it did wait, both ways
+        assert time.monotonic() - started >= 0.1  # the delay applies in each direction; no upper bound is checked
 
 
 def test_target_may_change_and_be_missing(echo: Echo) -> None:
@@ -156,7 +156,7 @@ def test_target_may_change_and_be_missing(echo: Echo) -> None:
             assert exchange(connection, b"x") == b"x"
 
 
-def test_connect(echo: Echo) -> None:
+def test_http_connect(echo: Echo) -> None:
     with Proxy(connect=True) as proxy:
         with call(proxy.address) as connection:
             connection.sendall(f"CONNECT {echo.address} HTTP/1.1\r\nHost: {echo.address}\r\n\r\n".encode())
@@ -170,8 +170,8 @@ def test_connect(echo: Echo) -> None:
         assert_reset(proxy.address, b"GET / HTTP/1.1\r\n\r\n")
 
 
-def test_closing_forgets_no_connection_that_has_just_come(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It would be complained of in whichever test runs when the garbage collector finds it."""
+def test_close_does_not_leak_newly_accepted_connections(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A leaked socket would raise a ResourceWarning in whichever test next triggers garbage collection."""
     left: list[object] = []
     monkeypatch.setattr(sys, "unraisablehook", left.append)
     with warnings.catch_warnings():

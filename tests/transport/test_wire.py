@@ -1,4 +1,4 @@
-"""Messages and frames: every message comes back equal; every frame is messages within the limits, or a BadFrame."""
+"""The wire format: every message round-trips, and any frame either decodes within the limits or raises BadFrame."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ FULL_PART = m.Part(
 
 
 def framed(**body: Any) -> bytes:
-    """A frame of one message with this body, as protobuf lets anyone write it."""
+    """Return a frame of one message with this body, built by protobuf without validation."""
     return pb.Frame(messages=[pb.Message(**body)]).SerializeToString()
 
 
@@ -55,13 +55,13 @@ def test_joined_frames_are_a_frame(messages: list[m.Message]) -> None:
     assert decode_all(b"".join(encode(message) for message in messages)) == messages
 
 
-def test_every_field_of_a_part_crosses() -> None:
+def test_every_field_of_a_chunk_round_trips() -> None:
     assert all(getattr(FULL_PART, field) for field in FULL_PART.__struct_fields__), "give the new field a value here"
     assert decode(encode(FULL_PART)) == FULL_PART
 
 
-def test_a_frame_is_what_protobuf_makes_of_it() -> None:
-    """Rows are spliced in past protobuf: anybody's encoder gives the same message."""
+def test_encoded_frame_is_standard_protobuf() -> None:
+    """Rows are spliced in without protobuf, but any protobuf encoder must produce an equivalent message."""
     parsed = pb.Frame.FromString(encode(FULL_PART))
     assert parsed == pb.Frame.FromString(parsed.SerializeToString())
     assert parsed.messages[0].part.rows.images == FULL_PART.rows.images
@@ -69,7 +69,7 @@ def test_a_frame_is_what_protobuf_makes_of_it() -> None:
 
 
 def valid_or_bad(frame: bytes) -> list[m.Message] | None:
-    """Decode; anything but messages or BadFrame fails the test.  What decodes must encode and decode again."""
+    """Decode a frame, returning None on BadFrame. Whatever decodes must also round-trip."""
     try:
         messages = decode_all(frame)
     except BadFrame as error:
@@ -84,7 +84,7 @@ def valid_or_bad(frame: bytes) -> list[m.Message] | None:
 def test_truncated_at_every_byte(message: m.Message) -> None:
     frame = encode(message)
     for length in range(len(frame)):
-        assert valid_or_bad(frame[:length]) is None  # the outermost length never fits
+        assert valid_or_bad(frame[:length]) is None  # the outermost length prefix never matches
 
 
 @given(ANY_MESSAGE, st.randoms(use_true_random=False))
@@ -110,7 +110,7 @@ def test_mutations(message: m.Message, rng: random.Random) -> None:
 @given(ANY_MESSAGE, st.randoms(use_true_random=False))
 @settings(max_examples=cases(100))
 def test_mutations_inside_an_intact_frame(message: m.Message, rng: random.Random) -> None:
-    """The lengths around the body fit, so that more of the mutations reach the readers."""
+    """The enclosing length prefixes stay valid, so more mutations reach the field decoders."""
     parsed = pb.Frame.FromString(encode(message)).messages[0]
     field = parsed.WhichOneof("body")
     body = bytearray(getattr(parsed, field).SerializeToString())
@@ -126,7 +126,7 @@ def test_random_bytes(frame: bytes) -> None:
     valid_or_bad(frame)
 
 
-# ---- bad values by name
+# ---- invalid field values
 
 
 def clock(actors: list[int], seqs: list[int]) -> pb.Clock:
@@ -231,7 +231,7 @@ def test_bad_values(name: str) -> None:
     assert raised.value.counter == "bad_frame"
 
 
-def test_one_bad_message_condemns_its_frame() -> None:
+def test_one_bad_message_invalidates_its_frame() -> None:
     with pytest.raises(BadFrame):
         decode_all(encode(m.Bye(reason="")) + pull(bucket=""))
 
@@ -265,7 +265,7 @@ def test_a_frame_may_be_as_large_as_the_limit() -> None:
 
 
 def empties(field: int, count: int) -> bytes:
-    """A Hello with `count` empty messages in one of its repeated fields."""
+    """Return a Hello with `count` empty messages in one of its repeated fields."""
     body = hello()[4:] + bytes([field << 3 | 2, 0]) * count
     inner = b"\x0a" + varint(len(body)) + body
     return b"\x0a" + varint(len(inner)) + inner
@@ -292,20 +292,21 @@ def test_memory_is_bounded_by_the_input(name: str) -> None:
         peak = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
-    assert peak < 4 << 20  # nothing was built from it in Python
+    assert peak < 4 << 20  # no Python objects were built from the frame
 
 
-def test_the_walk_finds_what_protobuf_finds() -> None:
-    """Large frames are walked over first: broken ones are refused there, sound ones pass."""
+def test_prescan_of_large_frames_agrees_with_protobuf() -> None:
+    """Large frames are scanned before parsing. The scan must reject malformed frames and accept valid ones."""
     frame = encode(msgspec.structs.replace(FULL_PART, scan_next=b"x" * 100_000))
     assert decode(frame).scan_next == b"x" * 100_000  # type: ignore[attr-defined]
     for broken in (frame[:-1], frame + b"\x0a", frame + b"\x0b", frame + b"\xff" * 12, frame + b"\x0a\x05x"):
         with pytest.raises(BadFrame):
             decode_all(broken)
-    assert len(decode_all(frame + b"\x3d1234" + b"\x391234abcd" + b"\x38\x80\x01")) == 1  # unknown, of every type
+    # unknown fields of each wire type
+    assert len(decode_all(frame + b"\x3d1234" + b"\x391234abcd" + b"\x38\x80\x01")) == 1
 
 
-# ---- what does not fit is our own bug
+# ---- a message that cannot be encoded is an internal bug
 
 
 @pytest.mark.parametrize(
@@ -319,12 +320,12 @@ def test_the_walk_finds_what_protobuf_finds() -> None:
         m.Message(),
     ],
 )
-def test_encoding_what_does_not_fit(message: m.Message) -> None:
+def test_unencodable_message_raises_invariant_violated(message: m.Message) -> None:
     with pytest.raises(InvariantViolated):
         encode(message)
 
 
-def test_text_for_people_is_cut_to_what_fits() -> None:
+def test_human_readable_text_is_truncated_to_the_limit() -> None:
     sent = m.Abort(transfer=1, push=False, code="bad", text="é" * 5000 + "\ud800")
     received = decode(encode(sent))
     assert isinstance(received, m.Abort)

@@ -1,4 +1,4 @@
-"""What every listener has besides its calls: addresses, socket files, TLS, health, reflection."""
+"""The server's listeners: addresses, Unix sockets, TLS, health checks, reflection and durability."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ NOT_SERVING = health_pb2.HealthCheckResponse.NOT_SERVING
 # ---- addresses
 
 
-def test_two_servers_of_one_node_and_none_at_a_taken_port(node: crdtsync.Node, server: crdtsync.Server) -> None:
+def test_node_can_have_two_servers_but_not_on_the_same_port(node: crdtsync.Node, server: crdtsync.Server) -> None:
     with crdtsync.serve(node) as other:
         assert other.address != server.address
         assert len(node.status()["service"]) == 2
@@ -45,7 +45,7 @@ def test_two_servers_of_one_node_and_none_at_a_taken_port(node: crdtsync.Node, s
 
 @pytest.mark.parametrize("address", ["0.0.0.0:0", "[::]:0"])
 @pytest.mark.parametrize("what", ["serve", "admin"])
-def test_plaintext_beyond_loopback_must_be_named(node: crdtsync.Node, what: str, address: str) -> None:
+def test_plaintext_beyond_loopback_requires_insecure(node: crdtsync.Node, what: str, address: str) -> None:
     with pytest.raises(InsecureAddress):
         crdtsync.serve(node, **{what: address})
     assert node.status()["service"] == []
@@ -58,12 +58,12 @@ def test_plaintext_beyond_loopback_must_be_named(node: crdtsync.Node, what: str,
         {"calls_max": 0}, {"page_bytes": 1 << 30}, {"message_bytes_max": 1000}, {"workers": "many"}, {"sevre": "x"},
     ],
 )  # fmt: skip
-def test_wrong_settings_are_told_by_name(node: crdtsync.Node, wrong: dict[str, Any]) -> None:
+def test_invalid_settings_raise_config_error(node: crdtsync.Node, wrong: dict[str, Any]) -> None:
     with pytest.raises(ConfigError):
         crdtsync.serve(node, **wrong)
 
 
-def test_a_socket_file_is_this_users_alone_and_goes_with_the_server(node: crdtsync.Node, tmp_path: Path) -> None:
+def test_socket_file_is_owner_only_and_removed_on_stop(node: crdtsync.Node, tmp_path: Path) -> None:
     path = tmp_path / "s"
     with crdtsync.serve(node, serve=f"unix:{path}") as server, Caller(server.address) as caller:
         assert stat.S_IMODE(os.stat(path).st_mode) == 0o600
@@ -74,7 +74,7 @@ def test_a_socket_file_is_this_users_alone_and_goes_with_the_server(node: crdtsy
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_socket_file_that_was_left_behind_is_replaced_and_nothing_else(node: crdtsync.Node, tmp_path: Path) -> None:
+def test_stale_socket_is_replaced_but_other_files_are_not(node: crdtsync.Node, tmp_path: Path) -> None:
     stale, file = tmp_path / "stale", tmp_path / "file"
     with socket.socket(socket.AF_UNIX) as left:
         left.bind(str(stale))
@@ -99,7 +99,7 @@ def test_a_closed_node_is_not_served() -> None:
     server.stop()
 
 
-def test_without_the_packages_it_says_what_to_install() -> None:
+def test_missing_packages_error_names_the_extra_to_install() -> None:
     code = (
         "import sys; sys.modules['grpc_health'] = None; import crdtsync\n"
         "try: crdtsync.serve\n"
@@ -118,7 +118,7 @@ def secure(address: str, pair: Pair | None, ca: str = "test") -> grpc.Channel:
     return grpc.secure_channel(address, credentials, [("grpc.ssl_target_name_override", ANY_NODE)])
 
 
-def test_over_tls_a_caller_has_a_certificate_of_the_authority(tmp_path: Path) -> None:
+def test_tls_requires_a_certificate_from_the_ca(tmp_path: Path) -> None:
     paths = write(tmp_path / "tls", node_pair("a"))
     describe = "/crdtsync.v1.Data/Describe"
     with crdtsync.open(None, name="a", **settings(paths)) as node:
@@ -134,7 +134,7 @@ def test_over_tls_a_caller_has_a_certificate_of_the_authority(tmp_path: Path) ->
                 assert refused.value.code() == grpc.StatusCode.UNAVAILABLE
             with grpc.insecure_channel(address) as channel, pytest.raises(grpc.RpcError):
                 channel.unary_unary(describe)(b"", timeout=20)
-            with Caller(server.admin_address) as local:  # what stays on the machine is guarded by the file's mode
+            with Caller(server.admin_address) as local:  # a Unix socket is protected by its file mode, not by TLS
                 assert local.call("Describe", pb.DescribeRequest()).node == "a"
             assert node.status()["service"][0]["encryption"] == "tls"
 
@@ -151,7 +151,7 @@ def health(caller: Caller, service: str = "") -> int:
     return int(check(health_pb2.HealthCheckRequest(service=service), timeout=20).status)
 
 
-def test_health_says_whether_the_node_takes_writes(tmp_path: Path) -> None:
+def test_health_reports_whether_the_node_accepts_writes(tmp_path: Path) -> None:
     quick = {"heartbeat_interval": 0.1, "close_timeout": 1.0}
     with crdtsync.open(None, listen="127.0.0.1:0", **quick) as a:
         b = crdtsync.open(None, listen="127.0.0.1:0", join=a.address, **quick)
@@ -164,8 +164,8 @@ def test_health_says_whether_the_node_takes_writes(tmp_path: Path) -> None:
             until(lambda: health(caller) == NOT_SERVING, 10)
 
 
-def test_health_is_told_of_what_changed_while_the_server_was_made(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A node that starts over when it is served may be a member before the server listens to its changes."""
+def test_health_sees_a_state_change_during_server_startup(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A node in a full resync may become a member before the server subscribes to its state changes."""
     attached, attach = threading.Event(), crdtsync.Node.attach
     state = property(lambda node: "member" if attached.is_set() else "starting_over")
 
@@ -183,7 +183,7 @@ def test_health_is_told_of_what_changed_while_the_server_was_made(monkeypatch: p
 # ---- reflection
 
 
-def test_a_caller_that_knows_nothing_writes_and_reads(node: crdtsync.Node, server: crdtsync.Server) -> None:
+def test_client_can_write_and_read_using_only_reflection(node: crdtsync.Node, server: crdtsync.Server) -> None:
     with grpc.insecure_channel(server.address) as channel:
         database = ProtoReflectionDescriptorDatabase(channel)
         assert {"crdtsync.v1.Data", "grpc.health.v1.Health"} <= set(database.get_services())
@@ -202,16 +202,16 @@ def test_a_caller_that_knows_nothing_writes_and_reads(node: crdtsync.Node, serve
         assert answer.results[0].value.integer == node.pncounter("stock").value == 12
 
 
-def test_both_names_of_reflection_answer_and_tell_of_admin_where_it_is(operator: Caller) -> None:
+def test_both_reflection_versions_list_admin_on_the_admin_listener(operator: Caller) -> None:
     from grpc_reflection.v1alpha import reflection_pb2
 
     for name in ("v1", "v1alpha"):
-        ask = operator.channel.stream_stream(
+        reflect = operator.channel.stream_stream(
             f"/grpc.reflection.{name}.ServerReflection/ServerReflectionInfo",
             reflection_pb2.ServerReflectionRequest.SerializeToString,
             reflection_pb2.ServerReflectionResponse.FromString,
         )
-        (answer,) = ask(iter([reflection_pb2.ServerReflectionRequest(list_services="")]), timeout=20)
+        (answer,) = reflect(iter([reflection_pb2.ServerReflectionRequest(list_services="")]), timeout=20)
         assert "crdtsync.v1.Admin" in {service.name for service in answer.list_services_response.service}
 
 
@@ -226,7 +226,7 @@ def test_every_service_that_is_listed_is_described(operator: Caller) -> None:
 # ---- durability
 
 
-def test_with_durability_each_an_answer_comes_from_the_disk(tmp_path: Path) -> None:
+def test_durability_each_syncs_the_wal_before_responding(tmp_path: Path) -> None:
     with crdtsync.open(tmp_path / "data", durability="each") as node:
         server = crdtsync.serve(node)
         with server, Caller(server.address) as caller:

@@ -1,4 +1,4 @@
-"""docs/reference/grpc.md: its examples run, and it has every setting, every call and the status of every error."""
+"""docs/reference/grpc.md: its examples run, and it lists every setting, every call and each error's status."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ def test_examples_run(number: int) -> None:
     assert (done.returncode, done.stderr) == (0, "")
 
 
-def test_every_setting_and_call_is_there() -> None:
+def test_every_setting_and_call_is_documented() -> None:
     for field in msgspec.structs.fields(ServeConfig):
         assert f"| `{field.name}` |" in TEXT, field.name
     for name in SERVICES:
         assert f"`{name}`" in TEXT, name
 
 
-def test_the_table_of_errors_is_the_one_in_use() -> None:
+def test_error_table_matches_the_code() -> None:
     table = TEXT[TEXT.index("## Errors") : TEXT.index("## Settings")]
     rows = dict(re.findall(r"^\| `(\w+)` \| (\w+) \|$", table, re.MULTILINE))
     assert rows == {kind.__name__: status.name for kind, status in STATUS.items()}
