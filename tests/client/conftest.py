@@ -17,6 +17,7 @@ import pytest
 
 import crdtsync
 from crdtsync.devtools.demo.proxy import Proxy
+from tests.transport.conftest import closed_address  # noqa: F401
 
 DEADLINE = 30.0  # seconds to wait for a condition
 QUICK = {"heartbeat_interval": 0.1, "pull_interval": 0.1, "reconnect_max": 0.2, "close_timeout": 1.0}

@@ -80,8 +80,8 @@ def test_connect_fails_fast_if_nothing_listens(served: Served) -> None:
         crdtsync.connect([address])
 
 
-def test_properties_status_and_repr_before_and_after_close(served: Served) -> None:
-    with crdtsync.connect(["127.0.0.1:1", served.address], timeout=3.0) as client:
+def test_properties_status_and_repr_before_and_after_close(served: Served, closed_address: str) -> None:
+    with crdtsync.connect([closed_address, served.address], timeout=3.0) as client:
         assert (client.name, client.address, client.closed) == ("a", served.address, False)
         assert repr(client) == f"<crdtsync client of a at {served.address}>"
         assert repr(client.bucket("b")) == f"<bucket 'b' of a at {served.address}>"

@@ -9,6 +9,7 @@ import pytest
 
 import crdtsync
 from tests.service.caller import Caller
+from tests.transport.conftest import closed_address  # noqa: F401
 
 
 @pytest.fixture

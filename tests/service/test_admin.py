@@ -65,23 +65,23 @@ def test_standalone_node_joins_with_its_data_and_rejoins_after_leaving(tmp_path:
         until(lambda: a.pncounter("x").value == b.pncounter("x").value == 15, 20)
 
 
-def test_failed_join_leaves_the_node_writable(tmp_path: Path) -> None:
+def test_failed_join_leaves_the_node_writable(tmp_path: Path, closed_address: str) -> None:
     with opened("a") as a, administered(a, tmp_path) as operator:
         a.flag("f").enable()
         with pytest.raises(Refused) as refused:
-            operator.call("Join", pb.JoinClusterRequest(addresses=["127.0.0.1:1"], timeout_ms=200))
+            operator.call("Join", pb.JoinClusterRequest(addresses=[closed_address], timeout_ms=200))
         assert (refused.value.name, refused.value.code) == ("JoinError", grpc.StatusCode.UNAVAILABLE)
         until(lambda: a.state == "member", 10)
         a.flag("g").enable()
 
 
-def test_joining_node_rejects_writes(tmp_path: Path) -> None:
+def test_joining_node_rejects_writes(tmp_path: Path, closed_address: str) -> None:
     with opened("a") as a:
         done: list[Any] = []
 
         def join() -> None:
             with pytest.raises(JoinError):
-                a.join("127.0.0.1:1", timeout=0.5)
+                a.join(closed_address, timeout=0.5)
             done.append(1)
 
         joining = threading.Thread(target=join)
@@ -101,9 +101,9 @@ def test_a_member_of_one_cluster_is_refused_by_another(tmp_path: Path) -> None:
         assert a.state == "member" and set(a.members()) == {"a", "b"}
 
 
-def test_join_is_rejected_without_a_listen_address(operator: Caller) -> None:
+def test_join_is_rejected_without_a_listen_address(operator: Caller, closed_address: str) -> None:
     with pytest.raises(Refused) as refused:
-        operator.call("Join", pb.JoinClusterRequest(addresses=["127.0.0.1:1"]))
+        operator.call("Join", pb.JoinClusterRequest(addresses=[closed_address]))
     assert (refused.value.name, refused.value.code) == ("MembershipMisuse", grpc.StatusCode.FAILED_PRECONDITION)
 
 

@@ -32,7 +32,7 @@ class Secured(NamedTuple):
 
     def caller(self, pair: Pair) -> Caller:
         """Return a caller for the Admin listener that presents `pair`."""
-        caller = Caller("127.0.0.1:1")
+        caller = Caller(self.server.admin_address)
         caller.channel.close()
         caller.channel = secure(self.server.admin_address, pair)
         return caller

@@ -374,8 +374,10 @@ def test_dialling_through_a_connect_proxy(net: Net, monkeypatch: pytest.MonkeyPa
         net.until(lambda: ours.failures)
 
 
-def test_proxy_environment_variables_are_ignored(net: Net, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_proxy_environment_variables_are_ignored(
+    net: Net, monkeypatch: pytest.MonkeyPatch, closed_address: str
+) -> None:
     for name in ("http_proxy", "https_proxy", "grpc_proxy"):
-        monkeypatch.setenv(name, "http://127.0.0.1:9")
+        monkeypatch.setenv(name, f"http://{closed_address}")
     (a, ours), (b, theirs) = net.started(), net.started()
     net.join(a, ours, b, theirs)

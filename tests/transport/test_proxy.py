@@ -170,14 +170,14 @@ def test_http_connect(echo: Echo) -> None:
         assert_reset(proxy.address, b"GET / HTTP/1.1\r\n\r\n")
 
 
-def test_close_does_not_leak_newly_accepted_connections(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_close_does_not_leak_newly_accepted_connections(monkeypatch: pytest.MonkeyPatch, closed_address: str) -> None:
     """A leaked socket would raise a ResourceWarning in whichever test next triggers garbage collection."""
     left: list[object] = []
     monkeypatch.setattr(sys, "unraisablehook", left.append)
     with warnings.catch_warnings():
         warnings.simplefilter("error", ResourceWarning)
         for _ in range(20):
-            proxy = Proxy("127.0.0.1:9")
+            proxy = Proxy(closed_address)
             host, _, port = proxy.address.rpartition(":")
             callers = [socket.create_connection((host, int(port))) for _ in range(3)]
             proxy.close()
