@@ -1,27 +1,51 @@
-"""The replication protocol as an executable model: slow, small, and meant to be read.
+"""An executable model of the replication protocol. It is small, slow and meant to be read.
 
-It is the specification in code: rows with dots, exact clocks, whole transfers, an actor per start, joins through a
-sponsor, collection by causal stability, versioned membership, starting over with a rescue, long transfers, damage.
-Each rule is marked RULE, most with what would break without it.  `python -m tests.system.model FIRST LAST` runs one random
-schedule per seed: batches, pushes that may be lost, doubled, reordered or arbitrarily late, pulls and scans in parts
-that break off, partitions, crashes that lose what was not synced (even what peers have seen), old copies restored,
-clock skew, joiners with and without rows of their own, leaving, eviction, damaged rows, collection at random moments.
-Then it heals.  An oracle that saw all operations judges every replica after every step (see world.py).
+The model is the protocol's specification. Each rule is marked RULE, usually with what would break without it.
 
-Where to read: rows.py (joins), writing.py, transfers.py, stability.py, voting.py, listening.py, mending.py and node.py
-(one replica), entry.py (exchanges of two), world.py (the oracle), schedule.py (what happens when).  rules.py lists what
-a test can take away: most rules are missed within tens of seeds; for announcements kept over a re-entry, for private
-registers left unstamped and for votes that bind nobody test_stories.py has the schedule in steps.  twin.py,
-twin_votes.py and translate.py run the engine beside it.
+`python -m tests.system.model FIRST LAST` runs one random schedule for each seed from FIRST up to, but excluding, LAST.
+A schedule mixes batches; pushes that are lost, duplicated, reordered or delayed; interrupted pulls and snapshots;
+partitions; crashes that lose unsynced writes, even those that peers have seen; restored backups; clock skew; joiners
+with and without data; leaves and evictions; corrupt rows; and garbage collection. It then heals the cluster. An oracle
+that has seen every operation checks the replicas after every step.
 
-Counter-examples that random schedules found while this was written, each now a rule:
-- A damaged row was repaired in memory; a joiner resumed its scan, which reads what is on disk, and became whole
-  without the row.  A repair is durable before anything is served.
-- A sponsor was restored from a copy of the time when its joiner was joining, and let it expire: as "left" that word
-  threw out a member that had written.  Expiry ranks below membership.
-- The last two members able to serve each set a row aside that the other could not repair, after all others had been
-  evicted: nobody was left to start over from.  No rule can mend that; operators see to it (schedule.py, `serving`).
-- A and B had put out each other by force, and a joiner was still on its way in: being counted, it kept both from
-  staying.  A joiner lets nobody in.
-- A register set aside shows its log only the winner; what the winner had overwritten is forgotten with it, by design.
+Reading order
+-------------
+    rows, members, messages    version vectors, rows and their merge; member records; what replicas exchange
+    node                       one replica and its durable state, made of the next six modules
+    writing                    local operations and batches
+    transfers                  serving and applying deltas and snapshots
+    stability                  member lists, heartbeats and garbage collection by causal stability
+    absence, voting            failure detection; eviction by majority vote
+    recovery                   installing a sponsor's state, rescue files, repair of corrupt rows
+    bootstrap                  exchanges between two replicas: handshake, join, full resync, snapshot transfer, leave
+    world, schedule            the oracle; the random scheduler
+    rules                      switches that disable one rule at a time
+    lockstep, lockstep_votes,  the real store and `Replica`, run beside the model and compared with it
+    translate
+
+test_model.py shows that random schedules detect most disabled rules, usually within tens of seeds. test_stories.py has
+scripted schedules for the rare cases.
+
+Terms
+-----
+    actor, dot        a writer that lives for one incarnation; (actor, seq), which identifies one event
+    clock             version vector; `disk["clock"]` is its durable prefix
+    base, target      the version vector that a delta builds on; the sender's version vector
+    floor             GC horizon
+    start             incarnation number
+    epoch             the version of a node's membership, raised each time it joins or resyncs
+    counted           a member or joiner: garbage collection waits for it, and it counts towards the size of a quorum
+    sponsor           the member that admits a joiner or a resyncing node, and sends it the state
+    private store     a store that has never been in a cluster; joining publishes its rows
+    part              chunk of a transfer
+    scan, T0          snapshot transfer; the version vector at which it began
+    dead, damaged     a tombstone; a quarantined corrupt row
+    rescue file       the local writes that a full resync would otherwise discard
+
+Two limits
+----------
+- If every remaining member has a quarantined row that no other can repair, there is no state to resync from. No rule
+  can fix that, so the scheduler avoids it as an operator would (`Schedule.serving`).
+- The log lists only the winning write of a register. If that row is quarantined, the writes that the winner overwrote
+  are forgotten with it, by design.
 """

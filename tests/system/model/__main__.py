@@ -1,4 +1,4 @@
-"""`python -m tests.system.model FIRST LAST`: run the schedules of these seeds and say what happened."""
+"""`python -m tests.system.model FIRST LAST`: run the schedules for a range of seeds and print a summary."""
 
 from __future__ import annotations
 

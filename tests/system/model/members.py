@@ -1,19 +1,19 @@
-"""Membership records: one per node, (epoch, rank); the greater one wins wherever two meet."""
+"""Membership records: one (epoch, rank) per node. The greater record wins a merge."""
 
 from __future__ import annotations
 
-# Ranks: within one epoch a node goes up and never back.
-# RULE: expiry of a joiner ranks below membership.  Were it "left": a sponsor is restored from a copy of the time when
-# the joiner was joining, lets it expire, and so throws out a member that has written.
+# Within one epoch, a node's rank only rises.
+# RULE: EXPIRED ranks below MEMBER. A sponsor that is restored from a backup taken during a join expires the joiner. If
+# expiry ranked like LEFT, that would remove a member that has written.
 JOINING, EXPIRED, MEMBER, LEFT, EVICTED = range(5)
 COUNTED = (JOINING, MEMBER)
 
 
 def join_records(ours, theirs):
-    """Join of two member lists {node: (epoch, rank)}.
+    """Merge two member lists {node: (epoch, rank)}.
 
-    RULE: the greater (epoch, rank) wins, so news of an uninformed node brings nobody back, and whoever comes back does
-    so at the next epoch.
+    RULE: the greater (epoch, rank) wins. A stale list therefore cannot revive a node, and a node that returns does so
+    at a higher epoch.
     """
     joined = dict(ours)
     for node, record in theirs.items():
@@ -23,7 +23,7 @@ def join_records(ours, theirs):
 
 
 def counted(members):
-    """RULE: collection waits for members and joiners, in name order."""
+    """RULE: garbage collection waits for members and joiners. Return their names, sorted."""
     return sorted(node for node, (_, rank) in members.items() if rank in COUNTED)
 
 

@@ -1,60 +1,61 @@
-"""One replica: what is on its disk, what a start begins with, and what readers see."""
+"""One replica: its durable state, its per-incarnation state, and what readers see."""
 
 from __future__ import annotations
 
-from .listening import Listening
-from .mending import Mending
+from .absence import AbsenceTracking
+from .recovery import Recovery
 from .rows import CELL, LATEST, cell_value, value_key
 from .stability import Stability
-from .transfers import Transferring
+from .transfers import Transfers
 from .voting import Voting
 from .writing import Writing
 
 
-class Node(Writing, Transferring, Stability, Listening, Voting, Mending):
-    """A replica.  Clocks, rows, member lists and what is on `disk` are replaced, never changed in place."""
+class Node(Writing, Transfers, Stability, AbsenceTracking, Voting, Recovery):
+    """A replica. Version vectors, rows, member lists and the values in `disk` are replaced, never mutated."""
 
     DURABLE = (
         "clock", "rows", "log", "members", "epoch", "state", "floor", "stamp_floor", "starts", "damaged", "scan",
-        "entry", "sponsoring", "private", "ballots",
+        "attempt", "sponsoring", "private", "ballots",
     )  # fmt: skip
 
     def __init__(self, name, world):
         self.name = self.actor = name
         self.world, self.rules = world, world.rules
-        self.clock = {}  # EXACT: clock[a] = s: every effect of a's events <= s is in my rows, and no row has more
-        self.rows, self.log = {}, {}  # key -> Row;  (actor, seq) -> key
-        self.ballots = {}  # name -> ((epoch, start, revision), Ballot or None): who proposes or votes for what
-        self.members, self.epoch = {}, 1  # whom collection must wait for; my own epoch
-        self.state = "member"  # "joining", "member", "leaving", "left", "over" (must start over)
-        self.floor = {}  # join of the contexts of all rows collected here
-        self.stamp_floor = 0  # greatest stamp of a register collected here, or by whoever I started from
+        # The version vector is exact: clock[a] = s means that the rows reflect all of a's events up to s, and no more.
+        self.clock = {}
+        self.rows, self.log = {}, {}  # key -> Row; (actor, seq) -> key
+        self.ballots = {}  # name -> ((epoch, start, revision), Ballot or None): each node's proposal or vote
+        self.members, self.epoch = {}, 1  # the member list; this node's epoch
+        self.state = "member"  # "joining", "member", "leaving", "left" or "over" (needs a full resync)
+        self.floor = {}  # GC horizon: the join of the contexts of all collected rows
+        self.stamp_floor = 0  # greatest timestamp of a register collected here or by the sender of an applied delta
         self.starts = 0  # incarnation
-        self.damaged = {}  # rows set aside: key -> the dots under which the log lists it
-        self.scan = None  # a long transfer under way
-        self.entry = None  # how I am getting in: joining, or starting over
-        self.sponsoring = {}  # joiners that I let in -> epoch
-        self.private = None  # never in a cluster yet: [(key, ctx)] of what was collected so far
+        self.damaged = {}  # quarantined rows: key -> the dots under which the log lists the row
+        self.scan = None  # the snapshot transfer in progress
+        self.attempt = None  # the join or full resync in progress
+        self.sponsoring = {}  # joiner admitted here -> its epoch
+        self.private = None  # only for a store that was never in a cluster: [(key, ctx)] of the rows collected so far
         self.backup = None  # an old copy of the disk
         self._start()
         self.sync()
 
     def found(self, members):
-        """One of the nodes that a cluster begins with."""
+        """Make this node a founding member of the cluster."""
         self.members = members
         self.sync()
 
     def _start(self):
-        """What a start begins with: nothing of this is on disk."""
-        # RULE: announcements are lost in a crash, and heard again
-        self.announced = {}  # member -> (epoch, its synced clock), once I hold all of it
-        self.words = {}  # member -> its latest Word, to be passed on
-        self.heard = {}  # member -> latest incarnation heard from
-        self.pushed = {}  # peer -> the clock I would have brought it to, had everything arrived
-        self.postponed = []  # (only when a mutation breaks batches)
-        self.listen_anew()
+        """Reset the state that is not durable."""
+        # RULE: peers' reported version vectors are lost in a crash, and heartbeats restore them
+        self.announced = {}  # member -> (epoch, its durable version vector), once covered here
+        self.heartbeats = {}  # member -> its latest heartbeat, kept for relaying
+        self.heard = {}  # member -> latest incarnation seen
+        self.pushed = {}  # peer -> its version vector, assuming that every push arrived
+        self.postponed = []  # the rest of a batch; used only when `Rules.whole_batches` is off
+        self.reset_silence_timers()
 
-    # ---- durability: what is on disk; a crash loses the rest, and the next start writes under a new actor ----
+    # ---- durability: a crash loses what is not on disk, and the next incarnation writes under a new actor ----
 
     def sync(self):
         self.disk = {name: getattr(self, name) for name in self.DURABLE}
@@ -66,12 +67,12 @@ class Node(Writing, Transferring, Stability, Listening, Voting, Mending):
         for name in self.DURABLE:
             setattr(self, name, disk[name])
         self.rows, self.log = dict(disk["rows"]), dict(disk["log"])
-        if self.entry:
-            self.entry.transfer = None
+        if self.attempt:
+            self.attempt.transfer = None
         self.new_start()
         ballot = self.ballot(self.name)
         if ballot is not None and ballot.proposer == self.name:
-            self.put_ballot(None)  # RULE: a proposal does not outlive the start that made it
+            self.put_ballot(None)  # RULE: a proposal does not outlive the incarnation that made it
         self.world.crashes += 1
         self.world.touch_all(self)
 
@@ -82,31 +83,31 @@ class Node(Writing, Transferring, Stability, Listening, Voting, Mending):
         self.starts = start
         self.sync()
 
-    def keep_copy(self):
+    def take_backup(self):
         self.backup = self.disk
 
-    def become_copy(self):
-        """An old copy of the disk takes the place of the disk."""
+    def restore_backup(self):
+        """Replace the disk with the backup, and restart."""
         self.world.restored(self, self.backup)
         self.disk = self.backup
         self.crash()
 
     def new_start(self):
         self.starts = self.next_start()
-        # What was written before the store was published has been seen by nobody: it may stay under one actor
+        # No other node has seen the writes of a private store, so it may keep one actor across restarts.
         if self.rules.actor_per_start and self.private is None:
-            # RULE: an actor lives no longer than one start, so no dot is ever used twice
+            # RULE: an actor lives for at most one incarnation, so no dot is ever used twice
             self.actor = self.world.mint(self.name)
         self._start()
 
     # ---- what readers see ----
 
     def readable(self):
-        """RULE: nothing is read before a joiner is whole."""
+        """RULE: a joiner serves no reads until it is bootstrapped, unless it brings its own data."""
         return self.state != "joining" or self.private is not None
 
     def value(self, key):
-        """One object's value; None: nothing visible."""
+        """Return an object's value, or None if nothing is visible."""
         if key[1] == CELL:
             return sum(cell_value(row) for k, row in self.rows.items() if k[1] == CELL and k[0] == key[0]) or None
         row = self.rows.get(key)

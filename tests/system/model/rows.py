@@ -1,8 +1,8 @@
-"""Version vectors and rows: what a row holds, and how two images of one row are joined.
+"""Version vectors and rows: what a row contains, and how two versions of a row are merged.
 
-A key is (path, type, tail).  `path` is the object's name, or a map's name and the fields that lead into it; `tail` is a
-set's element, a counter cell's owner, else "".  Rows and clocks are never changed in place: who keeps one keeps it as
-it was, which is how snapshots, messages and the disk are modelled.
+A key is (path, type, tail). `path` is the object's name, or a map's name followed by field names. `tail` is a set's
+element, a counter cell's owner, or "". Rows and version vectors are immutable, so snapshots, messages and the disk are
+modelled by keeping a reference.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ Key = tuple  # (path, type, tail)
 
 
 def join(x, y):
-    """The smallest clock that covers both."""
+    """Return the smallest version vector that covers both."""
     z = dict(x)
     for actor, seq in y.items():
         if seq > z.get(actor, 0):
@@ -23,22 +23,22 @@ def join(x, y):
 
 
 def covers(x, y):
-    """Whether clock x holds every event of clock y."""
+    """Return whether version vector `x` includes every event of `y`."""
     return all(x.get(actor, 0) >= seq for actor, seq in y.items())
 
 
 def has(clock, dot):
-    """Whether the clock covers one dot."""
+    """Return whether the version vector covers a dot."""
     return dot[1] <= clock.get(dot[0], 0)
 
 
 def value_key(key):
-    """The object a row belongs to, as readers see it: a counter is the sum of its cells."""
+    """Return the key of the object that a row belongs to. All cells of a counter are one object."""
     return (key[0], CELL) if key[1] == CELL else key
 
 
 def below(prefix, key):
-    """Whether the row belongs to the map, or to the field of a map, at `prefix`."""
+    """Return whether the row belongs to the map or map field at `prefix`."""
     return key[0][: len(prefix)] == prefix
 
 
@@ -49,8 +49,8 @@ class Row:
     body  SET     {dot: None}, the live dots             (element of an OR-Set, flag, field presence)
           VALUES  {dot: value}, the live dots            (multi-value register)
           LATEST  (stamp, actor, seq, value | None)      None is a deletion
-          CELL    (start, seq, p, n, base_seq, base_p, base_n)   one counter cell, written by its owner only;
-                  start: owner's seq of the first increment of this incarnation; base: what a reset has observed
+          CELL    (start, seq, p, n, base_seq, base_p, base_n)   one counter cell, incremented only by its owner
+                  start: the owner's seq when it created the cell; base_*: what a reset has observed
     """
 
     __slots__ = ("body", "ctx", "kind")
@@ -67,7 +67,7 @@ class Row:
         return f"Row({self.kind}, {self.ctx}, {self.body})"
 
     def dead(self):
-        """Nothing of it is visible: it only remembers what must not come back."""
+        """Return whether the row is a tombstone: invisible, and kept only so that removed data cannot return."""
         if self.kind == LATEST:
             return self.body[3] is None
         if self.kind == CELL:
@@ -75,7 +75,7 @@ class Row:
         return not self.body
 
     def log_dots(self):
-        """Dots under which the log lists this row: all maximal events; for LATEST the winner alone."""
+        """Return the dots under which the log lists this row: its context, or for LATEST only the winning write."""
         return {self.body[1]: self.body[2]} if self.kind == LATEST else self.ctx
 
     def live_dots(self, key):
@@ -86,26 +86,26 @@ class Row:
         return list(self.body)
 
     def touched(self, actor, seq, body):
-        """This row after one more event."""
+        """Return this row after one more event."""
         return Row(self.kind, {**self.ctx, actor: seq}, body)
 
 
 def cell_value(row):
-    """What one cell adds to its counter."""
+    """Return what one cell contributes to its counter."""
     _, _, p, n, _, base_p, base_n = row.body
     return (p - n) - (base_p - base_n)
 
 
 def merge(key, current, incoming, clock):
-    """`current` (None: no row here) joined with a peer's row, given my exact clock; None when nothing changes.
+    """Merge a peer's row into `current`, which is None if there is no local row. `clock` is the local version vector.
 
-    A join: safe at any time, in any order, any number of times.
+    Return the merged row, or None if there is nothing new. The merge is idempotent, commutative and associative.
     """
     if covers(clock, incoming.ctx):
-        return None  # RULE: nothing new (valid only because clocks are exact)
+        return None  # RULE: a covered row has nothing new (this relies on version vectors being exact)
     if current is None:
         if incoming.kind in (LATEST, CELL) and all(has(clock, dot) for dot in incoming.live_dots(key)):
-            return None  # RULE: absent here, and seen: it was removed and collected
+            return None  # RULE: a row that was seen but is absent here was removed and collected
         if incoming.kind in (LATEST, CELL):
             return Row(incoming.kind, incoming.ctx, _base_counts(incoming))
         current = Row(incoming.kind, {}, {})
@@ -120,14 +120,14 @@ def merge(key, current, incoming, clock):
 
 
 def _live(current, incoming, clock):
-    """RULE: a live dot stays if both have it, or if the side without it has not seen it (add wins)."""
+    """RULE: a live dot survives if both sides have it, or if the side without it has not seen it (add wins)."""
     body = {dot: value for dot, value in current.body.items() if dot in incoming.body or not has(incoming.ctx, dot)}
-    news = {dot: value for dot, value in incoming.body.items() if not has(current.ctx, dot) and not has(clock, dot)}
-    return body | news
+    added = {dot: value for dot, value in incoming.body.items() if not has(current.ctx, dot) and not has(clock, dot)}
+    return body | added
 
 
 def _base_counts(row):
-    """RULE: a base from an earlier incarnation of the cell does not count."""
+    """RULE: a reset's base is ignored if it predates the creation of the cell."""
     body = row.body
     return body if row.kind != CELL or body[4] >= body[0] else (*body[:4], 0, 0, 0)
 

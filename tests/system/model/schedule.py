@@ -1,14 +1,14 @@
-"""Random schedules: one seed, one history of everything that can happen, and then the healing."""
+"""The random scheduler. One seed gives one history of operations and faults, after which the cluster heals."""
 
 from __future__ import annotations
 
 import random
 from itertools import accumulate
 
-from . import entry
+from . import bootstrap
 from .members import is_counted
+from .messages import Staged
 from .node import Node
-from .parts import Staged
 from .rows import join
 from .voting import last_resort
 from .world import Violation, World
@@ -22,19 +22,19 @@ class Schedule:
         self.world = world_class(self.rng, count, rules, node_class)
         self.nodes, self.bound = self.world.nodes, count + 2
         self.net, self.pulls, self.cut = [], [], set()
-        self.off, self.still = set(), set()  # names of those that reach nobody; of those that stand still
+        self.isolated, self.paused = set(), set()  # names of the isolated nodes; of the paused nodes
         self.weights = list(accumulate(weight * (more or {}).get(name, 1) for weight, name in self.STEPS))
 
     STEPS = (
         (40, "write"), (14, "push"), (6, "open_pull"), (14, "pull_part"), (13, "deliver"), (3, "announce"),
-        (1, "pass_on"), (2.5, "collect"), (2.5, "scan"), (6, "enter"), (0.7, "arrive"), (0.3, "expire"),
+        (1, "relay"), (2.5, "collect"), (2.5, "scan"), (6, "enter"), (0.7, "add_node"), (0.3, "expire"),
         (0.3, "leave"), (1, "propose"), (5, "vote"), (4, "count"), (0.05, "force"), (0.8, "backup"), (0.25, "restore"),
-        (0.4, "damage"), (3, "repair"), (1, "crash"), (2, "part_ways"), (2, "reunite"),
-        (0.1, "vanish"), (0.3, "come_back"), (0.1, "stop"), (0.5, "go_on"), (0.5, "propose_absent"),
+        (0.4, "damage"), (3, "repair"), (1, "crash"), (2, "partition"), (2, "heal_partitions"),
+        (0.1, "isolate"), (0.3, "reconnect"), (0.1, "pause"), (0.5, "resume"), (0.5, "propose_absent"),
     )  # fmt: skip
-    # much coming and going, in every third schedule
-    RESTLESS = {
-        "arrive": 3,
+    # Weight multipliers. Membership churn, in every third schedule:
+    CHURN = {
+        "add_node": 3,
         "enter": 2,
         "expire": 3,
         "leave": 5,
@@ -44,20 +44,20 @@ class Schedule:
         "restore": 4,
         "crash": 3,
     }
-    # operators who put out each other's nodes, in every seventh
-    STRIFE = {
-        "propose": 4, "vote": 12, "count": 1.5, "force": 20, "enter": 6, "restore": 0.2, "part_ways": 4,
+    # Operators who evict each other's nodes, in every seventh:
+    RIVAL_EVICTIONS = {
+        "propose": 4, "vote": 12, "count": 1.5, "force": 20, "enter": 6, "restore": 0.2, "partition": 4,
         "announce": 8, "write": 0.3,
     }  # fmt: skip
-    # members that are away for long, in every fourth
+    # Long absences, in every fourth:
     ABSENT = {
-        "vanish": 15, "come_back": 1, "stop": 4, "go_on": 3, "propose_absent": 15, "vote": 10, "count": 2,
-        "announce": 15, "pass_on": 4, "propose": 0.2, "part_ways": 0.2, "reunite": 2, "write": 0.3, "crash": 0.5,
+        "isolate": 15, "reconnect": 1, "pause": 4, "resume": 3, "propose_absent": 15, "vote": 10, "count": 2,
+        "announce": 15, "relay": 4, "propose": 0.2, "partition": 0.2, "heal_partitions": 2, "write": 0.3, "crash": 0.5,
     }  # fmt: skip
     NAMES = [name for _, name in STEPS]
 
     def run(self):
-        """The schedule, then the healing.  Raises Violation."""
+        """Run the steps, then heal the cluster. Raises Violation."""
         for _ in range(self.steps):
             self.step()
         self.heal()
@@ -67,22 +67,22 @@ class Schedule:
         world, rng = self.world, self.rng
         world.now += rng.randint(0, 5)
         world.steps += 1
-        running = [node for node in self.nodes.values() if node.name not in self.still]
+        running = [node for node in self.nodes.values() if node.name not in self.paused]
         node = rng.choice(running or list(self.nodes.values()))
         if rng.random() < 0.3:
             node.sync()
         what = rng.choices(self.NAMES, cum_weights=self.weights)[0]
         getattr(self, what)(node)
-        world.judge()
-        self.look()
+        world.check()
+        self.tick()
 
-    def look(self):
-        """Everybody that runs hears those that it is linked to."""
+    def tick(self):
+        """Let every running node hear from the nodes that it is connected to."""
         for node in self.nodes.values():
-            if node.name not in self.still:
+            if node.name not in self.paused:
                 linked = [o.name for o in self.nodes.values() if o is not node and self.linked(node, o)]
                 self.world.seen(node, linked)
-                node.look(linked)
+                node.tick(linked)
 
     def other(self, node):
         return self.rng.choice([n for n in self.nodes.values() if n is not node])
@@ -92,13 +92,13 @@ class Schedule:
 
     def apart(self, node, other):
         names = frozenset((node.name, other.name))
-        return names in self.cut or not names.isdisjoint(self.off) or not names.isdisjoint(self.still)
+        return names in self.cut or not names.isdisjoint(self.isolated) or not names.isdisjoint(self.paused)
 
-    def meet(self, node, other):
-        """Whether the two can talk; if so they have said hello."""
+    def connect(self, node, other):
+        """Return whether two nodes are connected, and if so run the handshake."""
         if not self.linked(node, other):
             return False
-        entry.contact(node, other)
+        bootstrap.contact(node, other)
         return True
 
     # ---- local ----
@@ -143,11 +143,11 @@ class Schedule:
 
     def backup(self, node):
         if node.private is None:
-            node.keep_copy()
+            node.take_backup()
 
     def restore(self, node):
         if node.backup and self.serving(but=node) >= 2:
-            node.become_copy()
+            node.restore_backup()
 
     def damage(self, node):
         clean = [key for key, row in node.rows.items() if node.disk["rows"].get(key) is row]
@@ -155,8 +155,11 @@ class Schedule:
             node.damage(self.rng.choice(sorted(clean)))
 
     def serving(self, but):
-        """How many are surely able to let others in.  Operators see to it that some are left: where all are damaged,
-        evicted or restored from old copies, there is no state to start over from."""
+        """Count the nodes other than `but` that are certainly able to sponsor.
+
+        The schedule keeps some, as an operator would. If all nodes are corrupt, evicted or restored from backups, there
+        is no state to resync from.
+        """
         able = [n for n in self.nodes.values() if n.serves() and n.state == "member" and n is not but]
         return sum((n.name, n.epoch) not in self.world.excused for n in able)
 
@@ -166,7 +169,7 @@ class Schedule:
         other = self.other(node)
         if not node.serves() or other.private is not None:
             return
-        met = self.meet(node, other)
+        met = self.connect(node, other)
         if not node.serves():
             return
         known = node.announced.get(other.name, (0, {}))[1]
@@ -176,7 +179,7 @@ class Schedule:
             self.net += [(other, part)] * self.rng.choice([1, 1, 1, 1, 2])
 
     def may_pull(self, reader, server):
-        return self.meet(reader, server) and server.serves() and reader.state in ("member", "leaving")
+        return self.connect(reader, server) and server.serves() and reader.state in ("member", "leaving")
 
     def open_pull(self, node):
         other = self.other(node)
@@ -196,9 +199,9 @@ class Schedule:
         part = server.next_part(transfer, limit)
         outcome = reader.receive(part, transfer.staged)
         if outcome == "applied":
-            reader.hear(part.word)
+            reader.hear(part.heartbeat)
         elif outcome == "below":
-            reader.must_start_over("below")
+            reader.require_resync("below")
         return outcome
 
     def deliver(self, node):
@@ -206,42 +209,42 @@ class Schedule:
             return
         rng = self.rng
         to, message = self.net.pop(rng.randrange(len(self.net))) if rng.random() < 0.9 else rng.choice(self.net)
-        if to.name in self.still:
+        if to.name in self.paused:
             self.net.append((to, message))
         else:
-            self.hand(to, message)
+            self.deliver_to(to, message)
 
-    def hand(self, to, message):
+    def deliver_to(self, to, message):
         if not hasattr(message, "rows"):
             to.hear(message)
         elif to.receive(message, Staged()) == "applied":
-            to.hear(message.word)
+            to.hear(message.heartbeat)
 
     def announce(self, node):
         other = self.other(node)
-        if self.meet(node, other) and node.serves():
-            self.net.append((other, node.word()))
+        if self.connect(node, other) and node.serves():
+            self.net.append((other, node.heartbeat()))
 
-    def pass_on(self, node):
+    def relay(self, node):
         other = self.other(node)
-        if node.words and self.meet(node, other):
-            self.net.append((other, node.words[self.rng.choice(sorted(node.words))]))
+        if node.heartbeats and self.connect(node, other):
+            self.net.append((other, node.heartbeats[self.rng.choice(sorted(node.heartbeats))]))
 
     def scan(self, node):
         other = self.other(node)
-        if self.meet(node, other) and (node.scan or self.rng.random() < 0.3):
-            entry.scan(node, other, self.rng.choice([2, 5, 20]))
+        if self.connect(node, other) and (node.scan or self.rng.random() < 0.3):
+            bootstrap.scan(node, other, self.rng.choice([2, 5, 20]))
             self.world.scans += 1
 
-    # ---- in and out ----
+    # ---- membership ----
 
-    def arrive(self, node):
+    def add_node(self, node):
         if len(self.nodes) < self.bound:
             private = self.rng.random() < 0.4
             self.world.create("member" if private else "joining", private)
 
     def enter(self, node):
-        """Somebody who is not in goes on trying."""
+        """Advance the bootstrap of a random node that is not a member of the cluster."""
         out = [n for n in self.nodes.values() if n.state in ("joining", "over") or n.private is not None]
         left = [n for n in self.nodes.values() if n.state == "left"]
         if left and self.rng.random() < 0.05:
@@ -255,60 +258,60 @@ class Schedule:
                 node.state = "joining"
                 node.sync()
             return
-        self.go_in(node, self.other(node), self.rng.choice([1, 2, 5]))
+        self.advance_bootstrap(node, self.other(node), self.rng.choice([1, 2, 5]))
 
-    def go_in(self, node, other, limit):
+    def advance_bootstrap(self, node, other, limit):
         rng = self.rng
-        if node.entry is None:
+        if node.attempt is None:
             last_resort(node, [one for one in self.nodes.values() if one is not node and self.linked(node, one)])
             if node.state in ("joining", "over") and self.reaches(node, other):
-                entry.begin(node, other, by_scan=rng.random() < 0.4)
+                bootstrap.begin(node, other, by_scan=rng.random() < 0.4)
             return
-        sponsor = self.nodes[node.entry.sponsor]
+        sponsor = self.nodes[node.attempt.sponsor]
         if rng.random() < 0.05:
-            node.entry.transfer = None  # it breaks off
+            node.attempt.transfer = None  # the transfer is interrupted
         elif rng.random() < 0.03:
-            node.entry = None
+            node.attempt = None
         elif self.reaches(node, sponsor):
-            entry.proceed(node, sponsor, limit, reply_lost=rng.random() < 0.1)
+            bootstrap.proceed(node, sponsor, limit, reply_lost=rng.random() < 0.1)
 
     def reaches(self, node, other):
         if self.apart(node, other) or other.private is not None:
             return False
         if node.private is None:
-            entry.contact(node, other)
+            bootstrap.contact(node, other)
         return True
 
     def expire(self, node):
         if node.sponsoring:
-            entry.expire(node)
+            bootstrap.expire(node)
 
     def leave(self, node):
         leavers = [n for n in self.nodes.values() if n.state == "leaving"]
         node = leavers[0] if leavers and self.rng.random() < 0.9 else node
         other = self.other(node)
-        if self.serving(but=node) >= 2 and self.meet(node, other):
-            entry.leave(node, other, self.rng.random() < 0.3)
+        if self.serving(but=node) >= 2 and self.connect(node, other):
+            bootstrap.leave(node, other, self.rng.random() < 0.3)
 
     def propose(self, node):
         node.propose(self.other(node).name)
 
     def vote(self, node):
-        able = [one for one in self.nodes.values() if one.name not in self.still and one.electable() is not None]
+        able = [one for one in self.nodes.values() if one.name not in self.paused and one.electable() is not None]
         if able:
             self.rng.choice(able).vote()
 
     def count(self, node):
-        running = [one for one in self.nodes.values() if one.name not in self.still]
-        asking = [one for one in running if one.proposal(one.name) is not None]
-        if asking:
-            self.rng.choice(asking).count(patience=self.rng.random() < 0.9)
+        running = [one for one in self.nodes.values() if one.name not in self.paused]
+        proposers = [one for one in running if one.proposal(one.name) is not None]
+        if proposers:
+            self.rng.choice(proposers).count(patience=self.rng.random() < 0.9)
 
     def propose_absent(self, node):
         node.propose_absent()
 
     def force(self, node):
-        node.force_out(self.other(node).name)
+        node.force_evict(self.other(node).name)
 
     def repair(self, node):
         damaged = [n for n in self.nodes.values() if n.damaged and n.state in ("member", "leaving")]
@@ -316,40 +319,40 @@ class Schedule:
             return
         node = self.rng.choice(damaged)
         other = self.other(node)
-        if self.meet(node, other) and node.state in ("member", "leaving"):
-            self.mend(node, other, patience=0.95)
+        if self.connect(node, other) and node.state in ("member", "leaving"):
+            self.try_repair(node, other, patience=0.95)
 
-    def mend(self, node, other, patience):
+    def try_repair(self, node, other, patience):
         if node.repairable_by(other) and node.repair(other) == "applied":
             self.world.repairs += 1
         elif self.rng.random() > patience:
-            node.must_start_over("damage")
+            node.require_resync("damage")
 
-    def part_ways(self, node):
+    def partition(self, node):
         self.cut.add(frozenset((node.name, self.other(node).name)))
 
-    def reunite(self, node):
+    def heal_partitions(self, node):
         self.cut.clear()
 
-    def vanish(self, node):
-        self.off.add(node.name)
+    def isolate(self, node):
+        self.isolated.add(node.name)
 
-    def come_back(self, node):
-        if self.off:
-            self.off.remove(self.rng.choice(sorted(self.off)))
+    def reconnect(self, node):
+        if self.isolated:
+            self.isolated.remove(self.rng.choice(sorted(self.isolated)))
 
-    def stop(self, node):
-        """It stands still: SIGSTOP, a machine asleep."""
-        self.still.add(node.name)
+    def pause(self, node):
+        """Pause a node, as SIGSTOP or a suspended machine would."""
+        self.paused.add(node.name)
 
-    def go_on(self, node):
-        if self.still:
-            self.still.remove(self.rng.choice(sorted(self.still)))
+    def resume(self, node):
+        if self.paused:
+            self.paused.remove(self.rng.choice(sorted(self.paused)))
 
-    # ---- the healing ----
+    # ---- healing ----
 
     def heal(self):
-        for apart in (self.cut, self.off, self.still):
+        for apart in (self.cut, self.isolated, self.paused):
             apart.clear()
         self.pulls.clear()
         self.world.now += 10_000
@@ -359,32 +362,32 @@ class Schedule:
             if node.private is not None:
                 node.state = "joining"
         for turn in range(HEALING_ROUNDS):
-            self.meet_all()
-            self.bring_in()
+            self.connect_all()
+            self.bootstrap_all()
             self.pull_all()
             self.settle()
             if turn == 2:
                 for to, message in self.net:
-                    self.hand(to, message)
-                    self.world.judge()
-        self.world.judge_end()
+                    self.deliver_to(to, message)
+                    self.world.check()
+        self.world.check_final()
 
-    def meet_all(self):
+    def connect_all(self):
         for node in self.nodes.values():
             for other in self.nodes.values():
                 if node is not other and self.linked(node, other):
-                    entry.contact(node, other)
+                    bootstrap.contact(node, other)
 
-    def bring_in(self):
+    def bootstrap_all(self):
         for node in self.nodes.values():
             if node.damaged and node.state in ("member", "leaving"):
                 for other in self.nodes.values():
                     if node.damaged and other is not node and self.linked(node, other):
-                        self.mend(node, other, patience=1)
+                        self.try_repair(node, other, patience=1)
                 if node.damaged:
-                    node.must_start_over("damage")
+                    node.require_resync("damage")
             if node.state == "left" and is_counted(node.members, node.name):
-                node.state = "over"  # it had begun to come back, and a copy from before was restored
+                node.state = "over"  # it had begun to rejoin, and then an earlier backup was restored
         for node in self.nodes.values():
             last_resort(node, [one for one in self.nodes.values() if one is not node and self.linked(node, one)])
         for node in self.nodes.values():
@@ -392,9 +395,9 @@ class Schedule:
             while node.state in ("joining", "over"):
                 tries += 1
                 if tries > 1000:
-                    raise Violation(f"{node.name} finds nobody to let it in")
-                self.go_in(node, self.other(node), 5)
-                self.world.judge()
+                    raise Violation(f"{node.name} finds no sponsor")
+                self.advance_bootstrap(node, self.other(node), 5)
+                self.world.check()
 
     def pull_all(self):
         for reader in self.nodes.values():
@@ -403,7 +406,7 @@ class Schedule:
                     transfer, outcome = server.open_transfer(reader.clock), "more"
                     while outcome == "more":
                         outcome = self.take_part(reader, server, transfer, self.rng.choice([1, 3, 100]))
-                    self.world.judge()
+                    self.world.check()
 
     def settle(self):
         active = [node for node in self.nodes.values() if node.state in ("member", "leaving")]
@@ -412,18 +415,18 @@ class Schedule:
         for node in active:
             for other in active:
                 if node is not other and node.state == "leaving" and other.state == "member":
-                    entry.leave(node, other, False)
+                    bootstrap.leave(node, other, False)
                 if node is not other and node.serves():
-                    other.hear(node.word())
+                    other.hear(node.heartbeat())
         for node in active:
             if node.may_collect():
                 node.collect()
-        self.world.judge()
+        self.world.check()
 
 
 def run(seed, rules=None, **classes):
-    """The schedule of one seed; its world, or a Violation."""
-    more = Schedule.STRIFE if seed % 7 == 3 else Schedule.ABSENT if seed % 4 == 1 else None
-    more = more or (Schedule.RESTLESS if seed % 3 == 0 else None)
+    """Run the schedule for one seed and return its world. Raises Violation."""
+    more = Schedule.RIVAL_EVICTIONS if seed % 7 == 3 else Schedule.ABSENT if seed % 4 == 1 else None
+    more = more or (Schedule.CHURN if seed % 3 == 0 else None)
     steps = 100 + seed * 37 % 600 + (300 if more is Schedule.ABSENT else 0)
     return Schedule(seed, 2 + seed % 5, steps, rules, more=more, **classes).run()

@@ -1,22 +1,22 @@
-"""Who is in, what they have on their disks, and what may therefore be forgotten."""
+"""Member lists, heartbeats, and garbage collection by causal stability."""
 
 from __future__ import annotations
 
 from .members import COUNTED, EVICTED, LEFT, counted
-from .parts import Word
+from .messages import Heartbeat
 from .rows import LATEST, covers, join
 from .voting import join_ballots
 
 
 class Stability:
-    """The part of a node that hears of others and collects."""
+    """The part of a node that tracks what members have on disk, and collects tombstones."""
 
-    # ---- who is in, and what they announced ----
+    # ---- member lists and heartbeats ----
 
     def learn(self, members, ballots=None, author=""):
-        """Take in a member list; maybe find out that I am no longer what I thought.
+        """Merge a member list, which may reveal that this node has left or was evicted.
 
-        `author`: whose whole list it is.
+        `author` names the node whose complete list this is, if any.
         """
         self.ballots = join_ballots(self.ballots, ballots or {})
         self.learn_records(members)
@@ -29,54 +29,55 @@ class Stability:
         before, self.members = self.members, self.rules.join_records(self.members, members)
         for node, (epoch, _) in self.members.items():
             if epoch != before.get(node, (0, 0))[0] and self.rules.announced_by_epoch:
-                # RULE: an announcement counts within its author's epoch: who starts over may hold less afterwards
+                # RULE: a reported version vector is valid within one epoch, because a resync may lower it
                 self.announced.pop(node, None)
         epoch, rank = self.members.get(self.name, (0, 0))
         out = epoch > self.epoch or rank not in COUNTED
         if out and self.state in ("member", "leaving") and self.private is None:
-            self.told(epoch, rank)
+            self.on_removed(epoch, rank)
 
-    def told(self, epoch, rank):
+    def on_removed(self, epoch, rank):
         if self.state == "leaving" and (epoch, rank) == (self.epoch, LEFT):
             self.state = "left"
         else:
-            # RULE: evicted, or an old copy from before I came back at a later epoch
-            self.must_start_over("evicted")
+            # RULE: a node that was evicted, or restored from a backup of an earlier epoch, does a full resync
+            self.require_resync("evicted")
 
-    def must_start_over(self, why):
+    def require_resync(self, why):
         self.state = "over"
         self.drop_scan()
-        self.world.starts_over(self, why)
+        self.world.resync_required(self, why)
 
     def note(self, node, record):
-        """Put a record of one's own making into the list."""
+        """Write a record into the local member list."""
         self.members = {**self.members, node: record}
 
-    def word(self):
-        return Word(self)
+    def heartbeat(self):
+        return Heartbeat(self)
 
-    def hear(self, word):
-        """An announcement, from its author or passed on."""
-        if self.private is not None or word.author == self.name or not self.takes_word(word):
+    def hear(self, heartbeat):
+        """Process a heartbeat, received directly or relayed."""
+        if self.private is not None or heartbeat.author == self.name or not self.accepts_heartbeat(heartbeat):
             return
-        # RULE: it brings its author's member list, so whoever counts it also waits for whoever joined there
-        self.learn(word.members, word.ballots, word.author)
-        self.words[word.author] = word
-        self.note_word(word)
-        if self.members.get(word.author, (0, 0))[0] != word.epoch and self.rules.announced_by_epoch:
+        # RULE: a heartbeat carries its author's member list, so a node that counts it also waits for the author's
+        # joiners
+        self.learn(heartbeat.members, heartbeat.ballots, heartbeat.author)
+        self.heartbeats[heartbeat.author] = heartbeat
+        self.note_heartbeat(heartbeat)
+        if self.members.get(heartbeat.author, (0, 0))[0] != heartbeat.epoch and self.rules.announced_by_epoch:
             return
-        # RULE: what is announced is what is on disk there, and it counts once I hold all of it: then nothing concurrent
-        # with what it covers can still arrive
-        if covers(self.clock, word.clock):
-            _, known = self.announced.get(word.author, (0, {}))
-            self.announced[word.author] = (word.epoch, join(known, word.clock))
+        # RULE: a heartbeat reports the durable version vector, which counts only once the local vector covers it. After
+        # that, no event of the author that is concurrent with what it covers can still arrive.
+        if covers(self.clock, heartbeat.clock):
+            _, known = self.announced.get(heartbeat.author, (0, {}))
+            self.announced[heartbeat.author] = (heartbeat.epoch, join(known, heartbeat.clock))
 
-    def takes_word(self, word):
-        if word.start < self.heard.get(word.author, 0):
+    def accepts_heartbeat(self, heartbeat):
+        if heartbeat.start < self.heard.get(heartbeat.author, 0):
             return False
-        self.heard[word.author] = word.start
-        epoch, rank = self.members.get(word.author, (0, 0))
-        return word.epoch > epoch or (word.epoch == epoch and rank != EVICTED)
+        self.heard[heartbeat.author] = heartbeat.start
+        epoch, rank = self.members.get(heartbeat.author, (0, 0))
+        return heartbeat.epoch > epoch or (heartbeat.epoch == epoch and rank != EVICTED)
 
     def drop_announcement(self, node):
         self.announced.pop(node, None)
@@ -84,7 +85,7 @@ class Stability:
     # ---- garbage collection by causal stability ----
 
     def stable(self):
-        """What every counted member is known to have on its disk; alone, what is on mine."""
+        """Return the stable version vector: what this node and every other counted node are known to have on disk."""
         others = [] if self.private is not None else [node for node in counted(self.members) if node != self.name]
         clocks = [self.disk["clock"], *(self.announced.get(node, (0, {}))[1] for node in others)]
         if not self.rules.stability:
@@ -95,10 +96,10 @@ class Stability:
         return self.state in ("member", "leaving") and not self.damaged
 
     def collect(self):
-        """Forget dead rows whose whole context is stable."""
+        """Drop the tombstones whose entire context is stable."""
         stable, now = self.stable(), self.time()
         for key, row in list(self.rows.items()):
-            # RULE: a deleted register waits until its stamp is in my past
+            # RULE: a deleted register is kept until the local time has reached its timestamp
             if row.dead() and covers(stable, row.ctx) and not (row.kind == LATEST and row.body[0] > now):
                 self.unlist(key)
                 del self.rows[key]

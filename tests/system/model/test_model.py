@@ -1,4 +1,4 @@
-"""The protocol model holds on random schedules, and fails when a rule is taken away."""
+"""The model passes random schedules, and fails them when a rule is disabled."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from .schedule import run
 
 LONG_FIRST = int(os.environ.get("MODEL_FIRST", "0"))
 LONG_COUNT = int(os.environ.get("MODEL_SEEDS", "10000"))
-SEEDS_A_TEST = 30
+SEEDS_PER_TEST = 30
 
 
-@pytest.mark.parametrize("first", range(0, cases(90), SEEDS_A_TEST))
+@pytest.mark.parametrize("first", range(0, cases(90), SEEDS_PER_TEST))
 def test_every_rule_holds(first):
-    for seed in range(first, first + SEEDS_A_TEST):
+    for seed in range(first, first + SEEDS_PER_TEST):
         run(seed)
 
 
@@ -30,7 +30,7 @@ def test_every_rule_holds_on_many_schedules():
 
 
 def first_violation(seeds, **broken):
-    """The first of `seeds` at which the model without a rule is found out."""
+    """Return the first (seed, violation) with the given rules disabled, or None."""
     for seed in seeds:
         try:
             run(seed, Rules(**broken))
@@ -45,7 +45,7 @@ BROKEN = [
     ("actor_per_start", False, range(10)),
     ("whole_claim", False, range(10)),
     ("stability", False, range(10)),
-    ("joiner_counted", False, range(119, -1, -1)),  # backwards: the first that tells is 110
+    ("joiner_counted", False, range(119, -1, -1)),  # backwards, because the first failing seed is 110
     ("stamp_after_replaced", False, range(10)),
     ("whole_batches", False, range(10)),
     ("listens_before_it_judges", False, range(20)),
@@ -54,5 +54,5 @@ BROKEN = [
 
 
 @pytest.mark.parametrize(("rule", "broken", "seeds"), BROKEN, ids=[rule for rule, _, _ in BROKEN])
-def test_a_rule_taken_away_is_missed(rule, broken, seeds):
+def test_disabling_a_rule_causes_a_violation(rule, broken, seeds):
     assert first_violation(seeds, **{rule: broken}) is not None

@@ -1,4 +1,4 @@
-"""Counter-examples that random schedules rarely meet, step by step: what happens without the rule, and with it."""
+"""Scripted schedules for cases that random schedules rarely reach. Several run both with and without their rule."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ import random
 
 import pytest
 
-from . import entry
+from . import bootstrap
 from .members import EVICTED, EXPIRED, JOINING, MEMBER, join_records
-from .parts import Staged
+from .messages import Staged
 from .rules import Rules
 from .voting import last_resort
 from .world import Violation, World
@@ -27,15 +27,15 @@ def pull(reader, server):
     part = server.push(reader.clock)
     outcome = reader.receive(part, Staged())
     if outcome == "applied":
-        reader.hear(part.word)
+        reader.hear(part.heartbeat)
     elif outcome == "below":
-        reader.must_start_over("below")
-    reader.world.judge()
+        reader.require_resync("below")
+    reader.world.check()
     return outcome
 
 
-def put_out(node, victim, *voters):
-    """One eviction by votes, without anybody in between."""
+def evict(node, victim, *voters):
+    """Run one uninterrupted eviction vote, and return whether it passed."""
     node.propose(victim.name)
     for voter in voters:
         voter.learn(node.members, node.ballots, node.name)
@@ -45,15 +45,15 @@ def put_out(node, victim, *voters):
     return node.members[victim.name][1] == EVICTED
 
 
-def enter(node, sponsor):
-    entry.begin(node, sponsor, by_scan=False)
+def join_through(node, sponsor):
+    bootstrap.begin(node, sponsor, by_scan=False)
     while node.state != "member":
-        entry.proceed(node, sponsor, 10)
-    node.world.judge()
+        bootstrap.proceed(node, sponsor, 10)
+    node.world.check()
 
 
-def counted_again_with_less(**broken):
-    """X announced a removal, was evicted, and comes back through a member that has not seen it."""
+def rejoin_with_a_lower_vector(**broken):
+    """X reports a removal, is evicted, and rejoins through a member that has not seen the removal."""
     world, a, b, s, x = cluster(4, **broken)
     a.batch([("add", ROW)])
     for node in (b, s, x):
@@ -63,28 +63,28 @@ def counted_again_with_less(**broken):
     for node in (a, b):
         pull(node, x)
         node.sync()
-    assert put_out(b, x, a, s)
+    assert evict(b, x, a, s)
     a.learn(b.members, b.ballots, b.name)
     s.learn(b.members, b.ballots, b.name)
     x.learn(a.members)
-    enter(x, s)
+    join_through(x, s)
     pull(s, a)
     s.sync()
     for node in (b, s, x):
-        a.hear(node.word())
+        a.hear(node.heartbeat())
     a.collect()
     pull(x, a)
     return world
 
 
-def test_an_announcement_counts_within_its_epoch():
-    assert counted_again_with_less().collected == 0
-    with pytest.raises(Violation, match="must start over"):
-        counted_again_with_less(announced_by_epoch=False)
+def test_reported_vector_is_valid_only_within_its_epoch():
+    assert rejoin_with_a_lower_vector().collected == 0
+    with pytest.raises(Violation, match="needs a full resync"):
+        rejoin_with_a_lower_vector(announced_by_epoch=False)
 
 
 def private_register_below_a_deletion(**broken):
-    """J wrote a register alone; at that time members wrote and deleted one of that name, and A has collected it."""
+    """J writes a register in a private store. Members later write and delete it, and A collects the tombstone."""
     world, a, b = cluster(2, **broken)
     j = world.create(private=True)
     j.batch([("write", ROW, 9)])
@@ -94,12 +94,12 @@ def private_register_below_a_deletion(**broken):
     a.sync()
     pull(b, a)
     b.sync()
-    a.hear(b.word())
+    a.hear(b.heartbeat())
     world.now = 101
     a.collect()
     assert world.collected == 1
     j.state = "joining"
-    enter(j, a)
+    join_through(j, a)
     pull(b, j)
     return [node.value((ROW, "l", "")) for node in (j, b)]
 
@@ -108,12 +108,12 @@ def test_private_registers_are_stamped_above_what_was_collected():
     ours, theirs = private_register_below_a_deletion()
     assert ours == theirs
     assert ours[3] == 9
-    with pytest.raises(Violation, match="its clock means None"):
+    with pytest.raises(Violation, match="its version vector implies None"):
         private_register_below_a_deletion(restamp=False)
 
 
-def circle(nodes):
-    """Everybody proposes to evict the next one; then all votes, and then all counts, cross each other."""
+def evict_in_a_cycle(nodes):
+    """Let each node propose to evict the next, with all votes and then all counts happening concurrently."""
     after = dict(zip(nodes, [*nodes[1:], nodes[0]], strict=True))
     for node in nodes:
         node.propose(after[node].name)
@@ -129,16 +129,16 @@ def circle(nodes):
         node.count(patience=False)
 
 
-def test_three_members_cannot_evict_each_other_in_a_circle():
+def test_three_members_cannot_evict_each_other_in_a_cycle():
     _, *nodes = cluster(3)
-    circle(nodes)
+    evict_in_a_cycle(nodes)
     assert [node.state for node in nodes] == ["member"] * 3
-    assert put_out(nodes[0], nodes[1], nodes[2])
-    assert not put_out(nodes[1], nodes[2], nodes[0])
+    assert evict(nodes[0], nodes[1], nodes[2])
+    assert not evict(nodes[1], nodes[2], nodes[0])
 
 
-def two_ask_for_one_vote(**broken):
-    """A proposes to evict B, B to evict A, and C is asked by both before it knows how the first proposal ended."""
+def compete_for_one_vote(**broken):
+    """A and B propose to evict each other, and C sees the second proposal before it knows the first one's outcome."""
     _, a, b, c = cluster(3, **broken)
     for node, victim in ((a, b), (b, a)):
         node.propose(victim.name)
@@ -151,19 +151,19 @@ def two_ask_for_one_vote(**broken):
 
 
 def test_a_member_votes_for_one_proposal_at_a_time():
-    assert two_ask_for_one_vote() == [(1, EVICTED), (1, MEMBER)]
-    with pytest.raises(Violation, match="from one list"):
-        two_ask_for_one_vote(bound_by_votes=False)
+    assert compete_for_one_vote() == [(1, EVICTED), (1, MEMBER)]
+    with pytest.raises(Violation, match="in one configuration"):
+        compete_for_one_vote(bound_by_votes=False)
 
 
-def test_a_vote_for_another_list_of_members_does_not_count():
-    """C and D have put out E; B, which has not heard of it, votes for E's eviction of C, as does D by its old list."""
+def test_vote_for_another_configuration_does_not_count():
+    """C has evicted E with the votes of A and D. E's earlier proposal to evict C gets only the vote of B."""
     _, a, b, c, d, e = cluster(5)
     e.propose(c.name)
     b.learn(e.members, e.ballots, e.name)
     b.vote()
     assert b.ballot(b.name) == e.ballot(e.name)
-    assert put_out(c, e, a, d)
+    assert evict(c, e, a, d)
     for node in (a, d):
         node.learn(c.members, c.ballots, c.name)
         node.learn(b.members, {**b.ballots, **e.ballots})
@@ -173,7 +173,7 @@ def test_a_vote_for_another_list_of_members_does_not_count():
     assert e.members[c.name] == (1, MEMBER)
 
 
-def test_a_voter_is_bound_until_a_whole_list_tells_how_it_ended():
+def test_voter_is_bound_until_the_proposers_full_list_shows_the_outcome():
     _, a, b, c = cluster(3)
     a.propose(b.name)
     c.learn(a.members, a.ballots, a.name)
@@ -181,31 +181,31 @@ def test_a_voter_is_bound_until_a_whole_list_tells_how_it_ended():
     b.propose(a.name)
     c.crash()
     c.learn(b.members, b.ballots, b.name)
-    assert c.electable() is None  # it may be that A has counted
-    early = a.word()
+    assert c.electable() is None  # A may already have counted the vote
+    early = a.heartbeat()
     a.count(patience=False)
     c.hear(early)
     c.learn({}, a.ballots)
     assert c.bound(c.name) is not None
-    c.hear(a.word())
+    c.hear(a.heartbeat())
     assert c.bound(c.name) is None
     assert c.electable() == b.ballot(b.name)
 
 
-def test_two_put_out_by_each_others_force_are_one_cluster_again():
+def test_two_nodes_that_force_evict_each_other_reunite():
     _, a, b = cluster(2)
-    a.force_out(b.name)
-    b.force_out(a.name)
-    entry.contact(b, a)
+    a.force_evict(b.name)
+    b.force_evict(a.name)
+    bootstrap.contact(b, a)
     assert (a.state, a.epoch, b.state) == ("member", 2, "over")
-    enter(b, a)
+    join_through(b, a)
     assert a.members == b.members
 
 
-def test_one_stays_where_all_are_put_out_by_force():
+def test_one_node_stays_when_all_are_force_evicted():
     _, a, b, c = cluster(3)
     for node, victim in ((a, b), (b, c), (c, a)):
-        node.force_out(victim.name)
+        node.force_evict(victim.name)
     for node in (a, b, c):
         for other in (a, b, c):
             node.learn(other.members, other.ballots)
@@ -214,27 +214,27 @@ def test_one_stays_where_all_are_put_out_by_force():
     assert b.state == "over"
     last_resort(a, [b, c])
     assert (a.state, a.epoch) == ("member", 2)
-    enter(b, a)
-    enter(c, a)
+    join_through(b, a)
+    join_through(c, a)
 
 
-def test_an_expiry_by_a_restored_sponsor_throws_no_member_out():
+def test_expiry_by_a_restored_sponsor_does_not_remove_a_member():
     world, a, _ = cluster(2)
     j = world.create(state="joining")
-    entry.begin(j, a, by_scan=False)
-    a.keep_copy()
+    bootstrap.begin(j, a, by_scan=False)
+    a.take_backup()
     while j.state != "member":
-        entry.proceed(j, a, 10)
-    a.become_copy()
+        bootstrap.proceed(j, a, 10)
+    a.restore_backup()
     assert a.members[j.name] == (1, JOINING)
-    entry.expire(a)
+    bootstrap.expire(a)
     assert a.members[j.name] == (1, EXPIRED)
     j.learn(a.members)
     assert j.state == "member"
     assert join_records(a.members, j.members)[j.name] == (1, MEMBER)
 
 
-def test_a_row_set_aside_takes_no_transfer():
+def test_node_with_a_quarantined_row_accepts_only_a_repair():
     _, a, b = cluster(2)
     a.batch([("add", ROW)])
     pull(b, a)

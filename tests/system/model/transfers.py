@@ -1,26 +1,26 @@
-"""Transfers: everything at once or nothing, from one consistent state, with the claim in the last part."""
+"""Deltas and snapshots. A delta is read from one consistent state, and applied atomically with its version vector."""
 
 from __future__ import annotations
 
 from .members import EVICTED
-from .parts import Part, Scan, Transfer
+from .messages import Part, Scan, Transfer
 from .rows import covers, has, join, merge
 
 
-class Transferring:
-    """The part of a node that serves and receives."""
+class Transfers:
+    """The part of a node that serves and receives transfers."""
 
-    # ---- serving: from ONE consistent state; the claim comes with the last part ----
+    # ---- serving ----
 
     def serves(self):
-        """RULE: who is getting in, must start over, has left or has set a row aside claims and serves nothing."""
+        """RULE: a node serves nothing while it joins, resyncs or has a quarantined row, or after it has left."""
         return self.state in ("member", "leaving") and not self.damaged and self.private is None
 
     def lacking(self, clock):
-        """All rows with a dot beyond `clock`, in the order of their dots."""
+        """Return the rows with a dot that `clock` does not cover, in dot order."""
         found = {}
         for dot in sorted(d for d in self.log if d[1] > clock.get(d[0], 0)):
-            assert has(self.clock, dot)  # nothing in my rows is beyond my clock
+            assert has(self.clock, dot)  # no row is ahead of the local version vector
             key = self.log[dot]
             found[key] = self.rows[key]
         return found
@@ -37,39 +37,39 @@ class Transferring:
         else:
             part = Part(
                 self, transfer.base, rows, True, target=transfer.target, floor=transfer.floor,
-                stamp_floor=transfer.stamp_floor, word=transfer.word,
+                stamp_floor=transfer.stamp_floor, heartbeat=transfer.heartbeat,
             )  # fmt: skip
-        part.start, part.epoch = transfer.word.start, transfer.word.epoch
+        part.start, part.epoch = transfer.heartbeat.start, transfer.heartbeat.epoch
         return part
 
     def push(self, believed):
-        """A transfer of one part, opened by the sender on the clock it believes the peer has."""
+        """Return a single-chunk delta for the version vector that the peer is assumed to have."""
         return self.next_part(self.open_transfer(believed), 10**9)
 
     # ---- receiving ----
 
-    def takes_from(self, part):
-        """Whether news of that sender, as it was then, is still worth having."""
+    def accepts_from(self, part):
+        """Return whether the chunk comes from a current incarnation and epoch of its sender."""
         if part.start < self.heard.get(part.sender, 0):
-            return False  # RULE: an earlier incarnation's late message
+            return False  # RULE: a delayed message from an earlier incarnation is dropped
         self.heard[part.sender] = part.start
         epoch, rank = self.members.get(part.sender, (0, 0))
-        # RULE: nothing is taken from who was evicted, or from its time before it came back
+        # RULE: nothing is accepted from an evicted node, or from an epoch before it rejoined
         return part.epoch > epoch or (part.epoch == epoch and rank != EVICTED)
 
     def receive(self, part, staged):
-        """Stage parts; apply the whole transfer with its last part, or nothing of it.  What became of it, in a word."""
-        if not self.takes():
+        """Stage a chunk and return the outcome. The last chunk applies or rejects the entire delta."""
+        if not self.accepts_deltas():
             return "busy"
-        if not self.takes_from(part):
+        if not self.accepts_from(part):
             return "old"
         staged.update(part.rows)
         if not part.last:
             if not self.rules.whole_claim:
                 self.apply(None, part.rows, {}, {}, 0)
             return "more"
-        scan = self.ended_by(part)
-        refused = self.refuses(part, scan)
+        scan = self.snapshot_ended_by(part)
+        refused = self.rejection(part, scan)
         if refused == "short":
             self.drop_scan()
         if refused:
@@ -79,57 +79,60 @@ class Transferring:
             self.drop_scan()
         return "applied"
 
-    def takes(self):
-        """RULE: who joins or starts over takes nothing else, and who has set rows aside takes only a repair.
+    def accepts_deltas(self):
+        """RULE: a joining or resyncing node accepts only its bootstrap, and one with quarantined rows only a repair.
 
-        Merged into a row that is not there, what is missing would read as removed: row {d1} is set aside, {d1, d2}
-        comes, and d1, which my clock covers, is gone.
+        A merge would treat the contents of a quarantined row as removed. If row {d1} is quarantined and {d1, d2}
+        arrives, d1 is lost, because the local version vector covers it.
         """
         return self.state in ("member", "leaving") and not self.damaged and self.private is None
 
-    def ended_by(self, part):
-        """The scan that this transfer ends, if any."""
-        return self.scan if self.scan and self.scan.whole and part.base == self.scan.t0 else None
+    def snapshot_ended_by(self, part):
+        """Return the snapshot that this delta completes, if any."""
+        return self.scan if self.scan and self.scan.complete and part.base == self.scan.t0 else None
 
-    def refuses(self, part, scan):
-        """Why this transfer cannot be applied, or "" if it can."""
+    def rejection(self, part, scan):
+        """Return why this delta cannot be applied, or "" if it can."""
         holds = join(self.clock, scan.t0) if scan else self.clock
         if self.rules.start_check and not covers(holds, part.base):
-            return "stale"  # RULE: it starts beyond what I hold: drop it, pull instead
+            return "stale"  # RULE: the delta builds on events that are missing here, so drop it and pull instead
         if not covers(part.target, self.floor):
             if not covers(self.clock, part.floor) and self.name > part.sender:
-                return "below"  # RULE: each is below the other's floor: the greater name starts over
-            return "behind"  # RULE: its sender was below my floor, then or still
+                return "below"  # RULE: if each is behind the other's GC horizon, the higher name resyncs
+            return "behind"  # RULE: a delta from behind the local GC horizon is dropped
         if self.clock and not covers(self.clock, part.floor):
-            return "below"  # RULE: I am below the sender's floor, as an old copy or an evicted replica is: start over
+            return "below"  # RULE: a node behind the sender's GC horizon (restored or evicted) does a full resync
         if scan and not covers(part.target, scan.holds()):
-            return "short"  # RULE: what ends a scan must claim all that was staged (parts are read later than T0)
+            return "short"  # RULE: a snapshot's final delta must cover all staged rows, which are read after T0
         return ""
 
     def apply(self, scan, rows, target, floor, stamp_floor):
-        """RULE: rows and claim at once, under the clock from before; floors are inherited with the claim."""
-        for key, incoming in (ended(scan, rows) if scan else rows).items():
+        """RULE: rows merge under the old version vector, then the vector and GC horizons advance, all atomically."""
+        for key, incoming in (merge_final_delta(scan, rows) if scan else rows).items():
             row = merge(key, self.rows.get(key), incoming, self.clock)
             if row is not None:
                 self.put(key, row)
-        self.world.touch_news(self, target)
+        self.world.touch_incoming(self, target)
         self.floor, self.stamp_floor = join(self.floor, floor), max(self.stamp_floor, stamp_floor)
         self.clock = join(self.clock, target)
 
-    # ---- long transfers ----
+    # ---- snapshot transfers ----
 
-    def read_on(self, scan, limit):
-        """The next rows of a scan, in key order from what is on disk: (rows, the last key, whether that is all)."""
+    def read_snapshot(self, scan, limit):
+        """Read the next rows of a snapshot from disk, in key order. Return (rows, last key, whether it is complete)."""
         rows = self.disk["rows"]
         keys = sorted(key for key in rows if scan.after is None or key > scan.after)
         last = keys[min(limit, len(keys)) - 1] if keys else scan.after
         return {key: rows[key] for key in keys[:limit]}, last, len(keys) <= limit
 
     def stage(self, scan, read):
-        """A scan with the rows that were read added.  RULE: nobody sees them before the claim; where nothing is shown
-        anyway, in the empty store of a joiner, they may go to their place at once."""
-        rows, last, whole = read
-        return Scan(scan.t0, {**scan.rows, **rows}, last, whole)
+        """Return the snapshot with the rows in `read` added.
+
+        RULE: staged rows are invisible until the final delta is applied. An empty joiner serves no reads, so it may
+        write them in place.
+        """
+        rows, last, complete = read
+        return Scan(scan.t0, {**scan.rows, **rows}, last, complete)
 
     def keep_scan(self, scan):
         self.scan = scan
@@ -138,14 +141,14 @@ class Transferring:
         self.scan = None
 
 
-def ended(scan, rows):
-    """What a scan has staged, joined with the rows of the transfer from T0 that ends it.
+def merge_final_delta(scan, rows):
+    """Return a staged snapshot merged with its final delta, which starts from T0.
 
-    What was staged is a replica at T0 by itself; only the whole is joined into the receiver's rows.
+    The staged rows act as a separate replica at T0. Only the combined result is merged into the receiver's rows.
     """
-    whole = dict(scan.rows)
+    complete = dict(scan.rows)
     for key, incoming in rows.items():
-        row = merge(key, whole.get(key), incoming, scan.t0)
+        row = merge(key, complete.get(key), incoming, scan.t0)
         if row is not None:
-            whole[key] = row
-    return whole
+            complete[key] = row
+    return complete

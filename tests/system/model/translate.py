@@ -1,4 +1,4 @@
-"""The same things in the model's words and in the engine's: actors, clocks, members, operations, rows."""
+"""Conversions between the model and the engine: actors, version vectors, members, operations and rows."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ STATES = {
 
 @lru_cache(maxsize=4096)
 def actor_id(actor):
-    """Eight bytes in the order of the names."""
+    """Return an 8-byte actor id that sorts like the actor's name."""
     return int.from_bytes(actor.encode().ljust(8, b"\0"), "big")
 
 
@@ -41,7 +41,7 @@ def to_ids(clock):
 
 
 def place(path, kind):
-    """Where the engine keeps an object of the model."""
+    """Return where the engine stores an object of the model."""
     if len(path) == 1:
         return top(path[0], CODES[kind])
     held = top(path[0], map.CODE)
@@ -62,7 +62,7 @@ def to_ballot(ballot):
 
 
 def to_records(members, ballots):
-    """A member list with the ballots in it, as the engine keeps it."""
+    """Return a member list with its ballots, in the engine's form."""
     records = {record.node: record for record in to_members(members)}
     for node, ((epoch, start, revision), ballot) in ballots.items():
         if node in records and records[node].epoch == epoch:
@@ -71,7 +71,7 @@ def to_records(members, ballots):
 
 
 def perform(txn, name, path, *arguments):
-    """One operation of the model, by the verb that a handle would use."""
+    """Run one model operation on the engine, through the function that a handle would call."""
     if name == "add":
         orset.add(txn, place(path, SET), values.encode("x"))
     elif name == "remove":
@@ -95,7 +95,7 @@ def perform(txn, name, path, *arguments):
 
 
 def model_row(rowkey, image, ids, born):
-    """(key, Row) of the model for a row of the engine."""
+    """Convert an encoded row of the engine to the model's (key, Row)."""
     parsed, context = parse(rowkey), kernels.row_context(image)
     path, kind, tail = (parsed.name, *parsed.fields), KINDS[parsed.code], parsed.tail
     name = lambda index: actor_name(ids[index]) if ids[index] else born  # noqa: E731

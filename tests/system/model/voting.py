@@ -1,6 +1,6 @@
-"""Evictions: proposed, voted for, carried or taken back; and who stays in when all others are out.
+"""Eviction by majority vote, forced eviction, and which node stays a member when all have been evicted.
 
-A ballot travels in the voter's record, beside (epoch, rank): `ballots` has for every node what it says last.
+A ballot travels in the voter's member record, beside (epoch, rank). `ballots` holds each node's latest one.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ NOTHING = ((0, 0, 0), None)
 
 class Ballot(NamedTuple):
     proposer: str
-    opened: tuple  # epoch, start and revision of the proposer's record in which it is open
+    opened: tuple  # (epoch, incarnation, revision) of the proposer's record that opened it
     victim: str
     victim_epoch: int
-    config: tuple  # who was counted, each at its epoch
-    absent: int = 0  # how long nobody must have heard the victim; 0: an operator's word
+    config: tuple  # the configuration: the counted nodes and their epochs
+    absent: int = 0  # how long the victim must have been silent; 0 if an operator requested the eviction
 
     def same(self, other):
         mine = (self.proposer, self.victim, self.victim_epoch)
@@ -26,24 +26,24 @@ class Ballot(NamedTuple):
 
 
 def join_ballots(ours, theirs):
-    """Of each node what it said last: (epoch, start, revision) orders that, and nobody else writes it."""
+    """Keep each node's latest ballot, by (epoch, incarnation, revision). Only the node itself writes its ballot."""
     joined = dict(ours)
-    for node, entry in theirs.items():
-        if entry[0] > joined.get(node, NOTHING)[0]:
-            joined[node] = entry
+    for node, versioned in theirs.items():
+        if versioned[0] > joined.get(node, NOTHING)[0]:
+            joined[node] = versioned
     return joined
 
 
 class Voting:
-    """The part of a node that puts others out."""
+    """The part of a node that evicts others."""
 
     def put_ballot(self, ballot, revision=None):
         revision = self.ballots.get(self.name, NOTHING)[0][2] + 1 if revision is None else revision
         self.ballots = {**self.ballots, self.name: ((self.epoch, self.starts, revision), ballot)}
-        self.sync()  # RULE: a vote is on the disk before anybody hears of it
+        self.sync()  # RULE: a vote is durable before any other node learns of it
 
     def ballot(self, name):
-        """RULE: a ballot is of one epoch: who comes back has voted for nothing."""
+        """RULE: a ballot is valid for one epoch, so a node that rejoins has no vote outstanding."""
         made, ballot = self.ballots.get(name, NOTHING)
         return ballot if made[0] == self.members.get(name, (0, 0))[0] else None
 
@@ -55,10 +55,10 @@ class Voting:
         return epoch == ballot.victim_epoch and is_counted(self.members, ballot.victim)
 
     def bound(self, name):
-        """RULE: a member is bound by one proposal at a time, its own included, until it knows how that ended.
+        """RULE: a member is bound by at most one proposal, its own included, until it learns the outcome.
 
-        With A, B and C, A evicts B, B evicts C and C evicts A before they have heard of each other: more than half
-        would be in reach of each, and nobody left to start over from.
+        Otherwise A could evict B, B evict C and C evict A concurrently. Each would reach a majority, and no member
+        would be left to resync from.
         """
         ballot = self.ballot(name)
         if ballot is None or not self.undecided(ballot):
@@ -71,7 +71,7 @@ class Voting:
         return ballot if is_open and self.members.get(name, (0, 0))[1] == MEMBER and self.undecided(ballot) else None
 
     def may_vote(self):
-        """RULE: only who could let others in: of who is left, more than half can be started over from."""
+        """RULE: only a node that could sponsor may vote, so a majority of those that remain can serve a resync."""
         return self.state == "member" and self.serves() and is_counted(self.members, self.name)
 
     def propose(self, victim, absent=0):
@@ -84,24 +84,24 @@ class Voting:
             self.world.voted(self, ballot)
 
     def electable(self):
-        """What I may vote for now, by the list as it stands."""
+        """Return a proposal that this node may vote for now, or None."""
         bound = self.bound(self.name) if self.rules.bound_by_votes else None
         for name in sorted(self.members):
             ballot = self.proposal(name) if name != self.name else None
             if ballot is None or self.name == ballot.victim or ballot == self.ballot(self.name):
                 continue
-            # a proposer that asks again for the same has given up asking as before
+            # A proposer that repeats a proposal has withdrawn the earlier one.
             if bound is not None and not (ballot.same(bound) and ballot.opened > bound.opened):
                 continue
-            # RULE: a vote is for one list of counted members, which proposer and voter both have: so of two proposals
-            # in one list at most one is carried, and the next one is voted for by members that know of it
+            # RULE: a vote is valid for one configuration, which proposer and voter must share. So at most one proposal
+            # passes per configuration, and the voters on the next one know its outcome.
             if (ballot.config == self.counted_now() or not self.rules.same_list) and self.agrees(ballot):
                 return ballot
         return None
 
     def agrees(self, ballot):
-        """RULE: a member is out for being away when more than half have missed it, each by its own account."""
-        return not ballot.absent or self.misses(ballot.victim)
+        """RULE: an eviction for absence needs a majority in which each voter has observed the silence itself."""
+        return not ballot.absent or self.is_absent(ballot.victim)
 
     def vote(self):
         ballot = self.electable() if self.may_vote() else None
@@ -114,13 +114,13 @@ class Voting:
         return ballot.config == self.counted_now() and 2 * len(votes) > len(counted(self.members))
 
     def count(self, patience):
-        """The proposer alone puts the eviction into effect, or takes the proposal back."""
-        self.heard_in_time()
+        """Count the votes. Only the proposer performs the eviction or withdraws the proposal."""
+        self.withdraw_if_heard()
         ballot = self.proposal(self.name)
         if ballot is None or self.state not in ("member", "leaving"):
             return
         if self.carried(ballot):
-            self.put_out(ballot.victim)
+            self.evict(ballot.victim)
             self.world.carried(ballot)
             self.put_ballot(None)
         elif ballot.config != self.counted_now() and patience:
@@ -129,15 +129,15 @@ class Voting:
         elif not patience:
             self.put_ballot(None)
 
-    def put_out(self, name):
+    def evict(self, name):
         self.note(name, (self.members[name][0], EVICTED))
         self.drop_announcement(name)
         self.world.evicted(self, name)
 
     def heard_list(self, author):
-        """RULE: who voted is free again when a whole list of the proposer is from after the proposal.
+        """RULE: a voter is released by a complete member list of the proposer that is newer than the proposal.
 
-        Such a list has the eviction, too, if it was carried.
+        If the proposal passed, that list also contains the eviction.
         """
         ballot = self.ballot(self.name)
         if ballot is None or ballot.proposer != author or author == self.name:
@@ -146,37 +146,38 @@ class Voting:
         if made > ballot.opened:
             self.put_ballot(None)
 
-    # ---- an operator's force, and what saves a cluster from it ----
+    # ---- forced eviction, and recovery from it ----
 
-    def force_out(self, name):
+    def force_evict(self, name):
         if self.state == "member" and self.private is None and is_counted(self.members, name):
             self.world.forced = True
-            self.put_out(name)
+            self.evict(name)
             self.sync()
 
-    def stand(self, epoch):
-        """Stay a member all the same, at an epoch above all that was heard.
+    def reinstate(self, epoch):
+        """Stay a member despite an eviction, at an epoch above any seen.
 
-        Nothing is at risk: who is below a floor finds out from claims, whatever the records say, and starts over.
+        This is safe: a node behind a GC horizon learns that from deltas, whatever the records say, and resyncs.
         """
         self.epoch = max(self.epoch, epoch, self.members.get(self.name, (0, 0))[0]) + 1
         self.note(self.name, (self.epoch, MEMBER))
-        self.state, self.entry = "member", None
+        self.state, self.versioned = "member", None
         self.put_ballot(None)
-        self.world.stands(self)
+        self.world.reinstated(self)
 
 
-def contradiction(node, other):
-    """RULE: of two members that have put out each other the lesser name stays; the other then hears that it is out."""
+def resolve_mutual_eviction(node, other):
+    """RULE: if two members have evicted each other, the lower name stays. The other then learns that it is evicted."""
     lesser = min(node, other, key=lambda one: one.name)
     if node.state == other.state == "member":
-        lesser.stand(max(node.members[lesser.name][0], other.members[lesser.name][0]))
+        lesser.reinstate(max(node.members[lesser.name][0], other.members[lesser.name][0]))
 
 
 def last_resort(node, others):
-    """RULE: where all are out, one of those that can reach each other stays: the least name that is able to.
+    """RULE: if no member is left, the lowest name among the reachable nodes without corrupt rows stays a member.
 
-    Whoever is getting in lets nobody in, whatever the records say: it may have lost the disk that made it a member.
+    A joining or resyncing node does not count as a member, whatever the records say. It cannot sponsor, and may have
+    lost the disk that made it a member.
     """
     over = [one for one in others if one.state == "over"]
     known = node.members
@@ -188,4 +189,4 @@ def last_resort(node, others):
         return
     able = sorted(one.name for one in [node, *over] if not one.damaged)
     if able and able[0] == node.name:
-        node.stand(known.get(node.name, (0, 0))[0])
+        node.reinstate(known.get(node.name, (0, 0))[0])

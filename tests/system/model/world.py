@@ -1,8 +1,8 @@
-"""The oracle: sees every operation and what its author had observed, and judges every replica after every step.
+"""The oracle. It sees every operation and what its author had observed, and checks the replicas after every step.
 
-Whatever a replica shows must be the meaning of exactly the events that its clock covers, never a part of a batch; at
-the end all replicas show the meaning of all events that survived, and every event that did not survive was lost by a
-crash before it was synced, or is in a rescue file.
+A replica must show the result of exactly the events that its version vector covers, and never a partial batch. At the
+end, all replicas must show the result of all surviving events. Any other event must be in a rescue file, or have been
+lost to a crash before it was synced, to a restored backup or to a forced eviction.
 """
 
 from __future__ import annotations
@@ -10,14 +10,14 @@ from __future__ import annotations
 from collections import defaultdict
 
 from . import members as records
-from .listening import GAP
+from .absence import GAP
 from .node import Node
 from .rows import CELL, LATEST, has, join, value_key
 from .rules import Rules
 
 
 class Violation(AssertionError):
-    """A rule of the protocol does not do what it is for."""
+    """The protocol broke one of its guarantees."""
 
 
 class World:
@@ -28,17 +28,17 @@ class World:
         self.skew, self.nodes, self.minted = {}, {}, defaultdict(int)
         self.events = defaultdict(list)  # value key -> [(dot, row key, what, observed or payload)]
         self.by_dot = defaultdict(dict)  # actor -> {seq: row key}
-        self.inside = set()  # dots after which a batch goes on: no clock may end there
-        self.lost, self.rescue = set(), defaultdict(list)  # what may be missing at the end, and what was written down
-        self.aside = {}  # (node, key) -> context of a row set aside, which the node itself cannot know
-        self.forced = self.forgetful = False  # somebody was put out by force; votes may be lost with a disk
-        self.stood, self.decided = 0, {}  # list of counted members -> who was evicted from it
-        self.excused = set()  # (node, epoch) that may find itself out: evicted, restored, or let in by such a one
+        self.inside = set()  # dots in the middle of a batch, where no version vector may end
+        self.lost, self.rescue = set(), defaultdict(list)  # dots that may be missing at the end; key -> rescued dots
+        self.quarantined_contexts = {}  # (node, key) -> context of a quarantined row, which the node itself cannot read
+        self.forced = self.votes_may_be_lost = False  # an eviction was forced; a restore may have lost votes
+        self.stood, self.decided = 0, {}  # count of self-reinstatements; configuration -> its evicted node
+        self.excused = set()  # (node, epoch) that may need a resync: evicted, restored, or sponsored by such a node
         self.dirty = {}
         self.absences = 0
-        self.together = defaultdict(int)  # (node, other) -> when both ran and were linked last
-        self.listens = defaultdict(int)  # node -> since when it runs and is not cut off
-        self.ran, self.touched = defaultdict(int), defaultdict(int)  # node -> when it ran, and reached most, last
+        self.together = defaultdict(int)  # (node, other) -> when the node last ran while connected to the other
+        self.listens = defaultdict(int)  # node -> since when it has run without a pause or partition
+        self.ran, self.touched = defaultdict(int), defaultdict(int)  # node -> when it last ran; last reached a majority
         for _ in range(count):
             self.create()
         for node in self.nodes.values():
@@ -58,7 +58,7 @@ class World:
         self.minted[name] += 1
         return f"{name}.{self.minted[name]}"
 
-    # ---- what nodes tell ----
+    # ---- events reported by nodes ----
 
     def record(self, dot, key, what, payload):
         self.events[value_key(key)].append((dot, key, what, payload))
@@ -79,8 +79,8 @@ class World:
     def touch_all(self, node):
         self.dirty[node] = set(self.events)
 
-    def touch_news(self, node, target):
-        """Objects of events that the node's clock is about to cover."""
+    def touch_incoming(self, node, target):
+        """Mark for checking the objects of the events that the node is about to cover."""
         touched = self.dirty.setdefault(node, set())
         for actor, seq in target.items():
             known = node.clock.get(actor, 0)
@@ -89,29 +89,29 @@ class World:
                 touched.update(value_key(keys[s]) for s in range(known + 1, seq + 1) if s in keys)
 
     def lose(self, node):
-        """A crash: what its author had not synced may be lost."""
+        """Record a crash: the node's own unsynced events may be lost."""
         self.listens[node.name] = self.ran[node.name] = self.touched[node.name] = self.now
         synced = node.disk["clock"].get(node.actor, 0)
         lost = {(node.actor, seq) for seq in range(synced + 1, node.clock.get(node.actor, 0) + 1)}
         if node.private is None:
             self.lost |= lost
             return
-        for events in self.events.values():  # nobody has seen these dots, and they will be used again
+        for events in self.events.values():  # no other node has seen these dots, and they will be reused
             events[:] = [event for event in events if event[0] not in lost]
         for _, seq in lost:
             self.by_dot[node.actor].pop(seq, None)
         self.inside -= lost
 
     def restored(self, node, disk):
-        """An old copy takes a replica's place: what is newer there may be lost, and who it let in may be unknown."""
+        """Record a restore: the node's newer events may be lost, and the joiners that it admitted may be forgotten."""
         for actor, seq in join(node.clock, node.disk["clock"]).items():
             self.lost |= {(actor, s) for s in range(disk["clock"].get(actor, 0) + 1, seq + 1)}
-        self.forgetful = True
+        self.votes_may_be_lost = True
         self.excused.add((node.name, disk["epoch"]))
         self.excuse_unknown(list(self.nodes.values()))
 
     def seen(self, node, linked):
-        """A running node and those that it is linked to, after each step."""
+        """Record, after each step, that a node is running and which nodes it is connected to."""
         for name in linked:
             self.together[node.name, name] = self.now
         reached = [name for name in linked if node.members.get(name, (0, 0))[1] == records.MEMBER]
@@ -122,21 +122,21 @@ class World:
         self.ran[node.name] = self.now
 
     def voted(self, node, ballot):
-        """Whoever votes for an absence has been there all the time, and did not meet whom it votes against."""
+        """Check that a voter for an absence ran throughout the period and had no contact with the victim."""
         since = max(self.together[node.name, ballot.victim], self.listens[node.name])
         if ballot.absent and (self.now - since < ballot.absent or self.now - self.ran[node.name] > GAP):
-            raise Violation(f"{node.name} votes that {ballot.victim} is away, of which it cannot know")
+            raise Violation(f"{node.name} votes that {ballot.victim} is absent without having observed it")
 
     def carried(self, ballot):
-        """Evictions follow one upon the other: of those proposed in one list only one is carried."""
-        if ballot.config in self.decided and not self.forgetful:
-            raise Violation(f"{ballot.victim} is evicted, and {self.decided[ballot.config]} was, from one list")
+        """Check that evictions are serialized: at most one proposal passes per configuration."""
+        if ballot.config in self.decided and not self.votes_may_be_lost:
+            raise Violation(f"{ballot.victim} and {self.decided[ballot.config]} were evicted in one configuration")
         self.decided[ballot.config] = ballot.victim
         self.absences += bool(ballot.absent)
         if ballot.absent and self.now - self.together[ballot.proposer, ballot.victim] < ballot.absent:
-            raise Violation(f"{ballot.victim} is evicted though it has come back to {ballot.proposer}")
+            raise Violation(f"{ballot.victim} is evicted although it reconnected to {ballot.proposer}")
 
-    def stands(self, node):
+    def reinstated(self, node):
         self.stood += 1
         self.excused.add((node.name, node.epoch))
         self.excuse_unknown(list(self.nodes.values()))
@@ -146,53 +146,53 @@ class World:
         self.excused.add((name, node.members[name][0]))
         self.excuse_unknown([node])
 
-    def excuse_unknown(self, judges):
-        """Joiners of whom these have not heard: whoever could have told them may be gone."""
+    def excuse_unknown(self, observers):
+        """Excuse the joiners that these nodes have not heard of, because every node that knew them may be gone."""
         for node in self.nodes.values():
-            if any(judge.members.get(node.name, (0, 0))[0] < node.epoch for judge in judges):
+            if any(observer.members.get(node.name, (0, 0))[0] < node.epoch for observer in observers):
                 self.excused.add((node.name, node.epoch))
 
-    def attempt(self, node, sponsor):
+    def sponsored(self, node, sponsor):
         if (sponsor.name, sponsor.epoch) in self.excused:
             self.excused.add((node.name, node.epoch))
 
-    def starts_over(self, node, why):
+    def resync_required(self, node, why):
         self.start_overs += 1
-        if self.forced:  # who has put out all others collects alone, and what it collected is in no row to be rescued
+        if self.forced:  # a node that evicted all others collects alone, and collected rows cannot be rescued
             self.lost |= {(actor, s) for actor, seq in node.floor.items() for s in range(1, seq + 1)}
         if why != "damage" and (node.name, node.epoch) not in self.excused:
-            raise Violation(f"{node.name} must start over ({why}) though nobody evicted or restored it")
+            raise Violation(f"{node.name} needs a full resync ({why}) but was neither evicted nor restored")
 
-    def set_aside(self, node, key):
-        self.aside[node, key] = node.rows[key].ctx
+    def quarantined(self, node, key):
+        self.quarantined_contexts[node, key] = node.rows[key].ctx
 
     def rescued(self, node, rescue):
         self.rescues += bool(rescue)
         for key, dots in rescue.items():
             self.rescue[key].append(dots)
-        self.not_missed(node)
+        self.excuse_overwritten(node)
 
-    def not_missed(self, node):
-        """Of a register set aside only the winner is known; what that had overwritten is not missed."""
+    def excuse_overwritten(self, node):
+        """Excuse the overwritten writes of a quarantined register, because the node knows only the winning one."""
         for key in node.damaged:
             if key[1] == LATEST:
-                self.rescue[key].append(self.aside[node, key])
+                self.rescue[key].append(self.quarantined_contexts[node, key])
 
     def publish(self, node):
-        """What a private store had collected has never happened, as far as the cluster is concerned."""
+        """Forget the events that a private store has collected. For the cluster, they never happened."""
         for key, ctx in node.private or []:
             events = self.events[value_key(key)]
             for event in [event for event in events if event[1] == key and has(ctx, event[0])]:
                 events.remove(event)
                 del self.by_dot[event[0][0]][event[0][1]]
 
-    def came_in(self, node):
+    def joined(self, node):
         self.joins += 1
 
-    # ---- judging ----
+    # ---- checks ----
 
-    def meaning(self, key, clock):
-        """What the object is, by the events that the clock covers; None: nothing visible."""
+    def expected_value(self, key, clock):
+        """Return an object's value according to the events that `clock` covers, or None if nothing is visible."""
         events = [event for event in self.events.get(key, ()) if event[0][1] <= clock.get(event[0][0], 0)]
         if not events:
             return None
@@ -201,43 +201,43 @@ class World:
             return body if body[3] is not None else None
         return _sum(events) if key[1] == CELL else _survivors(events)
 
-    def judge(self):
-        """After every step: whoever changed shows what its clock says, and no part of a batch."""
+    def check(self):
+        """Check that each changed replica shows exactly what its version vector covers, and no partial batch."""
         for node, keys in self.dirty.items():
             if not node.readable():
                 continue
             for dot in node.clock.items():
                 if dot in self.inside:
-                    raise Violation(f"{node.name} is inside a batch of {dot[0]}")
+                    raise Violation(f"{node.name} shows a partial batch of {dot[0]}")
             damaged = {value_key(key) for key in node.damaged}
             for key in keys - damaged:
-                shown, meant = node.value(key), self.meaning(key, node.clock)
-                if shown != meant:
-                    raise Violation(f"{node.name} shows {key} as {shown}, its clock means {meant}")
+                shown, expected = node.value(key), self.expected_value(key, node.clock)
+                if shown != expected:
+                    raise Violation(f"{node.name} shows {key} as {shown}, its version vector implies {expected}")
         self.dirty.clear()
 
-    def judge_end(self):
+    def check_final(self):
         top, inside = {}, [node for node in self.nodes.values() if node.state != "left"]
         for node in inside:
             top = join(top, node.clock)
-        meant = {key: self.meaning(key, top) for key in self.events}
-        meant = {key: value for key, value in meant.items() if value is not None}
+        expected = {key: self.expected_value(key, top) for key in self.events}
+        expected = {key: value for key, value in expected.items() if value is not None}
         for node in inside:
-            if node.view() != meant:
-                raise Violation(f"{node.name} ends with {node.view()} instead of {meant}")
+            if node.view() != expected:
+                raise Violation(f"{node.name} ends with {node.view()} instead of {expected}")
             dead = [key for key, row in node.rows.items() if row.dead()]
             if dead:
                 raise Violation(f"{node.name} never collects {dead}")
-        self._judge_missing(top)
+        self._check_missing(top)
 
-    def _judge_missing(self, top):
-        """Nothing is lost in silence."""
+    def _check_missing(self, top):
+        """Check that no event was lost silently."""
         for actor, keys in self.by_dot.items():
             for seq in range(top.get(actor, 0) + 1, max(keys, default=0) + 1):
                 if (actor, seq) in self.lost or seq not in keys:
                     continue
                 if not any(dots.get(actor, 0) >= seq for dots in self.rescue[keys[seq]]):
-                    raise Violation(f"event {actor}, {seq} on {keys[seq]} is lost in silence")
+                    raise Violation(f"event {actor}, {seq} on {keys[seq]} was lost silently")
 
 
 def _sum(events):

@@ -1,23 +1,23 @@
-"""Local operations: a batch of events, each with a fresh dot, on one row each."""
+"""Local operations. A batch is a sequence of events, each with a new dot and each on one row."""
 
 from __future__ import annotations
 
 from .rows import CELL, LATEST, SET, VALUES, Row, below, value_key
 
-STAMP_BITS = 16  # a stamp is milliseconds and a counter of 16 bits
+STAMP_BITS = 16  # a timestamp is milliseconds followed by a 16-bit counter
 
 
 class Writing:
     """The part of a node that writes."""
 
     def can_write(self):
-        """RULE: a joiner, and who leaves or starts over, writes nothing: nobody may be counting on its events."""
+        """RULE: a joining, leaving or resyncing node does not write, because its peers may not wait for its events."""
         return self.state == "member"
 
     def batch(self, operations):
-        """RULE: operations of a batch take effect together, in order: there is no state between them to be seen."""
+        """RULE: the operations of a batch take effect atomically and in order."""
         if not self.can_write() or any(self.hits_damage(op) for op in operations):
-            return  # RULE: a batch that meets a row set aside fails as a whole
+            return  # RULE: a batch that touches a quarantined row fails entirely
         first = dict(self.clock)
         if self.rules.whole_batches:
             for name, *arguments in operations:
@@ -40,7 +40,7 @@ class Writing:
         return (path, kind, tail) in self.damaged
 
     def in_order(self, keys):
-        """The order in which a batch takes rows."""
+        """Return `keys` in the order in which a batch visits them."""
         return sorted(keys)
 
     def next_seq(self):
@@ -61,7 +61,7 @@ class Writing:
                 self.log.pop(dot, None)
 
     def event(self, key, what, body, observed):
-        """One event on one row.  `observed` is what the oracle needs to know of what its author saw."""
+        """Apply one event to one row. `observed` gives the oracle what the author had seen."""
         row, seq = self.rows.get(key) or Row(key[1], {}, None), self.next_seq()
         self.world.record((self.actor, seq), key, what, observed(seq))
         self.put(key, row.touched(self.actor, seq, body(seq)))
@@ -97,8 +97,8 @@ class Writing:
         row = self.rows.get(key)
         if value is None and (row is None or row.dead()):
             return
-        # RULE: a write is stamped after what it replaces and after every register collected so far; a stamp from a
-        # clock that runs ahead therefore reaches no further than the registers it was written to
+        # RULE: a write's timestamp is later than the value it replaces and than every register collected so far. A fast
+        # wall clock therefore affects only the registers that it wrote.
         after = max(self.stamp_floor, row.body[0] if row and self.rules.stamp_after_replaced else -1)
         stamp = max(self.time(), after + 1)
         body = lambda seq: (stamp, self.actor, seq, value)  # noqa: E731
@@ -128,8 +128,11 @@ class Writing:
         self.event(key, "reset", lambda seq: (start, seen(seq), p, n, seen(seq), p, n), lambda seq: cell_seq)
 
     def clear_map(self, path):
-        """RULE: a map has no row of its own.  Removing a field, or clearing, is one batch over all live rows below it:
-        observed-remove, so what was written concurrently survives (registers by their stamp)."""
+        """RULE: a map has no row of its own. Removing a field or clearing the map is one batch over the live rows
+        below.
+
+        It removes only what was observed, so concurrent writes survive. Registers are decided by timestamp.
+        """
         for key in self.in_order(k for k, row in self.rows.items() if below(path, k) and not row.dead()):
             if key[1] == CELL:
                 self._reset_cell(key)

@@ -1,7 +1,7 @@
-"""A model replica with the engine's replica and store beside it: every step is done on both, and compared.
+"""A model node paired with a real `Replica` and `Store`. Every step runs on both, and the results are compared.
 
-The model decides what happens; the engine does the same through `Replica` and `Store`, on a simulated disk that loses
-everything unsynced in a crash.  Actor ids are the model's actor names in eight bytes, so that both order them alike.
+The model decides what happens. The store runs on a simulated disk that loses all unsynced data in a crash. Actor ids
+are the model's actor names in eight bytes, so that both sides order them alike.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from crdtsync.storage.cache import Cache
 from crdtsync.storage.store import Store
 from crdtsync.storage.table.encoding import ROWS, physical
 
+from .lockstep_votes import LockstepVoting
 from .node import Node
 from .rows import CELL, LATEST, SET, covers
 from .translate import (
@@ -34,11 +35,10 @@ from .translate import (
     to_ids,
     to_members,
 )
-from .twin_votes import VotingTwin
 from .world import Violation, World
 
 BUCKET, CLUSTER = "default", 7
-BATCH_BYTES = 16 * 1024  # small segments, so that opening a store is cheap and journals have several
+BATCH_BYTES = 16 * 1024  # small segments, so that opening a store is cheap and the WAL has several
 SMALL = ClusterSettings(value_bytes_max=1024, batch_bytes_max=BATCH_BYTES)
 OUTCOMES = {
     verdicts.STAGED: "more", verdicts.APPLIED: "applied", verdicts.EARLIER_START: "old",
@@ -48,11 +48,11 @@ OUTCOMES = {
 
 
 class Difference(Violation):
-    """Engine and model do not agree."""
+    """The engine and the model disagree."""
 
 
-class Losing(random.Random):
-    """Chance as a disk meets it that keeps nothing of what was not synced."""
+class LoseUnsynced(random.Random):
+    """A random source that makes the simulated disk lose all unsynced data in a crash."""
 
     def choice(self, options):
         return "none" if "none" in options else super().choice(options)
@@ -64,8 +64,8 @@ class Losing(random.Random):
         return low
 
 
-class Ids:
-    """What a store asks of chance: the id of the actor that the model writes under."""
+class ActorIdSource:
+    """A random source that gives the store the id of the model's current actor."""
 
     def __init__(self, node):
         self.node = node
@@ -75,39 +75,39 @@ class Ids:
 
 
 def durable_copy(device):
-    """A new disk with what is durable on another."""
-    copy = SimDisk(Losing())
+    """Return a new disk with the durable contents of `device`."""
+    copy = SimDisk(LoseUnsynced())
     copy.files = {name: SimFile(bytes(file.platter)) for name, file in device.files.items()}
     copy.map.copy_from(device.map)
     return copy
 
 
-class Pair(World):
-    """A world of twins.  `chance` decides when they write checkpoints, apart from the schedule."""
+class LockstepWorld(World):
+    """A world of lockstep nodes. `chance` decides when they checkpoint, independently of the schedule."""
 
-    ALL_EVERY = 20  # steps between comparisons of those, too, that should not have changed
+    ALL_EVERY = 20  # steps between comparisons that include the unchanged nodes
 
     def __init__(self, rng, count, rules=None, node_class=None):
         self.chance = random.Random(count)
-        self.judged = self.compared = 0
-        super().__init__(rng, count, rules, Twin)
+        self.checks = self.compared = 0
+        super().__init__(rng, count, rules, LockstepNode)
 
-    def judge(self):
-        self.judged += 1
+    def check(self):
+        self.checks += 1
         changed = dict(self.dirty)
-        super().judge()
-        for node in self.nodes.values() if self.judged % self.ALL_EVERY == 0 else changed:
+        super().check()
+        for node in self.nodes.values() if self.checks % self.ALL_EVERY == 0 else changed:
             node.compare(changed.get(node, ()))
             self.compared += 1
 
 
-class Twin(VotingTwin, Node):
-    """A model node that drags an engine along."""
+class LockstepNode(LockstepVoting, Node):
+    """A model node that repeats every step on a real store and `Replica`."""
 
     def __init__(self, name, world):
-        self.device = SimDisk(Losing())
+        self.device = SimDisk(LoseUnsynced())
         self.world, self.name, self.actor = world, name, name
-        self.born = name  # actor of the time before publication
+        self.born = name  # the actor used while the store is private
         bounds = {"segment_bytes": 2 * BATCH_BYTES, "cache_bytes_max": 2000, "slice_rows": 3}
         self.config = Config(name=name, cluster=SMALL, **bounds).validate()
         self.copy = None
@@ -116,15 +116,20 @@ class Twin(VotingTwin, Node):
         self.starts = self.store.identity.start
         self.sync()
 
-    # ---- lives ----
+    # ---- incarnations ----
 
     def boot(self):
         self.device.next_process()
         self.store = Store.open(
-            None, self.config, disk=self.device, maps=lambda: self.device.map, random=Ids(self), now_ms=self.now_ms
+            None,
+            self.config,
+            disk=self.device,
+            maps=lambda: self.device.map,
+            random=ActorIdSource(self),
+            now_ms=self.now_ms,
         )
         self.replica = Replica(self.store, self.config)
-        self.decoded = {}  # (row key, image) -> (key, Row): indexes of actors mean the same throughout a life
+        self.decoded = {}  # (row key, encoded row) -> (key, Row); actor indexes are stable within an incarnation
 
     def now_ms(self):
         return max(self.world.now + self.world.skew[self.name], 0)
@@ -157,15 +162,15 @@ class Twin(VotingTwin, Node):
         assert self.store.identity.start == start
         super().raise_start(start)
 
-    def keep_copy(self):
-        super().keep_copy()
+    def take_backup(self):
+        super().take_backup()
         self.copy = durable_copy(self.device)
 
-    def become_copy(self):
+    def restore_backup(self):
         self.store.abandon()
         kept = durable_copy(self.copy)
         self.device = kept
-        super().become_copy()
+        super().restore_backup()
 
     # ---- local operations ----
 
@@ -184,7 +189,7 @@ class Twin(VotingTwin, Node):
         return sorted(keys, key=self.engine_key)
 
     def engine_key(self, key):
-        """The row key of a model's key in this store."""
+        """Return this store's row key for a model key."""
         held = place(key[0], key[1])
         if key[1] == CELL:
             actors = self.store.core.actors
@@ -198,7 +203,7 @@ class Twin(VotingTwin, Node):
     def open_transfer(self, base):
         transfer = super().open_transfer(base)
         transfer.engine = self.replica.open_transfer(BUCKET, to_ids(base))
-        self.agree("serves", transfer.engine is not None, True)
+        self.assert_same("serves", transfer.engine is not None, True)
         return transfer
 
     def next_part(self, transfer, limit):
@@ -206,34 +211,35 @@ class Twin(VotingTwin, Node):
         if not transfer.engine.done:
             transfer.last = transfer.engine.next_part(limit)
         part.engine = transfer.last
-        self.agree("last part", part.engine.last, part.last)
+        self.assert_same("last part", part.engine.last, part.last)
         return part
 
-    def takes_from(self, part):
+    def accepts_from(self, part):
         self.replica.later_start(part.sender, part.start)
-        return super().takes_from(part)
+        return super().accepts_from(part)
 
     def receive(self, part, staged):
-        if not self.takes():
+        if not self.accepts_deltas():
             return super().receive(part, staged)
-        scan = self.ended_by(part) if part.last else None
+        scan = self.snapshot_ended_by(part) if part.last else None
         if staged.engine is None:
             staged.engine = Incoming()
         if scan:
             staged.engine.scan_clock = to_ids(scan.t0)
         verdict = self.replica.receive(part.engine, staged.engine)
         outcome = super().receive(part, staged)
-        if not (verdict == verdicts.STAGED and outcome == "old"):  # the engine judges an evicted sender at the end
-            self.agree("verdict", OUTCOMES[verdict], outcome)
+        # the engine rejects an evicted sender only at the end
+        if not (verdict == verdicts.STAGED and outcome == "old"):
+            self.assert_same("verdict", OUTCOMES[verdict], outcome)
         return outcome
 
-    # ---- long transfers ----
+    # ---- snapshot transfers ----
 
-    def read_on(self, scan, limit):
-        """Objects as the engine reads them, each from state that it makes durable first."""
+    def read_snapshot(self, scan, limit):
+        """Read objects in the engine's order. The engine syncs before it reads, so the model does too."""
         after = scan.after[0] if scan.after else b""
         served = self.replica.open_scan(BUCKET, after, to_ids(scan.t0))
-        self.agree("scans", served is not None, True)
+        self.assert_same("scans", served is not None, True)
         self.sync()
         parts, keys = [], []
         while len(parts) < limit and not served.done:
@@ -242,28 +248,28 @@ class Twin(VotingTwin, Node):
         return {key: self.rows[key] for key in keys}, (parts[-1].scan_next, parts), served.done
 
     def unpacked(self, packed):
-        """Rows of a part in the model's terms."""
+        """Convert the rows of a chunk to model rows."""
         plain = kernels.rows_unpack(packed.count, packed.keys, packed.images, len(packed.actors))
         return [model_row(key, image, packed.actors, self.born) for key, image in plain]
 
     def stage(self, scan, read):
         taken = super().stage(scan, read)
-        taken.parts, taken.news = [*getattr(scan, "parts", ()), *read[1][1]], read[1][1]
+        taken.parts, taken.new_parts = [*getattr(scan, "parts", ()), *read[1][1]], read[1][1]
         return taken
 
     def keep_scan(self, scan):
         super().keep_scan(scan)
-        self.stage_parts(scan.news, Incoming())
+        self.stage_parts(scan.new_parts, Incoming())
 
     def stage_parts(self, parts, incoming):
         for part in parts:
-            self.agree("scan", self.replica.receive_scan(part, incoming), verdicts.STAGED)
+            self.assert_same("scan", self.replica.receive_scan(part, incoming), verdicts.STAGED)
 
     def drop_scan(self):
         super().drop_scan()
         self.store.staging.drop(BUCKET)
 
-    # ---- getting in ----
+    # ---- join and full resync ----
 
     def write_rescue(self, clock):
         super().write_rescue(clock)
@@ -280,28 +286,30 @@ class Twin(VotingTwin, Node):
             self.store.identity.publish(CLUSTER)
         super().publish()
 
-    def stage_entry(self, entry, part):
-        super().stage_entry(entry, part)
-        staged = entry.transfer.staged
+    def stage_bootstrap(self, attempt, part):
+        super().stage_bootstrap(attempt, part)
+        staged = attempt.transfer.staged
         if staged.engine is None:
             staged.engine = []
-        if part.engine not in staged.engine:  # asked again when the reply was lost
+        if part.engine not in staged.engine:  # the chunk is requested again if the reply was lost
             staged.engine.append(part.engine)
 
-    def take_in(self, entry, part):
+    def apply_bootstrap(self, attempt, part):
         incoming, over = Incoming(joining=True), self.store.resync.is_pending(BUCKET)
-        if entry.scan:
-            self.stage_parts(entry.scan.parts, incoming)
-        got = [self.replica.receive(part, incoming) for part in entry.transfer.staged.engine]
-        super().take_in(entry, part)
-        self.agree("entry", got, [verdicts.STAGED] * (len(got) - 1) + [verdicts.APPLIED])
-        self.agree("rescue", self.replica.last_applied.rescued, self.rescued if over else 0)
+        if attempt.scan:
+            self.stage_parts(attempt.scan.parts, incoming)
+        got = [self.replica.receive(part, incoming) for part in attempt.transfer.staged.engine]
+        super().apply_bootstrap(attempt, part)
+        self.assert_same("entry", got, [verdicts.STAGED] * (len(got) - 1) + [verdicts.APPLIED])
+        self.assert_same("rescue", self.replica.last_applied.rescued, self.rescued if over else 0)
 
     def rewrite(self, writes, stamp_floor):
         Node.batch(self, writes)
-        self.agree("restamped", self.store.rebase.restamp(BUCKET, [actor_id(self.born)], stamp_floor), len(writes))
+        self.assert_same(
+            "restamped", self.store.rebase.restamp(BUCKET, [actor_id(self.born)], stamp_floor), len(writes)
+        )
 
-    # ---- damage ----
+    # ---- corruption ----
 
     def damage(self, key):
         rowkey = self.engine_key(key)
@@ -322,16 +330,16 @@ class Twin(VotingTwin, Node):
         part = server.replica.open_transfer(BUCKET, to_ids(self.clock)).next_part()
         verdict = self.replica.receive_repair(keys, rows, part, Incoming())
         outcome = super().repair(server)
-        self.agree("repair", OUTCOMES[verdict], outcome)
+        self.assert_same("repair", OUTCOMES[verdict], outcome)
         return outcome
 
-    # ---- announcements, members, collection ----
+    # ---- heartbeats, members, garbage collection ----
 
-    def takes_word(self, word):
-        taken = super().takes_word(word)
+    def accepts_heartbeat(self, heartbeat):
+        taken = super().accepts_heartbeat(heartbeat)
         if taken:
-            self.agree("start heard", self.replica.later_start(word.author, word.start), True)
-            self.replica.hear(BUCKET, word.author, to_ids(word.clock), to_members(word.members))
+            self.assert_same("start heard", self.replica.later_start(heartbeat.author, heartbeat.start), True)
+            self.replica.hear(BUCKET, heartbeat.author, to_ids(heartbeat.clock), to_members(heartbeat.members))
         return taken
 
     def learn_records(self, members):
@@ -354,7 +362,7 @@ class Twin(VotingTwin, Node):
 
     # ---- comparing ----
 
-    def agree(self, what, engine, model):
+    def assert_same(self, what, engine, model):
         if engine != model:
             raise Difference(f"{self.name}, {what}: engine {engine}, model {model}")
 
@@ -365,13 +373,13 @@ class Twin(VotingTwin, Node):
         return found
 
     def read(self, key):
-        """What a handle of the engine shows."""
+        """Return the value that a handle would read from the store."""
         held, bucket = place(key[0], key[1]), self.store.buckets.get(BUCKET)
         rows = [] if bucket is None else [row for row in bucket.scan(held.prefix) if not kernels.row_dead(row[1])]
         return TYPES[held.code].value(rows, len(held.prefix))
 
-    def meant(self, key):
-        """The same by the model."""
+    def model_value(self, key):
+        """Return the model's value in the same form as `read`."""
         value = self.value(key)
         if key[1] == CELL:
             return value or 0
@@ -382,27 +390,27 @@ class Twin(VotingTwin, Node):
         return sorted({payload for _, payload in value or ()})
 
     def compare(self, keys=()):
-        """Everything that both have; of objects the values that readers see, too."""
+        """Compare all state that both sides have, and the visible values of the objects in `keys`."""
         store, bucket = self.store, self.store.buckets.get(BUCKET)
         rows = [] if bucket is None else bucket.all_rows(skip_damaged=True)
         held = dict(self.decode(row) for row in rows)
         if held != self.rows:
             for key in sorted(held.keys() | self.rows.keys()):
-                self.agree(f"row {key}", held.get(key), self.rows.get(key))
+                self.assert_same(f"row {key}", held.get(key), self.rows.get(key))
         named = lambda clock: {actor_name(actor) if actor else self.born: seq for actor, seq in clock.items()}  # noqa: E731
-        self.agree("clock", named(store.buckets.clock(BUCKET)), self.clock)
-        self.agree("synced clock", named(store.buckets.synced_clock(BUCKET)), self.disk["clock"])
-        self.agree("floor", named(store.buckets.floor(BUCKET)), self.floor)
-        self.agree("stamp floor", store.buckets.stamp_floor(BUCKET), self.stamp_floor)
-        told = {node: (record.epoch, record.state) for node, record in store.identity.members().items()}
+        self.assert_same("clock", named(store.buckets.clock(BUCKET)), self.clock)
+        self.assert_same("synced clock", named(store.buckets.synced_clock(BUCKET)), self.disk["clock"])
+        self.assert_same("floor", named(store.buckets.floor(BUCKET)), self.floor)
+        self.assert_same("stamp floor", store.buckets.stamp_floor(BUCKET), self.stamp_floor)
+        stored = {node: (record.epoch, record.state) for node, record in store.identity.members().items()}
         if self.private is None:
-            self.agree("members", told, {node: (e, STATES[rank]) for node, (e, rank) in self.members.items()})
-        self.agree("damaged", len(store.buckets.damaged(BUCKET)), len(self.damaged))
+            self.assert_same("members", stored, {node: (e, STATES[rank]) for node, (e, rank) in self.members.items()})
+        self.assert_same("damaged", len(store.buckets.damaged(BUCKET)), len(self.damaged))
         announced = self.replica.announced.get(BUCKET, {})
         theirs = {node: named(clock) for node, clock in announced.items()}
-        self.agree("announced", theirs, {node: clock for node, (_, clock) in self.announced.items()})
+        self.assert_same("announced", theirs, {node: clock for node, (_, clock) in self.announced.items()})
         if not self.damaged:
             for key in keys:
-                self.agree(f"value of {key}", self.read(key), self.meant(key))
+                self.assert_same(f"value of {key}", self.read(key), self.model_value(key))
         staging = store.staging.progress(BUCKET)
-        self.agree("scan", staging and named(staging[0]), self.scan and self.scan.t0)
+        self.assert_same("scan", staging and named(staging[0]), self.scan and self.scan.t0)
