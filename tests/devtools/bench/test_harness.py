@@ -348,8 +348,8 @@ def read_proc_file(path: Path) -> bytes:
         return b""
 
 
-def test_readme_table_matches_the_generated_format() -> None:
-    text = (Path(__file__).parents[3] / "README.md").read_text()
+def test_benchmarks_page_has_the_generated_table() -> None:
+    text = (Path(__file__).parents[3] / "docs/benchmarks.md").read_text()
     table = text.partition(BEGIN)[2].partition(END)[0]
     table = re.sub(r"`, size full, \w+ samples?\)", "`)", table)  # added where a full-size run decides a target
     written = block([]).partition(BEGIN)[2].partition(END)[0]
