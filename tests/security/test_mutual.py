@@ -106,7 +106,7 @@ def test_acceptor_refuses_a_name_that_is_not_in_the_certificate(tmp_path: Path, 
     with closing([open_node(write(tmp_path / "1", node_pair("n1")))]) as (node,):
         claim_name("n3")
         reported = join_fails(write(tmp_path / "2", node_pair("n2")), node.address)
-        assert "the certificate is for node 'n2', and the name told is 'n3'" in reported
+        assert "the certificate is for node 'n2', but the node calls itself 'n3'" in reported
         assert node.status()["counters"]["refused_identity"] >= 1
         assert node.members() == {} and node.status()["peers"] == {}
 
