@@ -1,4 +1,4 @@
-"""Stable is what every member is known to hold."""
+"""The stable version vector is what every member is known to have."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ CLOCKS = st.lists(st.dictionaries(st.integers(0, 4), st.integers(1, 6)), min_siz
 
 
 @given(CLOCKS)
-def test_every_clock_covers_it_and_no_later_event(clocks: list[dict[int, int]]) -> None:
+def test_stable_vector_is_the_greatest_that_all_vectors_cover(clocks: list[dict[int, int]]) -> None:
     result = stable(clocks, range(5))
     assert all(covers(clock, result) for clock in clocks)
     for actor in range(5):
@@ -20,10 +20,10 @@ def test_every_clock_covers_it_and_no_later_event(clocks: list[dict[int, int]]) 
         assert not all(covers(clock, later) for clock in clocks)
 
 
-def test_a_member_not_heard_holds_everything_back() -> None:
+def test_member_without_a_reported_vector_makes_nothing_stable() -> None:
     assert stable([{1: 5}, {}], [1]) == {}
     assert stable([], [1]) == {}
 
 
-def test_only_the_actors_asked_for() -> None:
+def test_result_has_only_the_requested_actors() -> None:
     assert stable([{1: 5, 2: 3}, {1: 4, 2: 9}], [2, 3]) == {2: 3}

@@ -12,7 +12,7 @@ CLOCKS = st.dictionaries(st.integers(0, 4), st.integers(1, 6))
 
 
 @given(st.lists(CLOCKS, min_size=1, max_size=4))
-def test_join_is_a_join(clocks: list[dict[int, int]]) -> None:
+def test_join_obeys_the_lattice_laws(clocks: list[dict[int, int]]) -> None:
     check_join_laws(join, clocks)
 
 
@@ -29,18 +29,18 @@ def test_missing_is_what_the_join_adds(x: dict[int, int], y: dict[int, int]) -> 
 
 
 @given(CLOCKS, CLOCKS)
-def test_merged_is_the_join_and_one_of_the_two_where_it_can_be(x: dict[int, int], y: dict[int, int]) -> None:
+def test_merged_is_the_join_and_reuses_an_argument_if_possible(x: dict[int, int], y: dict[int, int]) -> None:
     found = merged(x, y)
     assert found == join(x, y)
     assert (found is x) == covers(x, y)
     assert (found is y) == (x is y or (covers(y, x) and not covers(x, y)))
 
 
-def test_absent_is_zero() -> None:
+def test_absent_actor_counts_as_zero() -> None:
     assert covers({}, {}) and not covers({}, {1: 1})
     assert covers({}, {1: 0}) and missing({}, {1: 0}) == {} and join({}, {1: 0}) == {}
 
 
-def test_arguments_stay_as_they_are() -> None:
+def test_join_does_not_mutate_its_arguments() -> None:
     x, y = {1: 1}, {1: 2, 2: 1}
     assert join(x, y) == {1: 2, 2: 1} and x == {1: 1} and y == {1: 2, 2: 1}

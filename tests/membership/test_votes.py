@@ -1,4 +1,4 @@
-"""Votes read off a member list: who is bound, what may be voted for, and what is carried."""
+"""Voting rules over a member list: which members are bound, what they may vote for, and which proposals pass."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def voted(known: Members, voter: str, proposer: str) -> Members:
     return known | {voter: votes.with_ballot(known[voter], known[proposer].ballot)}
 
 
-def test_more_than_half_of_all_counted_carry_a_proposal() -> None:
+def test_proposal_passes_with_a_majority_of_counted_nodes() -> None:
     known = proposed(members("a", "b", "c", "d", "e"), "a", "e")
     ballot = votes.proposal(known, "a")
     assert ballot is not None
@@ -34,10 +34,10 @@ def test_more_than_half_of_all_counted_carry_a_proposal() -> None:
         known = voted(known, voter, "a")
         assert votes.carried(known, ballot) is carried
     assert votes.voters(known, ballot) == ["a", "b", "c"]
-    assert votes.electable(known, "e") is None  # nobody votes itself out
+    assert votes.electable(known, "e") is None  # the victim does not vote
 
 
-def test_a_voter_votes_for_nothing_else_until_the_victim_is_out() -> None:
+def test_voter_is_bound_until_the_victim_is_evicted() -> None:
     known = voted(proposed(members("a", "b", "c"), "a", "b"), "c", "a")
     known = proposed(known, "b", "a")
     assert votes.binding(known, "c") == known["a"].ballot
@@ -50,14 +50,14 @@ def test_a_voter_votes_for_nothing_else_until_the_victim_is_out() -> None:
 @pytest.mark.parametrize(
     "fields", [{"state": LEFT}, {"state": EVICTED}, {"epoch": 2, "state": JOINING, "ballot": None}]
 )
-def test_a_proposer_that_is_out_binds_nobody(fields: dict[str, object]) -> None:
+def test_removed_or_rejoining_proposer_binds_nobody(fields: dict[str, object]) -> None:
     known = voted(proposed(members("a", "b", "c"), "a", "b"), "c", "a")
     known = with_record(known, "a", **fields)
     assert votes.binding(known, "c") is None
     assert votes.proposal(known, "a") is None
 
 
-def test_a_vote_is_for_the_list_that_the_proposer_has() -> None:
+def test_vote_requires_the_proposers_configuration() -> None:
     before = members("a", "b", "c")
     known = proposed(before, "a", "b")
     joined = known | {"d": MemberRecord("d", 1, JOINING)}
@@ -68,25 +68,25 @@ def test_a_vote_is_for_the_list_that_the_proposer_has() -> None:
     assert votes.config_of(with_record(known, "a", address="elsewhere:1")) == votes.config_of(known)
 
 
-def test_a_proposer_that_asks_again_for_the_same_may_be_voted_for_again() -> None:
+def test_repeated_proposal_may_be_voted_for_again() -> None:
     known = voted(proposed(members("a", "b", "c"), "a", "b"), "c", "a")
     again = proposed(known, "a", "b")
     assert votes.electable(again, "c") == again["a"].ballot != known["a"].ballot
-    other = proposed(known, "a", "c")  # as far as c knows the first may have been carried
+    other = proposed(known, "a", "c")  # as far as c knows, the first proposal may have passed
     assert votes.electable(other | {"d": MemberRecord("d", 1, MEMBER)}, "c") is None
 
 
-def test_only_a_list_from_after_a_proposal_says_that_it_was_given_up() -> None:
+def test_only_a_newer_record_shows_that_a_proposal_was_withdrawn() -> None:
     known = proposed(members("a", "b", "c"), "a", "b")
     ballot, own = known["a"].ballot, known["a"]
     assert ballot is not None
-    assert not votes.given_up(members("a")["a"], ballot)  # from before
+    assert not votes.given_up(members("a")["a"], ballot)  # older than the proposal
     assert not votes.given_up(own, ballot)
     assert votes.given_up(votes.with_ballot(own, None), ballot)
     assert votes.given_up(msgspec.structs.replace(own, start=own.start + 1, revision=0), ballot)
 
 
-def test_records_are_ordered_whole_and_expiry_is_below_membership() -> None:
+def test_records_merge_as_a_unit_and_expired_ranks_below_member() -> None:
     record = members("a")["a"]
     later = votes.propose(members("a", "b"), record, "b")
     assert join_members({"a": later}, [record]) == {"a": later} == join_members({"a": record}, [later])

@@ -1,6 +1,7 @@
-"""A few nodes in one process under virtual time: real stores in memory, real engines and driver, a perfect network.
+"""An in-process cluster on virtual time: real in-memory stores, real engines and driver, and a simulated network.
 
-Nothing here is random but what the engines are given.  Links can be cut, nodes killed, copied and started again.
+The only randomness is the engines' seeded generators. Links can be cut, and nodes killed, copied and restarted. No
+sockets are opened: addresses are only names.
 """
 
 from __future__ import annotations
@@ -24,34 +25,34 @@ from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.wal.disk import MemoryDisk
 from crdtsync.transport.wire import decode, encode
 
-DELAY = 0.001  # s that a message takes
-FLUSH = 0.005  # s after which what happened is on the disk
+DELAY = 0.001  # seconds that a message takes
+FLUSH = 0.005  # seconds until a write is durable
 WALL_START = 1_700_000_000_000
 BUCKET = "default"
-SPARSE = {"full_mesh_max": 1, "fan_out": 1}  # settings with which more than four members are not all linked
+SPARSE = {"full_mesh_max": 1, "fan_out": 1}  # with these settings, more than four members are not fully connected
 TABLES = ("meta", "actors", "buckets", "rows", "log", "dead", "answers", "deletions")
 
 
 def row_key(name: str, element: str) -> bytes:
-    """The row of a short text in an OR-Set."""
+    """Return the row key of a short string in an OR-Set."""
     return name.encode() + b"\0o" + encode_value(element)
 
 
 def shown(key: bytes) -> str:
-    """set/element"""
+    """Format a row key as "set/element"."""
     name, _, element = key.partition(b"\0o")
     return f"{name.decode()}/{decode_value(element)}"
 
 
 class Node:
-    """A machine: its disk, and the process that runs on it, if one does."""
+    """A machine: its disk and, while it is up, its process."""
 
     def __init__(self, cluster: Cluster, name: str, disk: MemoryDisk, table: MemoryMap, /, **settings: object) -> None:
         self.cluster, self.name, self.machine = cluster, name, name
         self.disk, self.table, self.settings = disk, table, settings
         self.boots = 0
         self.up = self.flushing = False
-        self.stays = False  # whether it is found where it was when it is started again
+        self.stays = False  # whether it keeps its address across restarts
         self.address = ""
         self.dialled: list[str] = []
         self.events: list[tuple[str, dict[str, object]]] = []
@@ -81,14 +82,14 @@ class Node:
         self.cluster.wake(self)
 
     def kill(self) -> None:
-        """The process ends at once."""
+        """Stop the process without a shutdown."""
         self.up = False
         self.cluster.listening.pop(self.address, None)
         for link in list(self.links):
             self.cluster.close(link)
         self.store.abandon()
 
-    # -- the Network that effects go to
+    # -- the Network interface, called by the driver
     def connect(self, address: str) -> None:
         self.dialled.append(address)
         self.cluster.at(DELAY, lambda: self.cluster.dial(self, address))
@@ -98,15 +99,15 @@ class Node:
 
     def disconnect(self, link: int, reason: str = "") -> None:
         if link in self.links:
-            self.cluster.close(link, told=self)
+            self.cluster.close(link, closed_by=self)
 
-    # -- a user
+    # -- user operations
     def write(self, change: Callable[..., None]) -> None:
         assert self.engine.writable, f"{self.name} is {self.engine.state}"
         self.store.transact(BUCKET, change)
 
     def add(self, name: str, element: str = "x") -> None:
-        """Put an element into an OR-Set, by the row."""
+        """Add an element to an OR-Set by writing its row directly."""
         key = row_key(name, element)
         self.write(lambda txn: txn.put(key, kernels.presence_add(txn.get(key), *txn.next_event())))
 
@@ -115,11 +116,11 @@ class Node:
         self.write(lambda txn: txn.put(key, kernels.presence_remove(txn.get(key), *txn.next_event())))
 
     def damage(self, name: str, element: str) -> None:
-        """Damage the row of a set's element."""
+        """Corrupt the row of a set element."""
         self.damage_row(row_key(name, element))
 
     def damage_row(self, wanted: bytes) -> None:
-        """Flip a bit of a row on the disk, and let nothing be remembered of it."""
+        """Flip a bit of a row on disk, clear the cache, and read the row so that it is quarantined."""
         self.store.checkpoint()
         rows = self.table.database("rows")
         key = next(key for key in rows if key.endswith(wanted))
@@ -131,19 +132,19 @@ class Node:
             bucket.get(wanted)
         except RowDamaged:
             return
-        raise AssertionError("the damage was not noticed")
+        raise AssertionError("the corruption was not detected")
 
     def rows(self) -> list[tuple[bytes, bytes]]:
         bucket = self.store.buckets.get(BUCKET)
         return [] if bucket is None else bucket.scan(b"", b"", 10**6)
 
     def live(self) -> list[str]:
-        """Names of the sets that hold something, with their elements."""
+        """Return the live elements as sorted "set/element" strings."""
         return sorted(shown(key) for key, image in self.rows() if not kernels.row_dead(image))
 
 
 class Cluster:
-    """The world: time, links, cuts."""
+    """The simulated world: time, links and partitions."""
 
     def __init__(self, **settings: object) -> None:
         self.now = 100.0
@@ -151,11 +152,11 @@ class Cluster:
         self.nodes: dict[str, Node] = {}
         self.listening: dict[str, Node] = {}
         self.cuts: set[frozenset[str]] = set()
-        self.ends: dict[int, Node] = {}  # link -> who holds this end
+        self.ends: dict[int, Node] = {}  # link -> the node at this end
         self.sent: list[tuple[str, str, Message]] = []
-        self.rate = float("inf")  # bytes/s that a link carries each way
-        self.most_queued = 0  # bytes that have waited on one link, each way, at the most
-        self._free: dict[int, float] = {}  # link -> when all that was sent on it has left
+        self.rate = float("inf")  # bytes/s per link and direction
+        self.most_queued = 0  # peak bytes queued on one link in one direction
+        self._free: dict[int, float] = {}  # link -> when its send queue will be empty
         self.lose: Callable[[str, str, Message], bool] = lambda sender, receiver, message: False
         self._events: list[tuple[float, int, Callable[[], None]]] = []
         self._wakes: dict[str, float] = {}
@@ -170,12 +171,12 @@ class Cluster:
         return self._ports
 
     def node(self, name: str, **settings: object) -> Node:
-        """A new machine with an empty disk."""
+        """Add a machine with an empty disk."""
         node = self.nodes[name] = Node(self, name, MemoryDisk(), MemoryMap(), **(self.settings | settings))
         return node
 
     def copy(self, name: str, new: str) -> Node:
-        """A copy of a machine's disk, as of now; its process has the old name."""
+        """Add a machine with a copy of another's disk. Its process uses the original's node name."""
         original = self.nodes[name]
         disk, table = MemoryDisk(), MemoryMap()
         disk.files = {name: bytearray(content) for name, content in original.disk.files.items()}
@@ -229,10 +230,10 @@ class Cluster:
         self.now = end
 
     def until(self, condition: Callable[[], bool], seconds: float = 60.0) -> None:
-        """Let time pass until something is so; AssertionError after `seconds`."""
+        """Advance time until `condition` holds. Raises AssertionError after `seconds`."""
         end = self.now + seconds
         while not condition():
-            assert self.now < end, "it did not come about"
+            assert self.now < end, "timed out waiting for the condition"
             self.run(0.01)
 
     # -- links
@@ -277,13 +278,13 @@ class Cluster:
         self.at(left - self.now + DELAY, arrive)
         return True
 
-    def close(self, link: int, told: Node | None = None) -> None:
-        """End a link; both ends hear of it, but for the one that asked."""
+    def close(self, link: int, closed_by: Node | None = None) -> None:
+        """Close a link and notify both ends, except `closed_by`."""
         near = self.ends.pop(link, None)
         if near is None:
             return
         far = near.links.pop(link, None)
-        if near is not told and near.up:
+        if near is not closed_by and near.up:
             near.engine.link_down(link, self.now)
             self.settle(near)
         if far is not None:
@@ -304,12 +305,12 @@ class Cluster:
     def heal(self) -> None:
         self.cuts.clear()
 
-    # -- judging
+    # -- checks
     def up(self) -> list[Node]:
         return [node for node in self.nodes.values() if node.up]
 
     def equal(self, *names: str) -> bool:
-        """Whether all of them hold the same, in meaning and in clocks."""
+        """Return whether the named nodes (by default, all that are up) have equal digests and version vectors."""
         nodes = [self.nodes[name] for name in names] or self.up()
         states = [
             ({b: node.store.buckets.clock(b) for b in node.store.buckets.names()}, node.store.buckets.digest())
@@ -322,18 +323,20 @@ def linked(one: Node, two: Node) -> bool:
     return two.name in {peer.node for peer in one.engine.ctx.ready_peers()}
 
 
-def no_room(monkeypatch: pytest.MonkeyPatch, node: Node, verb: str, told: Callable[..., bool], seconds: float) -> None:
-    """A full disk: a verb of the store is refused for some seconds from its first use on, where `told` says so."""
-    part = node.store.installer if verb == "replace" else node.store.identity
-    call, since = getattr(part, verb), list[float]()
+def no_room(
+    monkeypatch: pytest.MonkeyPatch, node: Node, method: str, matches: Callable[..., bool], seconds: float
+) -> None:
+    """Simulate a full disk: calls of a store method that satisfy `matches` fail for `seconds` from the first one."""
+    part = node.store.installer if method == "replace" else node.store.identity
+    call, since = getattr(part, method), list[float]()
 
     def refused(*args: object) -> object:
-        if not told(*args):
+        if not matches(*args):
             return call(*args)
         since.append(node.cluster.now)
-        assert len(since) < 1000, "it is tried without a break"
+        assert len(since) < 1000, "the call is retried in a busy loop"
         if node.cluster.now < since[0] + seconds:
             raise DiskFull("no room")
         return call(*args)
 
-    monkeypatch.setattr(part, verb, refused)
+    monkeypatch.setattr(part, method, refused)

@@ -1,7 +1,8 @@
-"""Cluster stories as text: commands and what they print.
+"""Cluster scenarios ("stories") as text: commands and their output.
 
-A story is a list of blocks: commands, a line of dashes, what they print, an empty line.  Lines that begin with # are
-comments.  Waiting commands let virtual time pass until something is so, and fail after a minute of it.
+A story is a list of blocks separated by empty lines. A block has commands, a line of dashes, and their output. Lines
+that begin with # are comments. Commands that wait advance virtual time until a condition holds, and fail after a
+minute.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ RULER = "----"
 
 
 def play(text: str) -> str:
-    """The story with what its commands print now."""
+    """Run a story and return its text with the current output."""
     story, out = Story(), []
     for block in text.strip().split("\n\n"):
         lines = block.split("\n")
@@ -33,17 +34,17 @@ def play(text: str) -> str:
 
 
 class Story:
-    """One cluster and the commands it knows."""
+    """The command interpreter for one cluster."""
 
     def __init__(self) -> None:
         self.cluster = Cluster()
 
     def command(self, line: str) -> list[str]:
-        """Carry out one line; gives what it prints."""
-        verb, *words = line.split()
+        """Run one command and return its output lines."""
+        name, *words = line.split()
         plain = [word for word in words if "=" not in word]
         named = dict(word.split("=", 1) for word in words if "=" in word)
-        do: Callable[..., list[str] | None] = getattr(self, "do_" + verb.rstrip("?"))
+        do: Callable[..., list[str] | None] = getattr(self, "do_" + name.rstrip("?"))
         try:
             return do(*plain, **named) or []
         except CrdtsyncError as error:
@@ -54,7 +55,7 @@ class Story:
 
     # -- processes
     def do_start(self, machine: str, join: str = "", **settings: str) -> None:
-        """start NODE [join=NODE,NODE] [setting=value]: a new machine, or the process of a stopped one again."""
+        """start NODE [join=NODE,NODE] [setting=value]: start a new machine, or restart a stopped one."""
         node = self.cluster.nodes.get(machine) or self.cluster.node(machine)
         plain: dict[str, Any] = {key: _number(value) for key, value in settings.items()}
         if "evict_after" in plain:
@@ -64,7 +65,7 @@ class Story:
         node.start(**plain)
 
     def _address(self, name: str) -> str:
-        """Where a node is, or will be: nodes may be named before they are started."""
+        """Return a node's address, assigning one if the node has not started yet."""
         node = self.cluster.nodes.get(name) or self.cluster.node(name)
         node.address = node.address or f"127.0.0.1:{self.cluster.fresh_port()}"
         return node.address
@@ -73,7 +74,7 @@ class Story:
         self._node(name).kill()
 
     def do_copy(self, name: str, new: str) -> None:
-        """copy NODE NEW: the directory of NODE as it is now, for a process that takes itself for NODE."""
+        """copy NODE NEW: copy NODE's data directory to a new machine, which will also identify as NODE."""
         self.cluster.copy(name, new)
 
     def do_wipe(self, name: str) -> None:
@@ -83,7 +84,7 @@ class Story:
 
     # -- network
     def do_cut(self, one: str, *others: str) -> None:
-        """cut A B: no way between A and B;  cut A: between A and everybody."""
+        """cut A B: partition A from B. cut A: partition A from all other nodes."""
         for other in others or [name for name in self.cluster.nodes if name != one]:
             self.cluster.cut(one, other)
 
@@ -91,7 +92,7 @@ class Story:
         self.cluster.heal()
 
     def do_lose(self, sender: str, receiver: str, kind: str, count: str = "1") -> None:
-        """lose A B Part 2: the next two of A's Parts for B do not arrive."""
+        """lose A B Part 2: drop the next two Part messages from A to B."""
         left, wanted = [int(count)], getattr(messages, kind)
 
         def lose(one: str, two: str, message: messages.Message) -> bool:
@@ -138,22 +139,22 @@ class Story:
         self.cluster.run(float(seconds))
 
     def do_wait(self, name: str, state: str) -> list[str]:
-        """wait NODE STATE: until the node says so."""
+        """wait NODE STATE: wait until the node is in that state."""
         self._until(lambda: self._node(name).engine.state == state)
         return [f"{name} {state}"]
 
     def do_settle(self, *names: str) -> list[str]:
-        """settle [NODE ...]: until these (all that are up) are equal."""
+        """settle [NODE ...]: wait until these nodes (by default, all that are up) are equal."""
         self._until(lambda: self.cluster.equal(*names))
         return ["equal"]
 
     def do_collected(self, *names: str) -> list[str]:
-        """collected NODE ...: until no dead row is left there."""
+        """collected NODE ...: wait until these nodes have no tombstones."""
         self._until(lambda: all(self._dead(name) == 0 for name in names))
         return ["no dead rows"]
 
     def do_parts(self, receiver: str, count: str) -> None:
-        """parts NODE COUNT: until the node has taken COUNT parts of a long transfer."""
+        """parts NODE COUNT: wait until the node has received COUNT chunks of a snapshot."""
         asked = lambda: self._node(receiver).engine.transfers.asked.get(BUCKET)  # noqa: E731
         self._until(lambda: (one := asked()) is not None and one.scan and one.expected >= int(count))
 
@@ -161,10 +162,10 @@ class Story:
         end = self.cluster.now + 60
         while not condition():
             if self.cluster.now >= end:
-                raise AssertionError("it did not come about within a minute")
+                raise AssertionError("the condition did not hold within a minute")
             self.cluster.run(0.001)
 
-    # -- looking
+    # -- inspection
     def do_states(self) -> list[str]:
         return [f"{name} {node.engine.state if node.up else 'down'}" for name, node in self.cluster.nodes.items()]
 
@@ -173,7 +174,7 @@ class Story:
         return [", ".join(f"{n} {members[n].state} {members[n].epoch}" for n in sorted(members))]
 
     def do_show(self, *names: str) -> list[str]:
-        """What is visible; long lists as a count."""
+        """show [NODE ...]: print the live elements, or their count if there are many."""
         shown = {name: self._node(name).live() for name in names or [n.name for n in self.cluster.up()]}
         return [f"{n}: {' '.join(keys) if len(keys) <= 12 else f'{len(keys)} rows'}" for n, keys in shown.items()]
 
@@ -188,7 +189,7 @@ class Story:
         return [f"{name}: {self._dead(name)} dead" for name in names]
 
     def do_blame(self, name: str) -> list[str]:
-        """Whom collection waits for."""
+        """blame NODE: print the members that garbage collection is waiting for."""
         status = self._node(name).engine.status()["collection"].get(BUCKET, {})
         waits = ", ".join(f"{who} for {seconds:.0f} s" for who, seconds in sorted(status.get("waits_for", {}).items()))
         return [f"{status.get('rows_waiting', 0)} rows wait for {waits or 'nobody'}"]
@@ -202,15 +203,15 @@ class Story:
         return [f"{name}: {', '.join(f'{counter} {held[counter]}' for counter in counters)}"]
 
     def do_told(self, name: str, event: str) -> list[str]:
-        """What the embedding program was told of one kind, each line once; addresses and hints left out."""
-        told = [
+        """told NODE EVENT: print the distinct events of one kind, without addresses and hints."""
+        lines = [
             f"{event} " + " ".join(f"{k}={v}" for k, v in details.items() if k not in ("address", "hint"))
             for kind, details in self._node(name).events if kind == event
         ]  # fmt: skip
-        return list(dict.fromkeys(told))
+        return list(dict.fromkeys(lines))
 
     def do_sent(self, sender: str, receiver: str) -> list[str]:
-        """Kinds of messages sent since the last look."""
+        """sent A B: count the messages from A to B by type, since the last `sent`."""
         kinds = [type(m).__name__ for one, two, m in self.cluster.sent if (one, two) == (sender, receiver)]
         self.cluster.sent.clear()
         return [f"{sender} to {receiver}: " + (", ".join(f"{kinds.count(k)} {k}" for k in sorted(set(kinds))) or "-")]

@@ -1,4 +1,4 @@
-"""Much to tell over links that carry little: bounded queues, no second sending, and small news in between."""
+"""Large backlogs over slow links: queues stay bounded, nothing is sent twice, and small writes still get through."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ ROW = 2 * KIB
 
 
 def fill(node: Node, bucket: str, size: int) -> None:
-    """About so many bytes of rows, in one batch."""
+    """Write about `size` bytes of rows in one batch."""
 
     def change(txn):  # type: ignore[no-untyped-def]
         for number in range(max(size // ROW, 1)):
@@ -29,8 +29,8 @@ def fill(node: Node, bucket: str, size: int) -> None:
     node.store.transact(bucket, change)
 
 
-def apart(buckets: int, size: int, rate: float) -> tuple[Cluster, Node, Node]:
-    """Two members, linked again by a slow link, of which the second lacks so many buckets of that size."""
+def with_backlog(buckets: int, size: int, rate: float) -> tuple[Cluster, Node, Node]:
+    """Return two members, reconnected by a slow link. The second lacks `buckets` buckets of `size` bytes."""
     cluster, (writer, reader) = mesh(2, send_queue_bytes_max=QUEUE)
     cluster.cut("n0", "n1")
     for number in range(buckets):
@@ -44,10 +44,10 @@ def apart(buckets: int, size: int, rate: float) -> tuple[Cluster, Node, Node]:
 
 @pytest.mark.parametrize("size", [12 * KIB, 100 * KIB, 600 * KIB])
 @pytest.mark.parametrize("rate", [pytest.param(400 * KIB, marks=pytest.mark.long), 10 * MIB])
-def test_a_difference_over_many_buckets_goes_at_the_speed_of_the_link(size: int, rate: float) -> None:
-    """Whatever of it is small enough to be pushed, and whatever has to be asked for."""
+def test_backlog_over_many_buckets_transfers_at_link_speed(size: int, rate: float) -> None:
+    """This holds for buckets that are small enough to push and for those that must be pulled."""
     total = 2 * QUEUE
-    cluster, writer, reader = apart(total // size, size, rate)
+    cluster, writer, reader = with_backlog(total // size, size, rate)
     cluster.until(lambda: reader.store.buckets.names() == writer.store.buckets.names(), 5.0 + 1.5 * total / rate)
     cluster.until(cluster.equal, 2.0)
     assert cluster.most_queued < QUEUE / 2
@@ -58,29 +58,29 @@ def test_a_difference_over_many_buckets_goes_at_the_speed_of_the_link(size: int,
         assert (counters["links_ready"], counters["pushes_lost"], counters["transfer_timeouts"]) == (2, 0, 0)
 
 
-def test_a_queue_smaller_than_any_row_still_takes_one_thing_at_a_time() -> None:
+def test_queue_smaller_than_a_row_still_makes_progress() -> None:
     cluster, nodes = mesh(2, send_queue_bytes_max=1)
     for number in range(20):
         fill(nodes[0], f"b{number:02}", 30 * KIB)
     cluster.until(cluster.equal, 10.0)
 
 
-def test_small_news_does_not_wait_until_all_of_it_has_arrived() -> None:
-    cluster, writer, reader = apart(80, 100 * KIB, 400 * KIB)
+def test_small_write_does_not_wait_for_the_backlog() -> None:
+    cluster, writer, reader = with_backlog(80, 100 * KIB, 400 * KIB)
     cluster.run(5.0)
     fill(writer, "urgent", 100)
     cluster.until(lambda: "urgent" in reader.store.buckets.names(), 3.0)
     assert not cluster.equal()
 
 
-def test_what_waits_for_its_base_does_not_keep_the_base_from_coming() -> None:
-    """A peer is pushed more than may be under way, on top of news that it is believed to have, but lacks."""
+def test_buffered_pushes_do_not_block_their_base() -> None:
+    """A peer is pushed more than the in-flight limit, on top of events that it is wrongly assumed to have."""
     cluster, (writer, _, third) = mesh(3)
     buckets = [f"b{number:02}" for number in range(30)]
     for bucket in buckets:
         fill(writer, bucket, 100)
     cluster.until(cluster.equal, 10.0)
-    cluster.run(6.0)  # nobody is unsure of anybody any more
+    cluster.run(6.0)  # until every node is sure of its peers' version vectors
     cluster.lose = lambda sender, receiver, _: (sender, receiver) == ("n2", "n1")
     for bucket in buckets:
         third.store.transact(bucket, lambda txn: txn.put(row_key("t", "news"), presence(txn)))
@@ -96,8 +96,8 @@ def presence(txn: Txn) -> bytes:
     return kernels.presence_add(None, *txn.next_event())
 
 
-def test_a_joiner_gets_its_turn_beside_a_member_that_catches_up_slowly() -> None:
-    cluster, _, _ = apart(60, 600 * KIB, 500 * KIB)
+def test_joiner_is_served_while_a_member_catches_up_slowly() -> None:
+    cluster, _, _ = with_backlog(60, 600 * KIB, 500 * KIB)
     cluster.run(3.0)
     cluster.rate = 50 * MIB
     cluster.cut("n1", "n2")
@@ -114,8 +114,8 @@ def test_a_joiner_gets_its_turn_beside_a_member_that_catches_up_slowly() -> None
     cluster.until(lambda: joiner.engine.state == "member", 10.0)
 
 
-def test_who_is_served_no_longer_hears_of_it() -> None:
-    """Else nobody else is asked before a time-out, which all that moves on the link puts off."""
+def test_reader_is_notified_when_its_transfer_fails() -> None:
+    """Otherwise it asks no other peer until a timeout, which any traffic on the link postpones."""
     cluster, (writer, _, _) = mesh(3)
     cluster.cut("n0", "n1")
     cluster.cut("n2", "n1")
@@ -129,7 +129,7 @@ def test_who_is_served_no_longer_hears_of_it() -> None:
         if bucket != "big" or failed or more[-1] != writer.engine.ctx.settings.transfer_bytes_max:
             return (yield from answering(bucket, clock, *more))
         failed.append(bucket)
-        raise Overloaded("The disk says no, once.")
+        raise Overloaded("The disk fails once.")
 
     writer.store.deltas.read_sliced = once  # type: ignore[method-assign]
     cluster.cuts.remove(frozenset(("n0", "n1")))
@@ -144,7 +144,7 @@ def test_who_is_served_no_longer_hears_of_it() -> None:
         cluster.run(0.5)
 
 
-def test_who_is_asked_for_much_already_is_not_waited_for_when_others_have_it() -> None:
+def test_backlog_moves_from_a_busy_peer_to_another_that_has_it() -> None:
     cluster, (writer, _, _) = mesh(3)
     cluster.cut("n0", "n1")
     cluster.cut("n2", "n1")
@@ -160,6 +160,6 @@ def test_who_is_asked_for_much_already_is_not_waited_for_when_others_have_it() -
 
     cluster.send = slowly  # type: ignore[method-assign]
     cluster.cuts.remove(frozenset(("n0", "n1")))
-    cluster.run(1.5)  # the slow one is there first, and asked for everything
+    cluster.run(1.5)  # the slow peer connects first and is asked for everything
     cluster.heal()
     cluster.until(cluster.equal, 30.0)  # all of it over the slow link would take 80 s

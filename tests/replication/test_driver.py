@@ -1,4 +1,4 @@
-"""The driver carries effects out in order, and says nothing that a failed flush would make untrue."""
+"""The driver carries out effects in order, and stops at a failed flush."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from crdtsync.replication.messages import Bye, Message
 
 
 class Recorder:
-    """Notes what it is asked to do."""
+    """A fake network and store that records its calls."""
 
     def __init__(self) -> None:
         self.done: list[object] = []
@@ -39,22 +39,22 @@ EFFECTS: list[Effect] = [
 ]  # fmt: skip
 
 
-def driver_and(recorder: Recorder) -> Driver:
+def driver_for(recorder: Recorder) -> Driver:
     return Driver(recorder, recorder.flush, lambda event, details: recorder.done.append((event, details)))
 
 
 def test_effects_are_carried_out_in_order() -> None:
     recorder = Recorder()
-    driver_and(recorder).apply(EFFECTS)
+    driver_for(recorder).apply(EFFECTS)
     assert recorder.done == [
         ("connect", "127.0.0.1:1"), "flush", ("send", 1, BYE), ("disconnect", 1, "closing"),
         ("state", {"state": "left"}),
     ]  # fmt: skip
 
 
-def test_nothing_is_said_after_a_flush_that_failed() -> None:
+def test_nothing_is_sent_after_a_failed_flush() -> None:
     recorder = Recorder()
     recorder.fail = True
     with pytest.raises(JournalFailed):
-        driver_and(recorder).apply(EFFECTS)
+        driver_for(recorder).apply(EFFECTS)
     assert recorder.done == [("connect", "127.0.0.1:1")]

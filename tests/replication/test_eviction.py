@@ -1,4 +1,4 @@
-"""Evictions: carried by votes, refused, taken back; and a cluster that an operator's force cannot empty."""
+"""Evictions that pass, fail or are withdrawn. Forced evictions cannot leave a cluster without members."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ def evict(node: Node, victim: Node, force: bool = False) -> None:
     node.cluster.settle(node)
 
 
-def ends(node: Node) -> list[tuple[object, bool]]:
-    """(victim, whether it was evicted) of what was asked for at a node."""
+def outcomes(node: Node) -> list[tuple[object, bool]]:
+    """Return (victim, whether it was evicted) for each eviction requested at `node`."""
     return [(details["node"], not details["refused"]) for event, details in node.events if event == "eviction"]
 
 
@@ -30,11 +30,11 @@ def states(nodes: list[Node]) -> list[str]:
     return [node.engine.state for node in nodes]
 
 
-def test_members_vote_durably_before_they_tell_and_the_proposer_counts() -> None:
+def test_members_vote_and_the_proposer_evicts() -> None:
     cluster, nodes = mesh(3)
     evict(nodes[0], nodes[2])
     assert nodes[0].store.identity.members()["n2"].state == MEMBER
-    cluster.until(lambda: ends(nodes[0]) == [("n2", True)], 1.0)
+    cluster.until(lambda: outcomes(nodes[0]) == [("n2", True)], 1.0)
     assert nodes[1].engine.ctx.counters["ballots_cast"] == 1
     assert nodes[2].engine.ctx.counters["ballots_cast"] == 0
     cluster.until(lambda: states(nodes) == ["member"] * 3 and nodes[0].store.identity.members()["n2"].epoch == 2)
@@ -42,23 +42,23 @@ def test_members_vote_durably_before_they_tell_and_the_proposer_counts() -> None
     cluster.until(cluster.equal)
 
 
-def test_operators_who_evict_in_a_circle_get_one_of_them() -> None:
+def test_only_one_of_a_cycle_of_evictions_passes() -> None:
     cluster, nodes = mesh(3)
     for node, victim in zip(nodes, [*nodes[1:], nodes[0]], strict=True):
         evict(node, victim)
-    cluster.until(lambda: all(len(ends(node)) == 1 for node in nodes), VOTES_TIMEOUT + 1.0)
-    assert [ends(node)[0] for node in nodes] == [("n1", True), ("n2", False), ("n0", False)]
+    cluster.until(lambda: all(len(outcomes(node)) == 1 for node in nodes), VOTES_TIMEOUT + 1.0)
+    assert [outcomes(node)[0] for node in nodes] == [("n1", True), ("n2", False), ("n0", False)]
     cluster.until(lambda: states(nodes) == ["member"] * 3, 20.0)
     assert [nodes[0].store.identity.members()[node.name].epoch for node in nodes] == [1, 2, 1]
     cluster.until(cluster.equal)
 
 
 def deaf(name: str) -> Callable[[str, str, m.Message], bool]:
-    """Nothing reaches a node any more; what it says is heard."""
+    """Return a filter that drops all messages to a node. Its own messages still arrive."""
     return lambda one, two, message: two == name
 
 
-def test_a_proposal_without_votes_is_taken_back_and_binds_nobody_any_more() -> None:
+def test_proposal_without_votes_is_withdrawn_and_releases_its_voters() -> None:
     cluster, nodes = mesh(4)
     cluster.lose = deaf("n0")
     evict(nodes[0], nodes[3])
@@ -68,15 +68,15 @@ def test_a_proposal_without_votes_is_taken_back_and_binds_nobody_any_more() -> N
     assert bound is not None
     with pytest.raises(QuorumMissing, match="n1 has voted to evict n3, as n0 proposed"):
         evict(nodes[1], nodes[2])
-    cluster.until(lambda: ends(nodes[0]) == [("n3", False)], VOTES_TIMEOUT + 1.0)
+    cluster.until(lambda: outcomes(nodes[0]) == [("n3", False)], VOTES_TIMEOUT + 1.0)
     cluster.lose = lambda one, two, message: False
     cluster.until(lambda: all(binding(node.store.identity.members(), node.name) is None for node in nodes), 10.0)
     assert nodes[0].engine.ctx.counters["evictions_refused"] == 1
     evict(nodes[1], nodes[2])
-    cluster.until(lambda: ends(nodes[1]) == [("n2", True)], 5.0)
+    cluster.until(lambda: outcomes(nodes[1]) == [("n2", True)], 5.0)
 
 
-def test_a_vote_outlives_a_kill_and_ends_with_the_proposers_next_start() -> None:
+def test_vote_survives_a_kill_and_ends_when_the_proposer_restarts() -> None:
     cluster, nodes = mesh(3)
     cluster.lose = deaf("n0")
     evict(nodes[0], nodes[1])
@@ -88,14 +88,14 @@ def test_a_vote_outlives_a_kill_and_ends_with_the_proposers_next_start() -> None
     cluster.until(lambda: nodes[2].engine.reachable() == ["n1"])
     bound = binding(nodes[2].store.identity.members(), "n2")
     assert bound is not None and (bound.proposer, bound.victim) == ("n0", "n1")
-    evict(nodes[1], nodes[0])  # for all n2 knows, n1 has been evicted: it does not vote for that
-    cluster.until(lambda: ends(nodes[1]) == [("n0", False)], VOTES_TIMEOUT + 1.0)
+    evict(nodes[1], nodes[0])  # n2 is still bound to evict n1, so it does not vote for this
+    cluster.until(lambda: outcomes(nodes[1]) == [("n0", False)], VOTES_TIMEOUT + 1.0)
     nodes[0].start(join=(nodes[1].address,))
     cluster.until(lambda: all(binding(node.store.identity.members(), node.name) is None for node in nodes), 10.0)
     assert states(nodes) == ["member"] * 3
 
 
-def test_who_is_bound_leaves_once_it_knows_how_that_ended() -> None:
+def test_bound_voter_leaves_only_after_it_learns_the_outcome() -> None:
     cluster, nodes = mesh(4)
     cluster.lose = deaf("n0")
     evict(nodes[0], nodes[3])
@@ -110,18 +110,18 @@ def test_who_is_bound_leaves_once_it_knows_how_that_ended() -> None:
     assert binding(nodes[1].store.identity.members(), "n1") is None
 
 
-def test_a_replica_with_damage_does_not_vote() -> None:
+def test_replica_with_corrupt_rows_does_not_vote() -> None:
     cluster, nodes = mesh(3)
     nodes[1].add("k", "x")
     cluster.until(cluster.equal)
     cluster.lose = lambda one, two, message: isinstance(message, m.RepairRequest)
     nodes[1].damage("k", "x")
     evict(nodes[0], nodes[2])
-    cluster.until(lambda: ends(nodes[0]) == [("n2", False)], VOTES_TIMEOUT + 1.0)
+    cluster.until(lambda: outcomes(nodes[0]) == [("n2", False)], VOTES_TIMEOUT + 1.0)
     assert nodes[1].engine.ctx.counters["ballots_cast"] == 0
 
 
-def test_who_is_counted_changes_under_a_proposal() -> None:
+def test_eviction_passes_although_the_configuration_changes() -> None:
     cluster, nodes = mesh(3)
     cluster.lose = lambda one, two, message: one == "n0" and isinstance(message, m.MembersUpdate)
     joiner = cluster.node("j")
@@ -129,23 +129,23 @@ def test_who_is_counted_changes_under_a_proposal() -> None:
     joiner.start(join=(nodes[1].address,))
     cluster.until(lambda: joiner.engine.state == "member")
     cluster.lose = lambda one, two, message: False
-    cluster.until(lambda: ends(nodes[0]) == [("n2", True)], VOTES_TIMEOUT + 1.0)
+    cluster.until(lambda: outcomes(nodes[0]) == [("n2", True)], VOTES_TIMEOUT + 1.0)
 
 
-def test_force_against_another_leaves_the_proposal_under_way() -> None:
+def test_forced_eviction_of_another_node_keeps_the_proposal_open() -> None:
     cluster, nodes = mesh(5)
     cluster.lose = deaf("n0")
     evict(nodes[0], nodes[3])
     evict(nodes[0], nodes[4], force=True)
-    assert ends(nodes[0]) == [("n4", True)]
+    assert outcomes(nodes[0]) == [("n4", True)]
     ballot = proposal(nodes[0].store.identity.members(), "n0")
     assert ballot is not None
     assert ballot.victim == "n3"
     cluster.lose = lambda one, two, message: False
-    cluster.until(lambda: ends(nodes[0]) == [("n4", True), ("n3", True)], VOTES_TIMEOUT + 1.0)
+    cluster.until(lambda: outcomes(nodes[0]) == [("n4", True), ("n3", True)], VOTES_TIMEOUT + 1.0)
 
 
-def test_who_has_come_back_since_is_not_who_was_to_be_evicted() -> None:
+def test_proposal_does_not_evict_a_victim_that_has_rejoined() -> None:
     cluster, nodes = mesh(3)
     cluster.lose = deaf("n0")
     evict(nodes[0], nodes[2])
@@ -153,16 +153,16 @@ def test_who_has_come_back_since_is_not_who_was_to_be_evicted() -> None:
     cluster.until(lambda: nodes[1].store.identity.members()["n2"].epoch == 2, VOTES_TIMEOUT - 1.0)
     cluster.until(lambda: nodes[2].engine.state == "member", VOTES_TIMEOUT - 1.0)
     nodes[2].add("k", "written since")
-    assert ends(nodes[0]) == []
+    assert outcomes(nodes[0]) == []
     cluster.lose = lambda one, two, message: False
-    cluster.until(lambda: ends(nodes[0]) == [("n2", False)], VOTES_TIMEOUT + 1.0)
+    cluster.until(lambda: outcomes(nodes[0]) == [("n2", False)], VOTES_TIMEOUT + 1.0)
     cluster.run(3.0)
     assert nodes[2].store.identity.members()["n2"].epoch == 2
     assert states(nodes) == ["member"] * 3
     assert proposal(nodes[0].store.identity.members(), "n0") is None
 
 
-def test_two_that_put_out_each_other_by_force_are_one_cluster_again() -> None:
+def test_two_nodes_that_force_evict_each_other_reunite() -> None:
     cluster, nodes = mesh(2)
     cluster.cut("n0", "n1")
     for node, victim in ((nodes[0], nodes[1]), (nodes[1], nodes[0])):
@@ -177,7 +177,7 @@ def test_two_that_put_out_each_other_by_force_are_one_cluster_again() -> None:
     assert nodes[1].engine.ctx.counters["rows_rescued"] == 1
 
 
-def test_one_stays_where_force_has_put_out_all() -> None:
+def test_one_node_stays_when_all_are_force_evicted() -> None:
     cluster, nodes = mesh(3)
     for node, victim in zip(nodes, [*nodes[1:], nodes[0]], strict=True):
         evict(node, victim, force=True)
@@ -189,8 +189,8 @@ def test_one_stays_where_force_has_put_out_all() -> None:
     cluster.until(cluster.equal)
 
 
-def test_of_two_below_each_others_floor_the_greater_name_starts_over() -> None:
-    """Each has collected alone, and neither is out: as after a force whose records were lost with a disk."""
+def test_higher_name_resyncs_when_both_are_behind_each_others_gc_horizon() -> None:
+    """Both have collected alone but neither is evicted, as when a forced eviction's records are lost with a disk."""
     cluster, nodes = mesh(2)
     cluster.cut("n0", "n1")
     for node in nodes:
@@ -204,7 +204,7 @@ def test_of_two_below_each_others_floor_the_greater_name_starts_over() -> None:
     assert nodes[0].engine.ctx.counters["started_over"] == 0
 
 
-def test_misuse_of_evict() -> None:
+def test_evict_rejects_a_second_proposal_and_self_eviction() -> None:
     cluster, nodes = mesh(3)
     evict(nodes[0], nodes[2])
     with pytest.raises(QuorumMissing, match="n0 has voted to evict n2, as n0 proposed"):
@@ -215,8 +215,8 @@ def test_misuse_of_evict() -> None:
 
 
 @pytest.mark.parametrize("lost", [m.MembersUpdate, (m.MembersUpdate, m.Hello)], ids=["update", "update and Hello"])
-def test_a_joiner_that_is_evicted_hears_of_it_in_the_end(lost: type[m.Message] | tuple[type[m.Message], ...]) -> None:
-    """The word itself is lost, and so is the link; from then on its sponsor turns every pull away."""
+def test_evicted_joiner_eventually_learns_of_its_eviction(lost: type[m.Message] | tuple[type[m.Message], ...]) -> None:
+    """The notification and the link are lost. From then on the sponsor rejects every pull."""
     cluster, nodes = mesh(2)
     cluster.lose = lambda one, two, message: isinstance(message, m.Part)
     joiner = cluster.node("j")
@@ -233,22 +233,22 @@ def test_a_joiner_that_is_evicted_hears_of_it_in_the_end(lost: type[m.Message] |
 
 
 def late_request(cluster: Cluster, sponsor: Node, joiner: Node) -> None:
-    """A request to join comes once more, over the link that it had come over."""
+    """Deliver a duplicate join request over the joiner's link."""
     link = sponsor.engine.ctx.peers[joiner.name].link
     assert link is not None
     request = m.JoinRequest(node=joiner.name, address=joiner.address)
     sponsor.engine.receive(link.number, request, cluster.now, cluster.wall_ms())
 
 
-def test_a_late_request_to_join_throws_no_member_out() -> None:
+def test_late_join_request_does_not_remove_a_member() -> None:
     cluster, (first, joiner) = mesh(2)
     late_request(cluster, first, joiner)
     assert first.store.identity.members()["n1"].state == MEMBER
     assert first.engine.ctx.counters["joins_outdated"] == 1
 
 
-def test_who_is_told_out_at_the_epoch_of_a_late_request_gets_in_again() -> None:
-    """Its sponsor had not heard yet that it was in; each new request was answered as if it were the late one."""
+def test_node_displaced_by_its_own_late_join_request_rejoins() -> None:
+    """The sponsor has not yet heard that the join finished. It must not treat new requests as the late one."""
     cluster = Cluster()
     first, joiner = cluster.node("n0"), cluster.node("n1")
     first.start()
@@ -264,7 +264,7 @@ def test_who_is_told_out_at_the_epoch_of_a_late_request_gets_in_again() -> None:
     cluster.until(cluster.equal)
 
 
-def test_a_late_announcement_of_a_member_keeps_nobody_from_getting_in_again() -> None:
+def test_late_heartbeat_does_not_block_a_rejoin() -> None:
     cluster, nodes = mesh(2)
     cluster.lose = lambda one, two, message: isinstance(message, m.JoinRequest)
     evict(nodes[0], nodes[1], force=True)
@@ -278,14 +278,14 @@ def test_a_late_announcement_of_a_member_keeps_nobody_from_getting_in_again() ->
     )  # fmt: skip
     nodes[0].engine.receive(peer.link.number, late, cluster.now, cluster.wall_ms())
     assert peer.state == "member"
-    nodes[1].engine.ctx.announce_seq += 1  # as if it had sent it
+    nodes[1].engine.ctx.announce_seq += 1  # as if it had sent that heartbeat
     cluster.lose = lambda one, two, message: False
     cluster.until(lambda: nodes[1].engine.state == "member", 20.0)
     cluster.until(cluster.equal)
 
 
-def test_a_start_that_has_been_overtaken_neither_evicts_nor_votes() -> None:
-    """What it writes into its own record is dropped, as that of the later start wins (simulator, seed 2000869)."""
+def test_superseded_incarnation_neither_evicts_nor_votes() -> None:
+    """Changes to its own record are dropped, because the later incarnation's record wins (simulator seed 2000869)."""
     cluster, nodes = mesh(5)
     mine = nodes[0].store.identity.members()["n0"]
     nodes[0].store.identity.put_members([msgspec.structs.replace(mine, start=mine.start + 1)])
@@ -294,28 +294,28 @@ def test_a_start_that_has_been_overtaken_neither_evicts_nor_votes() -> None:
     nodes[0].engine.eviction.propose_absent("n4", 60)
     assert not nodes[0].engine.eviction.busy()
     evict(nodes[1], nodes[4])
-    cluster.until(lambda: ends(nodes[1]) == [("n4", True)], VOTES_TIMEOUT + 1.0)
+    cluster.until(lambda: outcomes(nodes[1]) == [("n4", True)], VOTES_TIMEOUT + 1.0)
     assert nodes[0].engine.ctx.counters["ballots_cast"] == 0
 
 
-def test_a_proposal_ends_when_its_start_has_been_overtaken() -> None:
+def test_proposal_ends_when_its_incarnation_is_superseded() -> None:
     cluster, nodes = mesh(4)
     cluster.lose = deaf("n0")
     evict(nodes[0], nodes[3])
     mine = nodes[0].store.identity.members()["n0"]
     nodes[0].engine.membership.put(msgspec.structs.replace(mine, start=mine.start + 1, ballot=None))
     cluster.settle(nodes[0])
-    assert ends(nodes[0]) == [("n3", False)]
+    assert outcomes(nodes[0]) == [("n3", False)]
     assert not nodes[0].engine.eviction.busy()
 
 
-def telling(state: str) -> Callable[[Iterable[MemberRecord]], bool]:
-    """Whether there is a record of that state among some."""
+def has_state(state: str) -> Callable[[Iterable[MemberRecord]], bool]:
+    """Return a predicate for whether any of some records has `state`."""
     return lambda records: any(record.state == state for record in records)
 
 
-def test_a_proposal_is_taken_back_once_there_is_room(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Else its proposer is bound by it until it is started again: it neither votes nor leaves, nor may it ask again."""
+def test_proposal_is_withdrawn_once_the_disk_has_space(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise the proposer stays bound until it restarts, and can neither vote, leave nor propose."""
     cluster, nodes = mesh(4)
     cluster.lose = deaf("n0")
     evict(nodes[0], nodes[3])
@@ -326,28 +326,28 @@ def test_a_proposal_is_taken_back_once_there_is_room(monkeypatch: pytest.MonkeyP
     assert binding(nodes[0].store.identity.members(), "n0") is None
 
 
-def test_an_eviction_that_was_carried_takes_effect_once_there_is_room(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_passed_eviction_takes_effect_once_the_disk_has_space(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster, nodes = mesh(3)
     evict(nodes[0], nodes[2])
-    no_room(monkeypatch, nodes[0], "put_members", telling(EVICTED), 1.0)
-    cluster.until(lambda: len(ends(nodes[0])) == 1, 20.0)
+    no_room(monkeypatch, nodes[0], "put_members", has_state(EVICTED), 1.0)
+    cluster.until(lambda: len(outcomes(nodes[0])) == 1, 20.0)
     assert binding(nodes[0].store.identity.members(), "n0") is None
 
 
-def test_who_is_left_alone_stays_once_there_is_room(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_last_node_stays_a_member_once_the_disk_has_space(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster, (a, b) = mesh(2)
     evict(a, b, force=True)
     b.kill()
-    no_room(monkeypatch, a, "put_members", telling(MEMBER), 1.0)
-    a.engine.bootstrap.begin_resync("as after damage that nobody can mend")
+    no_room(monkeypatch, a, "put_members", has_state(MEMBER), 1.0)
+    a.engine.bootstrap.begin_resync("unrepairable corruption")
     cluster.settle(a)
     cluster.until(lambda: a.engine.state == "member", 60.0)
     cluster.run(20.0)
     assert a.store.identity.members()["n0"].state == MEMBER
 
 
-def test_who_is_out_is_not_dialled_any_more(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It is evicted while nobody answers there, neither yes nor no."""
+def test_evicted_node_is_no_longer_dialed(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The node is evicted while a dial to it has neither succeeded nor failed."""
     cluster, nodes = mesh(3)
     dialled: list[str] = []
     monkeypatch.setattr(nodes[0], "connect", dialled.append)

@@ -88,7 +88,7 @@ def small_steps(monkeypatch: pytest.MonkeyPatch) -> None:
 # ---- records
 
 
-def test_features_are_no_part_of_the_digest_and_survive_a_relay_that_drops_them() -> None:
+def test_features_are_not_in_the_digest_and_survive_a_relay_that_drops_them() -> None:
     full = MemberRecord("n", 1, MEMBER, start=5, features=("ledger",))
     bare, later = MemberRecord("n", 1, MEMBER, start=5), MemberRecord("n", 1, MEMBER, start=5, revision=1)
     assert Roster({"n": full}).digest == Roster({"n": bare}).digest
@@ -98,7 +98,7 @@ def test_features_are_no_part_of_the_digest_and_survive_a_relay_that_drops_them(
     assert join_members({"n": full}, [MemberRecord("n", 1, MEMBER, start=6)])["n"].features == ()
 
 
-# ---- knowing
+# ---- learning members' features
 
 
 @pytest.mark.parametrize("settings", [{}, SPARSE], ids=["full mesh", "sparse"])
@@ -155,7 +155,7 @@ def test_members_without_a_link_to_the_old_node_follow_its_upgrade_and_downgrade
 
 
 @pytest.mark.parametrize("way", ["leaves", "is evicted"])
-def test_writes_are_accepted_once_the_old_node_is_out(way: str) -> None:
+def test_writes_are_accepted_once_the_old_node_is_removed(way: str) -> None:
     cluster, nodes = mesh(2)
     old = join_old(cluster, nodes[0])
     if way == "leaves":
@@ -169,7 +169,7 @@ def test_writes_are_accepted_once_the_old_node_is_out(way: str) -> None:
     cluster.until(lambda: cluster.equal("n0", "n1"))
 
 
-def test_features_that_an_old_relay_dropped_arrive_although_the_lists_have_one_digest() -> None:
+def test_features_dropped_by_an_old_relay_arrive_despite_equal_digests() -> None:
     cluster, (node, other) = mesh(2)
     members = node.store.identity.members()
     node.store.core.member_records = members | {"n1": msgspec.structs.replace(members["n1"], features=())}
@@ -181,7 +181,7 @@ def test_features_that_an_old_relay_dropped_arrive_although_the_lists_have_one_d
     assert not any(message.members for _, _, message in sent(cluster, m.Announce))
 
 
-def test_a_file_that_missed_the_downgrade_of_a_member_is_not_believed() -> None:
+def test_features_file_that_missed_a_downgrade_is_ignored() -> None:
     cluster, nodes = mesh(2)
     stale = bytearray(nodes[0].disk.files["features"])
     nodes[1].kill()
@@ -266,7 +266,7 @@ def test_a_private_store_with_new_rows_joins_only_after_the_upgrade(sponsor: str
     cluster.until(lambda: private.engine.state == "member" and cluster.equal())
 
 
-# ---- rows that exist all the same
+# ---- unsupported rows that exist despite the checks
 
 
 def test_a_joiner_that_was_admitted_before_the_rows_arrived_is_refused_and_expires() -> None:

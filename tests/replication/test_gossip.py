@@ -1,4 +1,4 @@
-"""How news travels: small pushes to whom they are news, nothing else, and quiet when there is none."""
+"""How writes spread: small pushes only to the peers that lack them, and only heartbeats while idle."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.replication.cluster import BUCKET, DELAY, Cluster, Node
 
 
 def mesh(count: int, **settings: object) -> tuple[Cluster, list[Node]]:
-    """Members of one cluster, at rest."""
+    """Return an idle cluster of `count` members that all have one row, and its nodes."""
     cluster = Cluster(**settings)
     nodes = [cluster.node(f"n{number}") for number in range(count)]
     nodes[0].start()
@@ -33,7 +33,7 @@ def sent(cluster: Cluster, kind: type[m.Message]) -> list[tuple[str, str, m.Mess
 
 
 def losing(cluster: Cluster, sender: str, receiver: str, kind: type[m.Message]) -> Callable[[], None]:
-    """Lose all messages of a kind on one way; gives what ends it."""
+    """Drop all messages of one type from `sender` to `receiver`. Return a function that stops the loss."""
     cluster.lose = lambda one, two, message: (one, two) == (sender, receiver) and isinstance(message, kind)
 
     def stop() -> None:
@@ -55,7 +55,7 @@ def test_a_write_is_pushed_to_every_member_at_once() -> None:
     assert not sent(cluster, m.Pull)
 
 
-def test_writes_within_the_push_delay_leave_together() -> None:
+def test_writes_within_the_push_delay_are_batched() -> None:
     cluster, nodes = mesh(2, push_delay=0.05)
     nodes[0].add("k", "1")
     cluster.run(0.01)
@@ -75,21 +75,21 @@ def test_nothing_is_echoed() -> None:
     cluster.run(3.0)
     assert cluster.equal()
     rows = sum(part.rows.count for _, _, part in sent(cluster, m.Part) if isinstance(part, m.Part))
-    assert rows == 20 * 2  # every row once to each of the two who lack it
+    assert rows == 20 * 2  # each row goes once to each of the other two nodes
     assert not sent(cluster, m.Pull)
 
 
-def test_an_idle_cluster_only_beats() -> None:
+def test_idle_cluster_sends_only_heartbeats() -> None:
     cluster, nodes = mesh(3)
     cluster.run(10.0)
     assert {type(message) for _, _, message in cluster.sent} == {m.Announce}
     assert len(cluster.sent) <= 3 * 2 * 11
-    told = [message.buckets for _, _, message in cluster.sent if isinstance(message, m.Announce)]
-    assert sum(1 for buckets in told if buckets) <= 3 * 2 * (11 // FULL_EVERY + 1)
+    reported = [message.buckets for _, _, message in cluster.sent if isinstance(message, m.Announce)]
+    assert sum(1 for buckets in reported if buckets) <= 3 * 2 * (11 // FULL_EVERY + 1)
     assert all(node.engine.next_wakeup() is not None for node in nodes)
 
 
-def test_a_lost_push_is_made_good() -> None:
+def test_lost_push_is_recovered() -> None:
     cluster, nodes = mesh(2)
     stop = losing(cluster, "n0", "n1", m.Part)
     nodes[0].add("k", "lost")
@@ -102,16 +102,16 @@ def test_a_lost_push_is_made_good() -> None:
 def test_a_push_that_overtakes_its_base_waits_for_it() -> None:
     cluster, nodes = mesh(3)
     cluster.lose = lambda one, two, message: (one, two) == ("n0", "n2") and isinstance(message, m.Part)
-    nodes[0].add("k", "base")  # reaches n1 alone
+    nodes[0].add("k", "base")  # reaches only n1
     cluster.run(0.003)
     nodes[1].add("k", "on top")
     cluster.run(0.003)
     assert nodes[2].engine.ctx.counters["pushes_parked"] == 1
     assert nodes[2].live() == ["k/first"]
-    cluster.until(cluster.equal, 1.0)  # pulled after the grace
+    cluster.until(cluster.equal, 1.0)  # pulled after the grace period
 
 
-def test_a_peer_that_others_do_not_reach_gets_their_events_from_here() -> None:
+def test_writes_reach_a_partitioned_peer_through_a_third_node() -> None:
     cluster, nodes = mesh(3)
     cluster.cut("n0", "n2")
     cluster.run(5.0)
@@ -121,7 +121,7 @@ def test_a_peer_that_others_do_not_reach_gets_their_events_from_here() -> None:
     cluster.until(cluster.equal, 3.0)
 
 
-def test_a_slow_peer_has_only_so_many_pushes_in_flight() -> None:
+def test_pushes_in_flight_to_a_slow_peer_are_limited() -> None:
     cluster, nodes = mesh(2)
     stop = losing(cluster, "n1", "n0", m.Credit)
     for number in range(10):
@@ -132,7 +132,7 @@ def test_a_slow_peer_has_only_so_many_pushes_in_flight() -> None:
     cluster.until(cluster.equal, 10.0)
 
 
-def test_what_is_too_large_for_a_push_is_pulled_in_parts() -> None:
+def test_delta_too_large_for_a_push_is_pulled_in_chunks() -> None:
     cluster, nodes = mesh(2, part_bytes=2048)
     for number in range(100):
         nodes[0].add("k", f"{number}".ljust(100))
@@ -142,7 +142,7 @@ def test_what_is_too_large_for_a_push_is_pulled_in_parts() -> None:
     assert len(sent(cluster, m.Pull)) == 1
 
 
-def test_above_a_full_mesh_a_write_goes_to_a_few_and_reaches_all() -> None:
+def test_sparse_mesh_pushes_to_a_few_peers_and_reaches_all() -> None:
     cluster, nodes = mesh(12, full_mesh_max=4)
     before = cluster.now
     nodes[5].add("k", "news")
@@ -151,11 +151,11 @@ def test_above_a_full_mesh_a_write_goes_to_a_few_and_reaches_all() -> None:
     assert len(pushes) == nodes[5].config.fan_out
     cluster.until(cluster.equal, 3.0)
     rows = sum(part.rows.count for _, _, part in sent(cluster, m.Part) if isinstance(part, m.Part))
-    assert rows <= 11 * 1.1  # nobody was sent what it had
+    assert rows <= 11 * 1.1  # hardly any row is sent to a node that has it
     assert cluster.now - before < 3.0
 
 
-def test_above_a_full_mesh_nobody_is_sent_what_others_bring() -> None:
+def test_sparse_mesh_sends_few_duplicate_rows() -> None:
     cluster, nodes = mesh(12, full_mesh_max=4)
     for number in range(5):
         for node in nodes:
@@ -165,14 +165,14 @@ def test_above_a_full_mesh_nobody_is_sent_what_others_bring() -> None:
     rows = sum(part.rows.count for _, _, part in sent(cluster, m.Part) if isinstance(part, m.Part))
     assert rows <= 60 * 11 * 1.1
     pulls = [two for _, two, _ in sent(cluster, m.Pull)]
-    assert len(pulls) < 12 * 30  # a few a second, however fast news comes
+    assert len(pulls) < 12 * 30  # a few per second, whatever the write rate
 
 
 def announced(cluster: Cluster) -> list[m.Announce]:
     return [message for _, _, message in cluster.sent if isinstance(message, m.Announce)]
 
 
-def test_a_member_list_is_left_out_to_who_holds_the_same() -> None:
+def test_member_list_is_omitted_for_a_peer_that_has_the_same() -> None:
     cluster, nodes = mesh(3)
     cluster.run(2.0)
     assert announced(cluster) and not any(announce.members for announce in announced(cluster))
@@ -188,15 +188,15 @@ def test_a_member_list_is_left_out_to_who_holds_the_same() -> None:
     assert announced(cluster) and not any(announce.members for announce in announced(cluster))
 
 
-def test_who_tells_no_digest_is_sent_every_list(monkeypatch: pytest.MonkeyPatch) -> None:
-    """An earlier version knows of no digests: it needs the list that a clock comes with."""
+def test_peer_without_digests_is_always_sent_the_member_list(monkeypatch: pytest.MonkeyPatch) -> None:
+    """An older version has no digests, so it needs the member list with every version vector."""
     monkeypatch.setattr(Roster, "digest", 0)
     cluster, _ = mesh(3)
     cluster.run(2.0)
     assert announced(cluster) and all(len(announce.members) == 3 for announce in announced(cluster))
 
 
-def test_a_clock_whose_list_is_another_counts_only_with_that_list() -> None:
+def test_vector_with_an_unknown_list_digest_counts_only_once_the_list_arrives() -> None:
     cluster, nodes = mesh(2)
     engine, peer = nodes[0].engine, nodes[0].engine.ctx.peers["n1"]
     assert peer.link is not None
@@ -209,7 +209,7 @@ def test_a_clock_whose_list_is_another_counts_only_with_that_list() -> None:
     engine.receive(peer.link.number, announce, cluster.now, cluster.wall_ms())
     assert counted == {} and engine.ctx.counters["announcements_unlisted"] == 1
     engine.ctx.clock_advanced(BUCKET)
-    assert counted == {}  # nor when the clock moves
+    assert counted == {}  # nor when the local version vector advances
     members = tuple(nodes[1].store.identity.members().values())
     listed = msgspec.structs.replace(announce, seq=announce.seq + 1, members=members, buckets=())
     engine.receive(peer.link.number, listed, cluster.now, cluster.wall_ms())
@@ -217,7 +217,7 @@ def test_a_clock_whose_list_is_another_counts_only_with_that_list() -> None:
 
 
 @pytest.mark.parametrize("kind", [m.Announce, m.Credit, m.Pull, m.Part])
-def test_losing_a_kind_of_message_for_a_while_delays_and_no_more(kind: type[m.Message]) -> None:
+def test_temporary_loss_of_one_message_type_only_delays(kind: type[m.Message]) -> None:
     cluster, nodes = mesh(3)
     stop = losing(cluster, "n0", "n1", kind)
     for number in range(10):
@@ -230,7 +230,7 @@ def test_losing_a_kind_of_message_for_a_while_delays_and_no_more(kind: type[m.Me
     cluster.until(lambda: all(len(node.rows()) == len(node.live()) for node in nodes), 60.0)
 
 
-def test_a_bucket_beyond_the_bound_is_not_made() -> None:
+def test_bucket_beyond_buckets_max_is_not_created() -> None:
     cluster, nodes = mesh(2)
     engine = nodes[1].engine
     engine.ctx.settings = engine.transfers.ctx.settings.__class__(name="n1", buckets_max=1)

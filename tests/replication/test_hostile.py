@@ -1,4 +1,4 @@
-"""Whatever a peer sends: no exception, a counter, and not a byte of state changed."""
+"""Invalid messages from a peer raise no exception, increment a counter, and change no state."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.replication.cluster import BUCKET, Cluster, Node
 
 
 def pair() -> tuple[Cluster, Node, int]:
-    """Two members with something to lose; a link of the first to the second."""
+    """Return a cluster of two members with data, its first node, and that node's link to the second."""
     cluster = Cluster()
     a = cluster.node("a")
     a.start()
@@ -154,7 +154,7 @@ def world() -> tuple[Cluster, Node]:
 
 
 @pytest.mark.parametrize("name", BAD)
-def test_nothing_changes(world: tuple[Cluster, Node], name: str) -> None:
+def test_bad_message_changes_no_state(world: tuple[Cluster, Node], name: str) -> None:
     cluster, a = world
     cluster.until(lambda: bool(a.engine.ctx.partners()) and a.engine.ctx.partners()[0].announced)
     message = BAD[name]
@@ -169,14 +169,14 @@ def test_nothing_changes(world: tuple[Cluster, Node], name: str) -> None:
     cluster.settle(a)
 
 
-def test_the_cluster_is_as_well_as_before(world: tuple[Cluster, Node]) -> None:
+def test_cluster_still_replicates_after_the_bad_messages(world: tuple[Cluster, Node]) -> None:
     cluster, a = world
     cluster.until(lambda: bool(a.engine.ctx.partners()))
     a.add("k", "after")
     cluster.until(cluster.equal)
 
 
-def test_a_stranger_on_a_fresh_link_gets_nothing() -> None:
+def test_link_without_a_handshake_is_served_nothing() -> None:
     cluster, a, _ = pair()
     before = state_of(a)
     messages = [message for message in BAD.values() if not isinstance(message, m.Hello | m.Refuse)]
@@ -189,7 +189,7 @@ def test_a_stranger_on_a_fresh_link_gets_nothing() -> None:
     assert a.engine.ctx.counters["before_greeting"] > 0
 
 
-def test_random_messages_of_a_member_never_raise() -> None:
+def test_bad_messages_from_a_member_never_raise() -> None:
     cluster, a, _ = pair()
     for message in BAD.values():
         for number in list(a.engine.ctx.links):
@@ -202,7 +202,7 @@ def test_random_messages_of_a_member_never_raise() -> None:
 
 
 def hello_like(a: Node, **fields: Any) -> m.Hello:
-    """A greeting that fits but for `fields`."""
+    """Return a Hello that is valid except for `fields`."""
     hello = a.engine.handshake._hello()
     return msgspec.structs.replace(hello, **fields)
 
@@ -218,7 +218,7 @@ REFUSALS: dict[str, dict[str, Any]] = {
 
 
 @pytest.mark.parametrize("code", REFUSALS)
-def test_a_greeting_that_does_not_fit_is_refused_by_name(code: str) -> None:
+def test_incompatible_hello_is_refused_with_its_code(code: str) -> None:
     cluster, a, _ = pair()
     before = state_of(a)
     a.engine.link_up(999, "127.0.0.1:1", False, cluster.now)
@@ -229,7 +229,7 @@ def test_a_greeting_that_does_not_fit_is_refused_by_name(code: str) -> None:
 
 
 @pytest.mark.parametrize(("state", "code"), [(EVICTED, "evicted"), (LEFT, "left")])
-def test_who_is_out_is_refused(state: str, code: str) -> None:
+def test_evicted_or_departed_node_is_refused(state: str, code: str) -> None:
     cluster, a, _ = pair()
     record = MemberRecord(node="c", epoch=3, state=state)
     a.store.identity.put_members([record])

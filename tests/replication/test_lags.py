@@ -1,4 +1,4 @@
-"""How long a peer has lagged, and how old the frontier of collection is."""
+"""Replication lag in seconds, and the age of the stable version vector."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from tests.replication.test_gossip import mesh
 
 
 class Peer:
-    """Somebody who is followed: what he holds of one bucket."""
+    """A tracked peer and its position in one bucket."""
 
     def __init__(self, lags: LagTracker, seq: int = 0) -> None:
         self.lags, self.seq = lags, seq
@@ -18,24 +18,24 @@ class Peer:
         return self.lags.seconds(("peer", "p"), now, lambda mark: mark.held_by({BUCKET: {1: self.seq}}))
 
 
-def stand(lags: LagTracker, now: float, seq: int) -> None:
+def mark_position(lags: LagTracker, now: float, seq: int) -> None:
     lags.take(now, {BUCKET: {1: seq}})
 
 
-def test_a_lag_is_as_old_as_what_is_lacked_without_a_break() -> None:
+def test_lag_is_the_age_of_the_oldest_missing_event() -> None:
     lags = LagTracker()
     peer = Peer(lags)
     assert peer.seconds(0.0) == 0.0
     for second in range(10):
-        stand(lags, float(second), 1 + second)
+        mark_position(lags, float(second), 1 + second)
         assert peer.seconds(float(second)) == second, "event 1, since second 0"
     peer.seq = 5
     assert peer.seconds(9.5) == 4.5, "event 6, since second 5"
     peer.seq = 10
     assert peer.seconds(9.5) == 0.0
-    stand(lags, 20.0, 10)
+    mark_position(lags, 20.0, 10)
     assert peer.seconds(30.0) == 0.0, "nothing has moved"
-    stand(lags, 31.0, 11)
+    mark_position(lags, 31.0, 11)
     assert peer.seconds(33.0) == 2.0
 
 
@@ -43,7 +43,7 @@ def test_a_lag_is_remembered_beyond_the_marks_that_are_kept() -> None:
     lags = LagTracker()
     peer = Peer(lags, seq=3)
     for second in range(10 * MARKS):
-        stand(lags, float(second), second)
+        mark_position(lags, float(second), second)
         peer.seconds(float(second))
     now = 10.0 * MARKS
     assert peer.seconds(now) == now - 4
@@ -52,17 +52,17 @@ def test_a_lag_is_remembered_beyond_the_marks_that_are_kept() -> None:
     assert peer.seconds(now) == MARKS
 
 
-def test_who_is_not_followed_any_more_is_forgotten() -> None:
+def test_untracked_peer_is_forgotten() -> None:
     lags = LagTracker()
-    stand(lags, 1.0, 1)
+    mark_position(lags, 1.0, 1)
     assert Peer(lags).seconds(5.0) == 4.0
     lags.keep(set())
     assert lags._oldest == {}
 
 
-def test_a_clock_that_goes_back_begins_anew() -> None:
+def test_version_vector_that_goes_back_resets_the_marks() -> None:
     lags = LagTracker()
-    stand(lags, 1.0, 10)
+    mark_position(lags, 1.0, 10)
     peer = Peer(lags)
     assert peer.seconds(5.0) == 4.0
     lags.take(6.0, {BUCKET: {2: 1}})
@@ -70,7 +70,7 @@ def test_a_clock_that_goes_back_begins_anew() -> None:
     assert peer.seconds(6.5) == 0.5 and len(lags._marks) == 1
 
 
-def test_a_member_that_is_away_lags_and_holds_the_frontier_back() -> None:
+def test_absent_member_lags_and_holds_back_the_stable_vector() -> None:
     cluster, nodes = mesh(3)
     first = nodes[0]
     first.add("k", "before")
@@ -97,8 +97,8 @@ def test_a_member_that_is_away_lags_and_holds_the_frontier_back() -> None:
     assert status["collection"][BUCKET]["frontier_age"] == 0.0
 
 
-def test_collection_waits_for_nobody_who_is_out() -> None:
-    """Status would name a member that was evicted for as long as the process lives."""
+def test_gc_status_does_not_list_an_evicted_member() -> None:
+    """Otherwise the status would name the evicted member until the process restarts."""
     cluster, nodes = mesh(3)
     nodes[2].kill()
     nodes[0].remove("k", "first")

@@ -1,4 +1,4 @@
-"""Rows larger than a part: what many nodes set in one mvregister at the same time."""
+"""Rows larger than a chunk, which arise when many nodes set one multi-value register concurrently."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ CONTESTED = b"contested\0v"  # the row of an mvregister
 
 
 def contest(cluster: Cluster, nodes: list[Node]) -> None:
-    """Every node sets its own value of 500 KiB while it is alone."""
+    """Partition all nodes, let each set its own value of 500 KiB, and heal."""
     for number, one in enumerate(nodes):
         for other in nodes[:number]:
             cluster.cut(one.name, other.name)
@@ -36,7 +36,7 @@ def values(node: Node) -> int:
 
 
 @pytest.mark.parametrize("transfer_bytes_max", [64 * 1024 * KIB, 1024 * KIB], ids=["at once", "as a scan"])
-def test_all_values_of_a_contested_register_reach_everybody(transfer_bytes_max: int) -> None:
+def test_all_concurrent_values_of_a_register_reach_every_node(transfer_bytes_max: int) -> None:
     cluster, nodes = mesh(6, cluster=SMALL, transfer_bytes_max=transfer_bytes_max)
     contest(cluster, nodes)
     nodes[0].add("k", "another key")
@@ -47,7 +47,7 @@ def test_all_values_of_a_contested_register_reach_everybody(transfer_bytes_max: 
     assert not any(node.engine.ctx.counters["peer_faults"] for node in nodes)
 
 
-def test_a_joiner_takes_a_row_larger_than_a_part() -> None:
+def test_joiner_receives_a_row_larger_than_a_chunk() -> None:
     cluster, nodes = mesh(6, cluster=SMALL)
     contest(cluster, nodes)
     cluster.until(cluster.equal, 30.0)
@@ -57,10 +57,10 @@ def test_a_joiner_takes_a_row_larger_than_a_part() -> None:
     assert values(late) == 6
 
 
-def test_a_push_is_never_in_pieces() -> None:
+def test_push_is_never_fragmented() -> None:
     bounds = ClusterSettings(value_bytes_max=2 * KIB, batch_bytes_max=7 * KIB, part_bytes_max=8 * KIB)
     cluster, (writer, _) = mesh(2, cluster=bounds, push_delay=0.05)
-    for number in range(5):  # the last one makes the part larger than its bound
+    for number in range(5):  # the last value takes the chunk over its size limit
         key, value = b"%d\0v" % number, encode("x" * 1900)
         writer.write(lambda txn, key=key, value=value: txn.put(key, kernels.values_set(None, *txn.next_event(), value)))
     cluster.until(cluster.equal, 20.0)
@@ -68,7 +68,7 @@ def test_a_push_is_never_in_pieces() -> None:
     assert all(part.last for _, _, part in sent(cluster, m.Part) if isinstance(part, m.Part) and part.push)
 
 
-def test_a_part_that_makes_no_sense_ends_its_transfer_at_once() -> None:
+def test_invalid_chunk_ends_its_transfer_at_once() -> None:
     cluster, (server, reader) = mesh(2)
     arrive = losing(cluster, "n0", "n1", m.Part)
     server.add("k", "new")
@@ -86,15 +86,15 @@ def test_a_part_that_makes_no_sense_ends_its_transfer_at_once() -> None:
     cluster.until(cluster.equal, 20.0)
 
 
-def test_pieces_are_bounded_and_end_with_their_rows() -> None:
-    piece = PackedRows((), 0, b"", bytes(60))
-    pieces = FragmentBuffer()
-    assert pieces.take(piece, 100) == NO_ROWS and pieces.bytes == 60
+def test_fragments_are_bounded_and_must_end_with_their_rows() -> None:
+    fragment = PackedRows((), 0, b"", bytes(60))
+    fragments = FragmentBuffer()
+    assert fragments.take(fragment, 100) == NO_ROWS and fragments.bytes == 60
     with pytest.raises(BadTransfer, match="more than 100 bytes"):
-        pieces.take(piece, 100)
-    pieces = FragmentBuffer()
-    pieces.take(piece, 100)
+        fragments.take(fragment, 100)
+    fragments = FragmentBuffer()
+    fragments.take(fragment, 100)
     with pytest.raises(BadTransfer, match="without its rows"):
-        pieces.take(NO_ROWS, 100)
-    assert pieces.take(PackedRows((7,), 1, b"key", b"end"), 100) == PackedRows((7,), 1, b"key", bytes(60) + b"end")
-    assert pieces.bytes == 0
+        fragments.take(NO_ROWS, 100)
+    assert fragments.take(PackedRows((7,), 1, b"key", b"end"), 100) == PackedRows((7,), 1, b"key", bytes(60) + b"end")
+    assert fragments.bytes == 0

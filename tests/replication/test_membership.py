@@ -1,4 +1,4 @@
-"""Who is in: records, sponsoring, leaving, evicting, founding anew, and what status() says of it."""
+"""Membership: records, sponsoring, leaving, eviction, founding a new cluster, and what status() reports."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def test_a_sponsor_counts_its_joiner_durably_before_it_answers() -> None:
     assert {record.node: record.state for record in accept.members} == {"n0": MEMBER, "j": JOINING}
 
 
-def test_a_joiner_writes_nothing_and_sends_nothing_before_it_is_whole() -> None:
+def test_joiner_neither_writes_nor_sends_rows_before_it_is_bootstrapped() -> None:
     cluster, nodes = mesh(1)
     cluster.lose = lambda one, two, message: isinstance(message, m.Part)
     joiner = cluster.node("j")
@@ -44,8 +44,8 @@ def test_a_joiner_writes_nothing_and_sends_nothing_before_it_is_whole() -> None:
     cluster.run(5.0)
     assert joiner.engine.state == "joining"
     assert not joiner.engine.writable
-    said = {type(message) for one, _, message in cluster.sent if one == "j"}
-    assert said <= {m.Hello, m.JoinRequest, m.Pull, m.Announce, m.Abort}
+    sent_types = {type(message) for one, _, message in cluster.sent if one == "j"}
+    assert sent_types <= {m.Hello, m.JoinRequest, m.Pull, m.Announce, m.Abort}
     assert not any(
         message.buckets for one, _, message in cluster.sent if one == "j" and isinstance(message, m.Announce)
     )
@@ -84,8 +84,8 @@ def test_two_joiners_at_once() -> None:
     cluster.until(cluster.equal)
 
 
-def test_two_that_take_the_last_place_at_once_are_both_in() -> None:
-    """Each sponsor counts by what it knows.  The members refused each other's lists then, for ever."""
+def test_two_joiners_that_race_for_the_last_slot_are_both_admitted() -> None:
+    """Each sponsor checks `members_max` against its own list. The members must then accept the oversized list."""
     cluster, nodes = mesh(2, members_max=3)
     joiners = [cluster.node(name) for name in ("j1", "j2")]
     for joiner, sponsor in zip(joiners, nodes, strict=True):
@@ -97,11 +97,11 @@ def test_two_that_take_the_last_place_at_once_are_both_in() -> None:
     late = cluster.node("late")
     late.start(join=(nodes[0].address,))
     cluster.run(3.0)
-    assert late.engine.state == "joining", "there was no place left"
+    assert late.engine.state == "joining", "the cluster is full"
     assert len(nodes[0].store.identity.members()) == 4
 
 
-def test_a_joiner_takes_all_buckets() -> None:
+def test_joiner_receives_all_buckets() -> None:
     cluster, nodes = mesh(1)
     for number in range(20):
         nodes[0].store.transact(f"b{number}", _flag)
@@ -116,7 +116,7 @@ def _flag(txn):  # type: ignore[no-untyped-def]
     txn.put(b"k\0f", kernels.presence_add(None, *txn.next_event()))
 
 
-def test_leaving_waits_for_a_disk_and_not_only_a_memory() -> None:
+def test_leave_waits_until_the_last_writes_are_durable_elsewhere() -> None:
     cluster, nodes = mesh(2)
     flush = nodes[1].store.flush
     nodes[1].store.flush = lambda: None  # type: ignore[method-assign]
@@ -131,7 +131,7 @@ def test_leaving_waits_for_a_disk_and_not_only_a_memory() -> None:
 
 
 def test_a_member_leaves_while_others_write() -> None:
-    """What it takes in meanwhile is on nobody's disk yet: it waited for a pause."""
+    """The leave must not wait for a pause in the writes that the node keeps receiving."""
     cluster, nodes = mesh(3)
 
     def write(node: Node) -> None:
@@ -147,7 +147,7 @@ def test_a_member_leaves_while_others_write() -> None:
     assert all("k/last words" in node.live() for node in nodes[:2])
 
 
-def test_two_that_leave_at_once_do_not_count_on_each_other() -> None:
+def test_two_concurrent_leavers_do_not_rely_on_each_other() -> None:
     cluster, nodes = mesh(3)
     cluster.cut("n0", "n2")
     cluster.cut("n1", "n2")
@@ -165,8 +165,8 @@ def test_two_that_leave_at_once_do_not_count_on_each_other() -> None:
     assert len(nodes[2].live()) == 3
 
 
-def test_who_has_left_tells_those_who_have_forgotten_it() -> None:
-    """Of those who knew, one lost its disk and the other went back to an older copy: collection would wait for ever."""
+def test_departed_node_reminds_members_that_forgot_its_leave() -> None:
+    """One member loses its disk and the other is restored from a backup. GC would wait for the leaver forever."""
     cluster, nodes = mesh(3)
     old = cluster.copy("n0", "old copy")
     nodes[2].engine.leave(cluster.now)
@@ -188,7 +188,7 @@ def test_who_has_left_tells_those_who_have_forgotten_it() -> None:
 
 
 def hellos(cluster: Cluster, caller: Node, callee: Node) -> list[tuple[str, str, m.Hello]]:
-    """What two nodes greet each other with over a new link."""
+    """Dial a new link and return the Hello messages exchanged on it."""
     cluster.sent.clear()
     cluster.dial(caller, callee.address)
     cluster.run(0.1)
@@ -196,21 +196,23 @@ def hellos(cluster: Cluster, caller: Node, callee: Node) -> list[tuple[str, str,
 
 
 @pytest.mark.parametrize("epoch", [1, 2])
-def test_late_word_of_having_left_puts_nobody_out_who_is_in_again(epoch: int) -> None:
+def test_late_notice_of_a_leave_does_not_remove_a_rejoined_member(epoch: int) -> None:
     cluster, nodes = mesh(3)
     nodes[2].engine.leave(cluster.now)
     cluster.settle(nodes[2])
     cluster.until(lambda: nodes[2].engine.state == LEFT)
-    said = [record for record in nodes[2].store.identity.members().values() if record.node == "n2"]
+    own_records = [record for record in nodes[2].store.identity.members().values() if record.node == "n2"]
     greeting = next(message for one, _, message in hellos(cluster, nodes[0], nodes[2]) if one == "n2")
-    assert list(greeting.members) == said
+    assert list(greeting.members) == own_records
     nodes[2].kill()
     nodes[2].start(join=(nodes[0].address,))
     cluster.until(lambda: nodes[2].engine.state == "member")
     cluster.run(1.0)
     before = nodes[0].store.identity.members()["n2"]
     assert (before.epoch, before.state) == (2, MEMBER)
-    late = msgspec.structs.replace(greeting, members=tuple(msgspec.structs.replace(r, epoch=epoch) for r in said))
+    late = msgspec.structs.replace(
+        greeting, members=tuple(msgspec.structs.replace(r, epoch=epoch) for r in own_records)
+    )
     nodes[0].engine.link_up(999, "", False, cluster.now)
     nodes[0].engine.receive(999, late, cluster.now, cluster.wall_ms())
     cluster.settle(nodes[0])
@@ -218,28 +220,28 @@ def test_late_word_of_having_left_puts_nobody_out_who_is_in_again(epoch: int) ->
     assert nodes[0].store.identity.members()["n2"] == before
 
 
-def test_word_of_having_left_makes_nobody_known_and_is_for_its_own_cluster() -> None:
+def test_notice_of_a_leave_is_ignored_from_strangers_and_other_clusters() -> None:
     cluster, nodes = mesh(2)
     before = dict(nodes[0].store.identity.members())
     stranger = MemberRecord(node="x", epoch=7, state=LEFT)
     known = msgspec.structs.replace(before["n1"], state=LEFT)
-    said = next(message for one, _, message in hellos(cluster, *nodes) if one == "n1")
+    hello = next(message for one, _, message in hellos(cluster, *nodes) if one == "n1")
     for cluster_id, record in ((nodes[0].store.identity.cluster(), stranger), (1, known)):
-        greeting = msgspec.structs.replace(said, node=record.node, cluster=cluster_id, members=(record,))
+        greeting = msgspec.structs.replace(hello, node=record.node, cluster=cluster_id, members=(record,))
         nodes[0].engine.link_up(999, "", False, cluster.now)
         nodes[0].engine.receive(999, greeting, cluster.now, cluster.wall_ms())
         assert 999 not in nodes[0].engine.ctx.links
         assert nodes[0].store.identity.members() == before
 
 
-def test_a_leaver_lets_others_in_where_nobody_else_can() -> None:
-    """The other member must start over, and a joiner is not in: all would wait for the leaver, and it for them."""
+def test_leaver_sponsors_when_no_other_node_can() -> None:
+    """The other member needs a resync and a joiner is waiting. They and the leaver must not wait for each other."""
     cluster, nodes = mesh(2)
     cluster.cut("n0", "n1")
     nodes[1].engine.leave(cluster.now)
     cluster.settle(nodes[1])
     cluster.run(1.0)
-    nodes[0].engine.bootstrap.begin_resync("as after damage that nobody can mend")
+    nodes[0].engine.bootstrap.begin_resync("unrepairable corruption")
     cluster.settle(nodes[0])
     joiner = cluster.node("j")
     joiner.start(join=(nodes[1].address,))
@@ -251,10 +253,10 @@ def test_a_leaver_lets_others_in_where_nobody_else_can() -> None:
     cluster.until(lambda: nodes[0].store.buckets.clock(BUCKET) == joiner.store.buckets.clock(BUCKET))
 
 
-def test_one_stays_where_the_only_other_member_has_lost_its_disk() -> None:
-    """Its record says member, and it says itself that it is joining: nobody else could let either of the two in."""
+def test_resyncing_node_stays_if_the_only_other_member_lost_its_disk() -> None:
+    """The other node is recorded as a member but reports that it is joining, so neither has a sponsor."""
     cluster, nodes = mesh(2)
-    nodes[0].engine.bootstrap.begin_resync("below a floor that is nowhere any more")
+    nodes[0].engine.bootstrap.begin_resync("behind a GC horizon that no node has any more")
     nodes[1].kill()
     cluster.settle(nodes[0])
     fresh = cluster.node("n1")
@@ -280,7 +282,7 @@ def test_an_eviction_needs_more_than_half_of_the_members() -> None:
     nodes[0].engine.evict("n2", False, cluster.now)  # two of three now
 
 
-def test_a_living_member_that_is_evicted_starts_over_at_once() -> None:
+def test_running_member_resyncs_as_soon_as_it_is_evicted() -> None:
     cluster, nodes = mesh(3)
     nodes[0].engine.evict("n2", False, cluster.now)
     cluster.settle(nodes[0])
@@ -292,7 +294,7 @@ def test_a_living_member_that_is_evicted_starts_over_at_once() -> None:
     assert nodes[0].store.identity.members()["n2"].epoch == 2
 
 
-def test_a_crash_while_starting_over_goes_on_with_it() -> None:
+def test_resync_continues_after_a_crash() -> None:
     cluster, nodes = mesh(3)
     nodes[2].add("k", "theirs too")
     cluster.until(cluster.equal)
@@ -308,7 +310,7 @@ def test_a_crash_while_starting_over_goes_on_with_it() -> None:
 
 
 @pytest.mark.parametrize("crash", [False, True])
-def test_what_a_node_held_can_be_read_until_the_sponsors_state_is_whole(crash: bool) -> None:
+def test_old_data_stays_readable_until_the_resync_completes(crash: bool) -> None:
     cluster, nodes = mesh(3)
     lone = nodes[2]
     lone.add("k", "before")
@@ -326,7 +328,7 @@ def test_what_a_node_held_can_be_read_until_the_sponsors_state_is_whole(crash: b
     cluster.run(2.0)
     for _ in range(2 if crash else 1):
         assert lone.engine.state in ("starting_over", "joining") and not lone.engine.writable
-        assert lone.live() == held, "the bucket is given up, and still there"
+        assert lone.live() == held, "the bucket is marked for replacement but still readable"
         assert lone.store.resync.is_pending(BUCKET)
         if crash:
             lone.kill()
@@ -340,7 +342,7 @@ def test_what_a_node_held_can_be_read_until_the_sponsors_state_is_whole(crash: b
     assert [name for name in lone.store.core.disk.list() if name.startswith("rescue-")]
 
 
-def test_news_of_an_uninformed_node_brings_nobody_back() -> None:
+def test_stale_record_does_not_revive_an_evicted_node() -> None:
     cluster, nodes = mesh(3)
     record = nodes[0].store.identity.members()["n2"]
     nodes[2].kill()
@@ -378,7 +380,7 @@ def test_a_node_that_has_left_founds_a_cluster_once() -> None:
     assert nodes[0].store.identity.cluster() == founded
 
 
-def test_status_says_who_everybody_is() -> None:
+def test_status_reports_every_peer() -> None:
     cluster, nodes = mesh(3)
     nodes[2].kill()
     nodes[0].add("k", "1")
@@ -391,11 +393,11 @@ def test_status_says_who_everybody_is() -> None:
     assert status["peers"]["n2"]["lag"][BUCKET] == 2
     assert status["peers"]["n2"]["last_heard"] >= 9.0
     assert status["peers"]["n1"]["lag"][BUCKET] == 0
-    assert msgspec.json.encode(status)  # plain values all through
+    assert msgspec.json.encode(status)  # the status contains only plain values
 
 
-def test_an_empty_directory_takes_the_name_of_no_member_that_others_are_linked_to() -> None:
-    """Whom it asked knew nothing of the living one, and let it in: that one was out."""
+def test_empty_node_cannot_take_the_name_of_a_member_connected_elsewhere() -> None:
+    """The sponsor has no link to the running member. Admitting the newcomer would displace that member."""
     cluster, nodes = mesh(9, **SPARSE)
     asked = nodes[4]
     living = next(node for node in nodes if node is not asked and node.name not in asked.engine.reachable())
@@ -423,8 +425,8 @@ def test_a_joiner_that_expired_is_not_counted() -> None:
     assert {node.store.identity.members()["j"].epoch for node in (nodes[0], joiner)} == {2}
 
 
-def test_the_answer_to_an_earlier_start_lets_no_later_one_in() -> None:
-    """It held on to that answer, whose attempt its sponsor did not count as this one's: it never got in."""
+def test_join_accept_for_an_earlier_incarnation_is_ignored() -> None:
+    """The sponsor does not count that attempt for the new incarnation, so a joiner that used it would never finish."""
     cluster, nodes = mesh(1)
     cluster.lose = lambda one, two, message: isinstance(message, m.JoinAccept)
     joiner = cluster.node("j")
@@ -443,8 +445,8 @@ def test_the_answer_to_an_earlier_start_lets_no_later_one_in() -> None:
     cluster.until(lambda: joiner.engine.state == "member")
 
 
-def test_a_sponsor_that_hears_of_a_later_attempt_lets_its_joiner_in_anew() -> None:
-    """Another member had let it in at epoch 2, which it lost with its power: its sponsor turned every pull away."""
+def test_sponsor_readmits_its_joiner_after_learning_of_a_later_attempt() -> None:
+    """Another member admitted the joiner at epoch 2, which the joiner lost in a power cut. It must not get stuck."""
     cluster, nodes = mesh(1)
     cluster.lose = lambda one, two, message: isinstance(message, m.Part)
     joiner = cluster.node("j")
@@ -458,7 +460,7 @@ def test_a_sponsor_that_hears_of_a_later_attempt_lets_its_joiner_in_anew() -> No
     assert joiner.store.identity.members()["j"].epoch == 3
 
 
-def test_an_expiry_at_a_restored_sponsor_throws_no_member_out() -> None:
+def test_expiry_by_a_restored_sponsor_does_not_remove_a_member() -> None:
     cluster, nodes = mesh(1, joining_expiry=10.0)
     cluster.lose = lambda one, two, message: isinstance(message, m.JoinDone)
     joiner = cluster.node("j")
@@ -482,7 +484,7 @@ def test_an_expiry_at_a_restored_sponsor_throws_no_member_out() -> None:
     assert "k/written as a member" in copy.live()
 
 
-def test_private_stores_found_a_cluster_only_when_somebody_joins() -> None:
+def test_private_store_founds_no_cluster_by_itself() -> None:
     cluster = Cluster()
     node = cluster.node("a")
     node.start()
@@ -493,7 +495,7 @@ def test_private_stores_found_a_cluster_only_when_somebody_joins() -> None:
 
 
 def joining_through_n2(cluster: Cluster, nodes: list[Node]) -> Node:
-    """A joiner whose sponsor is n2, and which no rows reach."""
+    """Return a joiner that is sponsored by n2 and receives no rows."""
     cluster.lose = lambda one, two, message: isinstance(message, m.Part) and two == "j"
     joiner = cluster.node("j")
     cluster.cut("n0", "j")
@@ -526,11 +528,11 @@ def test_joiner_whose_sponsor_is_gone_expires(how: str) -> None:
     assert not any(kernels.row_dead(image) for node in nodes[:2] for _, image in node.rows())
 
 
-def test_joiner_that_died_expires_where_its_sponsor_is_linked_to_a_few() -> None:
+def test_dead_joiner_expires_in_a_sparse_mesh() -> None:
     cluster, nodes = mesh(13, joining_expiry=10.0, **SPARSE)
     cluster.lose = lambda one, two, message: (
         (two == "j" and isinstance(message, m.Part)) or (two == "n0" and isinstance(message, m.JoinRequest))
-    )  # n0 is linked to all: they have joined through it
+    )  # n0 is connected to all nodes, because they joined through it
     joiner = cluster.node("j")
     joiner.start(join=(nodes[0].address,))
     cluster.until(lambda: joiner.engine.bootstrap.sponsor != "")
@@ -542,14 +544,14 @@ def test_joiner_that_died_expires_where_its_sponsor_is_linked_to_a_few() -> None
 
 
 @pytest.mark.parametrize("count", [3, 13])
-def test_joiner_that_lives_does_not_expire_at_members_without_a_way_to_it(count: int) -> None:
-    """Its state takes longer to come than `joining_expiry`: it began anew, for ever."""
+def test_running_joiner_is_not_expired_by_members_that_cannot_reach_it(count: int) -> None:
+    """Its bootstrap takes longer than `joining_expiry`, so an expiry would restart it forever."""
     cluster, nodes = mesh(count, joining_expiry=10.0, **SPARSE)
     back = nodes[count // 2]
     cluster.cut(back.name, nodes[-1].name)
-    del cluster.listening[back.address]  # it can dial, and cannot be dialled
+    del cluster.listening[back.address]  # it can dial, but cannot be dialed
     cluster.lose = lambda one, two, message: isinstance(message, m.Part) and two == back.name
-    back.engine.bootstrap.begin_resync("as after damage that nobody can mend")
+    back.engine.bootstrap.begin_resync("unrepairable corruption")
     cluster.settle(back)
     cluster.until(lambda: back.engine.bootstrap.sponsor != "")
     assert len(back.engine.ctx.ready_peers()) < len(nodes) - 1
@@ -560,7 +562,7 @@ def test_joiner_that_lives_does_not_expire_at_members_without_a_way_to_it(count:
     cluster.until(lambda: len({node.engine.ctx.replica.roster().digest for node in nodes}) == 1)
 
 
-def test_who_gives_up_joining_is_not_counted_for_ever() -> None:
+def test_abandoned_join_expires() -> None:
     cluster, nodes = mesh(1, joining_expiry=10.0)
     node = cluster.node("j")
     node.start()
@@ -577,8 +579,8 @@ def test_who_gives_up_joining_is_not_counted_for_ever() -> None:
     assert nodes[0].store.identity.members()["j"].state == EXPIRED
 
 
-def test_where_all_leave_all_but_one_do() -> None:
-    """Two members are told to leave at the same time: both wait for the other, take no writes, and let nobody in."""
+def test_all_but_one_succeed_when_all_members_leave() -> None:
+    """Two members leave at once. They must not wait for each other, and the last one must still admit a joiner."""
     cluster, nodes = mesh(2)
     for node in nodes:
         node.engine.leave(cluster.now)
@@ -591,7 +593,7 @@ def test_where_all_leave_all_but_one_do() -> None:
     assert "k/first" in joiner.live()
 
 
-def test_where_all_leave_the_last_one_takes_in_what_the_others_have() -> None:
+def test_last_leaver_receives_the_writes_of_the_others() -> None:
     cluster, nodes = mesh(3)
     for one, two in (("n0", "n1"), ("n0", "n2"), ("n1", "n2")):
         cluster.cut(one, two)
@@ -608,8 +610,8 @@ def leave(cluster: Cluster, node: Node) -> None:
     cluster.settle(node)
 
 
-def test_who_left_once_and_is_back_does_not_count_as_leaving() -> None:
-    """n2 must not leave through n0, as if nobody stayed: n1 does, and has recorded that n0 has left."""
+def test_rejoined_member_does_not_count_as_leaving() -> None:
+    """n2 must not leave through n0 as if no member remained: n1 remains, and has recorded that n0 has left."""
     cluster, nodes = mesh(3)
     cluster.cut("n1", "n2")
     leave(cluster, nodes[1])
@@ -619,7 +621,7 @@ def test_who_left_once_and_is_back_does_not_count_as_leaving() -> None:
     cluster.until(lambda: nodes[1].engine.state == "member")
     cluster.run(3.0)
     cluster.lose = lambda one, two, message: (
-        ((one, two) == ("n1", "n0") and isinstance(message, m.MembersUpdate | m.Announce))  # n0 hears of it later
+        ((one, two) == ("n1", "n0") and isinstance(message, m.MembersUpdate | m.Announce))  # n0 learns of it later
         or ((one, two) == ("n0", "n2") and isinstance(message, m.Bye))
     )
     leave(cluster, nodes[0])

@@ -1,4 +1,4 @@
-"""Damage that is too large for the messages of a repair."""
+"""Repair of corrupt rows from peers, and the full resync that follows when a repair is impossible."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ SMALL = ClusterSettings(value_bytes_max=2 * KIB, batch_bytes_max=7 * KIB, part_b
 
 
 def large_values(node: Node) -> list[bytes]:
-    """Five rows of 500 KiB."""
+    """Write five rows of 500 KiB and return their keys."""
     keys = [b"%d\0v" % number for number in range(5)]
     for key in keys:
         value = encode("x" * 500 * KIB)
@@ -28,7 +28,7 @@ def large_values(node: Node) -> list[bytes]:
 
 
 def long_keys(node: Node) -> list[bytes]:
-    """As many rows as no request can name: their keys alone are more than a part."""
+    """Write rows whose keys alone exceed one chunk, so that no request can list them all. Return the keys."""
     elements = [f"{number:03}" * 100 for number in range(30)]
     for element in elements:
         node.add("k", element)
@@ -36,7 +36,7 @@ def long_keys(node: Node) -> list[bytes]:
 
 
 def damaged(cluster: Cluster, nodes: list[Node], keys: list[bytes]) -> Node:
-    """A node with all of these rows damaged, in a cluster at rest."""
+    """Wait for convergence, corrupt these rows on the second node, and return that node."""
     cluster.until(cluster.equal, 20.0)
     for key in keys:
         nodes[1].damage_row(key)
@@ -44,7 +44,7 @@ def damaged(cluster: Cluster, nodes: list[Node], keys: list[bytes]) -> Node:
 
 
 @pytest.mark.parametrize(("write", "bounds"), [(large_values, LARGE), (long_keys, SMALL)])
-def test_a_node_starts_over_when_its_damage_is_too_large_to_be_repaired(
+def test_node_resyncs_when_its_corrupt_rows_are_too_large_to_repair(
     write: Callable[[Node], list[bytes]], bounds: ClusterSettings
 ) -> None:
     cluster, nodes = mesh(3, cluster=bounds)
@@ -55,8 +55,8 @@ def test_a_node_starts_over_when_its_damage_is_too_large_to_be_repaired(
     assert sum(one.engine.ctx.counters["repairs_too_large"] for one in nodes) >= 2, "each of the others was asked"
 
 
-def test_a_node_starts_over_when_nobody_that_it_is_linked_to_can_repair_it() -> None:
-    """It waited to have asked all members, and is never linked to all of many."""
+def test_node_resyncs_when_no_connected_peer_can_repair_it() -> None:
+    """In a sparse mesh it cannot wait until it has asked every member."""
     cluster, nodes = mesh(9, cluster=SMALL, **SPARSE)
     node = damaged(cluster, nodes, long_keys(nodes[0]))
     cluster.until(lambda: node.engine.state == "starting_over", 30.0)
@@ -64,19 +64,19 @@ def test_a_node_starts_over_when_nobody_that_it_is_linked_to_can_repair_it() -> 
     assert not node.store.buckets.damaged("default")
 
 
-def test_damage_that_fits_into_a_message_is_repaired() -> None:
+def test_corrupt_rows_that_fit_in_a_message_are_repaired() -> None:
     cluster, nodes = mesh(3, cluster=LARGE)
     node = damaged(cluster, nodes, large_values(nodes[0])[:2])
     cluster.until(lambda: not node.store.buckets.damaged("default") and cluster.equal(), 10.0)
     assert (node.engine.state, node.engine.ctx.counters["rows_repaired"]) == ("member", 2)
 
 
-def test_a_repair_whose_transfer_takes_long_comes_to_an_end() -> None:
+def test_repair_with_a_slow_transfer_completes() -> None:
     cluster, (server, reader) = mesh(2)
     cluster.cut("n0", "n1")
     for number in range(1000):
         server.add("k", f"{number}".ljust(1000))
-    server.remove("k", "first")  # the row comes with events that only a whole transfer may claim
+    server.remove("k", "first")  # the row now has events that can be applied only with a complete delta
     reader.damage("k", "first")
     cluster.rate = 100_000.0  # 10 s for a difference of 1 MB
     heal(cluster)
@@ -87,7 +87,7 @@ def test_a_repair_whose_transfer_takes_long_comes_to_an_end() -> None:
 
 
 @pytest.mark.parametrize("count", [2, 3])
-def test_members_with_damage_in_different_rows_mend_each_other(count: int) -> None:
+def test_members_with_different_corrupt_rows_repair_each_other(count: int) -> None:
     cluster, nodes = mesh(count)
     for number in range(count):
         nodes[0].add("k", str(number))
@@ -100,7 +100,7 @@ def test_members_with_damage_in_different_rows_mend_each_other(count: int) -> No
     assert [node.engine.state for node in nodes] == ["member"] * count
 
 
-def test_the_last_member_does_not_give_way_to_an_older_state_until_its_operator_says_so() -> None:
+def test_last_member_is_not_replaced_by_older_state_without_an_operator() -> None:
     cluster, (a, b) = mesh(2)
     cluster.cut("n0", "n1")
     a.engine.evict("n1", True, cluster.now)
@@ -115,11 +115,12 @@ def test_the_last_member_does_not_give_way_to_an_older_state_until_its_operator_
     empty = cluster.node("n0")
     empty.start(join=(b.address,))
     cluster.until(lambda: empty.engine.state == b.engine.state == "member" and cluster.equal())
-    assert [key for key, _ in empty.rows()] == [row_key("k", "first")]  # the price that docs/guide/cluster.md names
+    # the data loss that docs/guide/cluster.md describes
+    assert [key for key, _ in empty.rows()] == [row_key("k", "first")]
 
 
-def test_who_starts_over_can_mend_its_only_sponsor() -> None:
-    """The sponsor meets a damaged row as it reads its state for the joiner, which still has the row."""
+def test_resyncing_node_can_repair_its_only_sponsor() -> None:
+    """The sponsor finds a corrupt row while it reads its state for the joiner, which still has that row."""
     cluster, (a, b) = mesh(2)
     for number in range(10):
         a.add("k", str(number))
@@ -140,10 +141,10 @@ def test_who_starts_over_can_mend_its_only_sponsor() -> None:
 
 
 @pytest.mark.parametrize(
-    "spoilt", [b"\0z", b"\0s", b"xs", b"\0o\xa7elemenu"], ids=["no type", "cut short", "no end", "another"]
+    "corrupt_tail", [b"\0z", b"\0s", b"xs", b"\0o\xa7elemenu"], ids=["no type", "cut short", "no end", "another"]
 )
-def test_a_row_whose_key_is_damaged_is_mended_by_starting_over(spoilt: bytes) -> None:
-    """It cannot be asked for.  Trying to do so stopped all repairs, or a row that never was passed for mended."""
+def test_row_with_a_corrupt_key_is_repaired_by_a_resync(corrupt_tail: bytes) -> None:
+    """Such a row cannot be requested. Trying would stall all repairs, or count a nonexistent row as repaired."""
     cluster, nodes = mesh(3)
     nodes[0].add("k", "element")
     cluster.until(cluster.equal, 20.0)
@@ -151,7 +152,7 @@ def test_a_row_whose_key_is_damaged_is_mended_by_starting_over(spoilt: bytes) ->
     node.store.checkpoint()
     wanted, rows = row_key("k", "element"), node.table.database("rows")
     key = next(key for key in rows if key.endswith(wanted))
-    rows[key[: -len(wanted)] + b"k" + spoilt] = rows.pop(key)
+    rows[key[: -len(wanted)] + b"k" + corrupt_tail] = rows.pop(key)
     bucket = node.store.buckets.get("default")
     assert bucket is not None
     bucket.cache.clear()

@@ -1,4 +1,4 @@
-"""The rules, one by one, over real stores: what may be served, must be refused, counts, and goes."""
+"""Each rule of `Replica`, over real stores: what is served, rejected, counted as stable and collected."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ NEVER = 2**62
 
 
 class Machine:
-    """A store with its replica, and the two writes that the rules need."""
+    """A store with its `Replica`, and helpers to add and remove set elements."""
 
     def __init__(self, name: str, seed: int, **settings: object) -> None:
         config = Config(name=name, **settings)
@@ -85,14 +85,14 @@ def announce(author: Machine, hearer: Machine) -> bool:
     return hearer.replica.hear(BUCKET, author.store.node, author.store.buckets.synced_clock(BUCKET), members)
 
 
-def test_a_pull_brings_rows_and_claim(two: tuple[Machine, Machine]) -> None:
+def test_pull_brings_rows_and_version_vector(two: tuple[Machine, Machine]) -> None:
     a, b = two
     a.add("1", "2", "3")
     assert pull(b, a) == verdicts.APPLIED
     assert (b.live(), b.clock()) == (["1", "2", "3"], a.clock())
 
 
-def test_nothing_shows_before_the_last_part(two: tuple[Machine, Machine]) -> None:
+def test_nothing_is_visible_before_the_last_chunk(two: tuple[Machine, Machine]) -> None:
     a, b = two
     a.add("1", "2", "3")
     outgoing, staged = a.replica.open_transfer(BUCKET, {}), Incoming()
@@ -102,7 +102,7 @@ def test_nothing_shows_before_the_last_part(two: tuple[Machine, Machine]) -> Non
         assert not part.target
         assert b.replica.receive(part, staged) == verdicts.STAGED
         assert (b.live(), b.clock()) == ([], {})
-    a.add("4")  # what comes later is not part of the state that was read
+    a.add("4")  # a later write is not part of the state that was read
     last = outgoing.next_part(rows_max=1)
     assert outgoing.done
     assert last.target == dict.fromkeys(a.clock(), 3)
@@ -110,7 +110,7 @@ def test_nothing_shows_before_the_last_part(two: tuple[Machine, Machine]) -> Non
     assert b.live() == ["1", "2", "3"]
 
 
-def test_only_what_is_lacking_is_sent(two: tuple[Machine, Machine]) -> None:
+def test_only_missing_rows_are_sent(two: tuple[Machine, Machine]) -> None:
     a, b = two
     a.add("1", "2")
     pull(b, a)
@@ -120,7 +120,7 @@ def test_only_what_is_lacking_is_sent(two: tuple[Machine, Machine]) -> None:
     assert part.rows.count == 1
 
 
-def test_a_push_that_starts_beyond_the_clock_is_refused(two: tuple[Machine, Machine]) -> None:
+def test_push_with_an_uncovered_base_is_refused(two: tuple[Machine, Machine]) -> None:
     a, b = two
     a.add("1")
     believed = a.clock()
@@ -131,7 +131,7 @@ def test_a_push_that_starts_beyond_the_clock_is_refused(two: tuple[Machine, Mach
     assert (b.live(), b.clock()) == ([], {})
 
 
-def test_a_push_arrives_twice_and_late_without_harm(two: tuple[Machine, Machine]) -> None:
+def test_late_and_duplicate_pushes_are_harmless(two: tuple[Machine, Machine]) -> None:
     a, b = two
     a.add("1")
     late = a.replica.push(BUCKET, {})
@@ -144,7 +144,7 @@ def test_a_push_arrives_twice_and_late_without_harm(two: tuple[Machine, Machine]
     assert (b.rows(), b.clock()) == before
 
 
-def test_an_earlier_life_is_not_heard(two: tuple[Machine, Machine]) -> None:
+def test_push_from_an_earlier_incarnation_is_refused(two: tuple[Machine, Machine]) -> None:
     a, b = two
     a.add("1")
     part = a.replica.push(BUCKET, {})
@@ -154,7 +154,7 @@ def test_an_earlier_life_is_not_heard(two: tuple[Machine, Machine]) -> None:
     assert b.live() == []
 
 
-def test_a_push_too_large_for_one_part_is_not_made() -> None:
+def test_no_push_is_built_if_it_exceeds_one_chunk() -> None:
     a = Machine("a", 1, part_bytes=2048)
     a.add(*(f"{number}".ljust(100) for number in range(50)))
     assert a.replica.push(BUCKET, {}) is None
@@ -164,7 +164,7 @@ def test_a_push_too_large_for_one_part_is_not_made() -> None:
     assert not outgoing.done
 
 
-def test_an_announcement_counts_once_everything_in_it_is_here(two: tuple[Machine, Machine]) -> None:
+def test_reported_vector_counts_once_it_is_covered(two: tuple[Machine, Machine]) -> None:
     a, b = two
     introduce(a, b)
     a.add("1")
@@ -174,7 +174,7 @@ def test_an_announcement_counts_once_everything_in_it_is_here(two: tuple[Machine
     assert b.replica.announced[BUCKET]["a"] == a.clock()
 
 
-def test_an_announcement_brings_its_authors_member_list(two: tuple[Machine, Machine]) -> None:
+def test_heartbeat_brings_its_authors_member_list(two: tuple[Machine, Machine]) -> None:
     a, b = two
     introduce(a, b)
     a.store.identity.put_members([MemberRecord(node="c", epoch=1, state=JOINING)])
@@ -182,7 +182,7 @@ def test_an_announcement_brings_its_authors_member_list(two: tuple[Machine, Mach
     assert b.store.identity.members()["c"].state == JOINING
 
 
-def test_what_was_announced_in_an_earlier_epoch_counts_no_more(two: tuple[Machine, Machine]) -> None:
+def test_vector_reported_in_an_earlier_epoch_no_longer_counts(two: tuple[Machine, Machine]) -> None:
     a, b = two
     introduce(a, b)
     assert announce(a, b)
@@ -191,7 +191,7 @@ def test_what_was_announced_in_an_earlier_epoch_counts_no_more(two: tuple[Machin
     assert not announce(a, b)  # its list still shows it at epoch 1
 
 
-def test_nothing_is_taken_from_the_evicted(two: tuple[Machine, Machine]) -> None:
+def test_delta_from_an_evicted_node_is_refused(two: tuple[Machine, Machine]) -> None:
     a, b = two
     introduce(a, b)
     b.store.identity.put_members([MemberRecord(node="a", epoch=1, state=EVICTED)])
@@ -200,7 +200,7 @@ def test_nothing_is_taken_from_the_evicted(two: tuple[Machine, Machine]) -> None
     assert b.live() == []
 
 
-def test_dead_rows_go_when_every_member_has_seen_them(two: tuple[Machine, Machine]) -> None:
+def test_tombstones_are_collected_once_every_member_has_them(two: tuple[Machine, Machine]) -> None:
     a, b = two
     introduce(a, b)
     a.add("1", "2")
@@ -227,7 +227,7 @@ def test_a_joiner_holds_collection_back(two: tuple[Machine, Machine]) -> None:
 
 
 def collected() -> tuple[Machine, Machine, Machine]:
-    """Two members that have forgotten a removal which a third, unknown to them, has not seen."""
+    """Return two members that have collected a tombstone, and a third node, unknown to them, that never saw it."""
     a, b, c = Machine("a", 1), Machine("b", 2), Machine("c", 3)
     introduce(a, b)
     a.add("1", "2")
@@ -241,34 +241,34 @@ def collected() -> tuple[Machine, Machine, Machine]:
     return a, b, c
 
 
-def test_who_is_below_a_floor_must_start_over() -> None:
+def test_replica_behind_the_senders_gc_horizon_must_resync() -> None:
     a, _, c = collected()
     assert pull(c, a) == verdicts.BELOW_FLOOR
     assert c.live() == ["1", "2"]
 
 
-def test_who_is_below_our_floor_is_old_news() -> None:
+def test_delta_from_behind_the_local_gc_horizon_is_refused() -> None:
     a, _, c = collected()
     c.add("3")
     assert pull(a, c) == verdicts.OLD_NEWS
     assert a.live() == ["2"]
 
 
-def test_nothing_returns_from_the_dead() -> None:
+def test_collected_element_is_not_resurrected() -> None:
     a, b, _ = collected()
     b.add("3")
     assert pull(a, b) == verdicts.APPLIED
     assert a.live() == ["2", "3"]
 
 
-def test_an_empty_replica_inherits_the_floor() -> None:
+def test_empty_replica_inherits_the_gc_horizon() -> None:
     a, _, _ = collected()
     d = Machine("d", 4)
     assert pull(d, a) == verdicts.APPLIED
     assert d.store.buckets.floor(BUCKET) == a.store.buckets.floor(BUCKET)
 
 
-def test_a_store_from_before_any_peer_may_join_below_a_floor() -> None:
+def test_private_store_may_join_from_behind_the_gc_horizon() -> None:
     a, _, _ = collected()
     d = Machine("d", 4)
     d.add("mine")
@@ -298,7 +298,7 @@ def finish(reader: Machine, server: Machine, staged: Incoming) -> str:
 
 
 @pytest.mark.parametrize("mine", [[], ["0"]])
-def test_a_long_transfer_is_ended_by_a_plain_one(two: tuple[Machine, Machine], mine: list[str]) -> None:
+def test_snapshot_is_completed_by_a_delta(two: tuple[Machine, Machine], mine: list[str]) -> None:
     a, b = two
     a.add("1", "2", "3")
     a.store.flush()
@@ -312,7 +312,7 @@ def test_a_long_transfer_is_ended_by_a_plain_one(two: tuple[Machine, Machine], m
     assert (b.live(), b.clock()) == ([*mine, "1", "3", "4"], before | a.clock())
 
 
-def test_a_long_transfer_goes_on_with_another_sender(two: tuple[Machine, Machine]) -> None:
+def test_snapshot_resumes_with_another_sender(two: tuple[Machine, Machine]) -> None:
     a, b = two
     c = Machine("c", 3)
     a.add("1", "2", "3", "4")
@@ -325,8 +325,8 @@ def test_a_long_transfer_goes_on_with_another_sender(two: tuple[Machine, Machine
     assert b.live() == ["1", "2", "3", "4"]
 
 
-def test_a_reset_that_was_collected_during_a_long_transfer_stays(two: tuple[Machine, Machine]) -> None:
-    """Whoever sent it is gone by then, and so is its word, without which nothing beyond its state was collected."""
+def test_reset_collected_during_a_snapshot_is_not_undone(two: tuple[Machine, Machine]) -> None:
+    """The snapshot's sender has left by then, so its reported vector no longer holds back collection."""
     a, b = two
     c = Machine("c", 3)
     introduce(a, b, c)
@@ -348,7 +348,7 @@ def test_a_reset_that_was_collected_during_a_long_transfer_stays(two: tuple[Mach
     b.store.flush()
     assert b.replica.collect(BUCKET, 0).rows == 1
 
-    built = b.clock() | (staged.scan_clock or {})  # as if what is held here needed not come again
+    built = b.clock() | (staged.scan_clock or {})  # a wrong base, which skips the events already held here
     outgoing = c.replica.open_transfer(BUCKET, built)
     assert outgoing is not None
     assert b.replica.receive(outgoing.next_part(), staged) == verdicts.STALE_BASE
@@ -356,13 +356,13 @@ def test_a_reset_that_was_collected_during_a_long_transfer_stays(two: tuple[Mach
     assert rows_of(b.store) == rows_of(c.store)
 
 
-def test_a_long_transfer_does_not_go_on_with_who_lacks_its_start(two: tuple[Machine, Machine]) -> None:
+def test_snapshot_does_not_resume_with_a_sender_that_lacks_t0(two: tuple[Machine, Machine]) -> None:
     a, b = two
     a.add("1", "2")
     assert b.replica.open_scan(BUCKET, b"k\0", a.clock()) is None
 
 
-def test_what_ends_a_scan_must_claim_all_of_it(two: tuple[Machine, Machine]) -> None:
+def test_final_delta_must_cover_the_whole_snapshot(two: tuple[Machine, Machine]) -> None:
     a, b = two
     c = Machine("c", 3)
     a.add("1")
@@ -373,13 +373,13 @@ def test_what_ends_a_scan_must_claim_all_of_it(two: tuple[Machine, Machine]) -> 
     assert scan is not None
     staged = Incoming()
     a.add("2")
-    a.store.flush()  # read after T0: this part lies beyond it
+    a.store.flush()  # the chunk is read later, so it has events beyond T0
     while not scan.done:
         assert b.replica.receive_scan(scan.next_part(rows_max=1), staged) == verdicts.STAGED
     assert finish(b, c, staged) == verdicts.SHORT
     assert b.live() == []
     pull(c, a)
-    assert finish(b, c, staged) == verdicts.STALE_BASE  # the scan was dropped: without its rows, nothing is claimed
+    assert finish(b, c, staged) == verdicts.STALE_BASE  # the snapshot was dropped, so the delta has no base
     assert (b.live(), b.clock()) == ([], {})
     assert finish(b, a, scan_into(b, a)) == verdicts.APPLIED
     assert b.live() == ["1", "2"]

@@ -1,6 +1,6 @@
-"""Every story prints what it printed when it was last read by a person.
+"""Every story in stories/ produces its recorded output.
 
-CRDTSYNC_RERECORD=1 writes the stories anew: read the difference before committing it.
+CRDTSYNC_RERECORD=1 records the output again. Review the diff before committing it.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ STORIES = sorted((Path(__file__).parent / "stories").glob("*.txt"))
 
 @pytest.mark.parametrize("path", STORIES, ids=lambda path: path.stem)
 def test_story(path: Path) -> None:
-    told = path.read_text()
-    played = play(told)
+    recorded = path.read_text()
+    played = play(recorded)
     if os.environ.get("CRDTSYNC_RERECORD"):
         path.write_text(played)
-    assert played == told or os.environ.get("CRDTSYNC_RERECORD"), f"{path.name} has changed"
+    assert played == recorded or os.environ.get("CRDTSYNC_RERECORD"), f"{path.name} has changed"
 
 
 def test_there_are_stories() -> None:

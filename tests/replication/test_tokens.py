@@ -1,4 +1,4 @@
-"""A token is lost when it is known that nobody holds what it names, nor will."""
+"""A token is lost once it is known that no member has its events, or ever will."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ from crdtsync.replication.messages import Announce, Message
 from tests.replication.cluster import BUCKET
 from tests.replication.test_gossip import mesh
 
-UNKNOWN = 4711  # an actor that nobody ever was
+UNKNOWN = 4711  # an actor that never existed
 
 
-def test_an_event_of_a_living_actor_is_not_lost() -> None:
+def test_event_of_a_running_actor_is_not_lost() -> None:
     cluster, nodes = mesh(3)
     nodes[1].add("k", "now")
     cluster.run(2.0)
@@ -19,7 +19,7 @@ def test_an_event_of_a_living_actor_is_not_lost() -> None:
         cluster.run(1.5)
 
 
-def test_an_event_that_nobody_holds_is_lost_once_everybody_was_heard() -> None:
+def test_unknown_event_is_lost_once_every_member_has_replied() -> None:
     cluster, nodes = mesh(3)
     assert not nodes[0].engine.token_lost(BUCKET, {UNKNOWN: 1})
     cluster.run(2.0)
@@ -27,7 +27,7 @@ def test_an_event_that_nobody_holds_is_lost_once_everybody_was_heard() -> None:
     assert nodes[0].engine.lost({BUCKET: {UNKNOWN: 1}})
 
 
-def test_while_a_member_is_away_nothing_is_known_to_be_lost() -> None:
+def test_nothing_is_declared_lost_while_a_member_is_down() -> None:
     cluster, nodes = mesh(3)
     nodes[2].kill()
     for _ in range(5):
@@ -37,7 +37,7 @@ def test_while_a_member_is_away_nothing_is_known_to_be_lost() -> None:
     cluster.until(lambda: nodes[0].engine.token_lost(BUCKET, {UNKNOWN: 1}), 20.0)
 
 
-def test_what_is_here_is_not_lost() -> None:
+def test_locally_held_event_is_not_lost() -> None:
     cluster, nodes = mesh(2)
     cluster.run(3.0)
     assert not nodes[0].engine.token_lost(BUCKET, nodes[0].store.buckets.clock(BUCKET))
@@ -49,7 +49,7 @@ def test_an_own_event_that_was_never_written_is_lost() -> None:
     assert nodes[0].engine.token_lost(BUCKET, {nodes[0].store.identity.actor(): 10**6})
 
 
-def test_what_was_announced_before_the_question_is_no_answer() -> None:
+def test_heartbeat_sent_before_the_query_is_not_a_reply() -> None:
     cluster, nodes = mesh(2)
     cluster.run(2.0)
     delayed: list[Announce] = []
@@ -65,13 +65,13 @@ def test_what_was_announced_before_the_question_is_no_answer() -> None:
     peer = nodes[0].engine.ctx.peers["n1"]
     assert peer.link is not None
     nodes[0].engine.receive(peer.link.number, delayed[0], cluster.now, cluster.wall_ms())
-    assert peer.announce_seq == delayed[0].seq, "it was heard"
+    assert peer.announce_seq == delayed[0].seq, "the heartbeat was processed"
     assert not nodes[0].engine.token_lost(BUCKET, {UNKNOWN: 1})
     cluster.lose = lambda sender, receiver, message: False
     cluster.until(lambda: nodes[0].engine.token_lost(BUCKET, {UNKNOWN: 1}), 5.0)
 
 
-def test_everybody_is_asked_anew_once_a_member_has_begun_another_life() -> None:
+def test_all_members_are_asked_again_after_one_restarts() -> None:
     cluster, nodes = mesh(3)
     assert not nodes[0].engine.token_lost(BUCKET, {UNKNOWN: 1})
     cluster.until(lambda: nodes[0].engine.token_lost(BUCKET, {UNKNOWN: 1}), 5.0)

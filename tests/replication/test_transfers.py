@@ -1,4 +1,4 @@
-"""Transfers under way: order, credits, time-outs, limits."""
+"""Transfers in progress: ordering, flow control, timeouts and limits."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.replication.test_gossip import mesh, sent
 
 
 def behind(count: int = 40, **settings: object) -> tuple[Cluster, Node, Node]:
-    """Two members of which the second lacks what makes several parts."""
+    """Return two partitioned members, of which the second lacks several chunks of rows."""
     cluster, nodes = mesh(2, part_bytes=1024, **settings)
     cluster.cut("n0", "n1")
     for number in range(count):
@@ -27,7 +27,7 @@ def heal(cluster: Cluster) -> None:
     cluster.until(lambda: all(node.engine.reachable() for node in cluster.up()), 20.0)
 
 
-def test_only_so_many_parts_are_under_way() -> None:
+def test_chunks_in_flight_are_limited_by_credit() -> None:
     cluster, server, _reader = behind()
     cluster.lose = lambda one, two, message: isinstance(message, m.Credit)
     heal(cluster)
@@ -39,7 +39,7 @@ def test_only_so_many_parts_are_under_way() -> None:
     assert server.engine.transfers.served == {}
 
 
-def test_a_transfer_that_does_not_move_is_given_up_and_asked_for_again() -> None:
+def test_stalled_transfer_times_out_and_is_requested_again() -> None:
     cluster, _server, reader = behind()
     cluster.lose = lambda one, two, message: isinstance(message, m.Part)
     heal(cluster)
@@ -49,7 +49,7 @@ def test_a_transfer_that_does_not_move_is_given_up_and_asked_for_again() -> None
 
 
 def collect_parts(server: Node, link: int) -> list[m.Part]:
-    """All parts of one pull, by playing the reader."""
+    """Act as the reader of one pull and return all its chunks."""
     parts: list[m.Part] = []
     server.engine.take_effects()
     server.engine.receive(link, m.Pull(transfer=77, bucket=BUCKET, clock={}), server.cluster.now, 0)
@@ -63,7 +63,7 @@ def collect_parts(server: Node, link: int) -> list[m.Part]:
 
 
 def parts_after_turns(server: Node) -> list[m.Part]:
-    """What it sends of what it is asked for, until it has done all that it may."""
+    """Run the server until it has no more work, and return the chunks that it sent for pulls."""
     effects, now = server.engine.take_effects(), server.engine.ctx.now
     while any(served.has_work() for served in server.engine.transfers.served.values()):
         now += SLICE_PAUSE + SLICE_DELAY_MAX
@@ -72,8 +72,8 @@ def parts_after_turns(server: Node) -> list[m.Part]:
     return [e.message for e in effects if isinstance(e, Send) and isinstance(e.message, m.Part) and not e.message.push]
 
 
-def asking() -> tuple[Cluster, Node, list[m.Part], int]:
-    """A reader that has asked for everything, the parts of the answer, and the link they come on."""
+def pending_pull() -> tuple[Cluster, Node, list[m.Part], int]:
+    """Return a cluster, a reader with a pull outstanding, the chunks of the response, and the link for them."""
     cluster, server, reader = behind(count=100)
     cluster.lose = lambda one, two, message: isinstance(message, m.Pull)
     heal(cluster)
@@ -91,7 +91,7 @@ def _fields(part: m.Part) -> dict[str, object]:
     return {name: getattr(part, name) for name in part.__struct_fields__}
 
 
-def test_pushes_leave_between_the_parts_of_a_transfer() -> None:
+def test_pushes_are_interleaved_with_the_chunks_of_a_transfer() -> None:
     cluster, nodes = mesh(3, part_bytes=1024)
     server = nodes[0]
     for number in range(40):
@@ -109,12 +109,12 @@ def test_pushes_leave_between_the_parts_of_a_transfer() -> None:
         effects += server.engine.take_effects()
     order = [e.message.push for e in effects if isinstance(e, Send) and isinstance(e.message, m.Part)]
     assert order.count(False) == server.config.credit_parts
-    assert order.count(True) == 1 and order[-1] is False  # to the third member alone: the asker is told by the transfer
+    assert order.count(True) == 1 and order[-1] is False  # only to the third member, which is not pulling
 
 
 @pytest.mark.parametrize("order", ["straight", "swapped", "doubled"])
-def test_parts_may_overtake_each_other_within_the_window(order: str) -> None:
-    cluster, reader, parts, link = asking()
+def test_chunks_may_be_reordered_within_the_window(order: str) -> None:
+    cluster, reader, parts, link = pending_pull()
     if order == "swapped":
         parts = [part for at in range(0, len(parts), 2) for part in reversed(parts[at : at + 2])]
     elif order == "doubled":
@@ -128,24 +128,24 @@ def test_parts_may_overtake_each_other_within_the_window(order: str) -> None:
     assert reader.engine.ctx.counters["peer_faults"] == 0
 
 
-def test_a_part_far_ahead_ends_the_transfer() -> None:
-    cluster, reader, parts, link = asking()
+def test_chunk_beyond_the_window_ends_the_transfer() -> None:
+    cluster, reader, parts, link = pending_pull()
     reader.engine.receive(link, parts[-1], cluster.now, cluster.wall_ms())
     assert reader.engine.ctx.counters["bad_transfer"] == 1
     assert BUCKET not in reader.engine.transfers.asked
     assert reader.live() == ["k/first"]
 
 
-def test_a_part_that_builds_on_another_clock_ends_the_transfer() -> None:
-    cluster, reader, parts, link = asking()
+def test_chunk_with_the_wrong_base_ends_the_transfer() -> None:
+    cluster, reader, parts, link = pending_pull()
     wrong = m.Part(**{**_fields(parts[0]), "base": {}})
     reader.engine.receive(link, wrong, cluster.now, cluster.wall_ms())
     assert reader.engine.ctx.counters["bad_transfer"] == 1
     assert BUCKET not in reader.engine.transfers.asked
 
 
-def test_a_faulty_sender_is_left_alone_for_a_while() -> None:
-    cluster, reader, parts, link = asking()
+def test_faulty_sender_is_not_pulled_from_for_a_while() -> None:
+    cluster, reader, parts, link = pending_pull()
     cluster.lose = lambda one, two, message: False
     reader.engine.receive(link, parts[-1], cluster.now, cluster.wall_ms())
     cluster.settle(reader)
@@ -155,7 +155,7 @@ def test_a_faulty_sender_is_left_alone_for_a_while() -> None:
     cluster.until(cluster.equal, 20.0)
 
 
-def test_more_than_so_many_transfers_are_not_served_at_once() -> None:
+def test_outgoing_transfers_are_limited_by_transfers_out_max() -> None:
     cluster, server, _reader = behind(transfers_out_max=1)
     cluster.lose = lambda one, two, message: isinstance(message, m.Part | m.Pull)
     heal(cluster)
@@ -169,7 +169,7 @@ def test_more_than_so_many_transfers_are_not_served_at_once() -> None:
     assert [(abort.transfer, abort.code) for abort in aborts] == [(2, "busy")]
 
 
-def test_who_asks_anew_has_given_up_what_it_asked_for_before() -> None:
+def test_new_pull_replaces_the_previous_one() -> None:
     cluster, server, _reader = behind()
     cluster.lose = lambda one, two, message: isinstance(message, m.Part | m.Pull)
     heal(cluster)
@@ -181,7 +181,7 @@ def test_who_asks_anew_has_given_up_what_it_asked_for_before() -> None:
     assert [key[1] for key in server.engine.transfers.served] == [19]
 
 
-def test_an_abort_of_the_reader_ends_the_service() -> None:
+def test_abort_from_the_reader_ends_the_transfer() -> None:
     cluster, server, _reader = behind()
     cluster.lose = lambda one, two, message: isinstance(message, m.Part | m.Pull)
     heal(cluster)
@@ -193,8 +193,8 @@ def test_an_abort_of_the_reader_ends_the_service() -> None:
     assert not server.engine.transfers.served
 
 
-def test_who_takes_less_at_once_than_others_send_catches_up() -> None:
-    """It refused what was more than four times its own `transfer_bytes_max`, and got the same again, for ever."""
+def test_reader_with_a_smaller_transfer_limit_catches_up() -> None:
+    """It must not keep rejecting and requesting a delta of more than four times its own `transfer_bytes_max`."""
     cluster, server, reader = behind(count=200)
     reader.kill()
     reader.start(transfer_bytes_max=2000, join=(server.address,))
@@ -203,7 +203,7 @@ def test_who_takes_less_at_once_than_others_send_catches_up() -> None:
     assert not reader.engine.ctx.counters["bad_transfer"]
 
 
-def test_status_shows_a_long_transfer_under_way() -> None:
+def test_status_shows_a_snapshot_in_progress() -> None:
     cluster, server, reader = behind(count=200, transfer_bytes_max=4096)
     heal(cluster)
     cluster.until(lambda: any(one["long"] for one in reader.engine.status()["transfers"]["in"]), 10.0)
@@ -213,8 +213,8 @@ def test_status_shows_a_long_transfer_under_way() -> None:
     assert reader.engine.status()["peers"]["n0"]["behind"][BUCKET] == 0
 
 
-def test_damage_in_what_was_given_up_does_not_begin_a_long_transfer_anew() -> None:
-    """Who starts over takes a member's state in the place of the damaged one: there is nothing to give up again."""
+def test_corruption_in_a_bucket_being_replaced_does_not_restart_the_snapshot() -> None:
+    """The resync is already replacing the corrupt state, so there is nothing more to discard."""
     cluster, server, reader = behind(count=200, transfer_bytes_max=4096)
     reader.damage("k", "first")
     server.engine.evict("n1", True, cluster.now)
@@ -222,7 +222,7 @@ def test_damage_in_what_was_given_up_does_not_begin_a_long_transfer_anew() -> No
     parts = 0
 
     def interrupted(one: str, two: str, message: object) -> bool:
-        """After some parts nothing more of it arrives."""
+        """Drop all chunks after the first few."""
         nonlocal parts
         parts += isinstance(message, m.Part) and one == "n0"
         return isinstance(message, m.Part) and parts > 6
@@ -232,15 +232,15 @@ def test_damage_in_what_was_given_up_does_not_begin_a_long_transfer_anew() -> No
     cluster.until(lambda: reader.engine.ctx.counters["transfer_timeouts"] > 0, 60.0)
     cluster.run(3.0)
     staged = reader.store.staging.progress(BUCKET)
-    assert staged is not None, "it goes on where it was"
+    assert staged is not None, "the snapshot resumes where it stopped"
     resumed = [pull for _, _, pull in sent(cluster, m.Pull) if isinstance(pull, m.Pull) and pull.scan_from]
     assert [pull.scan_from for pull in resumed] == [staged[1]]
     cluster.lose = lambda one, two, message: False
     cluster.until(lambda: reader.engine.state == "member" and cluster.equal(), 60.0)
 
 
-def test_ids_grow_from_start_to_start() -> None:
-    """A late copy of a Pull of an earlier start must not pass for the latest one on its link."""
+def test_transfer_ids_increase_across_restarts() -> None:
+    """A delayed Pull from an earlier incarnation must not be taken for the latest one on its link."""
     _cluster, _server, reader = behind(count=1)
     ids = []
     for _ in range(8):
@@ -250,8 +250,8 @@ def test_ids_grow_from_start_to_start() -> None:
     assert ids == sorted(set(ids))
 
 
-def test_word_of_one_transfer_does_not_end_another() -> None:
-    """Two that were started in the same millisecond and pull from each other count their transfers alike."""
+def test_abort_of_one_transfer_does_not_end_another_with_the_same_id() -> None:
+    """Two nodes that start in the same millisecond and pull from each other use the same transfer ids."""
     cluster, (a, b) = mesh(2, part_bytes=1024)
     assert a.store.identity.start == b.store.identity.start
     cluster.cut("n0", "n1")
@@ -271,7 +271,7 @@ def test_word_of_one_transfer_does_not_end_another() -> None:
     assert not a.engine.ctx.counters["transfer_timeouts"] + b.engine.ctx.counters["transfer_timeouts"]
 
 
-def test_a_long_transfer_ends_while_others_write() -> None:
+def test_snapshot_completes_under_continuous_writes() -> None:
     cluster, server, reader = behind(count=2000, transfer_bytes_max=20_000)
     cluster.rate = 100_000.0
     end, number = cluster.now + 120.0, 0
@@ -290,7 +290,7 @@ def test_a_long_transfer_ends_while_others_write() -> None:
 
 
 def follow_up(cluster: Cluster, server: Node, reader: Node, count: int) -> None:
-    """Let a long transfer begin, and write so much meanwhile that it is followed up."""
+    """Let a snapshot begin, then write `count` rows so that it needs a catch-up round."""
     cluster.rate = 100_000.0
     cluster.heal()
     cluster.until(lambda: reader.store.staging.progress(BUCKET) is not None, 20.0)
@@ -298,16 +298,16 @@ def follow_up(cluster: Cluster, server: Node, reader: Node, count: int) -> None:
         server.add("w", f"{number}".ljust(100))
 
 
-def test_what_follows_a_long_transfer_comes_in_parts() -> None:
-    """A thousand rows in one would take longer than a link may stand still, however often they are sent."""
+def test_catch_up_after_a_snapshot_is_chunked() -> None:
+    """A thousand rows in one message would exceed the link's timeout on every attempt."""
     cluster, server, reader = behind(count=200, transfer_bytes_max=20_000, connect_timeout=0.5)
     follow_up(cluster, server, reader, 2000)
     cluster.until(cluster.equal, 60.0)
     assert max(part.rows.size() for _, _, part in sent(cluster, m.Part) if isinstance(part, m.Part)) < 2048
 
 
-def test_what_is_staged_outlives_a_refusal() -> None:
-    """A joiner's sponsor has last told its clock before what is staged by now, since others go on writing."""
+def test_staged_snapshot_survives_an_aborted_pull() -> None:
+    """Under continuous writes, the sponsor's last reported version vector is older than what the joiner has staged."""
     cluster, (server, _) = mesh(2, part_bytes=1024, transfer_bytes_max=20_000)
     for number in range(2000):
         server.add("k", f"{number}".ljust(100))
@@ -327,15 +327,15 @@ def test_what_is_staged_outlives_a_refusal() -> None:
         t0, _ = joiner.store.staging.progress(BUCKET) or ({}, b"")
         cluster.until(lambda t0=t0: (joiner.store.staging.progress(BUCKET) or ({}, b""))[0] != t0, 60.0)  # type: ignore[misc]
         if BUCKET in joiner.engine.transfers.asked:
-            joiner.engine.transfers.abort_pull(joiner.engine.transfers.asked[BUCKET], "busy")  # as behind a checkpoint
+            joiner.engine.transfers.abort_pull(joiner.engine.transfers.asked[BUCKET], "busy")  # as for a checkpoint
             cluster.settle(joiner)
     cluster.until(lambda: joiner.engine.state == "member", 60.0)
     parts = [part for _, two, part in cluster.sent if isinstance(part, m.Part) and two == "j" and part.scan]
-    assert [part.number for part in parts if not part.number and not part.base] == [0]  # it never began anew
+    assert [part.number for part in parts if not part.number and not part.base] == [0]  # the snapshot never restarted
 
 
-def test_what_a_sender_has_told_during_its_transfer_is_remembered() -> None:
-    """Its claim is of the beginning; an event that it has taken in since is not lost."""
+def test_vector_reported_during_a_transfer_is_remembered() -> None:
+    """The transfer's version vector dates from its start. An event that the sender got since must not count as lost."""
     cluster, server, reader = behind(count=3000)
     cluster.rate = 100_000.0
     cluster.heal()

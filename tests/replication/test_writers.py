@@ -12,12 +12,12 @@ from tests.replication.test_gossip import mesh, sent
 
 
 def names(node: Node) -> list[str | None]:
-    """The node behind each actor of the bucket."""
+    """Return the node name of each actor in the bucket."""
     return sorted((node.store.identity.node_of(actor) for actor in node.store.buckets.clock(BUCKET)), key=str)
 
 
 def record_names(node: Node, seen: list[str | None]) -> None:
-    """Note the names at every moment in which rows are applied."""
+    """Append the names to `seen` whenever rows are applied."""
     node.store.core.on_change.append(lambda bucket, keys, local: seen.extend(names(node)))
 
 
@@ -100,7 +100,7 @@ def test_an_actor_that_only_an_older_version_relayed_has_no_name(monkeypatch: py
     assert names(reader) == [None, "n0"]
 
 
-def test_a_corrupt_file_costs_the_names_and_nothing_else() -> None:
+def test_corrupt_names_file_loses_only_the_names() -> None:
     cluster, (node, writer) = mesh(2)
     writer.add("k", "second")
     cluster.until(cluster.equal)

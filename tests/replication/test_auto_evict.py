@@ -1,4 +1,4 @@
-"""Evictions of members that nobody hears: voted for by those that have listened for as long, and by nobody else."""
+"""Automatic eviction of silent members. Only nodes that have observed the silence for the full period vote for it."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.replication.test_gossip import mesh
 
 AFTER = 100
 POLICY = {"cluster": ClusterSettings(evict_after=AFTER)}
-MARGIN = 3.0  # s: looks, suspicion of a link and votes
+MARGIN = 3.0  # seconds for periodic checks, failure detection and voting
 
 
 def state(node: Node, name: str) -> str:
@@ -27,12 +27,12 @@ def counts(node: Node, what: str) -> int:
     return node.engine.ctx.counters[what]
 
 
-def policed(count: int) -> tuple[Cluster, list[Node]]:
+def mesh_with_auto_eviction(count: int) -> tuple[Cluster, list[Node]]:
     return mesh(count, **POLICY)
 
 
-def test_one_that_nobody_hears_is_evicted_by_the_votes_of_all() -> None:
-    cluster, nodes = policed(3)
+def test_silent_member_is_evicted_by_vote() -> None:
+    cluster, nodes = mesh_with_auto_eviction(3)
     nodes[2].kill()
     cluster.run(AFTER - 1.0)
     assert state(nodes[0], "n2") == MEMBER
@@ -51,7 +51,7 @@ def test_one_that_nobody_hears_is_evicted_by_the_votes_of_all() -> None:
     assert [node.store.identity.members()["n2"].epoch for node in nodes] == [2, 2, 2]
 
 
-def test_without_the_policy_nobody_is_evicted_for_being_away() -> None:
+def test_absent_member_is_not_evicted_without_evict_after() -> None:
     cluster, nodes = mesh(3)
     nodes[2].kill()
     cluster.run(5.0 * AFTER)
@@ -60,16 +60,16 @@ def test_without_the_policy_nobody_is_evicted_for_being_away() -> None:
     assert shown["absent"] > 4.0 * AFTER and shown["evicted_in"] is None
 
 
-def test_two_that_are_away_are_evicted_one_after_the_other() -> None:
-    cluster, nodes = policed(5)
+def test_two_absent_members_are_evicted_in_turn() -> None:
+    cluster, nodes = mesh_with_auto_eviction(5)
     for node in nodes[3:]:
         node.kill()
     cluster.run(AFTER + 2 * auto_evict.PROPOSAL_STAGGER + MARGIN + 2 * VOTES_TIMEOUT)
     assert [[state(node, name) for name in ("n3", "n4")] for node in nodes[:3]] == [[EVICTED, EVICTED]] * 3
 
 
-def test_all_but_one_away_and_halves_evict_nobody() -> None:
-    cluster, nodes = policed(4)
+def test_nodes_without_a_majority_evict_nobody() -> None:
+    cluster, nodes = mesh_with_auto_eviction(4)
     for name in ("n0", "n1"):
         for other in ("n2", "n3"):
             cluster.cut(name, other)
@@ -83,9 +83,9 @@ def test_all_but_one_away_and_halves_evict_nobody() -> None:
     assert counts(nodes[0], "absences_proposed") == 0
 
 
-def test_one_cut_off_counts_from_when_it_is_back() -> None:
-    """n0 was cut off for ages; what it has not heard in that time, the others may have."""
-    cluster, nodes = policed(4)
+def test_isolated_node_does_not_count_silence() -> None:
+    """n0 is isolated for a long time. The members that it cannot hear may still hear each other."""
+    cluster, nodes = mesh_with_auto_eviction(4)
     for name in ("n1", "n2", "n3"):
         cluster.cut("n0", name)
     cluster.run(3.0 * AFTER)
@@ -94,8 +94,8 @@ def test_one_cut_off_counts_from_when_it_is_back() -> None:
     assert counts(nodes[0], "absences_counted_anew") == 1
 
 
-def test_a_voter_that_was_started_again_counts_from_then_and_declines() -> None:
-    cluster, nodes = policed(3)
+def test_restarted_voter_restarts_its_timer_and_declines() -> None:
+    cluster, nodes = mesh_with_auto_eviction(3)
     nodes[2].kill()
     cluster.run(AFTER / 2)
     nodes[1].kill()
@@ -108,26 +108,26 @@ def test_a_voter_that_was_started_again_counts_from_then_and_declines() -> None:
     assert state(nodes[0], "n2") == EVICTED
 
 
-def test_a_paused_voter_counts_from_when_it_runs_again() -> None:
-    cluster, nodes = policed(3)
+def test_paused_voter_restarts_its_timer() -> None:
+    cluster, nodes = mesh_with_auto_eviction(3)
     nodes[2].kill()
     cluster.run(AFTER - 5.0)
     listener = nodes[1].engine.auto_eviction
     members = nodes[0].store.identity.members()
     ballot = propose(members, members["n0"], "n2", AFTER - 10).ballot
-    assert ballot is not None and not listener.agrees(ballot)  # by its own setting it is too early
+    assert ballot is not None and not listener.agrees(ballot)  # too early by the voter's own setting
     listener.after = AFTER - 10
     assert listener.agrees(ballot)
-    nodes[1].engine.ctx.now += listener.gap + 2.0  # messages come in before its own loop has noticed the pause
+    nodes[1].engine.ctx.now += listener.gap + 2.0  # messages arrive before its event loop notices the pause
     assert not listener.agrees(ballot)
     nodes[1].engine.tick(nodes[1].engine.ctx.now, cluster.wall_ms())
     assert listener.silent("n2") == 0.0
     assert counts(nodes[1], "absences_counted_anew") == 1
 
 
-def test_one_heard_by_others_only_is_vouched_for() -> None:
-    """n2 reaches n1 alone: n0 misses it, and n1 passes on that it has heard it (its clocks are lost)."""
-    cluster, nodes = policed(3)
+def test_member_heard_only_by_others_is_vouched_for() -> None:
+    """n2 reaches only n1, whose relays of its version vectors are lost. n1 still reports that it has heard n2."""
+    cluster, nodes = mesh_with_auto_eviction(3)
     cluster.lose = lambda one, two, message: (
         isinstance(message, Announce) and message.node != one and message.buckets != ()
     )
@@ -138,8 +138,8 @@ def test_one_heard_by_others_only_is_vouched_for() -> None:
     assert counts(nodes[1], "absences_disputed") >= 1
 
 
-def test_one_that_is_back_before_the_votes_are_counted_stays() -> None:
-    cluster, nodes = policed(3)
+def test_member_that_returns_before_the_count_stays() -> None:
+    cluster, nodes = mesh_with_auto_eviction(3)
     nodes[2].kill()
     cluster.lose = lambda sender, receiver, message: sender == "n1" and nodes[0].engine.eviction.busy()
     cluster.until(lambda: nodes[0].engine.eviction.busy(), AFTER + MARGIN)
@@ -153,8 +153,8 @@ def test_one_that_is_back_before_the_votes_are_counted_stays() -> None:
     assert [node.store.identity.members()["n2"].epoch for node in nodes] == [1] * 3
 
 
-def test_wall_clocks_that_jump_change_nothing() -> None:
-    cluster, nodes = policed(3)
+def test_wall_clock_jumps_do_not_cause_an_eviction() -> None:
+    cluster, nodes = mesh_with_auto_eviction(3)
     nodes[2].kill()
     for node in nodes[:2]:
         node.engine.tick(cluster.now, cluster.wall_ms() + 10**9)
@@ -164,11 +164,11 @@ def test_wall_clocks_that_jump_change_nothing() -> None:
 
 
 @pytest.mark.parametrize("after", [-1, 1, 9, 10**10])
-def test_bounds_of_the_setting(after: int) -> None:
+def test_evict_after_is_range_checked(after: int) -> None:
     with pytest.raises(ConfigError, match=f"cluster.evict_after is {after}"):
         Config(cluster=ClusterSettings(evict_after=after)).validate()
 
 
-def test_the_setting_leaves_room_for_heartbeats() -> None:
+def test_evict_after_must_span_several_heartbeats() -> None:
     with pytest.raises(ConfigError, match="at least five times heartbeat_interval"):
         Config(cluster=ClusterSettings(evict_after=10), heartbeat_interval=5.0).validate()

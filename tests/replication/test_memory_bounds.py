@@ -1,6 +1,7 @@
-"""What is in memory for others is bounded in bytes.
+"""Replication's memory use is bounded in bytes.
 
-Taken in: dirty rows, rows of unfinished transfers, and pushes that wait.  Sent: what has been read for all who ask.
+On the receiver: dirty rows, staged rows of unfinished transfers, and buffered pushes. On the sender: the deltas read
+for all peers together.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from tests.replication.test_gossip import mesh, sent
 
 
 def fill(node: Node, count: int, name: str = "k", bucket: str = BUCKET) -> None:
-    """So many elements of 100 bytes, each written on its own."""
+    """Write `count` elements of 100 bytes, one per transaction."""
     for number in range(count):
         key = row_key(name, f"{number}".ljust(100))
         node.store.transact(
@@ -35,15 +36,15 @@ def aborts(cluster: Cluster, code: str) -> int:
     return sum(isinstance(message, m.Abort) and message.code == code for _, _, message in cluster.sent)
 
 
-def test_pushes_are_refused_while_a_checkpoint_has_to_make_room() -> None:
+def test_pushes_are_refused_until_a_checkpoint_frees_memory() -> None:
     cluster, (writer, reader) = mesh(2, dirty_bytes_max=20_000)
     for number in range(200):
         writer.add("k", f"{number}".ljust(100))
-        writer.store.checkpoint()  # this one keeps up; the other does not
+        writer.store.checkpoint()  # the writer keeps up with checkpoints; the reader does not
         cluster.run(0.01)
     cluster.run(2.0)
     assert not reader.store.applier.has_room()
-    assert reader.store.core.dirty < 20_000 + 2_000, "no more than the bound and one push"
+    assert reader.store.core.dirty < 20_000 + 2_000, "at most the bound plus one push"
     assert reader.engine.ctx.counters["overloaded"] > 0 and aborts(cluster, "busy") > 0
     while not cluster.equal():
         reader.store.checkpoint()
@@ -51,7 +52,7 @@ def test_pushes_are_refused_while_a_checkpoint_has_to_make_room() -> None:
     assert len(reader.live()) == 201
 
 
-def test_nothing_is_pulled_while_a_checkpoint_has_to_make_room() -> None:
+def test_nothing_is_pulled_until_a_checkpoint_frees_memory() -> None:
     cluster, (server, reader) = mesh(2, dirty_bytes_max=20_000)
     cluster.cut("n0", "n1")
     for _ in range(5):
@@ -69,7 +70,7 @@ def test_nothing_is_pulled_while_a_checkpoint_has_to_make_room() -> None:
     cluster.until(cluster.equal, 20.0)
 
 
-def test_long_transfers_go_on_where_room_ran_out() -> None:
+def test_snapshot_resumes_after_running_out_of_memory() -> None:
     small = {"transfer_bytes_max": 2_000, "part_bytes": 1_000}
     cluster, (server, reader) = mesh(2, dirty_bytes_max=30_000, checkpoint_bytes=1 << 30, **small)
     cluster.cut("n0", "n1")
@@ -79,7 +80,7 @@ def test_long_transfers_go_on_where_room_ran_out() -> None:
     cluster.heal()
     cluster.until(lambda: not reader.store.applier.has_room(), 20.0)
     cluster.run(3.0)
-    assert reader.store.core.dirty < 30_000 + 10_000, "no more than the bound and one part"
+    assert reader.store.core.dirty < 30_000 + 10_000, "at most the bound plus one chunk"
     assert not cluster.equal()
     staging = reader.store.staging.progress(BUCKET)
     assert staging is not None
@@ -88,13 +89,13 @@ def test_long_transfers_go_on_where_room_ran_out() -> None:
         reader.store.checkpoint()
         cluster.run(0.5)
         staging = reader.store.staging.progress(BUCKET)
-        assert staging is None or staging[0] == begun, "it is not begun anew"
+        assert staging is None or staging[0] == begun, "the snapshot must not restart"
         if cluster.equal():
             break
     assert cluster.equal()
 
 
-def test_transfers_under_way_are_bounded_together_and_one_always_goes_on() -> None:
+def test_concurrent_transfers_share_a_bound_and_one_always_proceeds() -> None:
     cluster, (server, reader) = mesh(2, part_bytes=1_000, staged_bytes_max=6_000)
     cluster.cut("n0", "n1")
     names = ["b0", "b1", "b2"]
@@ -102,11 +103,11 @@ def test_transfers_under_way_are_bounded_together_and_one_always_goes_on() -> No
         fill(server, 40, bucket=name)  # about 5,000 bytes each
     most = [0]
 
-    def look(one: str, two: str, message: m.Message) -> bool:
+    def track_peak(one: str, two: str, message: m.Message) -> bool:
         most[0] = max(most[0], reader.engine.transfers.staged_bytes())
         return False
 
-    cluster.lose = look
+    cluster.lose = track_peak
     cluster.heal()
     cluster.until(
         lambda: all(reader.store.buckets.clock(name) == server.store.buckets.clock(name) for name in names), 60.0
@@ -116,7 +117,7 @@ def test_transfers_under_way_are_bounded_together_and_one_always_goes_on() -> No
     assert 0 < most[0] <= 6_000
 
 
-def test_a_transfer_larger_than_the_bound_goes_on_alone() -> None:
+def test_transfer_larger_than_the_bound_proceeds_alone() -> None:
     cluster, (server, reader) = mesh(2, part_bytes=1_000, staged_bytes_max=2_000)
     cluster.cut("n0", "n1")
     fill(server, 80)
@@ -135,16 +136,16 @@ def numbers(waiting: list[BufferedPush]) -> list[int]:
     return [one.part.transfer for one in waiting]
 
 
-def test_pushes_that_wait_are_bounded_by_number_and_by_bytes() -> None:
+def test_buffered_pushes_are_bounded_by_count_and_bytes() -> None:
     parking = ReorderBuffer(1_000)
     assert [parking.add(parked("a", n, 1)) for n in range(PARKED_MAX)] == [[]] * PARKED_MAX
-    assert numbers(parking.add(parked("a", 100, 1))) == [0], "the oldest goes"
+    assert numbers(parking.add(parked("a", 100, 1))) == [0], "the oldest push is dropped"
     assert parking.most() == parking.bytes == PARKED_MAX
     parking.clear()
     for n in range(3):
         assert parking.add(parked("a", n, 300)) == []
     assert numbers(parking.add(parked("a", 3, 600))) == [0, 1]
-    assert numbers(parking.add(parked("b", 4, 200))) == [4], "another bucket's pushes do not go for it"
+    assert numbers(parking.add(parked("b", 4, 200))) == [4], "a push does not displace those of another bucket"
     assert numbers(parking.of("a")) == [2, 3] and parking.of("b") == [] and parking.bytes == 900
     taken = parking.take("a")
     assert parking.bytes == 0 and parking.take("a") == []
@@ -153,10 +154,10 @@ def test_pushes_that_wait_are_bounded_by_number_and_by_bytes() -> None:
     assert numbers(parking.of("a")) == [5, 3] and parking.bytes == 610
 
 
-def test_a_push_too_large_to_wait_is_refused_and_its_events_are_pulled() -> None:
+def test_push_too_large_to_buffer_is_refused_and_pulled_instead() -> None:
     cluster, nodes = mesh(3, parked_bytes_max=50)
     cluster.lose = lambda one, two, message: (one, two) == ("n0", "n2") and isinstance(message, m.Part)
-    nodes[0].add("k", "base")  # reaches n1 alone
+    nodes[0].add("k", "base")  # reaches only n1
     cluster.run(0.003)
     nodes[1].add("k", "on top".ljust(100))
     cluster.run(0.003)
@@ -166,11 +167,11 @@ def test_a_push_too_large_to_wait_is_refused_and_its_events_are_pulled() -> None
     cluster.until(cluster.equal, 5.0)
 
 
-SERVED = 100  # elements of 100 bytes that everybody lacks
+SERVED = 100  # elements of 100 bytes that every reader lacks
 
 
 def lacking(count: int, alike: bool, **settings: object) -> tuple[Cluster, Node, list[Node]]:
-    """A member, and others that lack the same of it; unless they are `alike`, each holds something that is its own."""
+    """Return a server and readers that lack the same rows. Unless `alike`, each reader also has a row of its own."""
     cluster, (server, *readers) = mesh(count + 1, part_bytes=1024, **settings)
     names = [node.name for node in (server, *readers)]
     for one, two in itertools.combinations(names, 2):
@@ -179,46 +180,46 @@ def lacking(count: int, alike: bool, **settings: object) -> tuple[Cluster, Node,
     for reader in readers:
         fill(reader, 0 if alike else 1, reader.name)
     cluster.run(5.0)
-    cluster.rate = 5_000.0  # each of them takes two seconds
+    cluster.rate = 5_000.0  # each transfer takes two seconds
     for reader in readers:
         cluster.cuts.discard(frozenset((server.name, reader.name)))
     return cluster, server, readers
 
 
 def unsent(server: Node) -> int:
-    """Bytes of rows that are in memory for others."""
+    """Return the bytes of rows that the server holds in memory for sending."""
     sources = [served.source for served in server.engine.transfers.served.values()]
     parts = {id(part): part for source in sources if isinstance(source, OutgoingDelta) for part in source._columns}
     return sum(part.size() for part in parts.values())
 
 
 def served(server: Node) -> list[str]:
-    """Who is being sent something."""
+    """Return the names of the peers that are being sent chunks."""
     return [one.peer.node for one in server.engine.transfers.served.values() if one.parts]
 
 
-def test_what_many_lack_is_read_once() -> None:
+def test_delta_that_many_peers_lack_is_read_once() -> None:
     cluster, server, readers = lacking(5, alike=True)
     most = 0
     while not cluster.equal():
         cluster.run(0.01)
         most = max(most, len(served(server)))
         assert unsent(server) < 1.5 * 100 * SERVED
-    assert most == len(readers), "nobody waits"
+    assert most == len(readers), "all readers are served at once"
     assert server.engine.ctx.counters["pulls_put_off"] == 0
 
 
-def test_who_lacks_something_else_waits_for_its_turn() -> None:
+def test_peers_that_need_different_deltas_take_turns() -> None:
     cluster, server, readers = lacking(5, alike=False, served_bytes_max=1)
     most = 0
     while not all(len(reader.live()) > SERVED for reader in readers):
         cluster.run(0.01)
         most = max(most, unsent(server))
-        assert cluster.now < 200.0, "somebody starves"
+        assert cluster.now < 200.0, "a reader is starved"
     assert 50 * SERVED < most < 1.5 * 100 * SERVED
 
 
-def test_who_goes_away_gives_its_place_back() -> None:
+def test_disconnected_peer_frees_its_slot() -> None:
     cluster, server, readers = lacking(3, alike=False, served_bytes_max=1)
     cluster.rate = 1_000.0
     cluster.until(lambda: len(server.engine.transfers.served) == len(readers), 5.0)
@@ -229,7 +230,7 @@ def test_who_goes_away_gives_its_place_back() -> None:
 
 
 def parts_slowly(cluster: Cluster, *names: str, rate: float = 200.0) -> None:
-    """Let parts crawl to those named, and everything else be quick."""
+    """Limit chunks to the named nodes to `rate` bytes/s, and keep all other traffic fast."""
     send = cluster.send
 
     def by_link(sender: Node, link: int, message: m.Message) -> bool:
@@ -243,10 +244,10 @@ def parts_slowly(cluster: Cluster, *names: str, rate: float = 200.0) -> None:
 
 @pytest.mark.parametrize("before", [False, True])
 @pytest.mark.parametrize("own", [0, 1])
-def test_who_has_nothing_of_it_need_not_wait(before: bool, own: int) -> None:
-    """A joiner would give up; and as it lacks everything, a long transfer brings no more rows.
+def test_joiner_does_not_wait_for_delta_memory(before: bool, own: int) -> None:
+    """A waiting joiner would time out. It lacks every row, so a snapshot costs no more than a delta.
 
-    One that had come `before` kept it out: it was to share what was not being read for that one.
+    With `before`, it must not wait to share a read with an earlier joiner, for which no delta is being read.
     """
     cluster, server, _ = lacking(1, alike=False, served_bytes_max=1)
     parts_slowly(cluster, "n1", "first")
@@ -254,7 +255,7 @@ def test_who_has_nothing_of_it_need_not_wait(before: bool, own: int) -> None:
     first, joiner = cluster.node("first"), cluster.node("j")
     for one, two in itertools.combinations(("n1", "first", "j"), 2):
         cluster.cut(one, two)
-    if own:  # it was used alone before
+    if own:  # it ran standalone before
         joiner.start()
         joiner.add("mine", "1")
         joiner.kill()
@@ -263,11 +264,11 @@ def test_who_has_nothing_of_it_need_not_wait(before: bool, own: int) -> None:
         cluster.until(lambda: "first" in served(server), 5.0)
     joiner.start(join=(server.address,))
     cluster.until(lambda: joiner.engine.state == "member", 5.0)
-    assert unsent(server) > 0, "the other one is still served"
+    assert unsent(server) > 0, "the slow transfer is still running"
 
 
-def test_who_has_taken_a_long_transfer_need_not_wait_for_the_end_of_it() -> None:
-    """More than a part had been written meanwhile: a joiner waited for room until it gave up."""
+def test_end_of_a_snapshot_does_not_wait_for_delta_memory() -> None:
+    """More than one chunk is written during the snapshot. The joiner must not time out waiting for that delta."""
     cluster, server, _ = lacking(1, alike=False, served_bytes_max=1)
     parts_slowly(cluster, "n1")
     cluster.until(lambda: bool(served(server)), 2.0)
@@ -285,11 +286,11 @@ def test_who_has_taken_a_long_transfer_need_not_wait_for_the_end_of_it() -> None
     joiner.start(join=(server.address,))
     cluster.until(lambda: joiner.engine.state == "member", 5.0)
     assert written and joiner.engine.ctx.counters["scans_followed_up"] > 0
-    assert unsent(server) > 0, "the other one is still served"
+    assert unsent(server) > 0, "the slow transfer is still running"
 
 
-def test_those_who_have_nothing_stop_waiting_when_there_is_no_room(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Two that came while something was read for another one shared what was then read for neither of them."""
+def test_empty_replicas_stop_waiting_when_delta_memory_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Two empty peers arrive during a read for a third. They must not wait to share a read that never starts."""
     monkeypatch.setattr(transfers, "SLICE_PAUSE", 0.05)
     cluster, (server, first, *others) = mesh(4, part_bytes=1024, served_bytes_max=1)
     for one, two in itertools.combinations(cluster.nodes, 2):
@@ -309,8 +310,8 @@ def test_those_who_have_nothing_stop_waiting_when_there_is_no_room(monkeypatch: 
     )
 
 
-def test_who_is_slow_leaves_room_for_others() -> None:
-    """It lacked much of many buckets, and whoever else lacked more than a part had to wait for all of that."""
+def test_slow_peer_leaves_delta_memory_for_others() -> None:
+    """A slow peer that is far behind on many buckets must not block others that need more than one chunk."""
     cluster, (server, slow, fast) = mesh(3, part_bytes=1024, served_bytes_max=30_000)
     for one, two in itertools.combinations(cluster.nodes, 2):
         cluster.cut(one, two)
@@ -328,11 +329,11 @@ def test_who_is_slow_leaves_room_for_others() -> None:
     cluster.until(
         lambda: all(covers(fast.store.buckets.clock(name), server.store.buckets.clock(name)) for name in buckets), 2.0
     )
-    assert unsent(server) > 0, "the other one is still served"
+    assert unsent(server) > 0, "the slow transfer is still running"
 
 
-def test_nothing_is_shared_that_was_read_before_rows_were_collected() -> None:
-    """A repair that ends with it would forget a deletion, and not say so."""
+def test_delta_read_before_tombstones_were_collected_is_not_shared() -> None:
+    """A repair that ended with such a delta would lose a deletion silently."""
     cluster, (server, _) = mesh(2)
     server.add("k", "gone")
     server.remove("k", "gone")
@@ -348,8 +349,8 @@ def test_nothing_is_shared_that_was_read_before_rows_were_collected() -> None:
     assert not reading.serves(BUCKET, clock, 1 << 20)
 
 
-def test_nothing_is_shared_that_was_read_before_a_register_was_collected() -> None:
-    """Its stamp had been ahead of the time: of what is forgotten, only the bound of stamps has moved."""
+def test_delta_read_before_a_register_was_collected_is_not_shared() -> None:
+    """The register's timestamp was in the future, so collecting it moves only the stamp floor, not the GC horizon."""
     cluster, (server, _) = mesh(2)
     ahead, behind = b"ahead\0l", b"behind\0l"
 

@@ -1,4 +1,4 @@
-"""Clocks that others pass on: they count with their author's member list, and what was not counted comes again."""
+"""Relayed version vectors count only with their author's member list, and are sent again if they were not counted."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from tests.replication.cluster import BUCKET, SPARSE, no_room
 from tests.replication.test_gossip import mesh, sent
 
 
-def test_what_is_passed_on_of_a_new_member_counts_once_there_is_room_for_its_record(
+def test_relayed_vector_of_a_new_member_counts_once_its_record_is_stored(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """n2 gets in through n1 while n0, which never reaches it, has a full disk: its clocks came from a stranger."""
+    """n2 joins through n1 while n0 has a full disk and no link to n2, so n0 gets the vectors of an unknown node."""
     cluster, nodes = mesh(2)
     joiner = cluster.node("n2")
     cluster.cut("n0", "n2")
@@ -32,8 +32,8 @@ def test_what_is_passed_on_of_a_new_member_counts_once_there_is_room_for_its_rec
     assert nodes[0].rows() == []
 
 
-def test_what_was_passed_on_of_earlier_starts_is_forgotten() -> None:
-    """A link may outlive many starts of a third node."""
+def test_relay_state_of_earlier_incarnations_is_dropped() -> None:
+    """A link may outlive many incarnations of a third node."""
     cluster, nodes = mesh(3)
     cluster.cut("n0", "n2")
     for number in range(4):
@@ -47,9 +47,9 @@ def test_what_was_passed_on_of_earlier_starts_is_forgotten() -> None:
     assert len(link.relayed) == 1
 
 
-@pytest.mark.parametrize("changes", [1, 17])  # as many as are remembered, and more
-def test_what_is_passed_on_counts_though_the_member_list_has_changed_meanwhile(changes: int) -> None:
-    """It comes without a list, since n0 had the same one; whoever dials is greeted with the list of the moment."""
+@pytest.mark.parametrize("changes", [1, 17])  # within the history of member lists, and beyond it
+def test_relayed_vector_counts_although_the_member_list_has_changed(changes: int) -> None:
+    """The relay omits the list, because n0 had the same one. Each new link makes n0 send its current list."""
     cluster, nodes = mesh(3)
     cluster.cut("n0", "n2")
     cluster.run(3.0)
@@ -75,9 +75,9 @@ def test_what_is_passed_on_counts_though_the_member_list_has_changed_meanwhile(c
     assert nodes[0].rows() == []
 
 
-@pytest.mark.parametrize("digest", [0, 99])  # none told; of a list that n1 does not remember
-def test_clocks_from_before_starting_over_do_not_count_without_a_list(digest: int) -> None:
-    """n0 has heard n2 start over, and passes on what it had announced before; that comes late, n1 has let n2 in."""
+@pytest.mark.parametrize("digest", [0, 99])  # no digest; the digest of a list that n1 does not remember
+def test_vectors_from_before_a_resync_do_not_count_without_a_list(digest: int) -> None:
+    """n0 relays n2's vectors from before its resync. They arrive late, after n1 has readmitted n2."""
     cluster, nodes = mesh(3)
     relayed: list[m.Message] = []
 
@@ -91,10 +91,10 @@ def test_clocks_from_before_starting_over_do_not_count_without_a_list(digest: in
     nodes[0].remove("k", "first")
     removed = nodes[0].store.buckets.clock(BUCKET)
     cluster.until(lambda: nodes[0].engine.ctx.peers["n2"].synced[BUCKET] == removed)
-    nodes[2].engine.bootstrap.begin_resync("as after damage that nobody can mend")
+    nodes[2].engine.bootstrap.begin_resync("unrepairable corruption")
     cluster.settle(nodes[2])
     cluster.until(lambda: bool(relayed))
-    # n2 gets in through n1, which has not heard of the removal, and is cut off at once.
+    # n2 rejoins through n1, which has not seen the removal, and is then partitioned immediately.
     cluster.lose = lambda one, two, message: (
         (two == "n1" and isinstance(message, m.Part))
         or (two == "n0" and isinstance(message, m.JoinRequest))
@@ -118,8 +118,8 @@ def test_clocks_from_before_starting_over_do_not_count_without_a_list(digest: in
     assert nodes[2].engine.ctx.counters["started_over"] == 1
 
 
-def test_late_word_of_before_starting_over_does_not_count_at_a_sponsor_that_was_restarted() -> None:
-    """n1 lets n2 in, is killed, and hears first what n2 had announced before: it knows neither its seq nor the list."""
+def test_heartbeat_from_before_a_resync_does_not_count_at_a_restarted_sponsor() -> None:
+    """n1 readmits n2, restarts, and first gets an old heartbeat of n2, knowing neither its seq nor its list."""
     cluster, nodes = mesh(3)
     cluster.lose = lambda one, two, message: two == "n1" and isinstance(message, m.Part)
     nodes[0].remove("k", "first")
@@ -132,7 +132,7 @@ def test_late_word_of_before_starting_over_does_not_count_at_a_sponsor_that_was_
         or (two == "n0" and isinstance(message, m.JoinRequest))
         or isinstance(message, m.JoinDone)
     )
-    nodes[2].engine.bootstrap.begin_resync("as after damage that nobody can mend")
+    nodes[2].engine.bootstrap.begin_resync("unrepairable corruption")
     cluster.settle(nodes[2])
     cluster.until(lambda: any(isinstance(x, m.JoinDone) for _, _, x in cluster.sent))
     cluster.cut("n0", "n2")
@@ -160,16 +160,16 @@ def test_late_word_of_before_starting_over_does_not_count_at_a_sponsor_that_was_
     assert len(nodes[1].rows()) == 1, "n2 has not seen the removal"
 
 
-def test_what_a_member_had_announced_before_its_directory_went_back_is_waited_for_by_nobody() -> None:
-    """n0 hears of n2's later start through n1 alone, and an event that n2 had told it of is nowhere any more."""
+def test_gc_does_not_wait_for_events_lost_in_a_restore() -> None:
+    """n0 learns of n2's new incarnation only through n1, and an event that n2 had reported no longer exists."""
     cluster, nodes = mesh(3)
     nodes[2].store.checkpoint()
     copy = cluster.copy("n2", "n2")
     cluster.nodes["n2"], copy.machine = nodes[2], "n2"
     cluster.lose = lambda one, two, message: isinstance(message, m.Part)
     nodes[2].add("k", "lost")
-    told = nodes[2].store.buckets.clock(BUCKET)
-    cluster.until(lambda: nodes[0].engine.ctx.peers["n2"].synced[BUCKET] == told)
+    reported = nodes[2].store.buckets.clock(BUCKET)
+    cluster.until(lambda: nodes[0].engine.ctx.peers["n2"].synced[BUCKET] == reported)
     cluster.cut("n0", "n2")
     nodes[2].kill()
     cluster.lose = lambda one, two, message: False
@@ -179,19 +179,19 @@ def test_what_a_member_had_announced_before_its_directory_went_back_is_waited_fo
     assert nodes[0].rows() == []
 
 
-@pytest.mark.parametrize("told", [False, True])  # that the link is gone, just before n1 tells of more
-def test_what_others_tell_of_a_later_start_counts_though_the_old_link_is_not_known_to_be_dead(told: bool) -> None:
-    """n2 loses its power and is back at once; n0 hears so from n1 alone, which tells it once."""
+@pytest.mark.parametrize("notified", [False, True])  # whether n0 sees the link close just before n1 relays more
+def test_relayed_new_incarnation_counts_while_the_old_link_seems_alive(notified: bool) -> None:
+    """n2 loses power and restarts at once. n0 learns of it only from n1, which relays it once."""
     cluster, nodes = mesh(3, **SPARSE)
     dead = nodes[0].engine.ctx.peers["n2"].link
     assert dead is not None
-    del nodes[2].links[nodes[0].links[dead.number]]  # n0 is not told that it ends
+    del nodes[2].links[nodes[0].links[dead.number]]  # n0 is not notified that the link has closed
     cluster.cuts.add(frozenset(("n0", "n2")))
     nodes[2].kill()
     nodes[2].start()
     author = nodes[0].engine.ctx.peers["n2"]
     cluster.until(lambda: any(announce.buckets for _, announce in author.later))
-    if told:
+    if notified:
         link, first = author.later[-1]
         nodes[0].engine.link_down(dead.number, cluster.now)
         more = msgspec.structs.replace(first, seq=first.seq + 1)

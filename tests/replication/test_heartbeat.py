@@ -1,4 +1,4 @@
-"""What announcements say of this node's clocks."""
+"""The version vectors that heartbeats report."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from tests.replication.test_bulk import fill
 from tests.replication.test_gossip import mesh, sent
 
 
-def told_anew(node: Node) -> list[m.Announce]:
-    """What a node tells on a link that has become ready."""
+def initial_heartbeats(node: Node) -> list[m.Announce]:
+    """Return the heartbeats that a node sends when a link becomes ready."""
     link = node.engine.ctx.ready_links()[0]
     node.engine.take_effects()
     node.engine.heartbeats.on_link_ready(link)
@@ -27,8 +27,8 @@ def told_anew(node: Node) -> list[m.Announce]:
 
 
 @pytest.mark.parametrize("read", ["clock", "synced_clock"])
-def test_no_more_is_told_to_be_on_disk_than_in_all(read: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Writers and the flusher do not wait while an announcement is made."""
+def test_reported_durable_vector_never_exceeds_the_reported_vector(read: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Writers and the flusher keep running while a heartbeat is built."""
     _cluster, nodes = mesh(2)
     node = nodes[0]
     original: Callable[[str], Clock] = getattr(node.store.buckets, read)
@@ -41,13 +41,13 @@ def test_no_more_is_told_to_be_on_disk_than_in_all(read: str, monkeypatch: pytes
         return clock
 
     monkeypatch.setattr(node.store.buckets, read, written_meanwhile)
-    announcements = told_anew(node)
+    announcements = initial_heartbeats(node)
     assert [clocks.whole for clocks in announcements[0].buckets] == [True]
     check(announcements[0], node.config)
 
 
-def test_clocks_that_outgrow_a_frame_go_in_several() -> None:
-    """On a new link, at every beat that tells all, and when passed on: a frame that is too large would not leave."""
+def test_vectors_too_large_for_one_frame_are_split() -> None:
+    """An oversized frame would never be sent. This covers new links, full heartbeats and relayed ones."""
     cluster, nodes = mesh(3)
     frame = 4096
     for node in nodes:
@@ -71,13 +71,13 @@ def test_clocks_that_outgrow_a_frame_go_in_several() -> None:
             )
 
 
-def test_only_the_last_message_of_an_announcement_answers() -> None:
-    """Whoever waits for an answer takes all clocks of its author for known."""
+def test_only_the_last_message_of_a_split_heartbeat_acknowledges() -> None:
+    """A node that gets the acknowledgement assumes that it has all of the author's version vectors."""
     _cluster, nodes = mesh(2)
     for number in range(60):
         fill(nodes[0], f"b{number:02}", 10)
     nodes[0].engine.ctx.settings = msgspec.structs.replace(nodes[0].config, message_bytes_max=2048)
-    announcements = told_anew(nodes[0])
+    announcements = initial_heartbeats(nodes[0])
     assert len(announcements) > 1
     assert [message.answers > 0 for message in announcements] == [False] * (len(announcements) - 1) + [True]
     assert [clocks.bucket for message in announcements for clocks in message.buckets] == nodes[0].store.buckets.names()

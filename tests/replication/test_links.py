@@ -1,4 +1,4 @@
-"""Links: who keeps which, who is dialled when, and two lives of one node."""
+"""Links: which one is kept, dialing and backoff, and two incarnations of one node."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.replication.test_gossip import mesh
 
 
 def linked(cluster: Cluster) -> set[frozenset[str]]:
-    """Who has a link to whom, once for every link."""
+    """Return the connected pairs, and check that no pair has two links."""
     found = []
     for link, node in cluster.ends.items():
         other = cluster.ends.get(node.links[link])
@@ -26,7 +26,7 @@ def linked(cluster: Cluster) -> set[frozenset[str]]:
     return {frozenset(pair) for pair in found}
 
 
-def test_everybody_finds_everybody_from_one_address() -> None:
+def test_one_seed_address_yields_a_full_mesh() -> None:
     cluster, nodes = mesh(5)
     assert len(linked(cluster)) == 10
     assert all(sorted(node.engine.reachable()) == sorted({n.name for n in nodes} - {node.name}) for node in nodes)
@@ -44,8 +44,8 @@ def test_two_that_dial_each_other_at_once_keep_one_link() -> None:
     assert linked(cluster) == {frozenset({"n0", "n1"})}
 
 
-def test_a_stranger_that_dials_again_is_known_by_its_new_link() -> None:
-    """Nobody's record holds it yet, and the old link, on its way out, must not take the new one's peer with it."""
+def test_unknown_node_that_redials_is_tracked_by_its_new_link() -> None:
+    """No member record names the node yet, and closing the old link must not remove the new link's peer."""
     cluster = Cluster()
     sponsor, joiner = cluster.node("a"), cluster.node("b")
     sponsor.start()
@@ -93,7 +93,7 @@ def test_dialling_backs_off_with_jitter_up_to_a_bound() -> None:
     assert len({round(gap, 3) for gap in late}) > len(late) / 2
 
 
-def test_who_does_not_greet_is_hung_up_on() -> None:
+def test_link_without_a_hello_times_out() -> None:
     cluster, nodes = mesh(2)
     nodes[0].engine.link_up(999, "127.0.0.1:1", False, cluster.now)
     cluster.settle(nodes[0])
@@ -102,7 +102,7 @@ def test_who_does_not_greet_is_hung_up_on() -> None:
     assert nodes[0].engine.ctx.counters["handshake_timeouts"] == 1
 
 
-def test_a_silent_peer_is_suspected_and_dialled_anew() -> None:
+def test_silent_peer_is_suspected_and_redialed() -> None:
     cluster, nodes = mesh(2)
     cluster.lose = lambda one, two, message: one == "n1"
     cluster.until(lambda: nodes[0].engine.reachable() == [], 10.0)
@@ -113,18 +113,18 @@ def test_a_silent_peer_is_suspected_and_dialled_anew() -> None:
     assert ("peer_down", {"node": "n1", "reason": "silent"}) in nodes[0].events
 
 
-def test_a_peer_is_not_suspected_for_our_own_stall() -> None:
+def test_peer_is_not_suspected_for_a_local_stall() -> None:
     cluster, nodes = mesh(2)
     node = nodes[0]
     due = node.engine.next_wakeup()
     assert due is not None
-    late = due + 20.0  # the process stood still; what came meanwhile waits behind this tick
+    late = due + 20.0  # the process stalled; messages that arrived meanwhile are queued behind this tick
     node.engine.tick(late, cluster.wall_ms())
     assert node.engine.ctx.counters["peers_suspected"] == 0
     assert node.engine.status()["lateness"] == pytest.approx(20.0)
 
 
-def test_an_old_copy_counts_on_from_the_start_that_was_heard() -> None:
+def test_restored_backup_continues_from_the_latest_incarnation_seen() -> None:
     cluster, nodes = mesh(2)
     cluster.copy("n1", "old")
     nodes[1].kill()
@@ -135,7 +135,7 @@ def test_an_old_copy_counts_on_from_the_start_that_was_heard() -> None:
     later = nodes[1].store.identity.start
     nodes[1].kill()
     cluster.run(1.0)
-    cluster.now -= 90.0  # its clock was set back: the copy begins at an earlier start than was heard
+    cluster.now -= 90.0  # its clock is set back, so the copy starts with a lower incarnation than peers have seen
     old = cluster.nodes["old"]
     old.start()
     assert old.store.identity.start < later
@@ -145,7 +145,7 @@ def test_an_old_copy_counts_on_from_the_start_that_was_heard() -> None:
     cluster.until(lambda: cluster.equal("n0", "old"), 10.0)
 
 
-def test_of_two_lives_with_one_start_one_goes_on() -> None:
+def test_one_of_two_copies_with_the_same_incarnation_survives() -> None:
     cluster, nodes = mesh(2)
     copy = cluster.copy("n1", "copy")
     copy.start()
@@ -157,8 +157,8 @@ def test_of_two_lives_with_one_start_one_goes_on() -> None:
     assert loser.engine.next_wakeup() is not None
 
 
-def a_clone_under_a_later_start() -> tuple[Cluster, list[Node], Node]:
-    """n1 greets only n0, and a clone of it, whose clock was far ahead, only n2: each has been taken by somebody."""
+def clone_with_later_incarnation() -> tuple[Cluster, list[Node], Node]:
+    """Return a cluster in which n1 reaches only n0, and a clone of n1 with a later incarnation reaches only n2."""
     cluster, nodes = mesh(3)
     clone = cluster.copy("n1", "clone")
     for pair in (("n1", "n2"), ("clone", "n0"), ("clone", "n1")):
@@ -170,8 +170,8 @@ def a_clone_under_a_later_start() -> tuple[Cluster, list[Node], Node]:
     return cluster, nodes, clone
 
 
-def test_a_node_outlives_a_clone_of_a_later_start_that_some_have_met() -> None:
-    cluster, nodes, clone = a_clone_under_a_later_start()
+def test_node_recovers_after_a_clone_with_a_later_incarnation_dies() -> None:
+    cluster, nodes, clone = clone_with_later_incarnation()
     clone.kill()
     cluster.run(5.0)
     cluster.heal()
@@ -184,9 +184,9 @@ def test_a_node_outlives_a_clone_of_a_later_start_that_some_have_met() -> None:
     cluster.until(lambda: all(not node.rows() for node in nodes), 30.0)
 
 
-def test_two_living_copies_do_not_outbid_each_other() -> None:
-    """The link of the later one breaks for a while; the earlier one, called old meanwhile, waits for its return."""
-    cluster, nodes, clone = a_clone_under_a_later_start()
+def test_two_running_copies_do_not_outbid_each_other() -> None:
+    """The later copy is briefly disconnected. The earlier one is refused meanwhile, but waits instead of outbidding."""
+    cluster, nodes, clone = clone_with_later_incarnation()
     cluster.cut("clone", "n2")
     cluster.cuts.discard(frozenset(("n1", "n2")))
     cluster.until(lambda: nodes[2].engine.ctx.counters["refused_old_start"] >= 3, 10.0)
@@ -197,7 +197,7 @@ def test_two_living_copies_do_not_outbid_each_other() -> None:
 
 
 def greet_by_a_copy(cluster: Cluster, node: Node, copy: m.Hello, own_comes: bool = True) -> None:
-    """On the next link of n1 to a node, a late copy comes before its own Hello, which then may come, too."""
+    """On n1's next link to `node`, deliver a stale Hello first. The real one follows if `own_comes` is set."""
 
     def lose(sender: str, receiver: str, message: m.Message) -> bool:
         if sender != "n1" or not isinstance(message, m.Hello):
@@ -212,8 +212,8 @@ def greet_by_a_copy(cluster: Cluster, node: Node, copy: m.Hello, own_comes: bool
 
 
 @pytest.mark.parametrize("own_comes", [False, True], ids=["own Hello lost", "own Hello second"])
-def test_a_link_greeted_by_a_late_copy_of_a_hello_is_ended(own_comes: bool) -> None:
-    """Else all that n1 announces is another start's for as long as the link stands, and nothing is ever collected."""
+def test_link_opened_by_a_stale_hello_is_closed(own_comes: bool) -> None:
+    """Otherwise n1's heartbeats do not match the link's incarnation, and nothing is collected while the link lasts."""
     cluster, nodes = mesh(2)
     copy = nodes[1].engine.handshake._hello()
     nodes[1].kill()
@@ -227,7 +227,7 @@ def test_a_link_greeted_by_a_late_copy_of_a_hello_is_ended(own_comes: bool) -> N
     assert nodes[0].engine.ctx.counters["hellos_outdated"] == 1
 
 
-def test_a_node_that_is_superseded_on_its_way_in_rests() -> None:
+def test_node_superseded_while_joining_goes_idle() -> None:
     cluster = Cluster()
     node = cluster.node("a")
     node.start(join=("127.0.0.1:1",))
@@ -241,7 +241,7 @@ def test_a_node_that_is_superseded_on_its_way_in_rests() -> None:
     assert (node.engine.next_wakeup() or cluster.now) > cluster.now
 
 
-def test_a_late_refusal_meant_for_an_earlier_life_is_not_ours() -> None:
+def test_late_refusal_for_an_earlier_incarnation_is_ignored() -> None:
     cluster, nodes = mesh(2)
     link = nodes[0].engine.ctx.peers["n1"].link
     assert link is not None
@@ -267,7 +267,7 @@ def test_goodbye_ends_a_link_without_suspicion() -> None:
     assert nodes[0].engine.ctx.counters["peers_suspected"] == 0
 
 
-def test_states_move_only_as_their_tables_say() -> None:
+def test_state_transitions_follow_their_tables() -> None:
     assert states.step(states.NODE_STATES, states.MEMBER, states.LEAVING) == states.LEAVING
     with pytest.raises(InvariantViolated):
         states.step(states.NODE_STATES, states.LEFT, states.MEMBER)
@@ -275,7 +275,7 @@ def test_states_move_only_as_their_tables_say() -> None:
         assert {new for targets in table.values() for new in targets} <= set(table)
 
 
-def test_skew_is_counted_told_once_and_shown() -> None:
+def test_skew_is_counted_notified_once_and_shown_in_status() -> None:
     cluster, nodes = mesh(2)
     punctual = nodes[1].engine.tick
 
@@ -291,18 +291,18 @@ def test_skew_is_counted_told_once_and_shown() -> None:
     assert nodes[0].engine.ctx.counters["clock_skew_alarm"] >= 4
 
 
-def test_announcements_that_come_late_are_no_skew() -> None:
+def test_delayed_heartbeats_are_not_mistaken_for_skew() -> None:
     cluster, nodes = mesh(2)
     cluster.run(3.0)
     punctual = nodes[1].engine.tick
     nodes[1].engine.tick = lambda now, wall_ms: punctual(now, wall_ms - 5_000)  # type: ignore[method-assign]
     cluster.run(3.0)
     assert abs(nodes[0].engine.status()["peers"]["n1"]["skew"]) < 1.0
-    cluster.run(20.0)  # all of them: that is its clock
+    cluster.run(20.0)  # when all heartbeats are late, it is skew
     assert nodes[0].engine.status()["peers"]["n1"]["skew"] == pytest.approx(-5.0, abs=0.1)
 
 
-def test_a_node_alone_cannot_leave_or_evict() -> None:
+def test_standalone_node_cannot_leave_or_evict() -> None:
     cluster = Cluster()
     node = cluster.node("a")
     node.start()
@@ -312,7 +312,7 @@ def test_a_node_alone_cannot_leave_or_evict() -> None:
         node.engine.evict("b", True, cluster.now)
 
 
-def test_a_members_address_with_a_later_start_wins() -> None:
+def test_address_from_a_later_incarnation_wins() -> None:
     cluster, nodes = mesh(3)
     record = nodes[0].store.identity.members()["n1"]
     moved = msgspec.structs.replace(record, address="127.0.0.1:9", start=record.start + 1)

@@ -1,4 +1,4 @@
-"""Nodes that get in anew: nothing keeps them out, and what they had announced before counts no more."""
+"""Full resync: it always completes, and the version vectors that the node reported before it no longer count."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from tests.replication.test_transfers import heal
 NEW = "new"
 
 
-def counts(node: Node, other: str) -> dict[int, int]:
+def counted_vector(node: Node, other: str) -> dict[int, int]:
     return node.engine.ctx.replica.announced.get(BUCKET, {}).get(other, {})
 
 
-def collected(cluster: Cluster, *nodes: Node) -> None:
+def wait_for_gc(cluster: Cluster, *nodes: Node) -> None:
     cluster.until(lambda: not any(kernels.row_dead(image) for node in nodes for _, image in node.rows()), 60.0)
 
 
@@ -41,7 +41,7 @@ def live(node: Node) -> int:
 
 
 def empty_mesh() -> tuple[Cluster, list[Node]]:
-    """Two members without a bucket."""
+    """Return a cluster of two members without any bucket."""
     cluster = Cluster()
     nodes = [cluster.node(f"n{number}") for number in range(2)]
     nodes[0].start()
@@ -51,8 +51,8 @@ def empty_mesh() -> tuple[Cluster, list[Node]]:
     return cluster, nodes
 
 
-def test_clocks_from_before_starting_over_do_not_count() -> None:
-    """n2 announced an event that n0 lacked; n0 takes it in when n2 has started over and holds nothing yet."""
+def test_vectors_from_before_a_resync_do_not_count() -> None:
+    """n2 reports an event that n0 lacks. n0 receives the event while n2 is resyncing and has nothing yet."""
     cluster, nodes = mesh(3)
     cluster.cut("n0", "n1")
     cluster.run(1.0)
@@ -63,29 +63,29 @@ def test_clocks_from_before_starting_over_do_not_count() -> None:
         (two in ("n0", "n2") and isinstance(message, m.Part)) or (two == "n0" and isinstance(message, m.JoinRequest))
     )
     z = dict(nodes[1].store.buckets.clock(BUCKET))
-    nodes[2].engine.bootstrap.begin_resync("below a floor")
+    nodes[2].engine.bootstrap.begin_resync("behind a GC horizon")
     cluster.settle(nodes[2])
     cluster.until(lambda: nodes[2].engine.bootstrap.sponsor == "n1")
     cluster.heal()
     cluster.until(lambda: nodes[0].store.identity.members()["n2"].epoch == 2)
     cluster.run(1.0)
-    assert counts(nodes[0], "n2") == {}
+    assert counted_vector(nodes[0], "n2") == {}
     cluster.lose = lambda one, two, message: two == "n2" and isinstance(message, m.Part)
     cluster.until(lambda: nodes[0].store.buckets.clock(BUCKET) == z)
     cluster.run(1.0)
     assert nodes[2].engine.state == "starting_over"
-    assert counts(nodes[0], "n2") == {}
+    assert counted_vector(nodes[0], "n2") == {}
 
 
-def test_a_joiner_is_below_no_floor() -> None:
-    """The end of the same: n0 and n1 collect by clocks of n2 from before it started over; it must do so once more."""
+def test_resyncing_node_does_not_fall_behind_the_gc_horizon() -> None:
+    """If n0 and n1 collected by n2's vectors from before its resync, n2 would have to resync again."""
     cluster, nodes = mesh(4)
     three = nodes[3]
     for other in ("n0", "n1"):
         cluster.cut(other, "n3")
     cluster.run(1.0)
     cluster.lose = lambda one, two, message: one == "n2" and isinstance(message, m.Part)
-    three.remove("k", "first")  # n2 has it and says so; n0 and n1 do not get it yet
+    three.remove("k", "first")  # n2 receives and reports it; n0 and n1 do not receive it yet
     cluster.until(lambda: nodes[2].store.buckets.clock(BUCKET) == three.store.buckets.clock(BUCKET))
     cluster.run(3.0)
     cluster.cut("n2", "n3")
@@ -98,13 +98,13 @@ def test_a_joiner_is_below_no_floor() -> None:
         return False
 
     cluster.lose = lose
-    nodes[2].engine.bootstrap.begin_resync("as after damage that nobody can mend")
+    nodes[2].engine.bootstrap.begin_resync("unrepairable corruption")
     cluster.settle(nodes[2])
     cluster.until(lambda: bool(held))
     sponsor = nodes[2].engine.bootstrap.sponsor
     for other in ("n0", "n1"):
         cluster.cuts.discard(frozenset((other, "n3")))
-    cluster.run(5.0)  # n3 brings the removal to n0 and n1: n2 has not got it
+    cluster.run(5.0)  # n3 delivers the removal to n0 and n1, but not to n2
     link = nodes[2].engine.ctx.peers[sponsor].link
     cluster.lose = lambda one, two, message: False
     nodes[2].engine.receive(link.number, held[0], cluster.now, cluster.wall_ms())
@@ -117,8 +117,8 @@ def test_a_joiner_is_below_no_floor() -> None:
     assert nodes[2].engine.ctx.counters["started_over"] == 1
 
 
-def test_what_was_lost_with_a_disk_is_not_waited_for() -> None:
-    """n0 knows n2 through n1 alone.  n2 had told of an event that was lost with its disk."""
+def test_gc_does_not_wait_for_events_lost_with_a_disk() -> None:
+    """n0 hears of n2 only through n1. n2 had reported an event that was then lost with its disk."""
     cluster, nodes = mesh(3)
     cluster.cut("n0", "n2")
     cluster.run(3.0)
@@ -134,19 +134,19 @@ def test_what_was_lost_with_a_disk_is_not_waited_for() -> None:
     nodes[0].add("k", "gone")
     nodes[0].remove("k", "gone")
     cluster.run(30.0)
-    collected(cluster, nodes[0])
+    wait_for_gc(cluster, nodes[0])
 
 
-def test_who_comes_back_with_the_same_is_passed_on_again() -> None:
-    """n0 knows n2 through n1 alone; n2 starts over and holds the same as before: nobody tells n0 again."""
+def test_unchanged_vector_is_relayed_again_after_a_resync() -> None:
+    """n0 hears of n2 only through n1. n2 resyncs to the same version vector, which n0 must be sent again."""
     cluster, nodes = mesh(4)
     cluster.cut("n0", "n2")
     cluster.run(3.0)
     nodes[3].kill()
     nodes[0].remove("k", "first")  # waits for n3
     cluster.run(20.0)
-    assert counts(nodes[0], "n2") == nodes[0].store.buckets.clock(BUCKET)
-    nodes[2].engine.bootstrap.begin_resync("as after damage that nobody can mend")
+    assert counted_vector(nodes[0], "n2") == nodes[0].store.buckets.clock(BUCKET)
+    nodes[2].engine.bootstrap.begin_resync("unrepairable corruption")
     cluster.settle(nodes[2])
     cluster.until(lambda: nodes[2].engine.state == "member")
     cluster.run(10.0)
@@ -157,13 +157,13 @@ def test_who_comes_back_with_the_same_is_passed_on_again() -> None:
     assert nodes[0].rows() == []
 
 
-def test_what_was_announced_before_starting_over_does_not_hold_collection_up() -> None:
-    """c hears of b through a alone; what b had announced before it started over counts no more."""
+def test_vector_reported_before_a_resync_does_not_block_gc() -> None:
+    """c hears of b only through a, and must discard what b reported before its resync."""
     cluster, (a, b, c) = mesh(3)
     cluster.cut("n1", "n2")
     cluster.lose = lambda one, two, message: isinstance(message, m.Part)
     b.add("k", "alone")
-    cluster.run(10.0)  # its announcement goes to c, through a
+    cluster.run(10.0)  # its heartbeat reaches c through a
     cluster.cut("n0", "n1")
     cluster.lose = lambda one, two, message: False
     a.engine.evict("n1", True, cluster.now)
@@ -178,8 +178,8 @@ def test_what_was_announced_before_starting_over_does_not_hold_collection_up() -
     assert [len(node.rows()) for node in (a, b, c)] == [1, 1, 1]
 
 
-def evict_who_knows_more(cluster: Cluster, a: Node, c: Node) -> None:
-    """a evicts n1, which has taken in a removal that a lacks, and has said so."""
+def evict_node_that_is_ahead(cluster: Cluster, a: Node, c: Node) -> None:
+    """Let `a` evict n1 after n1 has received and reported a removal that `a` lacks."""
     cluster.run(5.0)
     cluster.lose = lambda one, two, message: isinstance(message, m.Part) and two == "n0"
     c.remove("k", "first")
@@ -191,12 +191,12 @@ def evict_who_knows_more(cluster: Cluster, a: Node, c: Node) -> None:
     cluster.run(3.0)
 
 
-def test_a_node_that_starts_over_holds_collection_back_whatever_it_had_announced() -> None:
+def test_resyncing_node_holds_back_gc_whatever_it_reported_before() -> None:
     cluster, (a, b, c) = mesh(3)
     for number in range(500):
         a.add("k", f"{number}".ljust(1000))
     cluster.until(cluster.equal)
-    evict_who_knows_more(cluster, a, c)
+    evict_node_that_is_ahead(cluster, a, c)
     cluster.rate = 100_000.0
     cluster.cuts = {frozenset(("n1", "n2"))}
     cluster.until(lambda: bool(b.engine.transfers.asked), 60.0)
@@ -207,13 +207,13 @@ def test_a_node_that_starts_over_holds_collection_back_whatever_it_had_announced
     assert b.engine.ctx.counters["starting_over"] == 1
 
 
-def test_starting_over_by_a_long_transfer_brings_nothing_back() -> None:
-    """a counts for the joiner b what b had announced before, collects a removal, and b misses it for good."""
+def test_resync_by_snapshot_resurrects_nothing() -> None:
+    """If a counted b's vector from before the resync, it would collect a removal that b then misses forever."""
     cluster, (a, b, c) = mesh(3, part_bytes=1024, transfer_bytes_max=4096)
     for number in range(100):
         a.add("k", f"{number}".ljust(100))
     cluster.until(cluster.equal)
-    evict_who_knows_more(cluster, a, c)
+    evict_node_that_is_ahead(cluster, a, c)
     cluster.cuts = {frozenset(("n1", "n2"))}
     cluster.lose = lambda one, two, message: isinstance(message, m.Part) and (two == "n0" or not message.scan)
     cluster.until(lambda: (b.store.staging.progress("default") or ({}, b"x"))[1] == b"", 60.0)
@@ -229,8 +229,8 @@ def test_starting_over_by_a_long_transfer_brings_nothing_back() -> None:
     assert cluster.equal()
 
 
-def test_a_staged_scan_in_an_older_copy_brings_nothing_back() -> None:
-    """A bucket that the copy has nothing of yet, but for a long transfer that lacks its end."""
+def test_staged_snapshot_in_a_restored_backup_resurrects_nothing() -> None:
+    """For one bucket, the backup has only a staged snapshot without its final delta."""
     cluster, (server, reader) = mesh(2, part_bytes=1024, transfer_bytes_max=4096)
     cluster.cut("n0", "n1")
     for number in range(200):
@@ -254,8 +254,8 @@ def test_a_staged_scan_in_an_older_copy_brings_nothing_back() -> None:
 
 
 @pytest.mark.parametrize("others", [True, False])
-def test_a_full_disk_leaves_no_bucket_given_up_behind(others: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Buckets that the sponsor does not have are let go of when it answers, and the disk may be full just then."""
+def test_full_disk_leaves_no_bucket_marked_for_replacement(others: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Buckets that the sponsor lacks are dropped when it accepts the join, and the disk may be full just then."""
     cluster, (a, b) = mesh(2) if others else empty_mesh()
     cluster.cut("n0", "n1")
     put(b, "alone")
@@ -278,7 +278,7 @@ def test_a_full_disk_leaves_no_bucket_given_up_behind(others: bool, monkeypatch:
     assert live(b) == live(a) == 1
 
 
-def test_a_node_that_meets_a_full_disk_as_it_starts_over_gets_in_all_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_resync_completes_despite_a_full_disk_at_its_start(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster, (a, b) = mesh(2, part_bytes=1024, transfer_bytes_max=4096)
     cluster.cut("n0", "n1")
     for number in range(200):
@@ -294,15 +294,15 @@ def test_a_node_that_meets_a_full_disk_as_it_starts_over_gets_in_all_the_same(mo
         raise DiskFull("no room")
 
     monkeypatch.setattr(b.store.staging, "drop", full)
-    with pytest.raises(DiskFull):  # which the engine catches and counts, whatever has led here
-        b.engine.bootstrap.begin_resync("it is below a floor", through="n0")
+    with pytest.raises(DiskFull):  # in production, the engine catches and counts this
+        b.engine.bootstrap.begin_resync("behind a GC horizon", through="n0")
     cluster.settle(b)
     cluster.lose = lambda one, two, message: False
     cluster.until(lambda: b.engine.state == "member" and cluster.equal(), 120.0)
 
 
-def test_damage_in_what_was_staged_does_not_keep_a_node_out() -> None:
-    """It starts over by a long transfer, of which a row is damaged on its disk before the end has come."""
+def test_corrupt_staged_row_does_not_block_a_resync() -> None:
+    """A staged row of the snapshot is corrupted on disk before the final delta arrives."""
     cluster, (a, b) = mesh(2, part_bytes=1024, transfer_bytes_max=4096)
     for number in range(100):
         a.add("k", f"{number}".ljust(100))
@@ -323,7 +323,7 @@ def test_damage_in_what_was_staged_does_not_keep_a_node_out() -> None:
     cluster.until(lambda: b.engine.state == "member" and cluster.equal(), 60.0)
 
 
-def test_sponsor_that_is_out_is_not_waited_for() -> None:
+def test_joiner_does_not_wait_for_an_evicted_sponsor() -> None:
     cluster, nodes = mesh(3)
     joiner = joining_through_n2(cluster, nodes)
     evict(nodes[0], nodes[2], force=True)
@@ -335,10 +335,8 @@ def test_sponsor_that_is_out_is_not_waited_for() -> None:
 
 
 @pytest.mark.parametrize("linked", [True, False])
-def test_a_full_disk_as_somebody_gets_in_anew_does_not_hold_collection_up(
-    linked: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """n0 cannot take in that n2 is in again before it has been told what n2 holds, which it is told once."""
+def test_full_disk_during_a_peers_resync_does_not_block_gc(linked: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    """n0 cannot store n2's new record until after it has received n2's version vectors, which are sent only once."""
     cluster, nodes = mesh(3)
     nodes[1].add("k", "other")
     if not linked:
@@ -350,7 +348,7 @@ def test_a_full_disk_as_somebody_gets_in_anew_does_not_hold_collection_up(
         raise DiskFull("no room")
 
     monkeypatch.setattr(nodes[0].store.identity, "put_members", full)
-    nodes[2].engine.bootstrap.begin_resync("as after damage that nobody can mend")
+    nodes[2].engine.bootstrap.begin_resync("unrepairable corruption")
     cluster.settle(nodes[2])
     cluster.until(lambda: nodes[2].engine.state == "member")
     cluster.run(6.0)
@@ -361,14 +359,14 @@ def test_a_full_disk_as_somebody_gets_in_anew_does_not_hold_collection_up(
     assert len(nodes[0].rows()) == 1
 
 
-def test_what_was_told_while_getting_in_is_remembered() -> None:
-    """n2 hears from n0 of an event that its sponsor lacks, and then that n0 is in at an epoch that was news to it."""
+def test_vectors_reported_during_a_resync_are_remembered() -> None:
+    """n0 reports to n2 an event that n2's sponsor lacks. Only later does n2 learn of n0's new epoch."""
     cluster, nodes = mesh(3)
     cluster.lose = lambda one, two, message: one == "n2" and isinstance(message, m.JoinRequest)
-    nodes[2].engine.bootstrap.begin_resync("as after damage that nobody can mend")
+    nodes[2].engine.bootstrap.begin_resync("unrepairable corruption")
     cluster.settle(nodes[2])
     cluster.run(3.0)
-    nodes[0].engine.bootstrap.begin_resync("as after damage that nobody can mend")
+    nodes[0].engine.bootstrap.begin_resync("unrepairable corruption")
     cluster.settle(nodes[0])
     cluster.until(lambda: nodes[0].engine.state == "member")
     cluster.lose = lambda one, two, message: (
@@ -387,8 +385,8 @@ def test_what_was_told_while_getting_in_is_remembered() -> None:
         cluster.run(0.1)
 
 
-def test_a_full_disk_is_tried_again_after_a_while(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A node that starts over lets go of a bucket that its sponsor does not have, and there is no room for that."""
+def test_resync_retries_after_a_full_disk(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The resyncing node must drop a bucket that its sponsor lacks, and has no disk space to do so."""
     cluster, (a, b) = mesh(2)
     cluster.cut("n0", "n1")
     put(b, "alone")
@@ -400,8 +398,8 @@ def test_a_full_disk_is_tried_again_after_a_while(monkeypatch: pytest.MonkeyPatc
     cluster.until(lambda: b.engine.state == "member", 60.0)
 
 
-def test_late_word_of_a_clock_from_before_starting_over_does_not_hold_collection_up() -> None:
-    """n0 hears of n2 through n1 alone, and once more of an event that n2 has given up: nobody will ever bring it."""
+def test_late_relay_from_before_a_resync_does_not_block_gc() -> None:
+    """n0 hears of n2 only through n1, and gets a late report of an event that n2 has discarded and no node has."""
     cluster, nodes = mesh(3)
     cluster.cut("n0", "n2")
     cluster.run(3.0)
@@ -410,7 +408,7 @@ def test_late_word_of_a_clock_from_before_starting_over_does_not_hold_collection
     cluster.run(10.0)
     announced = [(two, one) for _, two, one in sent(cluster, m.Announce) if isinstance(one, m.Announce) and one.buckets]
     relayed = [one for two, one in announced if (one.node, two) == ("n2", "n0")]
-    nodes[2].engine.bootstrap.begin_resync("as after damage that nobody can mend")
+    nodes[2].engine.bootstrap.begin_resync("unrepairable corruption")
     cluster.settle(nodes[2])
     cluster.until(lambda: nodes[2].engine.state == "member")
     cluster.run(10.0)
@@ -424,16 +422,16 @@ def test_late_word_of_a_clock_from_before_starting_over_does_not_hold_collection
     assert nodes[0].rows() == []
 
 
-def test_late_word_from_before_starting_over_does_not_hold_the_sponsor_up() -> None:
-    """n1 lets n2 in, loses touch with it, and hears late, through n0, of an event that n2 has given up."""
+def test_late_relay_from_before_a_resync_does_not_block_gc_at_the_sponsor() -> None:
+    """n1 readmits n2 and loses its link to it. n0 then relays a late report of an event that n2 has discarded."""
     cluster, nodes = mesh(3)
     cluster.lose = lambda one, two, message: one == "n2" and isinstance(message, m.Part)
     nodes[2].add("k", "z")
     cluster.run(10.0)
-    announced = [(one, two, word) for one, two, word in sent(cluster, m.Announce) if isinstance(word, m.Announce)]
-    late = [word for one, two, word in announced if (one, word.node, two) == ("n0", "n2", "n1") and word.buckets][-1]
+    announced = [(one, two, beat) for one, two, beat in sent(cluster, m.Announce) if isinstance(beat, m.Announce)]
+    late = [beat for one, two, beat in announced if (one, beat.node, two) == ("n0", "n2", "n1") and beat.buckets][-1]
     cluster.lose = lambda one, two, message: two == "n0" and isinstance(message, m.JoinRequest)
-    nodes[2].engine.bootstrap.begin_resync("as after damage that nobody can mend")
+    nodes[2].engine.bootstrap.begin_resync("unrepairable corruption")
     cluster.settle(nodes[2])
     cluster.until(lambda: nodes[2].engine.state == "member")
     cluster.run(10.0)
@@ -441,7 +439,7 @@ def test_late_word_from_before_starting_over_does_not_hold_the_sponsor_up() -> N
     cluster.run(3.0)
     link = nodes[1].engine.ctx.peers["n0"].link
     assert link is not None
-    late = msgspec.structs.replace(late, members=(), members_digest=99)  # of a list that n1 does not remember
+    late = msgspec.structs.replace(late, members=(), members_digest=99)  # a list that n1 does not remember
     nodes[1].engine.receive(link.number, late, cluster.now, cluster.wall_ms())
     cluster.settle(nodes[1])
     cluster.lose = lambda one, two, message: False

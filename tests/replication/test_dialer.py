@@ -1,6 +1,7 @@
-"""Whom a node goes on dialling: who has left seldom, and all the same whoever may know no other way to it.
+"""Which addresses a node keeps dialing.
 
-In large clusters it dials a few others, and not always the same.
+It dials departed nodes rarely, but does not stop, because they may have no other way to find it. In a large cluster it
+dials a few members, and rotates among them.
 """
 
 from __future__ import annotations
@@ -12,15 +13,15 @@ from crdtsync.membership.records import EVICTED, LEFT
 from crdtsync.replication import messages as m
 from crdtsync.replication.context import NEVER
 from tests.replication.cluster import SPARSE, Cluster, Node, linked
-from tests.replication.test_bounds import fill, parts_slowly
 from tests.replication.test_eviction import evict
 from tests.replication.test_gossip import mesh
+from tests.replication.test_memory_bounds import fill, parts_slowly
 
-PATIENCE = 120.0  # s: who has left is dialled every minute or sooner
+PATIENCE = 120.0  # seconds; a departed node is dialed at least once a minute
 
 
-def parts(nodes: list[Node]) -> list[set[str]]:
-    """Names of those that are linked to each other, directly or through others."""
+def components(nodes: list[Node]) -> list[set[str]]:
+    """Return the connected components, as sets of node names."""
     found: list[set[str]] = []
     for node in nodes:
         near = {node.name} | {peer.node for peer in node.engine.ctx.ready_peers()}
@@ -34,21 +35,21 @@ def leave(cluster: Cluster, node: Node) -> None:
     cluster.until(lambda: node.engine.state == LEFT)
 
 
-def start_again(cluster: Cluster, node: Node, join: tuple[str, ...] = ()) -> None:
+def restart(cluster: Cluster, node: Node, join: tuple[str, ...] = ()) -> None:
     node.kill()
     cluster.run(1.0)
     node.start(join=join)
 
 
 @pytest.mark.parametrize("evicted", [False, True])
-def test_who_has_left_is_dialled_seldom(evicted: bool) -> None:
-    """Seeds 10006378 and 9996055: who had started over, or took a leaver for evicted, dialled it all the time."""
+def test_departed_node_is_dialed_rarely(evicted: bool) -> None:
+    """This also holds after a resync, and if the departed node is recorded as evicted (seeds 10006378, 9996055)."""
     cluster, nodes = mesh(3)
     cluster.cut("n0", "n2")
-    nodes[0].engine.bootstrap.begin_resync("as after damage that nobody can mend")
+    nodes[0].engine.bootstrap.begin_resync("unrepairable corruption")
     cluster.settle(nodes[0])
     cluster.until(lambda: nodes[0].engine.state == "member")
-    assert nodes[2].address in nodes[0].engine.dialer.hints  # its sponsor has told it whom to try
+    assert nodes[2].address in nodes[0].engine.dialer.hints  # a hint from its sponsor
     leave(cluster, nodes[2])
     cluster.until(lambda: nodes[0].store.identity.members()["n2"].state == LEFT)
     if evicted:
@@ -64,11 +65,11 @@ def test_who_has_left_is_dialled_seldom(evicted: bool) -> None:
     nodes[0].engine.join([nodes[2].address], cluster.now)
     cluster.settle(nodes[0])
     cluster.run(1.0)
-    assert nodes[0].dialled == [nodes[2].address]  # at once when it is asked for
+    assert nodes[0].dialled == [nodes[2].address]  # an explicit join dials immediately
 
 
 @pytest.mark.parametrize("both", [False, True])
-def test_halves_that_evicted_each_other_meet_after_one_has_left_and_come_back(both: bool) -> None:
+def test_mutually_evicted_halves_meet_after_one_leaves_and_rejoins(both: bool) -> None:
     cluster, (n0, n1) = mesh(2)  # n1 has n0 as its seed
     cluster.cut("n0", "n1")
     evict(n0, n1, force=True)
@@ -83,31 +84,31 @@ def test_halves_that_evicted_each_other_meet_after_one_has_left_and_come_back(bo
     cluster.run(3.0)
     leave(cluster, n0)
     cluster.heal()
-    cluster.run(10.0)  # n1 dials n0 and hears that it has left
+    cluster.run(10.0)  # n1 dials n0 and learns that it has left
     n0.engine.join([p.address], cluster.now)
     cluster.settle(n0)
     cluster.until(lambda: n0.engine.state == "member")
     cluster.until(lambda: linked(n0, n1) or linked(p, k), PATIENCE)
 
 
-def test_a_seed_that_left_gets_in_again_where_it_was_although_the_others_have_moved() -> None:
+def test_departed_seed_rejoins_at_its_address_after_the_others_moved() -> None:
     cluster, (n0, n1, n2) = mesh(3)
     seed = n0.address
     leave(cluster, n0)
     for node in (n1, n2):
-        start_again(cluster, node, join=(seed,))
+        restart(cluster, node, join=(seed,))
         cluster.run(10.0)
     assert linked(n1, n2)
     n0.stays = True
-    start_again(cluster, n0)
+    restart(cluster, n0)
     assert (n0.address, n0.engine.state) == (seed, "joining")
     cluster.until(lambda: n0.engine.state == "member", PATIENCE)
 
 
-def test_a_hinted_member_that_the_sponsor_does_not_know_is_found() -> None:
+def test_hinted_member_unknown_to_the_sponsor_is_found() -> None:
     cluster, (n0, n1) = mesh(2)
     cluster.cut("n0", "n1")
-    evict(n1, n0, force=True)  # n0 does not hear of it
+    evict(n1, n0, force=True)  # n0 does not learn of it
     x, j = cluster.node("x"), cluster.node("j")
     cluster.cut("x", "n0")
     x.start(join=(n1.address,))
@@ -117,7 +118,7 @@ def test_a_hinted_member_that_the_sponsor_does_not_know_is_found() -> None:
     j.start(join=(n0.address, n1.address))
     j.engine.bootstrap.through = "n0"
     cluster.until(lambda: j.engine.bootstrap.sponsor == "n0" and x.address in j.engine.dialer.hints)
-    n1.kill()  # for good
+    n1.kill()  # permanently
     cluster.run(1.0)
     cluster.lose = lambda one, two, message: False
     cluster.until(lambda: j.engine.state == "member")
@@ -126,13 +127,13 @@ def test_a_hinted_member_that_the_sponsor_does_not_know_is_found() -> None:
     cluster.until(lambda: linked(j, x), PATIENCE)
 
 
-def test_two_that_find_the_same_fault_each_time_meet_ever_more_seldom() -> None:
-    """They were linked for a moment each time, and dialled each other 300 times a second."""
+def test_peers_back_off_when_every_link_hits_the_same_fault() -> None:
+    """Each link is briefly established, which must not reset the backoff."""
     cluster, (n0, n1) = mesh(2)
     n0.stays = n1.stays = True
     n1.kill()
     n1.start(actors_per_part_max=1)
-    start_again(cluster, n0)
+    restart(cluster, n0)
     n0.add("k", "under a second actor")
     cluster.run(10.0)
     assert n1.engine.ctx.counters["refused_fault"] > 5
@@ -145,9 +146,9 @@ def test_two_that_find_the_same_fault_each_time_meet_ever_more_seldom() -> None:
     cluster.until(cluster.equal, 5.0)
 
 
-def test_who_is_back_is_dialled_soon_again() -> None:
+def test_rejoined_node_is_dialed_promptly_again() -> None:
     cluster, (n0, n1, n2) = mesh(3)
-    start_again(cluster, n0, join=(n2.address,))
+    restart(cluster, n0, join=(n2.address,))
     cluster.cut("n0", "n2")
     leave(cluster, n2)
     cluster.heal()
@@ -162,7 +163,7 @@ def test_who_is_back_is_dialled_soon_again() -> None:
     assert n0.engine.dialer.targets[n2.address].next_at - cluster.now <= n0.config.reconnect_max
 
 
-def test_a_node_that_has_moved_does_not_dial_where_it_was() -> None:
+def test_moved_node_does_not_dial_its_old_address() -> None:
     cluster, nodes = mesh(3)
     nodes[2].kill()
     fresh = cluster.node("n2")  # its disk is lost
@@ -175,8 +176,8 @@ def test_a_node_that_has_moved_does_not_dial_where_it_was() -> None:
     assert fresh.dialled == []
 
 
-def test_the_few_that_are_left_of_many_find_each_other() -> None:
-    """Each dialled the same few for ever, and all of those were gone."""
+def test_few_survivors_of_a_large_cluster_find_each_other() -> None:
+    """A node must rotate its targets, because the few that it picked first may all be down."""
     cluster, nodes = mesh(13, **SPARSE)
     for node in nodes:
         node.stays = True
@@ -185,13 +186,14 @@ def test_the_few_that_are_left_of_many_find_each_other() -> None:
     left[0].start(join=())
     cluster.run(60.0)
     assert set(left[0].dialled) >= {node.address for node in nodes if node is not left[0]}
-    assert len(left[0].dialled) < 4 * 60.0 / (left[0].config.reconnect_max / 2)  # as many at a time as it wants links
+    # no more dials at once than links wanted
+    assert len(left[0].dialled) < 4 * 60.0 / (left[0].config.reconnect_max / 2)
     left[1].start(join=())
     cluster.until(lambda: linked(*left))
 
 
 @pytest.mark.parametrize("moved", [False, True])
-def test_halves_of_a_large_cluster_meet_although_all_have_links_enough(moved: bool) -> None:
+def test_halves_of_a_large_cluster_meet_although_all_have_enough_links(moved: bool) -> None:
     cluster, nodes = mesh(13, **SPARSE)
     halves = nodes[::2], nodes[1::2]
     for node in nodes:
@@ -203,13 +205,13 @@ def test_halves_of_a_large_cluster_meet_although_all_have_links_enough(moved: bo
         node.stays = not moved or node in halves[1]
         node.start(join=())
     cluster.run(15.0)
-    assert len(parts(nodes)) > 1
+    assert len(components(nodes)) > 1
     cluster.heal()
-    cluster.until(lambda: len(parts(nodes)) == 1)
+    cluster.until(lambda: len(components(nodes)) == 1)
 
 
-def test_who_joins_a_large_cluster_dials_a_few_and_nobody_where_it_was() -> None:
-    """Whom its sponsor had told it to try it went on dialling."""
+def test_joiner_of_a_large_cluster_dials_few_members_and_no_old_addresses() -> None:
+    """It must stop dialing the addresses that its sponsor gave as hints."""
     cluster, nodes = mesh(9, **SPARSE)
     joiner = cluster.node("j")
     joiner.start(join=(nodes[0].address,))
@@ -225,8 +227,8 @@ def test_who_joins_a_large_cluster_dials_a_few_and_nobody_where_it_was() -> None
     assert joiner.dialled == []
 
 
-def test_a_joiner_finds_its_sponsor_again_among_many() -> None:
-    """Else it would begin anew whenever their link breaks, however much had come."""
+def test_joiner_reconnects_to_its_sponsor_in_a_large_cluster() -> None:
+    """Otherwise every broken link would restart its bootstrap from the beginning."""
     cluster, nodes = mesh(13, **SPARSE)
     cluster.lose = lambda one, two, message: (
         (two == "j" and isinstance(message, m.Part)) or (two == "n0" and isinstance(message, m.JoinRequest))
@@ -244,8 +246,8 @@ def test_a_joiner_finds_its_sponsor_again_among_many() -> None:
 
 
 @pytest.mark.parametrize("how", ["sought", "alone"])
-def test_nobody_is_dialled_where_another_answers_who_is_linked(how: str) -> None:
-    """A name or an address that moves with a service: hundreds of links a second took each other's place."""
+def test_address_that_leads_to_a_connected_peer_is_dialed_rarely(how: str) -> None:
+    """An address can move with a service. Redialing it would keep replacing a working link."""
     cluster, (n0, n1, n2) = mesh(3)
     cluster.cut("n0", "n2")
     cluster.listening[n2.address] = n1
@@ -256,9 +258,9 @@ def test_nobody_is_dialled_where_another_answers_who_is_linked(how: str) -> None
     assert n0.dialled == [n2.address]
     assert linked(n0, n1)
     cluster.run(400.0)
-    assert len(n0.dialled) == 4  # ever more seldom, and not never
+    assert len(n0.dialled) == 4  # less and less often, but it does not stop
     n0.dialled = [n2.address]
-    cluster.listening[n2.address] = n2  # and back, but n2 does not reach n0
+    cluster.listening[n2.address] = n2  # the address moves back, but n2 cannot dial n0
     del cluster.listening[n0.address]
     cluster.heal()
     cluster.run(10.0)
@@ -271,8 +273,8 @@ def test_nobody_is_dialled_where_another_answers_who_is_linked(how: str) -> None
     cluster.until(lambda: linked(n0, n2), 5.0)
 
 
-def test_who_joins_by_the_address_of_a_dead_member_dials_it_once() -> None:
-    """Another member answered there: each new link took the place of the one over which the joiner was being served."""
+def test_joiner_dials_a_dead_members_address_only_once() -> None:
+    """Another member answers there, and each new link would replace the one that carries the bootstrap."""
     cluster, (n0, n1, n2) = mesh(3)
     n2.kill()
     cluster.run(3.0)
@@ -285,14 +287,14 @@ def test_who_joins_by_the_address_of_a_dead_member_dials_it_once() -> None:
 
 
 @pytest.mark.parametrize("count", [2, 3])
-def test_who_is_back_where_others_answered_meanwhile_is_found(count: int) -> None:
-    """They have moved since, so that it cannot find them.  Of two, the address had led the other to itself."""
+def test_node_is_found_at_its_address_after_another_answered_there(count: int) -> None:
+    """The others have moved, so it cannot dial them. With two nodes, the address led the other node to itself."""
     cluster, nodes = mesh(count)
     away = nodes.pop()
     away.kill()
     away.stays = True
     for node in nodes:
-        start_again(cluster, node)
+        restart(cluster, node)
         cluster.run(3.0)
     cluster.listening[away.address] = nodes[-1]
     cluster.run(20.0)
@@ -301,8 +303,8 @@ def test_who_is_back_where_others_answered_meanwhile_is_found(count: int) -> Non
     cluster.until(cluster.equal, 120.0)
 
 
-def test_who_starts_where_another_answered_is_dialled_at_once() -> None:
-    """The others hear of it from whomever it has met."""
+def test_node_that_restarts_where_another_answered_is_dialed_at_once() -> None:
+    """The others learn of the restart from the first node that it reaches."""
     cluster, (n0, n1, n2) = mesh(3)
     n2.kill()
     n2.stays = True
@@ -314,8 +316,8 @@ def test_who_starts_where_another_answered_is_dialled_at_once() -> None:
     cluster.until(lambda: linked(n0, n2), 5.0)
 
 
-def test_two_that_swap_addresses_find_each_other() -> None:
-    """By what is recorded of it, each is where the other one is now."""
+def test_nodes_that_swap_addresses_find_each_other() -> None:
+    """Each node's recorded address now belongs to the other."""
     cluster, nodes = mesh(2)
     addresses = [node.address for node in nodes]
     for node in nodes:
@@ -327,8 +329,8 @@ def test_two_that_swap_addresses_find_each_other() -> None:
     cluster.until(lambda: linked(*nodes), 5.0)
 
 
-def test_two_that_dial_each_other_at_the_same_moment_do_so_once() -> None:
-    """Whose link was given up dialled again until it had ended the better one."""
+def test_simultaneous_dials_are_not_repeated() -> None:
+    """The node whose link is dropped must not redial, which would replace the link that was kept."""
     cluster, nodes = mesh(2)
     for node in nodes:
         node.kill()
@@ -340,16 +342,16 @@ def test_two_that_dial_each_other_at_the_same_moment_do_so_once() -> None:
     assert [len(node.dialled) for node in nodes] == [1, 1]
 
 
-def test_who_has_left_does_not_wake_up_for_addresses_that_it_left_alone() -> None:
-    """It did so without a break."""
+def test_departed_node_schedules_no_dials() -> None:
+    """A dial that stays due would make it spin."""
     cluster, nodes = mesh(2)
     leave(cluster, nodes[1])
     cluster.run(1.0)
     assert nodes[1].engine.dialer.due() == NEVER
 
 
-def test_a_copy_of_a_node_that_is_alone_leaves_its_original_alone() -> None:
-    """Which was taken out of service by it, and let nobody join any more."""
+def test_copy_of_a_single_node_does_not_dial_the_original() -> None:
+    """That would supersede the original, which could then admit no joiners."""
     cluster = Cluster()
     node = cluster.node("n0")
     node.start()
@@ -363,8 +365,8 @@ def test_a_copy_of_a_node_that_is_alone_leaves_its_original_alone() -> None:
     assert node.engine.state == "member"
 
 
-def leads(cluster: Cluster, address: str, **to: list[Node]) -> None:
-    """Let dials of an address lead each caller to one node after another, and to the last one from then on."""
+def route(cluster: Cluster, address: str, **to: list[Node]) -> None:
+    """Route each caller's dials of `address` to its listed nodes in turn, and then always to the last."""
     dial = cluster.dial
 
     def by_turns(caller: Node, called: str) -> None:
@@ -375,30 +377,30 @@ def leads(cluster: Cluster, address: str, **to: list[Node]) -> None:
     cluster.dial = by_turns  # type: ignore[method-assign]
 
 
-SERVICE = "127.0.0.1:9999"  # a name for all nodes
+SERVICE = "127.0.0.1:9999"  # a service address that can lead to any node
 
 
-def test_who_joins_by_a_name_for_all_nodes_may_reach_itself_first() -> None:
-    """It left the name alone for a minute then, and gave up before."""
+def test_joiner_may_reach_itself_first_through_a_service_address() -> None:
+    """It must retry the address promptly, or the join times out."""
     cluster, (n0, _) = mesh(2)
     joiner = cluster.node("j")
-    leads(cluster, SERVICE, j=[joiner, joiner, n0])
+    route(cluster, SERVICE, j=[joiner, joiner, n0])
     joiner.start(join=(SERVICE,))
     cluster.until(lambda: joiner.engine.state == "member", 5.0)
 
 
-def test_those_who_join_by_a_name_for_all_nodes_may_reach_each_other_first() -> None:
-    """And then themselves; they waited for each other for ever."""
+def test_joiners_may_reach_each_other_first_through_a_service_address() -> None:
+    """They then reach themselves, and must keep dialing instead of waiting for each other."""
     cluster, (n0, _) = mesh(2)
     one, two = cluster.node("i"), cluster.node("j")
-    leads(cluster, SERVICE, i=[two, one, one, n0], j=[one, two, two, n0])
+    route(cluster, SERVICE, i=[two, one, one, n0], j=[one, two, two, n0])
     one.start(join=(SERVICE,))
     two.start(join=(SERVICE,))
     cluster.until(lambda: one.engine.state == two.engine.state == "member", 25.0)
 
 
-def test_those_who_start_over_may_reach_each_other_first_by_a_name_for_all_nodes() -> None:
-    """The only member, from which they had heard that they were out, has moved since."""
+def test_resyncing_nodes_may_reach_each_other_first_through_a_service_address() -> None:
+    """The only member, which notified them of their eviction, has moved since."""
     cluster, (n0, n1, n2) = mesh(3)
     for node in (n1, n2):
         node.kill()
@@ -407,7 +409,7 @@ def test_those_who_start_over_may_reach_each_other_first_by_a_name_for_all_nodes
         evict(n0, node, force=True)
         cluster.run(2.0)
     first, second = [n0], [n0]
-    leads(cluster, SERVICE, n1=first, n2=second)
+    route(cluster, SERVICE, n1=first, n2=second)
     for node in (n1, n2):
         node.start(join=(SERVICE,))
     cluster.until(lambda: n1.engine.state == n2.engine.state == "starting_over")
@@ -418,16 +420,16 @@ def test_those_who_start_over_may_reach_each_other_first_by_a_name_for_all_nodes
     cluster.until(lambda: n1.engine.state == n2.engine.state == "member", 60.0)
 
 
-def test_parts_meet_by_a_name_for_all_nodes_when_all_have_moved() -> None:
-    """Two were off while the others moved, came back together, and stayed a pair."""
+def test_components_meet_through_a_service_address_after_all_moved() -> None:
+    """Two nodes are down while the others move, and restart together. They must not remain an isolated pair."""
     cluster, nodes = mesh(5)
     rest, (n3, n4) = nodes[:3], nodes[3:]
     for node in (n3, n4):
         node.kill()
     for node in rest:
-        start_again(cluster, node)
+        restart(cluster, node)
         cluster.run(5.0)
-    leads(cluster, SERVICE, n3=[n4, nodes[0]])
+    route(cluster, SERVICE, n3=[n4, nodes[0]])
     n4.start()
     n3.start(join=(SERVICE,))
     cluster.run(5.0)
@@ -435,12 +437,12 @@ def test_parts_meet_by_a_name_for_all_nodes_when_all_have_moved() -> None:
     cluster.until(cluster.equal, 300.0)
 
 
-def test_a_name_for_all_nodes_is_dialled_no_more_by_who_has_links_enough() -> None:
-    """Each dial ended a good link, or made one that nobody needed."""
+def test_node_with_enough_links_stops_dialing_a_service_address() -> None:
+    """Each dial would replace a working link or add an unneeded one."""
     cluster, nodes = mesh(13, **SPARSE)
     for node in nodes:
         node.kill()
-    leads(cluster, SERVICE, **{node.name: [other] for node, other in zip(nodes, nodes[1:] + nodes[:1], strict=True)})
+    route(cluster, SERVICE, **{node.name: [other] for node, other in zip(nodes, nodes[1:] + nodes[:1], strict=True)})
     for node in nodes:
         node.start(join=(SERVICE,))
         cluster.run(0.5)
@@ -451,8 +453,8 @@ def test_a_name_for_all_nodes_is_dialled_no_more_by_who_has_links_enough() -> No
     assert sum(node.dialled.count(SERVICE) for node in nodes) < 5
 
 
-def test_nothing_ends_the_link_over_which_a_node_gets_in_however_long_that_takes() -> None:
-    """The address of a dead member led to its sponsor, too, and was looked at again every minute."""
+def test_bootstrap_link_is_not_replaced_during_a_long_join() -> None:
+    """A dead member's address also leads to the sponsor, and would otherwise be retried every minute."""
     cluster, (n0, n1, n2) = mesh(3, part_bytes=1024)
     fill(n0, 200)
     cluster.until(cluster.equal)

@@ -1,8 +1,8 @@
-"""Two or three stores and the rules between them, at random and without engines.
+"""Randomized tests of two or three stores and their `Replica` rules, without engines.
 
-Transfers, long ones in rounds, break off anywhere; disks fill up, lose their power or a bit, and are put back to an
-older copy; nodes start over; dead rows are collected.  Some forty worlds a second do all of that at once, which a run
-of the simulator seldom does.
+Deltas, snapshots and catch-up rounds are interrupted at any point. Disks fill up, lose power, flip bits and are
+restored from backups. Nodes resync and collect tombstones. About forty runs a second combine all of these, which a
+simulator run rarely does.
 """
 
 from __future__ import annotations
@@ -26,21 +26,22 @@ from tests.replication.cluster import BUCKET
 from tests.storage.helpers import NOW, batch, bucket_of, check_inner, config, met_in
 
 NEVER = 2**62
-OVER = frozenset({verdicts.STALE_BASE, verdicts.BELOW_FLOOR, verdicts.OLD_NEWS})  # what is staged counts no more
+# Verdicts that invalidate the staged rows.
+DISCARD_STAGED = frozenset({verdicts.STALE_BASE, verdicts.BELOW_FLOOR, verdicts.OLD_NEWS})
 
 
 class Machine:
-    """A store on a simulated disk, and its rules."""
+    """A store on a simulated disk, with its `Replica`."""
 
     def __init__(self, name: str, rng: random.Random) -> None:
         self.name, self.rng = name, rng
         self.disk, self.copy = SimDisk(random.Random(rng.getrandbits(50))), SimDisk(rng)
-        self.through: Machine | None = None  # whose state it takes before all others' when it starts over
+        self.through: Machine | None = None  # the preferred source for its full resync
         self.open()
         self.store.identity.publish(7)
 
     def open(self) -> None:
-        """Start on what the disk holds."""
+        """Open the store from the disk's contents."""
         rng = self.rng
         settings = config(
             name=self.name, slice_rows=rng.choice([2, 5, 1000]), checkpoint_bytes=rng.choice([1, 1 << 20]),
@@ -52,30 +53,30 @@ class Machine:
             now_ms=lambda: NOW,
         )  # fmt: skip
         self.replica = Replica(self.store, settings)
-        if self.is_out():  # as `Bootstrap` does when it begins
+        if self.is_resyncing():  # as `Bootstrap` does when it begins
             self.store.staging.drop(BUCKET)
 
-    def dies(self, power: bool) -> None:
-        """The process ends, with or without the power, and starts again."""
+    def restart(self, power: bool) -> None:
+        """Kill the process, with a power cut if `power` is set, and restart it."""
         if power:
             self.disk.crash()
         self.disk.full = False
         self.open()
 
-    def is_out(self) -> bool:
-        """Whether it is starting over."""
+    def is_resyncing(self) -> bool:
+        """Return whether a full resync is in progress."""
         return self.store.resync.is_pending(BUCKET)
 
     def is_damaged(self) -> bool:
-        """Whether a row is set aside."""
+        """Return whether a row is quarantined."""
         return bool(self.store.buckets.damaged(BUCKET))
 
     def serves(self) -> bool:
-        """Whether it may send anything."""
-        return not self.is_out() and not self.is_damaged()
+        """Return whether it may send transfers."""
+        return not self.is_resyncing() and not self.is_damaged()
 
     def is_sound(self) -> bool:
-        """Whether no row of the table is spoilt, read or not: what was written over one may go with the power."""
+        """Return whether every row in the table is intact, even those overwritten by writes that may still be lost."""
         rows = self.disk.map.databases().get("rows", {})
         return all(decode_row(key, value) is not None for key, value in rows.items())
 
@@ -83,7 +84,7 @@ class Machine:
         return self.store.buckets.clock(BUCKET)
 
     def flip(self) -> None:
-        """Turn a bit of a row in the table, and read all rows."""
+        """Flip a bit of a row in the table, then read all rows."""
         rows = self.disk.map.databases().get("rows")
         if rows:
             key = list(rows)[self.rng.randrange(len(rows))]
@@ -95,7 +96,7 @@ class Machine:
             self.read_all()
 
     def read_all(self) -> None:
-        """Damage is set aside when it is read.  What a long transfer has staged is read once that is in place."""
+        """Read all rows, which quarantines corrupt ones. A staged snapshot is read only once it is installed."""
         for bucket in [bucket for bucket in self.store.core.numbered.values() if bucket.state != HIDDEN]:
             list(bucket.all_rows(skip_damaged=True))
 
@@ -106,7 +107,7 @@ class World:
     def __init__(self, seed: int) -> None:
         self.rng = rng = random.Random(seed)
         self.machines = [Machine(name, rng) for name in "abc"[: rng.choice([2, 3])]]
-        self.met: Counter[str] = Counter()
+        self.counts: Counter[str] = Counter()
         self.calm = False  # no more faults
         for machine in self.machines:
             machine.store.identity.put_members(
@@ -116,31 +117,31 @@ class World:
             machine.copy.copy_from(machine.disk)
 
     def others_serve(self, machine: Machine) -> bool:
-        """Whether all others could, and still can after a fault."""
+        """Return whether all other machines can serve, and still could after a fault."""
         others = [other for other in self.machines if other is not machine]
         return all(other.serves() and (self.calm or other.is_sound()) for other in others)
 
-    # -- getting what another has
+    # -- transfers
     def catch_up(self, reader: Machine, server: Machine, parts: int = 1 << 30, long: bool = False) -> None:
-        """One attempt at a transfer, long or not, which may break off after so many parts."""
+        """Attempt one delta or snapshot transfer. A snapshot is interrupted after `parts` chunks."""
         through = reader.through
         if not server.serves():
             return
-        if reader.is_out() and through is not None and through is not server and through.serves():
+        if reader.is_resyncing() and through is not None and through is not server and through.serves():
             return
-        if reader.is_out():
-            server.store.flush()  # what its rescue is measured against
+        if reader.is_resyncing():
+            server.store.flush()  # its durable version vector decides what the reader rescues
         if long or reader.store.staging.progress(BUCKET) is not None:
             verdict = self._by_scan(reader, server, parts)
         else:
-            verdict = self._whole(server, reader, Incoming(reader.is_out()), reader.replica.clock(BUCKET))
-        self.met[verdict] += 1
-        if verdict in OVER:
+            verdict = self._by_delta(server, reader, Incoming(reader.is_resyncing()), reader.replica.clock(BUCKET))
+        self.counts[verdict] += 1
+        if verdict in DISCARD_STAGED:
             reader.store.staging.drop(BUCKET)
-        if verdict == verdicts.BELOW_FLOOR and not reader.is_out() and self.others_serve(reader):
-            self.start_over(reader, through=server)
+        if verdict == verdicts.BELOW_FLOOR and not reader.is_resyncing() and self.others_serve(reader):
+            self.begin_resync(reader, through=server)
 
-    def _whole(self, server: Machine, reader: Machine, staged: Incoming, base: Clock) -> str:
+    def _by_delta(self, server: Machine, reader: Machine, staged: Incoming, base: Clock) -> str:
         outgoing = server.replica.open_transfer(BUCKET, base)
         verdict = verdicts.STAGED
         while outgoing is not None and verdict == verdicts.STAGED:
@@ -164,13 +165,13 @@ class World:
                 return verdict
         if rng.random() < 0.2:
             return "broken off"
-        staging, staged = store.staging.progress(BUCKET), Incoming(reader.is_out())
+        staging, staged = store.staging.progress(BUCKET), Incoming(reader.is_resyncing())
         assert staging is not None
         staged.scan_clock = staging[0]
-        return self._whole(server, reader, staged, staging[0])
+        return self._by_delta(server, reader, staged, staging[0])
 
     def _round(self, reader: Machine, server: Machine) -> str:
-        """What has changed since the scan."""
+        """Run a catch-up round with the changes since the snapshot."""
         if self.rng.random() < 0.8:
             batch(server.store, self.rng)
         if self.rng.random() < 0.2:
@@ -181,15 +182,15 @@ class World:
         changes = server.replica.open_changes(BUCKET, staging[0])
         if changes is None:
             return "another sender"
-        self.met["rounds"] += 1
+        self.counts["rounds"] += 1
         try:
             return self._stage(changes, reader, server, self.rng.choice([1, 1 << 30]))
         finally:
             changes.close()
 
     def _stage(self, scan: OutgoingSnapshot, reader: Machine, server: Machine, parts: int) -> str:
-        """Its parts, between which both go on writing."""
-        staged, rng = Incoming(reader.is_out()), self.rng
+        """Stage a snapshot's chunks, with writes on both sides between them."""
+        staged, rng = Incoming(reader.is_resyncing()), self.rng
         while not scan.done:
             if parts <= 0:
                 return "broken off"
@@ -200,18 +201,18 @@ class World:
             if rng.random() < 0.2:
                 batch(server.store, rng)
                 server.store.flush()
-            if rng.random() < 0.1 and not reader.is_out():
+            if rng.random() < 0.1 and not reader.is_resyncing():
                 batch(reader.store, rng)
         return verdicts.STAGED
 
-    # -- damage
-    def mend(self, machine: Machine) -> None:
-        """Ask the others for damaged rows, as `Repair` does; start over when none of them can help."""
+    # -- corruption
+    def repair(self, machine: Machine) -> None:
+        """Fetch corrupt rows from the others, as `Repair` does. Resync if none of them can help."""
         others = [other for other in self.machines if other is not machine]
-        if not any(self._mends(machine, other) for other in others) and self.others_serve(machine):
-            self.start_over(machine)
+        if not any(self._repair_from(machine, other) for other in others) and self.others_serve(machine):
+            self.begin_resync(machine)
 
-    def _mends(self, machine: Machine, other: Machine) -> bool:
+    def _repair_from(self, machine: Machine, other: Machine) -> bool:
         store = machine.store
         keys = store.repair.damaged_keys(BUCKET)
         if not keys.count or not covers(other.clock(), store.repair.damaged_clock(BUCKET)):
@@ -234,9 +235,9 @@ class World:
             machine.replica.receive(part, staged)
         return False
 
-    def start_over(self, machine: Machine, through: Machine | None = None) -> None:
-        """It is out, gets in anew, and takes another's state."""
-        self.met["starts over"] += 1
+    def begin_resync(self, machine: Machine, through: Machine | None = None) -> None:
+        """Begin a full resync."""
+        self.counts["resyncs"] += 1
         machine.through = through
         for other in self.machines:
             if other is not machine:
@@ -248,57 +249,57 @@ class World:
         machine.store.flush()
         machine.replica.announced.clear()
 
-    # -- what happens
+    # -- actions
     def write(self, one: Machine, other: Machine) -> None:
-        if not one.is_out():
+        if not one.is_resyncing():
             batch(one.store, self.rng)
 
     def pull(self, one: Machine, other: Machine) -> None:
         self.catch_up(one, other, self.rng.choice([1, 3, 1 << 30]), long=self.rng.random() < 0.6)
 
     def push(self, one: Machine, other: Machine) -> None:
-        if not one.is_out() and other.serves():
+        if not one.is_resyncing() and other.serves():
             part = other.replica.push(BUCKET, one.clock())
             if part is not None:
-                self.met[one.replica.receive(part, Incoming())] += 1
+                self.counts[one.replica.receive(part, Incoming())] += 1
 
     def hear(self, one: Machine, other: Machine) -> None:
-        if not one.is_out() and other.serves():
+        if not one.is_resyncing() and other.serves():
             other.store.flush()
             one.replica.hear(BUCKET, other.name, other.store.buckets.synced_clock(BUCKET))
 
     def collect(self, one: Machine, other: Machine) -> None:
         if one.serves():
             one.store.flush()
-            self.met["collected"] += one.replica.collect(BUCKET, NEVER).rows
+            self.counts["collected"] += one.replica.collect(BUCKET, NEVER).rows
 
     def kill(self, one: Machine, other: Machine) -> None:
-        one.dies(power=False)
+        one.restart(power=False)
 
     def copy(self, one: Machine, other: Machine) -> None:
         one.copy.copy_from(one.disk)
 
-    def put_back(self, one: Machine, other: Machine) -> None:
-        """An older copy of its directory takes the directory's place."""
+    def restore(self, one: Machine, other: Machine) -> None:
+        """Restore the data directory from its backup."""
         if self.others_serve(one):
             one.disk.copy_from(one.copy)
             for machine in self.machines:
                 machine.replica.forget(one.name)
-            one.dies(power=False)
+            one.restart(power=False)
             one.store.identity.raise_start(max(machine.replica.heard.get(one.name, 0) for machine in self.machines))
-            self.met["put back"] += 1
+            self.counts["restores"] += 1
 
-    def go_out(self, one: Machine, other: Machine) -> None:
-        if not one.is_out() and self.others_serve(one):
-            self.start_over(one)
+    def resync(self, one: Machine, other: Machine) -> None:
+        if not one.is_resyncing() and self.others_serve(one):
+            self.begin_resync(one)
 
     def damage(self, one: Machine, other: Machine) -> None:
         if self.others_serve(one):
             one.flip()
-            self.met["flips"] += 1
+            self.counts["flips"] += 1
 
     def step(self) -> None:
-        """Something happens, perhaps on a full disk, perhaps up to a power cut in its middle."""
+        """Run one random action, possibly on a full disk or interrupted by a crash."""
         one, other = self.rng.sample(self.machines, 2)
         (action,) = self.rng.choices(ACTIONS, WEIGHTS)
         if self.rng.random() < 0.3:
@@ -306,66 +307,66 @@ class World:
         if self.rng.random() < 0.1:
             one.disk.end_after(self.rng.randint(1, 30), self.rng.random() < 0.6)
         try:
-            if one.is_damaged() and not one.is_out():
-                self.mend(one)
+            if one.is_damaged() and not one.is_resyncing():
+                self.repair(one)
             else:
                 action(self, one, other)
         except (DiskFull, RowDamaged) as fault:
-            self.met[type(fault).__name__] += 1
-        except SimCrash as gone:
-            self.met["power cuts" if gone.power else "kills"] += 1
-            one.dies(gone.power)
+            self.counts[type(fault).__name__] += 1
+        except SimCrash as crash:
+            self.counts["power cuts" if crash.power else "kills"] += 1
+            one.restart(crash.power)
         finally:
             one.disk.end_after(0, power=False)
 
-    def agree(self) -> None:
-        """No more faults: all come to hold the same, and nothing keeps them from it."""
+    def converge(self) -> None:
+        """Stop injecting faults, and check that all machines converge."""
         self.calm = True
         for _ in range(30):
             for one in self.machines:
                 one.disk.full = False
                 for other in self.machines:
                     other.store.flush()
-                    if one.is_damaged() and not one.is_out():
-                        self.mend(one)
+                    if one.is_damaged() and not one.is_resyncing():
+                        self.repair(one)
                     elif one is not other:
                         try:
                             self.catch_up(one, other)
                         except RowDamaged:
-                            pass  # seen by this very reading
+                            pass  # this read has quarantined the row
             for one in self.machines:
                 one.read_all()
             if all(one.serves() and one.clock() == self.machines[0].clock() for one in self.machines):
                 return
-        raise AssertionError("They do not agree.")
+        raise AssertionError("The replicas did not converge.")
 
 
 ACTIONS: list[Callable[[World, Machine, Machine], None]] = [
-    World.write, World.pull, World.push, World.hear, World.collect, World.kill, World.copy, World.put_back,
-    World.go_out, World.damage,
+    World.write, World.pull, World.push, World.hear, World.collect, World.kill, World.copy, World.restore,
+    World.resync, World.damage,
 ]  # fmt: skip
 WEIGHTS = [30, 30, 10, 15, 8, 2, 1, 1, 1.5, 2]
 
 
-def live_through(seed: int) -> Counter[str]:
-    """One world from beginning to end; what it has met."""
+def run_world(seed: int) -> Counter[str]:
+    """Run one world to the end, and return counts of what happened in it."""
     world = World(seed)
     for _ in range(world.rng.choice([20, 60, 120])):
         world.step()
-    world.agree()
+    world.converge()
     held = [one for one in world.machines if one.store.buckets.get(BUCKET) is not None]
     assert len({bucket_of(one.store).digest() for one in held}) <= 1, "Replicas differ."
     for one in held:
         check_inner(one.store)
-    return world.met
+    return world.counts
 
 
-def test_worlds() -> None:
-    met = met_in(live_through, range(140))
-    wanted = ("applied", "rounds", "collected", "starts over", "put back", "flips", "power cuts", "DiskFull")
-    assert all(met[what] >= 10 for what in wanted), met
+def test_random_faults_end_in_convergence() -> None:
+    counts = met_in(run_world, range(140))
+    wanted = ("applied", "rounds", "collected", "resyncs", "restores", "flips", "power cuts", "DiskFull")
+    assert all(counts[what] >= 10 for what in wanted), counts
 
 
 @pytest.mark.long
-def test_many_worlds() -> None:
-    met_in(live_through, range(140, 10_000))
+def test_random_faults_end_in_convergence_on_many_seeds() -> None:
+    met_in(run_world, range(140, 10_000))

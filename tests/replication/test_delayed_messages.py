@@ -1,4 +1,4 @@
-"""What comes late, of an earlier attempt, start or epoch, counts for nothing."""
+"""Delayed messages from an earlier attempt, incarnation or epoch have no effect."""
 
 from __future__ import annotations
 
@@ -6,21 +6,21 @@ from crdtsync.membership.records import EXPIRED
 from crdtsync.replication import messages as m
 from tests.replication.cluster import BUCKET, Cluster, Node
 from tests.replication.test_gossip import mesh
-from tests.replication.test_sessions import greet_by_a_copy
+from tests.replication.test_links import greet_by_a_copy
 
 
-def test_late_hello_of_a_member_that_starts_over() -> None:
-    """The only Hello that its sponsor has of it is from when it was a member: it is never answered."""
+def test_late_hello_does_not_block_a_resync() -> None:
+    """The sponsor's only Hello from the node dates from when it was a member. Its join request must be answered."""
     cluster, nodes = mesh(2)
     copy = nodes[1].engine.handshake._hello()
     greet_by_a_copy(cluster, nodes[0], copy)
-    nodes[1].engine.bootstrap.begin_resync("below a floor")
+    nodes[1].engine.bootstrap.begin_resync("behind a GC horizon")
     cluster.settle(nodes[1])
     cluster.until(lambda: nodes[1].engine.state == "member", 120.0)
 
 
 def killed_while_leaving() -> tuple[Cluster, list[Node], m.Bye]:
-    """n1 asks to be recorded as having left, is killed, and is back; what it had said has not arrived yet."""
+    """n1 requests to leave, is killed and restarts. Return the cluster, the nodes and the undelivered Bye."""
     cluster, nodes = mesh(2)
     cluster.lose = lambda one, two, message: isinstance(message, m.Bye)
     nodes[1].engine.leave(cluster.now)
@@ -34,8 +34,8 @@ def killed_while_leaving() -> tuple[Cluster, list[Node], m.Bye]:
     return cluster, nodes, bye
 
 
-def test_late_word_of_leaving() -> None:
-    """It comes during the next leave, before the last writes are anywhere else."""
+def test_late_bye_does_not_complete_a_later_leave() -> None:
+    """The Bye arrives during the next leave, before the last writes have been replicated."""
     cluster, nodes, bye = killed_while_leaving()
     cluster.run(2.0)
     cluster.lose = lambda one, two, message: one == "n1" and isinstance(message, m.Part)
@@ -53,7 +53,7 @@ def test_late_word_of_leaving() -> None:
     assert "k/last words" in nodes[0].live()
 
 
-def test_late_word_of_leaving_throws_no_member_out() -> None:
+def test_late_bye_does_not_remove_a_member() -> None:
     cluster, nodes, bye = killed_while_leaving()
     cluster.run(3600.0)
     link = nodes[0].engine.ctx.peers["n1"].link
@@ -64,8 +64,8 @@ def test_late_word_of_leaving_throws_no_member_out() -> None:
     assert nodes[1].engine.ctx.counters["told_out"] == 0
 
 
-def test_an_answer_to_an_earlier_start_is_none() -> None:
-    """A token names an event that n1 has; n1's answer to n0's earlier start must not say that it has not."""
+def test_acknowledgement_to_an_earlier_incarnation_is_ignored() -> None:
+    """A token names an event that n1 has. n1's reply to n0's earlier incarnation must not mark it as lost."""
     cluster, nodes = mesh(2)
     nodes[0].kill()
     nodes[0].start()
@@ -82,14 +82,14 @@ def test_an_answer_to_an_earlier_start_is_none() -> None:
     nodes[0].start()
     cluster.until(lambda: "n1" in nodes[0].engine.ctx.peers and nodes[0].engine.ctx.peers["n1"].link is not None)
     assert not nodes[0].engine.token_lost(BUCKET, token)
-    nodes[0].engine.ctx.announce_seq += late.answers  # as many as a busy minute has
+    nodes[0].engine.ctx.announce_seq += late.answers  # as many heartbeats as in a busy minute
     peer = nodes[0].engine.ctx.peers["n1"]
     nodes[0].engine.receive(peer.link.number, late, cluster.now, cluster.wall_ms())
     assert not nodes[0].engine.token_lost(BUCKET, token)
 
 
-def test_late_join_done() -> None:
-    """The word that an earlier attempt was whole counts for this one: who is not in is a member, and never expires."""
+def test_late_join_done_does_not_complete_another_attempt() -> None:
+    """Otherwise an unfinished joiner would become a member, and never expire."""
     cluster, nodes = mesh(1, joining_expiry=10.0)
     done = m.JoinDone(node="j", epoch=7)
     cluster.lose = lambda one, two, message: isinstance(message, m.Part) and two == "j"
@@ -105,8 +105,8 @@ def test_late_join_done() -> None:
     assert nodes[0].store.identity.members()["j"].state == EXPIRED
 
 
-def test_sponsor_that_has_not_heard_of_the_last_attempt() -> None:
-    """n1 let j in twice, unheard by n0; n0 then counts it at an epoch that is over for j."""
+def test_join_succeeds_through_a_sponsor_that_missed_earlier_attempts() -> None:
+    """n1 admits j repeatedly without n0 knowing, so n0 first counts j at an epoch that j has already passed."""
     cluster, nodes = mesh(2)
     cluster.cut("n0", "n1")
     cluster.run(1.0)

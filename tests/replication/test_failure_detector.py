@@ -1,4 +1,4 @@
-"""Suspicion grows with silence, and our own lateness is no silence of others."""
+"""The failure detector: suspicion grows with silence, and local stalls do not count as a peer's silence."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ def beating(beats: int, interval: float = 1.0) -> tuple[FailureDetector, float]:
     return detector, now
 
 
-def test_phi_only_grows_while_nothing_comes() -> None:
+def test_phi_grows_monotonically_during_silence() -> None:
     detector, now = beating(20)
     phis = [detector.phi(now + step / 10) for step in range(200)]
     assert phis == sorted(phis)
     assert phis[5] < 1 < 8 < phis[-1]
 
 
-def test_a_beat_in_time_is_no_reason_for_suspicion() -> None:
+def test_punctual_heartbeat_raises_no_suspicion() -> None:
     detector, now = beating(20)
     assert detector.phi(now + 1.0) < 1
 
 
-def test_anything_that_comes_counts_as_a_sign_of_life() -> None:
+def test_any_message_counts_as_a_sign_of_life() -> None:
     detector, now = beating(20)
     detector.heard(now + 9.0)
     assert detector.phi(now + 9.5) < 1 < 8 < detector.phi(now + 30.0)
@@ -46,18 +46,18 @@ def test_extreme_silence_does_not_overflow() -> None:
     assert detector.phi(now - 1e9) >= 0.0
 
 
-def test_our_own_lateness_is_taken_off_the_silence_and_fades() -> None:
+def test_local_stall_is_subtracted_from_silence_and_decays() -> None:
     detector, now = beating(20)
     lateness = Lateness()
-    lateness.ran(now, now + 10.0)  # the loop stood still for ten seconds
+    lateness.ran(now, now + 10.0)  # the event loop stalled for ten seconds
     woken = now + 10.0
     assert detector.phi(woken) > 8 > detector.phi(woken, lateness.current(woken))
     assert lateness.current(woken + 10.0) == 5.0
     assert lateness.worst == 10.0
 
 
-def test_after_a_night_asleep_a_peer_that_was_heard_since_is_suspected_as_soon_as_ever() -> None:
-    """A link that was dead passed for a living one for more than a minute."""
+def test_long_suspend_does_not_delay_suspicion_of_a_peer_heard_since() -> None:
+    """Otherwise a dead link would appear alive for more than a minute."""
     detector, now = beating(20)
     lateness, woken = Lateness(), now + 10_000.0
     lateness.ran(now, woken)
@@ -67,7 +67,7 @@ def test_after_a_night_asleep_a_peer_that_was_heard_since_is_suspected_as_soon_a
     assert detector.phi(later, lateness.since(detector.last, later)) > 8
 
 
-def test_a_second_stall_is_no_silence_of_others_either() -> None:
+def test_second_stall_does_not_count_as_silence_either() -> None:
     detector, now = beating(20)
     lateness = Lateness()
     lateness.ran(now, now + 60.0)
@@ -83,7 +83,7 @@ def test_ordinary_scheduling_is_not_lateness() -> None:
     assert lateness.current(2.0) == 0.0
 
 
-def test_a_lesser_stall_does_not_hide_a_greater_one() -> None:
+def test_short_stall_does_not_hide_a_longer_one() -> None:
     lateness = Lateness()
     lateness.ran(0.0, 8.0)
     lateness.ran(8.0, 8.5)

@@ -1,4 +1,4 @@
-"""Joining while running: a node in no cluster, or one that has left, is let in without a new start."""
+"""Joining at run time: a standalone or departed node joins without a restart."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def join(cluster: Cluster, node: Node, *addresses: str) -> list[str]:
 
 
 def lone(cluster: Cluster) -> Node:
-    """A node in no cluster, with a row."""
+    """Return a standalone node with one row."""
     node = cluster.node("j")
     node.start()
     node.add("its own")
@@ -25,7 +25,7 @@ def lone(cluster: Cluster) -> Node:
 
 
 @pytest.mark.parametrize("kind", [None, m.JoinRequest, m.JoinAccept, m.Part, m.JoinDone, m.MembersUpdate])
-def test_a_lone_node_brings_along_what_it_holds(kind: type[m.Message] | None) -> None:
+def test_standalone_node_brings_its_data(kind: type[m.Message] | None) -> None:
     cluster, nodes = mesh(2)
     nodes[0].add("theirs")
     left = [2]
@@ -47,7 +47,7 @@ def test_a_lone_node_brings_along_what_it_holds(kind: type[m.Message] | None) ->
     assert node.engine.met([nodes[0].address])
 
 
-def test_a_node_that_has_left_comes_back_under_a_new_actor() -> None:
+def test_departed_node_rejoins_under_a_new_actor() -> None:
     cluster, nodes = mesh(3)
     leaver = nodes[2]
     leaver.add("before")
@@ -67,7 +67,7 @@ def test_a_node_that_has_left_comes_back_under_a_new_actor() -> None:
     assert nodes[1].engine.status()["members"]["n2"]["state"] == "member"
 
 
-def test_nobody_answers_and_everything_is_as_before() -> None:
+def test_abandoned_join_leaves_a_standalone_node_unchanged() -> None:
     cluster = Cluster()
     node = lone(cluster)
     fresh = join(cluster, node, "127.0.0.1:1", "127.0.0.1:2")
@@ -83,7 +83,7 @@ def test_nobody_answers_and_everything_is_as_before() -> None:
     cluster.until(cluster.equal)
 
 
-def test_a_node_that_has_left_and_finds_nobody_is_still_one_that_has_left() -> None:
+def test_departed_node_stays_departed_after_an_abandoned_join() -> None:
     cluster, nodes = mesh(2)
     nodes[1].engine.leave(cluster.now)
     cluster.settle(nodes[1])
@@ -95,7 +95,7 @@ def test_a_node_that_has_left_and_finds_nobody_is_still_one_that_has_left() -> N
     assert nodes[1].engine.state == "left"
 
 
-def test_a_join_with_a_sponsor_is_not_given_up() -> None:
+def test_join_with_a_sponsor_cannot_be_abandoned() -> None:
     cluster, nodes = mesh(1)
     cluster.lose = lambda one, two, message: isinstance(message, m.Part)
     node = lone(cluster)
