@@ -213,6 +213,12 @@ class StoreInUse(EnvironmentFault):
     hint = "One process per directory: use one node per worker, each with its own directory."
 
 
+class StoreUnavailable(EnvironmentFault):
+    """The operating system refuses something that the store needs, such as a file lock. The files are not corrupt."""
+
+    hint = "Fix that cause and open the store again; `crdtsync doctor DIR` checks the directory."
+
+
 class FileInUse(EnvironmentFault):
     """Another import or export is using the same file."""
 

@@ -15,7 +15,7 @@ PACKAGE = ROOT / "crdtsync"
 GENERATED = PACKAGE / "transport" / "pb"
 
 # Who may import whom, as ARCHITECTURE.md draws it.  A name stands for itself and all below it.
-LEAVES = {"errors", "bounds", "config", "keywords", "threads", "version"}
+LEAVES = {"errors", "bounds", "config", "keywords", "portable", "threads", "version"}
 KERNELS = LEAVES | {"kernels"}
 CLOCKS = KERNELS | {"clocks", "membership"}
 ROWS = CLOCKS | {"rows"}
@@ -24,6 +24,7 @@ PUBLIC = DATATYPES | {"__init__", "handles", "node", "service", "client", "secur
 ARROWS = {
     "errors": set(),
     "bounds": set(),
+    "portable": set(),
     "threads": set(),
     "version": set(),
     "config": {"errors", "bounds"},
@@ -68,6 +69,7 @@ ARROWS = {
         "backup",
         "daemon",
         "devtools",
+        "doctor",
         "files",
         "hub",
         "transport",
@@ -81,6 +83,7 @@ ARROWS = {
     "devtools.sim": DATATYPES
     | {"handles", "replication", "storage", "transport.wire", "transport.base", "transport.field_codecs"},
     "devtools.bench": PUBLIC | {"storage", "hub"},  # measures the store alone, too
+    "doctor": PUBLIC | {"daemon", "storage", "transport"},
     "__main__": {"cli"},
     "ops": {"cli", "daemon", "devtools", "web"},  # re-exports of released import paths
     "sim": {"devtools.sim"},  # likewise
