@@ -7,6 +7,8 @@ import os
 import time
 from typing import Any
 
+from crdtsync.asgi import Listener, tls_context
+from crdtsync.errors import ConfigError
 from crdtsync.hub import merging, reconfiguration, state
 from crdtsync.hub.config import load
 from crdtsync.hub.delivery import Delivery
@@ -15,7 +17,7 @@ from crdtsync.hub.roles import MERGE, Roles, heartbeat_interval
 from crdtsync.hub.sources import Source
 from crdtsync.hub.spec import HubConfig
 from crdtsync.hub.upkeep import Upkeep
-from crdtsync.hub.webhooks import HttpServer, WebhookApp
+from crdtsync.hub.webhooks import WebhookApp
 from crdtsync.hub.worker import Worker
 
 log = logging.getLogger("crdtsync.hub")
@@ -42,7 +44,7 @@ class Hub:
         self._held: dict[str, list[Worker]] = {}
         self._released: dict[str, list[Worker]] = {}  # their threads are still ending
         self._alone, self._stopped, self._started = True, False, time.time()
-        self._app = WebhookApp(self.pipeline)
+        self._apps: list[WebhookApp] = []
         self._server = self._listen()
         self.address = self._server.address if self._server else ""
         self._upkeep = Upkeep(self.pipeline)
@@ -84,10 +86,23 @@ class Hub:
             self._upkeep.flush()
             self._write_heartbeat()
 
-    def _listen(self) -> HttpServer | None:
+    def webhook_app(self) -> WebhookApp:
+        """Return an ASGI application that receives this hub's webhooks.  Each event loop needs its own."""
+        app = WebhookApp(self.pipeline)
+        app.inbox.recount()
+        self._apps.append(app)
+        return app
+
+    def _listen(self) -> Listener | None:
         hub, folder = self.config.hub, self.config.folder
-        files = [str(folder / name) if name else "" for name in (hub.tls_cert, hub.tls_key)]
-        return HttpServer(self._app, hub.listen, *files) if hub.listen else None
+        if not hub.listen:
+            return None
+        cert, key = (str(folder / name) if name else "" for name in (hub.tls_cert, hub.tls_key))
+        try:
+            tls = tls_context(cert, key) if cert else None
+        except OSError as error:
+            raise ConfigError(f"The hub cannot use tls_cert {cert} with tls_key {key}: {error}.") from None
+        return Listener(self.webhook_app(), hub.listen, "The hub", tls)
 
     def _shut_down(self) -> None:
         workers = [worker for workers in (*self._held.values(), *self._released.values()) for worker in workers]
@@ -95,7 +110,8 @@ class Hub:
             worker.stop()
         if self._server:
             self._server.close()
-        self._app.inbox.close()
+        for app in self._apps:
+            app.inbox.close()
         deadline = time.monotonic() + STOP_SECONDS
         for worker in workers:
             worker.join(deadline - time.monotonic())
@@ -129,8 +145,8 @@ class Hub:
             log.log(
                 logging.DEBUG if self._alone else logging.INFO, "This node %s", f"runs {role}" if role else "merges"
             )
-        if self._server:
-            self._app.inbox.recount()
+        for app in self._apps:
+            app.inbox.recount()
         self._write_heartbeat()
 
     def _workers(self, role: str) -> list[Worker]:

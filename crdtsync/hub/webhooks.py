@@ -4,18 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import socket
-import ssl
-import threading
 import time
-from collections.abc import Awaitable, Callable, MutableMapping
-from typing import Any
 from urllib.parse import parse_qsl
 
-import uvicorn
-
 from crdtsync import errors, threads
-from crdtsync.config import split_address
+from crdtsync.asgi import Message, Receive, Send
 from crdtsync.hub import jsontext, queues
 from crdtsync.hub.config_checks import new_connector
 from crdtsync.hub.connector import Receipt, Request
@@ -23,11 +16,6 @@ from crdtsync.hub.pipeline import Pipeline
 
 log = logging.getLogger("crdtsync.hub")
 
-Message = MutableMapping[str, Any]
-Receive = Callable[[], Awaitable[Message]]
-Send = Callable[[Message], Awaitable[None]]
-
-CONNECTIONS_MAX = 1000
 BODY_SECONDS = 30
 RETRY_AFTER = b"5"
 
@@ -166,36 +154,3 @@ def _request(scope: Message, path: str, body: bytes) -> Request:
     headers = {name.decode("latin-1"): value.decode("latin-1") for name, value in scope["headers"]}
     query = dict(parse_qsl(scope["query_string"].decode("latin-1"))) if scope["query_string"] else {}
     return Request(scope["method"], path, headers, body, query)
-
-
-class HttpServer:
-    """Serves an ASGI application in a thread.  Raises ListenFailed, and ConfigError for bad TLS files."""
-
-    def __init__(self, app: Any, listen: str, cert: str = "", key: str = "") -> None:
-        host, port = split_address("listen", listen)
-        options = uvicorn.Config(
-            app, interface="asgi3", lifespan="off", ws="none", log_config=None, access_log=False, log_level="error",
-            server_header=False, date_header=False, proxy_headers=False, limit_concurrency=CONNECTIONS_MAX,
-            timeout_graceful_shutdown=3, ssl_certfile=cert or None, ssl_keyfile=key or None,
-        )  # fmt: skip
-        try:
-            options.load()
-        except (OSError, ssl.SSLError) as error:
-            raise errors.ConfigError(f"The hub cannot use tls_cert {cert} with tls_key {key}: {error}.") from None
-        try:
-            listener = socket.create_server(
-                (host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET, backlog=1024
-            )
-        except OSError as error:
-            raise errors.ListenFailed(f"The hub cannot listen on {listen}: {error.strerror}.") from None
-        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # accepted sockets inherit it
-        self.address = f"{listen.rpartition(':')[0]}:{listener.getsockname()[1]}"
-        self._server = uvicorn.Server(options)
-        self._thread = threading.Thread(target=self._server.run, args=([listener],), name="hub http", daemon=True)
-        self._thread.start()
-        while not self._server.started and self._thread.is_alive():
-            time.sleep(0.002)
-
-    def close(self) -> None:
-        self._server.should_exit = True
-        self._thread.join(5)

@@ -6,7 +6,8 @@
     server.close()
 
 `definitions` lists the metrics, `samples` extracts their values from a node's `status()`, `collector` passes them to
-prometheus_client, `hub` adds a hub's metrics, and `server` serves them. docs/reference/metrics.md describes every one.
+prometheus_client, `hub` adds a hub's metrics, and `probes` and `server` serve them.
+docs/reference/metrics.md describes every one.
 """
 
 from __future__ import annotations

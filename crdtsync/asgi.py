@@ -1,0 +1,176 @@
+"""The HTTP listener: uvicorn in a thread, serving one ASGI application. Needs the `server` extra.
+
+Health checks, metrics, webhooks and the API all use it. It adds the limits that uvicorn lacks: on the size of a
+request's head, and on how long a client may stay silent or leave a response unread. At the connection limit it drops
+the connection that has been idle longest, so that idle connections cannot lock out a health check.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+import ssl
+import threading
+import time
+from collections.abc import Awaitable, Callable, MutableMapping
+from typing import Any
+
+from crdtsync.config import split_address
+from crdtsync.errors import ConfigError, ListenFailed
+
+try:
+    import uvicorn
+    from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
+except ImportError as missing:
+    raise ConfigError(
+        f"Serving HTTP needs the package {missing.name}.", hint="Install it with: pip install 'crdtsync[server]'."
+    ) from missing
+
+Message = MutableMapping[str, Any]
+Receive = Callable[[], Awaitable[Message]]
+Send = Callable[[Message], Awaitable[None]]
+App = Callable[[Message, Receive, Send], Awaitable[None]]
+
+CONNECTIONS_MAX = 1000
+HEAD_BYTES_MAX = 64 * 1024  # of a request line with its headers
+STALL_SECONDS = 20.0  # to send a request's head, or to read any part of a response
+SWEEP_SECONDS = 1.0
+STOP_SECONDS = 3  # for requests in progress when the listener closes
+PEER_CERTIFICATE = "peer_certificate"  # in scope["state"]: the verified client certificate, as `getpeercert` returns it
+
+
+class Listener:
+    """Serves `app` at `address` (host:port) from construction until `close`. `what` names it in errors.
+
+    Raises ListenFailed, and ConfigError for a malformed address.
+    """
+
+    def __init__(self, app: App, address: str, what: str, tls: ssl.SSLContext | None = None) -> None:
+        host, port = split_address("listen", address)
+        options = uvicorn.Config(
+            app, interface="asgi3", http=_Connection, lifespan="off", ws="none", log_config=None, access_log=False,
+            log_level="error", server_header=False, date_header=False, proxy_headers=False,
+            timeout_graceful_shutdown=STOP_SECONDS, backlog=1024,
+        )  # fmt: skip
+        options.load()
+        options.ssl = tls
+        try:
+            listening = socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET)
+        except OSError as error:
+            raise ListenFailed(f"{what} cannot listen on {address}: {error.strerror}.") from None
+        listening.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # accepted sockets inherit it
+        self.bound: tuple[str, int] = listening.getsockname()[:2]
+        self.address = f"{address.rpartition(':')[0]}:{self.bound[1]}"
+        self._server = _Server(options)
+        self._thread = threading.Thread(target=self._server.run, args=([listening],), name="crdtsync-http", daemon=True)
+        self._thread.start()
+        while not self._server.running.wait(0.1):
+            if not self._thread.is_alive():
+                listening.close()
+                raise ListenFailed(f"{what} could not start on {address}; see the log.")
+
+    @property
+    def connections(self) -> int:
+        """The number of open connections."""
+        return len(self._server.server_state.connections)
+
+    def close(self) -> None:
+        """Stop listening, and give requests in progress STOP_SECONDS to finish. Idempotent."""
+        self._server.stop()
+        self._thread.join(STOP_SECONDS + 2)
+
+
+def tls_context(cert: str, key: str, client_ca: str = "") -> ssl.SSLContext:
+    """Load a server's TLS files. With `client_ca`, clients may present a certificate. Raises OSError."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(cert, key or None, password="")  # never prompt for a password
+    if client_ca:
+        context.load_verify_locations(client_ca)
+        context.verify_mode = ssl.CERT_OPTIONAL
+    return context
+
+
+class _Server(uvicorn.Server):
+    """Sweeps stalled connections while it runs, and stops without polling."""
+
+    def __init__(self, config: uvicorn.Config) -> None:
+        super().__init__(config)
+        self.running, self._stopping = threading.Event(), asyncio.Event()
+
+    async def main_loop(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self.running.set()
+        while not self._stopping.is_set():
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self._stopping.wait(), SWEEP_SECONDS)
+            for connection in self._connections():
+                connection.abort_if_stalled(time.monotonic())
+
+    async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
+        await super().shutdown(sockets)
+        for connection in self._connections():
+            connection.transport.abort()
+        await asyncio.sleep(0)  # lets the transports close their sockets
+
+    def _connections(self) -> list[_Connection]:
+        return [each for each in self.server_state.connections if isinstance(each, _Connection)]
+
+    def stop(self) -> None:
+        with contextlib.suppress(RuntimeError):  # the loop has already ended
+            self._loop.call_soon_threadsafe(self._stopping.set)
+
+
+class _Connection(HttpToolsProtocol):
+    """One client's connection."""
+
+    _head_bytes: int | None = 0  # received of the next request's head; None while a body is arriving
+    _unsent = 0  # bytes in the write buffer at the last sweep
+
+    def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
+        self._since = time.monotonic()  # of the last progress
+        super().connection_made(transport)
+        if certificate := transport.get_extra_info("peercert"):
+            self.app_state = {PEER_CERTIFICATE: certificate}
+        if len(self.connections) > CONNECTIONS_MAX:
+            idle = [each for each in self.connections if isinstance(each, _Connection) and each._is_idle()]
+            oldest = min(idle, key=lambda each: each._since)  # this one, if all others are busy
+            self.connections.discard(oldest)
+            oldest.transport.abort()
+
+    def data_received(self, data: bytes) -> None:
+        if self._head_bytes is not None:
+            self._head_bytes += len(data)
+        super().data_received(data)
+        if self._head_bytes is not None and self._head_bytes > HEAD_BYTES_MAX and not self.transport.is_closing():
+            self.send_400_response(f"The request line and headers exceed {HEAD_BYTES_MAX:,} bytes.")
+
+    def eof_received(self) -> bool:  # type: ignore[override]
+        """Still answer a client that closes its sending side after a request, as `nc` does."""
+        if self.scheme == "https" or self._is_idle() or self.cycle.more_body or self.cycle.response_started:
+            return False
+        self.cycle.keep_alive = False
+        return True
+
+    def on_headers_complete(self) -> None:
+        self._head_bytes = None
+        super().on_headers_complete()
+
+    def on_message_complete(self) -> None:
+        self._head_bytes = 0
+        super().on_message_complete()
+
+    def on_response_complete(self) -> None:
+        self._since = time.monotonic()
+        super().on_response_complete()
+
+    def _is_idle(self) -> bool:
+        return self.cycle is None or self.cycle.response_complete
+
+    def abort_if_stalled(self, now: float) -> None:
+        """Close the connection if it has waited STALL_SECONDS for its client to send a request or to read."""
+        unsent, self._unsent = self._unsent, self.transport.get_write_buffer_size()
+        if unsent != self._unsent or not (unsent or self._is_idle()):
+            self._since = now
+        elif now - self._since > STALL_SECONDS:
+            self.transport.abort()

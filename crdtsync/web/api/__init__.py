@@ -1,0 +1,21 @@
+"""The JSON API under /api/v1/. Each module declares its routes; `crdtsync.web.routing` shows how."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from crdtsync.web import openapi
+from crdtsync.web.api import hub
+from crdtsync.web.context import Call
+from crdtsync.web.routing import PUBLIC, Routes
+
+routes = Routes("api")
+
+
+@routes.get("/openapi.json", PUBLIC)
+def openapi_document(call: Call) -> dict[str, Any]:
+    """Return this document."""
+    return openapi.document(ROUTES)
+
+
+ROUTES = (*routes, *hub.routes)

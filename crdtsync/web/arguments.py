@@ -1,0 +1,89 @@
+"""Reads a handler's arguments from a request, and validates them against its signature."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from typing import Any
+from urllib.parse import parse_qs, unquote
+
+import msgspec
+from starlette.requests import ClientDisconnect, Request
+
+from crdtsync.rows import jsonform
+from crdtsync.web.failures import HttpError, bad_request
+from crdtsync.web.routing import REQUIRED, Parameter, Route
+
+BODY_BYTES_MAX = 4 * 1024 * 1024
+BODY_SECONDS = 30
+QUERY_FIELDS_MAX = 100
+
+
+async def read_body(request: Request) -> bytes:
+    """Return the body of a request, which must be JSON. Raises HttpError."""
+    if request.headers.get("content-type", "").partition(";")[0].strip().lower() != "application/json":
+        raise HttpError(
+            415, "BadRequest", "The body must be sent as JSON.",
+            "Set the header Content-Type: application/json, as `curl --json` does.",
+        )  # fmt: skip
+    body = bytearray()
+    try:
+        async with asyncio.timeout(BODY_SECONDS):
+            async for part in request.stream():
+                body += part
+                if len(body) > BODY_BYTES_MAX:
+                    message = f"The body exceeds {BODY_BYTES_MAX:,} bytes."
+                    raise HttpError(413, "BatchTooLarge", message, "Send it in several requests.")
+    except (TimeoutError, ClientDisconnect):
+        raise HttpError(408, "BadRequest", f"The body did not arrive within {BODY_SECONDS} seconds.") from None
+    return bytes(body)
+
+
+def arguments(route: Route, request: Request, body: bytes) -> dict[str, Any]:
+    """Return the keyword arguments of the route's handler. Raises BadRequest or InvalidValue."""
+    try:
+        return dict(_arguments(route, request, body))
+    except UnicodeError:
+        raise bad_request("The request has text that is not UTF-8.", "Percent-encode keys as UTF-8.") from None
+
+
+def _arguments(route: Route, request: Request, body: bytes) -> Iterator[tuple[str, Any]]:
+    query = _query(route, request)
+    for parameter in route.parameters:
+        given: list[str] = []
+        if parameter.source == "body":
+            yield "body", _convert(jsonform.parse(body.decode("utf-8-sig")), parameter, "The body", strict=True)
+            continue
+        if parameter.source == "path":
+            given = [unquote(request.path_params[parameter.name], errors="strict")]
+        elif parameter.source == "header":
+            given = [text.encode("latin-1").decode() for text in request.headers.getlist(parameter.wire_name)]
+        else:
+            given = query.get(parameter.name, [])
+        what = f"The {parameter.source} parameter {parameter.wire_name}"
+        if len(given) > 1 and not parameter.repeats:
+            raise bad_request(f"{what} is given {len(given)} times.")
+        if given:
+            yield parameter.name, _convert(given if parameter.repeats else given[0], parameter, what, strict=False)
+        elif parameter.default is REQUIRED:
+            raise bad_request(f"{what} is missing.")
+
+
+def _query(route: Route, request: Request) -> dict[str, list[str]]:
+    """Parse the query. An unknown name is an error, because a misspelt `bucket` would reach other data."""
+    text = request.scope["query_string"].decode()
+    if text.count("&") >= QUERY_FIELDS_MAX:
+        raise bad_request(f"The query has more than {QUERY_FIELDS_MAX} parameters.")
+    query: dict[str, list[str]] = parse_qs(text, keep_blank_values=True, errors="strict")
+    known = [parameter.name for parameter in route.parameters if parameter.source == "query"]
+    if unknown := sorted(query.keys() - known):
+        hint = f"This route takes {', '.join(known) or 'none'}."
+        raise bad_request(f"There is no query parameter {unknown[0][:64]!r}.", hint)
+    return query
+
+
+def _convert(given: Any, parameter: Parameter, what: str, strict: bool) -> Any:
+    try:
+        return msgspec.convert(given, parameter.type, strict=strict)
+    except (msgspec.ValidationError, RecursionError) as error:
+        raise bad_request(f"{what} is invalid: {error}.") from None

@@ -1,0 +1,65 @@
+"""Runs one API request: the access check, the arguments, the handler, the audit record and the JSON response."""
+
+from __future__ import annotations
+
+import inspect
+import logging
+from typing import Any
+
+import msgspec
+from starlette.requests import Request
+from starlette.responses import Response
+
+from crdtsync.errors import CrdtsyncError, ServerBusy
+from crdtsync.threads import run_in_thread
+from crdtsync.web.arguments import arguments, read_body
+from crdtsync.web.context import Call, Context
+from crdtsync.web.failures import describe
+from crdtsync.web.routing import Route
+
+log = logging.getLogger("crdtsync.http")
+
+CALLS_MAX = 128  # concurrent; further ones get status 503
+ERROR_HEADERS = {401: {"WWW-Authenticate": "Bearer"}, 503: {"Retry-After": "1"}}
+
+
+class Dispatcher:
+    """The API calls of one server."""
+
+    def __init__(self, context: Context) -> None:
+        self._context, self._running = context, 0
+
+    async def respond(self, route: Route, request: Request) -> Response:
+        self._running += 1
+        try:
+            if self._running > CALLS_MAX:
+                raise ServerBusy(f"The node is busy with {CALLS_MAX} HTTP requests.", hint="Try again in a moment.")
+            return await self._run(route, request)
+        except CrdtsyncError as error:
+            return error_response(error)
+        except Exception as error:
+            log.exception("%s %s failed", route.method, route.template)
+            return error_response(error)
+        finally:
+            self._running -= 1
+
+    async def _run(self, route: Route, request: Request) -> Response:
+        call = Call(self._context, route, request)
+        body = await read_body(request) if any(each.source == "body" for each in route.parameters) else b""
+        if inspect.iscoroutinefunction(route.handler):
+            return response_of(await route.handler(call, **arguments(route, request, body)))
+        return await run_in_thread(lambda: response_of(route.handler(call, **arguments(route, request, body))))
+
+
+def response_of(result: Any, status: int = 200, headers: dict[str, str] | None = None) -> Response:
+    """Return the response for a handler's result."""
+    if isinstance(result, Response):
+        return result
+    if result is None:
+        return Response(status_code=204)
+    return Response(msgspec.json.encode(result) + b"\n", status, headers, "application/json")
+
+
+def error_response(error: BaseException) -> Response:
+    status, failure = describe(error)
+    return response_of(failure, status, ERROR_HEADERS.get(status))
