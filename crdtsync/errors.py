@@ -352,6 +352,10 @@ class Denied(EnvironmentFault):
     exit_code = 4
 
 
+class Unauthenticated(Denied):
+    """Access control is on, and a request has no valid token or certificate. gRPC clients receive it as `Denied`."""
+
+
 class RefusedRole(Denied):
     """A client certificate was used for the Admin service, which over TLS accepts only operators and nodes."""
 

@@ -20,7 +20,7 @@ KERNELS = LEAVES | {"kernels"}
 CLOCKS = KERNELS | {"clocks", "membership"}
 ROWS = CLOCKS | {"rows"}
 DATATYPES = ROWS | {"datatypes"}
-PUBLIC = DATATYPES | {"__init__", "handles", "node", "service", "client", "security"}
+PUBLIC = DATATYPES | {"__init__", "access", "handles", "node", "service", "client", "security"}
 ARROWS = {
     "errors": set(),
     "bounds": set(),
@@ -44,8 +44,10 @@ ARROWS = {
     "node": DATATYPES | {"handles", "storage", "replication", "security", "transport", "backup"},
     "client": DATATYPES | {"handles", "security", "transport.pb", "transport.loop"},
     "client.objects": DATATYPES | {"node", "transport.pb"},  # also reads embedded buckets
+    "access": DATATYPES | {"handles", "node", "security"},
     "service": DATATYPES
     | {
+        "access",
         "handles",
         "node",
         "backup",
