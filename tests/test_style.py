@@ -26,6 +26,7 @@ ARROWS = {
     "bounds": set(),
     "portable": set(),
     "threads": set(),
+    "asgi": {"errors", "config"},
     "version": set(),
     "config": {"errors", "bounds"},
     "keywords": {"config"},
@@ -63,9 +64,9 @@ ARROWS = {
     "testing": LEAVES | {"__init__", "transport.memory"},
     "files": LEAVES,
     "files.dump": PUBLIC | {"storage.util.atomic_file", "storage.wal.mmap_disk", "transport.pb"},
-    "hub": LEAVES | {"__init__", "files"},  # of the store, the public API only
-    "web": PUBLIC | {"hub", "replication.peers"},
-    "daemon": PUBLIC | {"hub", "web", "transport.descriptors"},
+    "hub": LEAVES | {"asgi", "__init__", "files"},  # of the store, the public API only
+    "web": PUBLIC | {"asgi", "hub", "replication.peers"},
+    "daemon": PUBLIC | {"asgi", "hub", "web", "transport.descriptors"},
     "cli": PUBLIC
     | {
         "backup",
@@ -84,7 +85,7 @@ ARROWS = {
     "devtools": PUBLIC | {"daemon", "hub", "testing", "transport", "replication.messages", "replication.peers"},
     "devtools.sim": DATATYPES
     | {"handles", "replication", "storage", "transport.wire", "transport.base", "transport.field_codecs"},
-    "devtools.bench": PUBLIC | {"storage", "hub"},  # measures the store alone, too
+    "devtools.bench": PUBLIC | {"asgi", "storage", "hub"},  # measures the store alone, too
     "doctor": PUBLIC | {"daemon", "storage", "transport"},
     "__main__": {"cli"},
     "ops": {"cli", "daemon", "devtools", "web"},  # re-exports of released import paths

@@ -10,12 +10,12 @@ import io
 import json
 import os
 import shutil
+import socket
 import tempfile
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 from unittest import mock
 
@@ -50,7 +50,7 @@ from crdtsync.security.inspection import inspect
 from crdtsync.security.keypair import Paths, load
 from crdtsync.transport.pb import admin_pb2 as admin
 from crdtsync.transport.pb import data_pb2 as pb
-from crdtsync.web.metrics.server import MetricsServer, _Handler
+from crdtsync.web.metrics.server import MetricsServer
 from tests.security.support import authority, node_pair
 
 from . import seeds
@@ -329,37 +329,23 @@ def _replies() -> list[bytes]:
 # ---- HTTP and Maelstrom ----------------------------------------------------------------------------------------------
 
 
-class FakeSocket:
-    """A fake socket that holds a complete request and records the response."""
-
-    def __init__(self, data: bytes) -> None:
-        self._data, self.sent = data, b""
-
-    def makefile(self, *_: Any) -> io.BytesIO:
-        return io.BytesIO(self._data)
-
-    def settimeout(self, timeout: float) -> None:
-        pass
-
-    def sendall(self, data: bytes) -> None:
-        self.sent += bytes(data)
-
-
 @cache
-def _metrics() -> Any:
+def _metrics() -> MetricsServer:
     node = crdtsync.open(None)
-    _kept.append(node)
     server = MetricsServer(node, "127.0.0.1:0")
-    server._registry = CollectorRegistry()  # the metric values are not under test
-    return SimpleNamespace(answer=server._answer)
+    server._probes._registry = CollectorRegistry()  # the metric values are not under test
+    server.start()
+    _kept.extend((server, node))
+    return server
 
 
 def http(data: bytes) -> None:
-    """Handle a metrics request. It may be answered, rejected or ignored, but must not cause a 500."""
-    wire = FakeSocket(data)
-    with mock.patch("crdtsync.web.metrics.server.log"):
-        _Handler(wire, ("127.0.0.1", 1), _metrics())  # type: ignore[arg-type]
-    assert b" 500 " not in wire.sent.partition(b"\r\n")[0], wire.sent
+    """Send a metrics request. It may be answered, rejected or ignored, but must not cause a 500."""
+    host, _, port = _metrics().address.rpartition(":")
+    with socket.create_connection((host, int(port)), timeout=60) as wire, suppress(ConnectionError):
+        wire.sendall(data)
+        wire.shutdown(socket.SHUT_WR)
+        assert not wire.recv(64).startswith(b"HTTP/1.1 500")
 
 
 def _requests() -> list[bytes]:

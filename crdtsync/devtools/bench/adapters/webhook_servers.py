@@ -103,7 +103,7 @@ class EmptyAnswers(Receiver):
 
 
 def _serve_empty(pipe: Connection, port: int) -> None:
-    from crdtsync.hub.webhooks import HttpServer
+    from crdtsync.asgi import Listener
 
     received = 0
 
@@ -115,5 +115,5 @@ def _serve_empty(pipe: Connection, port: int) -> None:
         await send({"type": "http.response.start", "status": 200, "headers": [(b"content-length", b"0")]})
         await send({"type": "http.response.body", "body": b""})
 
-    with closing(HttpServer(app, f"{LOOPBACK}:{port}")):
+    with closing(Listener(app, f"{LOOPBACK}:{port}", "The server")):
         serve_requests(pipe, {"received": lambda: received})
