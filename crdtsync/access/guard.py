@@ -1,0 +1,184 @@
+"""The guard of a node, which its servers share: authenticates callers, checks requests and records the outcome."""
+
+from __future__ import annotations
+
+import hmac
+import threading
+import time
+import weakref
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any
+
+from crdtsync.access.actions import DATA_ACTIONS, HUB_ACTION, READ, RESERVED_BUCKETS, WRITE, is_hub_state
+from crdtsync.access.audit import AuditLog
+from crdtsync.access.policy import ANONYMOUS, EVERYTHING, NOTHING, Policy, Principal, Scope
+from crdtsync.access.registry import TOKEN, Registry, digest_of
+from crdtsync.errors import Denied, Unauthenticated
+from crdtsync.security.identity import NODE, Identity
+
+if TYPE_CHECKING:
+    from crdtsync.node.node import Node
+
+ASK = "An administrator can change this with `crdtsync access`."
+NEW_TOKEN = "Ask an administrator for a token: `crdtsync access token create USER`."
+
+_guards: weakref.WeakValueDictionary[int, Guard] = weakref.WeakValueDictionary()
+_creating = threading.Lock()
+
+
+def guard_of(node: Node) -> Guard:
+    """Return the node's guard. Keep it for as long as the server runs."""
+    with _creating:
+        return _guards.get(id(node)) or _guards.setdefault(id(node), Guard(node))
+
+
+class Guard:
+    """Thread-safe, and cheap enough for an event loop. Every decision uses the current policy."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self.registry, self.audit = Registry(node), AuditLog(node)
+
+    @property
+    def enabled(self) -> bool:
+        """Whether access control is on."""
+        return self.registry.policy.enabled
+
+    # -- authentication
+
+    def authenticate(self, *, token: str = "", identity: Identity | None = None, address: str = "") -> Principal:
+        """Return the principal of a bearer token or, without one, of a verified certificate.
+
+        Raises Unauthenticated if access control is on and there is neither, or the token is not valid. While it is off,
+        such a caller is anonymous.
+        """
+        policy = self.registry.policy
+        if token:
+            match = TOKEN.fullmatch(token)
+            record = policy.tokens.get(match[1]) if match else None
+            if record is not None and hmac.compare_digest(record.digest, digest_of(token)):
+                who = Principal(record.user, "token", record.id, address)
+                self.check_valid(who)
+                return who
+            if policy.enabled:
+                raise self._unauthenticated(ANONYMOUS._replace(address=address), "The token is unknown or revoked.")
+        if identity is not None:
+            return Principal(identity.name, "node" if identity.role == NODE else "certificate", "", address)
+        who = ANONYMOUS._replace(address=address)
+        self.check_valid(who)
+        return who
+
+    def check_valid(self, who: Principal) -> None:
+        """Raise Unauthenticated if access control is on and `who` is anonymous, or their token is no longer valid."""
+        policy = self.registry.policy
+        if policy.enabled and (reason := _invalid(policy, who)):
+            raise self._unauthenticated(who, reason)
+
+    def _unauthenticated(self, who: Principal, reason: str) -> Unauthenticated:
+        self.audit.count(who, "authenticate", "", "denied", detail=reason)
+        return Unauthenticated(reason, hint=NEW_TOKEN)
+
+    # -- authorization
+
+    def scope(self, who: Principal, bucket: str, action: str = READ) -> Scope:
+        """Return the keys of a bucket that `who` may read, or write. It may be empty. Nothing is recorded."""
+        if bucket in RESERVED_BUCKETS:
+            return NOTHING
+        policy = self.registry.policy
+        if not policy.enabled or who.unrestricted:
+            return EVERYTHING
+        return NOTHING if _invalid(policy, who) else policy.scope(who.name, action, bucket)
+
+    def allows(self, who: Principal, action: str, bucket: str | None = None, key: str = "") -> bool:
+        """Return whether `check` would pass. Nothing is recorded."""
+        if bucket is not None and action in DATA_ACTIONS:
+            return self.scope(who, bucket, action).allows(key)
+        policy = self.registry.policy
+        return (
+            not policy.enabled or who.unrestricted or (not _invalid(policy, who) and policy.permits(who.name, action))
+        )
+
+    def check(self, who: Principal, action: str, bucket: str | None = None, key: str = "") -> None:
+        """Raise Denied, and record it, unless `who` may take the action.
+
+        READ and WRITE take a bucket and a key; without a bucket they mean all data. On the hub's own keys they need
+        VIEW_HUB and OPERATE_HUB instead. The error is Unauthenticated if the credentials are no longer valid.
+        """
+        if not self.allows(who, action, bucket, key):
+            raise self.denied(who, action, bucket, key)
+
+    def readable(self, who: Principal, bucket: str, prefix: str = "") -> Scope:
+        """Return the filter for a scan or feed of `prefix`. Raises Denied if `who` may read no key with that prefix.
+
+        A stream calls this again before each response, and at least once a second, so that a revocation ends it.
+        """
+        scope = self.scope(who, bucket)
+        if not scope.within(prefix):
+            raise self.denied(who, READ, bucket, prefix + "*")
+        return scope
+
+    def denied(self, who: Principal, action: str, bucket: str | None = None, key: str = "") -> Denied:
+        """Record a denial, and return the error for the caller to raise."""
+        policy = self.registry.policy
+        if policy.enabled and (reason := _invalid(policy, who)):
+            return self._unauthenticated(who, reason)
+        if bucket is None or action not in DATA_ACTIONS:
+            self.audit.count(who, action, "", "denied")
+            limit = " on all buckets and keys" if action in DATA_ACTIONS else ""
+            return Denied(f"The user {who.name!r} lacks the permission {action}{limit}.", hint=ASK)
+        if policy.enabled:
+            self.audit.count(who, action, f"{bucket}/{key}", "denied")
+        if bucket in RESERVED_BUCKETS:
+            return Denied(f"The bucket {bucket!r} is reserved.", hint="Use `crdtsync access` and `crdtsync audit`.")
+        if is_hub_state(bucket, key):
+            return Denied(f"The user {who.name!r} lacks the permission {HUB_ACTION[action]}.", hint=ASK)
+        return Denied(f"The user {who.name!r} may not {action} {key[:255]!r} in bucket {bucket[:64]!r}.", hint=ASK)
+
+    def buckets(self, who: Principal) -> list[str]:
+        """Return the names of the buckets in which `who` may read or write something."""
+        return [
+            name for name in self._node.buckets() if any(self.scope(who, name, each).prefixes for each in DATA_ACTIONS)
+        ]
+
+    def visible_status(self, who: Principal, status: dict[str, Any]) -> dict[str, Any]:
+        """Return `Node.status()` without the conflicts on keys that `who` may not read, since those show values."""
+        conflicts = [each for each in status["conflicts"] if self.allows(who, READ, each["bucket"], each["key"])]
+        return status | {"conflicts": conflicts}
+
+    # -- recording; nothing is recorded while access control is off
+
+    def record(self, who: Principal, action: str, target: str = "", outcome: str = "ok", detail: str = "") -> None:
+        """Add an entry to the audit log. No argument may contain a stored value or a secret."""
+        if self.enabled:
+            self.audit.record(who, action, target, outcome, detail)
+
+    @contextmanager
+    def recording(self, who: Principal, action: str, target: str = "") -> Iterator[None]:
+        """Record the outcome of the block. Of an error only the class is kept, since its message may hold a value."""
+        try:
+            yield
+        except Exception as error:
+            self.record(who, action, target, "failed", type(error).__name__)
+            raise
+        except BaseException:  # cancelled; the work may continue on its thread
+            self.record(who, action, target, "requested")
+            raise
+        self.record(who, action, target)
+
+    def wrote(self, who: Principal, bucket: str, key: str) -> None:
+        """Record a data write. A principal's further writes to the bucket in the same minute are only counted."""
+        if self.enabled:
+            self.audit.count(who, WRITE, f"{bucket}/{key}", "ok", bucket)
+
+
+def _invalid(policy: Policy, who: Principal) -> str:
+    """Return why a principal's credentials are not valid, or "" if they are."""
+    if who.via == "none":
+        return "Access control is on, and the request has no token or client certificate."
+    if who.via != "token":
+        return ""
+    record = policy.tokens.get(who.token_id)
+    if record is None:
+        return "The token is unknown or revoked."
+    return "The token has expired." if record.expires and time.time() >= record.expires else ""

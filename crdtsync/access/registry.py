@@ -1,0 +1,254 @@
+"""The policy in the store, and the changes to it.
+
+The policy bucket holds three ordinary CRDTs: the flag `enabled`, the OR-Set `facts` and the G-Set `revocations`. A fact
+says that a user, role, rule, grant or token exists. It depends on some subjects (a grant on itself, its user and its
+role), and is stamped with the number of revocations of those subjects that its writer had seen. It counts only while
+that is still the number of their revocations. A revocation therefore also cancels the facts written concurrently.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import secrets
+import threading
+import time
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from crdtsync.access.actions import ACTIONS, DATA_ACTIONS, POLICY_BUCKET, RESERVED_BUCKETS, is_hub_state
+from crdtsync.access.policy import BUILT_IN_ROLES, OFF, Policy, Rule, Token
+from crdtsync.errors import Misuse, RowDamaged
+from crdtsync.rows import keys
+from crdtsync.security.identity import NAME_BYTES
+
+if TYPE_CHECKING:
+    from crdtsync.node.node import Node
+
+Fact = tuple[Any, ...]  # its kind, then the fields in FIELDS
+FIELDS = {
+    "user": (str,),
+    "role": (str,),
+    "rule": (str, str, str, str),  # role, then the fields of Rule
+    "grant": (str, str),  # user, role
+    "token": (str, str, str, int, int),  # the fields of Token
+}
+FACTS_MAX = 10_000  # every node reads all of them after each change
+TOKEN = re.compile(r"crdtsync_([0-9a-f]{12})_[0-9a-f]{64}")  # the group is the token's id, which is not secret
+LOCKED = Policy(True, {}, {}, ())
+
+
+def digest_of(token: str) -> str:
+    """Return the stored form of a token. It has 256 random bits, so a slow hash would add nothing."""
+    return hashlib.sha256(token.encode()).hexdigest()
+
+
+def subjects_of(fact: Fact) -> list[Fact]:
+    """Return the facts whose revocation cancels this one."""
+    match fact:
+        case ("rule", role, *_):
+            return [fact, ("role", role)]
+        case ("grant", user, role):
+            return [fact, ("user", user), ("role", role)]
+        case ("token", _, user, *_):
+            return [fact, ("user", user)]
+    return [fact]
+
+
+def _decode(elements: Iterable[Any]) -> Iterable[tuple[str, Fact, Any]]:
+    """Yield (element, fact, last item) of set elements, skipping unknown forms, as from a later version."""
+    for element in elements:
+        try:
+            kind, *fields, last = msgspec.json.decode(element, type=list[str | int])
+        except (ValueError, TypeError):
+            continue
+        if tuple(map(type, fields)) == FIELDS.get(str(kind)):
+            yield element, (kind, *fields), last
+
+
+def _encode(fact: Fact, last: int | str) -> str:
+    return msgspec.json.encode([*fact, last]).decode()
+
+
+class Registry:
+    """Reads and changes the policy through one node. Thread-safe. A change is on disk when it returns."""
+
+    def __init__(self, node: Node) -> None:
+        self._node, self._buckets = node, node.local.store.core.named
+        self._cached: tuple[object, dict[int, int], Policy] = (None, {}, LOCKED)
+        self._changing = threading.RLock()
+
+    @property
+    def policy(self) -> Policy:
+        """The current policy. It is cached until the bucket's version vector changes."""
+        rows = self._buckets.get(POLICY_BUCKET)
+        if rows is None:
+            return OFF
+        cached_rows, clock, policy = self._cached
+        while rows is not cached_rows or rows.clock != clock:
+            with self._node.local.store.lock:
+                rows = cached_rows = self._buckets[POLICY_BUCKET]
+                clock = dict(rows.clock)
+            try:
+                policy = self._read()
+            except RowDamaged:
+                return self._cached[2]
+            if rows.damaged:  # the missing row may be a revocation
+                return self._cached[2]
+            self._cached = rows, clock, policy
+        return policy
+
+    def _stored(self) -> tuple[dict[str, Fact], list[str], Counter[Fact]]:
+        """Return the valid facts by set element, the elements of cancelled facts, and the revocations by subject."""
+        bucket = self._node.bucket(POLICY_BUCKET)
+        facts = list(_decode(bucket.orset("facts").value))
+        revoked = Counter(fact for _, fact, _ in _decode(bucket.gset("revocations").value))
+        valid = {element: fact for element, fact, stamp in facts if stamp == _stamp(fact, revoked)}
+        return valid, [element for element, _, _ in facts if element not in valid], revoked
+
+    def _read(self) -> Policy:
+        roles: dict[str, set[Rule]] = defaultdict(set)
+        users: dict[str, set[str]] = defaultdict(set)
+        tokens = []
+        for kind, name, *rest in self._stored()[0].values():
+            if kind in ("role", "rule"):
+                roles[name].update([Rule(*rest)] if rest else ())
+            elif kind in ("user", "grant"):
+                users[name].update(rest)
+            else:
+                tokens.append(Token(name, *rest))
+        return Policy(self._node.bucket(POLICY_BUCKET).flag("enabled").value, roles, users, tokens)
+
+    def _change(self, add: Sequence[Fact] = (), revoke: Sequence[Fact] = ()) -> None:
+        """Add or revoke facts atomically, and delete the cancelled ones."""
+        bucket = self._node.bucket(POLICY_BUCKET)
+        valid, cancelled, revoked = self._stored()
+        if add and len(valid) + len(add) > FACTS_MAX:
+            raise Misuse(
+                f"The cluster has {len(valid):,} users, roles, rules, grants and tokens; the limit is {FACTS_MAX:,}.",
+                hint="Revoke unused or expired tokens.",
+            )
+        cancelled += [element for element, fact in valid.items() if any(each in revoke for each in subjects_of(fact))]
+        with bucket.batch(sync=True):
+            for element in cancelled:
+                bucket.orset("facts").discard(element)
+            bucket.orset("facts").update(_encode(fact, _stamp(fact, revoked)) for fact in add)
+            bucket.gset("revocations").update(_encode(fact, secrets.token_hex(8)) for fact in revoke)
+
+    # -- changes; all raise Misuse for an unknown name, and the errors of a write
+
+    def set_enabled(self, enabled: bool) -> None:
+        """Switch access control on or off. If both happen concurrently, it is on."""
+        bucket = self._node.bucket(POLICY_BUCKET)
+        with bucket.batch(sync=True):
+            flag = bucket.flag("enabled")
+            flag.enable() if enabled else flag.disable()
+
+    def allow(self, role: str, rules: Sequence[Rule]) -> None:
+        """Add rules to a role, creating it if needed."""
+        _check_custom(role)
+        with self._changing:
+            self._change([("role", role), *(("rule", role, *_checked(rule)) for rule in rules)])
+
+    def disallow(self, role: str, rules: Sequence[Rule]) -> None:
+        """Remove rules from a role."""
+        _check_custom(role)
+        with self._changing:
+            for rule in rules:
+                if rule not in self._role(role):
+                    raise Misuse(f"The role {role!r} has no rule {rule}.", hint="See `crdtsync access role list`.")
+            self._change(revoke=[("rule", role, *rule) for rule in rules])
+
+    def remove_role(self, role: str) -> None:
+        """Delete a role and take it from its users."""
+        _check_custom(role)
+        with self._changing:
+            self._role(role)
+            self._change(revoke=[("role", role)])
+
+    def grant(self, user: str, roles: Sequence[str]) -> None:
+        """Give roles to a user, creating the user if needed."""
+        _check_name(user, "A user name")
+        with self._changing:
+            for role in roles:
+                self._role(role)
+            self._change([("user", user), *(("grant", user, role) for role in roles)])
+
+    def revoke(self, user: str, roles: Sequence[str]) -> None:
+        """Take roles from a user."""
+        with self._changing:
+            for role in roles:
+                if role not in self._user(user):
+                    raise Misuse(f"The user {user!r} does not have the role {role!r}.", hint=_LIST_USERS)
+            self._change(revoke=[("grant", user, role) for role in roles])
+
+    def remove_user(self, user: str) -> None:
+        """Delete a user with all grants and tokens."""
+        with self._changing:
+            self._user(user)
+            self._change(revoke=[("user", user)])
+
+    def create_token(self, user: str, lifetime: float = 0) -> tuple[str, Token]:
+        """Return a new token of a user and its record. It expires after `lifetime` seconds; 0 means never."""
+        token_id, now = secrets.token_hex(6), time.time()
+        token = f"crdtsync_{token_id}_{secrets.token_hex(32)}"
+        record = Token(token_id, user, digest_of(token), int(now), int(now + lifetime) + 1 if lifetime else 0)
+        with self._changing:
+            self._user(user)
+            self._change([("token", *record)])
+        return token, record
+
+    def revoke_token(self, token_id: str) -> None:
+        """Revoke a token by its id."""
+        with self._changing:
+            record = self.policy.tokens.get(token_id)
+            if record is None:  # the argument is not repeated, since it may be a token given by mistake
+                raise Misuse("There is no token with this id.", hint="See `crdtsync access token list`.")
+            self._change(revoke=[("token", *record)])
+
+    def _role(self, role: str) -> tuple[Rule, ...]:
+        roles = self.policy.roles
+        if role not in roles:
+            raise Misuse(f"There is no role {role[:NAME_BYTES]!r}.", hint=f"Roles: {', '.join(roles)}.")
+        return roles[role]
+
+    def _user(self, user: str) -> tuple[str, ...]:
+        users = self.policy.users
+        if user not in users:
+            raise Misuse(f"There is no user {user[:NAME_BYTES]!r}.", hint=_LIST_USERS)
+        return users[user]
+
+
+_LIST_USERS = "See `crdtsync access user list`."
+
+
+def _stamp(fact: Fact, revoked: Counter[Fact]) -> int:
+    return sum(revoked[subject] for subject in subjects_of(fact))
+
+
+def _check_name(name: str, what: str) -> None:
+    keys.check_name(name, what, NAME_BYTES)
+    if name.startswith("("):  # as do the names of ANONYMOUS and LOCAL
+        raise Misuse(f"{what} cannot start with '('.")
+
+
+def _check_custom(role: str) -> None:
+    _check_name(role, "A role name")
+    if role in BUILT_IN_ROLES:
+        raise Misuse(f"The role {role!r} is built in and cannot be changed.", hint="Create a role with another name.")
+
+
+def _checked(rule: Rule) -> Rule:
+    if rule.action not in ACTIONS:
+        raise Misuse(f"There is no action {rule.action[:64]!r}.", hint=f"Actions: {', '.join(ACTIONS)}.")
+    if rule.action not in DATA_ACTIONS and (rule.bucket or rule.prefix):
+        raise Misuse(f"The action {rule.action} applies to the whole cluster; it takes no bucket or prefix.")
+    keys.check_prefix(rule.prefix)
+    if rule.bucket and keys.check_bucket(rule.bucket) in RESERVED_BUCKETS:
+        raise Misuse(f"The bucket {rule.bucket!r} is reserved.", hint="Use the action audit.read or access.manage.")
+    if is_hub_state(rule.bucket, rule.prefix):
+        raise Misuse("The hub's state is not ordinary data.", hint="Use the action hub.view or hub.operate.")
+    return rule
