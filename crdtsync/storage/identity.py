@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from crdtsync.datatypes.features import SUPPORTED, FeatureGaps
-from crdtsync.errors import MembershipMisuse
+from crdtsync.errors import DiskFull, MembershipMisuse
 from crdtsync.membership.records import MemberRecord, Members, join_members, missing_features
 from crdtsync.storage.actors import PRIVATE
 from crdtsync.storage.core import Core
 from crdtsync.storage.features import MemberFeatures
 from crdtsync.storage.feed.writers import Writers
+from crdtsync.storage.util.sidefile import SideFile
 from crdtsync.storage.wal import record_types
 from crdtsync.storage.wal.record_types import payload
 
@@ -28,6 +29,7 @@ class Identity:
         self.writers = Writers(core.disk, core.counters, NAMED_CLOCKS * core.config.actors_per_part_max)
         self.gaps: FeatureGaps | None = None  # the features that other members or joiners lack; None if there are none
         self._member_features = MemberFeatures(core.disk, core.counters, core.node)
+        self._vote_file = SideFile(core.disk, "vote", dict[str, int], core.counters)
         members = self._member_features.restore(core.member_records)
         self._set_members(members, self._gaps_of(members))
 
@@ -86,6 +88,15 @@ class Identity:
             if start >= core.start:
                 core.wal.record(payload(record_types.START, start + 1), apply)
         core.wal.flush()
+
+    def founding_vote(self) -> tuple[str, int]:
+        """Return the candidate and proposal that this node voted for under `bootstrap_expect`, or ("", 0)."""
+        return next(iter(self._vote_file.read().items()), ("", 0))
+
+    def put_founding_vote(self, candidate: str, proposal: int) -> None:
+        """Durably replace that vote. ("", 0) clears it. Raises DiskFull."""
+        if not self._vote_file.write({candidate: proposal} if proposal else {}):
+            raise DiskFull("The vote for the cluster's founder could not be written.")
 
     # -- actors
 

@@ -9,6 +9,7 @@ from crdtsync.config import HOST_CHARACTERS, Config, check_address, milliseconds
 from crdtsync.errors import ConfigError, ListenFailed
 from crdtsync.transport.descriptors import connection_limit
 
+CLIENT_PORT = "It is a client port."  # begins the error with which a client port answers a peer
 CONNECTION_AGE_FACTOR = 1.2  # the server closes a connection that is this many times older than connection_age_max
 
 # gRPC accepts frames up to this multiple of message_bytes_max, so that our decoder can reject them with a clear error.

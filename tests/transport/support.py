@@ -42,6 +42,9 @@ class Owner:
     def connect_failed(self, address: str, reason: str) -> None:
         self._record(self.failures, (address, reason), "failed", address)
 
+    def resolved(self, name: str, addresses: tuple[str, ...]) -> None:
+        """Ignore lookups."""
+
     def _record(self, place: list[Any], entry: Any, *event: Any) -> None:
         with self.changed:
             place.append(entry)
