@@ -62,8 +62,14 @@ mypy: $(VENV)/.packages
 types: $(VENV)/.kernels mypy
 	$(BIN)/python -m mypy.stubtest --mypy-config-file pyproject.toml crdtsync._native
 
-docs: env
+$(VENV)/.docs: $(VENV)/.packages
+	CRDTSYNC_PURE=1 $(PIP) install --no-build-isolation --no-compile -e '.[docs]'
+	@touch $@
+
+# Regenerate the reference pages from the code, then build the site into site/.
+docs: env $(VENV)/.docs
 	$(BIN)/python docs/generate.py
+	$(BIN)/mkdocs build --strict
 
 proto-check: $(VENV)/.tools
 	$(BIN)/python proto/generate.py --check
@@ -145,4 +151,4 @@ bench-micro: env
 	$(BIN)/python -m benchmarks.micro.instructions
 
 clean:
-	rm -rf $(VENV) .proto-venv $(SANITIZED) build dist *.egg-info crdtsync/_native*.so native/*.c native/*.html .pytest_cache .mypy_cache .ruff_cache .hypothesis
+	rm -rf $(VENV) .proto-venv $(SANITIZED) build dist site *.egg-info crdtsync/_native*.so native/*.c native/*.html .pytest_cache .mypy_cache .ruff_cache .hypothesis

@@ -353,7 +353,7 @@ def check_names(settings: Mapping[str, Any], known: type[msgspec.Struct], within
                 near = [f'cluster={{"{name}": ...}}']
             else:
                 near = difflib.get_close_matches(str(name), known.__struct_fields__, 1)
-            hint = f"Did you mean {near[0]}?" if near else "docs/reference/python-api.md lists them."
+            hint = f"Did you mean {near[0]}?" if near else "docs/reference/settings.md lists them."
             raise ConfigError(f"There is no setting {within}{name}.", hint=hint)
 
 

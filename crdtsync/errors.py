@@ -471,7 +471,7 @@ class ActorsExhausted(EnvironmentFault):
 
     hint = (
         "Nodes that have written to it since they started can still write. Raise actors_per_part_max on every member, "
-        "or use another bucket; see docs/guide/cluster.md."
+        "or use another bucket; see docs/guide/troubleshooting.md."
     )
 
 

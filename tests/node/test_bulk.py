@@ -19,7 +19,7 @@ from crdtsync import Node
 from crdtsync.errors import Closed, Forked
 from crdtsync.storage import bulk
 from tests.node.test_cluster import cluster, converge
-from tests.storage.helpers import check_inner
+from tests.storage.helpers import check_invariants
 
 __all__ = ["cluster"]
 KEYS = [f"key:{number:04}" for number in range(3000)]
@@ -94,7 +94,7 @@ def test_rows_are_found_in_memtable_cache_and_row_table(
     node.read_many(["new"])
     node.increment_many(["new"])
     assert node.read_many(["new"]).tolist() == [1]
-    check_inner(node._store)
+    check_invariants(node._store)
 
 
 def test_bulk_writes_replicate(cluster: Any) -> None:

@@ -36,7 +36,7 @@ from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.wal.disk import MemoryDisk
 from crdtsync.storage.writes import LocalWrites
 from tests.lengths import cases
-from tests.storage.helpers import NOW, check_inner, on_seams, open_store, publish, pull, rows_of
+from tests.storage.helpers import NOW, check_invariants, open_store, open_store_on, publish, pull, rows_of
 
 COMPILED = pytest.mark.skipif(kernels.IMPLEMENTATION == "pure", reason="only the compiled kernels have fast paths")
 KEYS = ("a", "ab", "é")
@@ -189,7 +189,7 @@ def test_fast_and_slow_paths_agree(steps: list[Any], cache: int, on_disk: bool) 
                 assert outcome(partial(getattr(fast, action), argument)) == expected
         assert rows_of(fast.store) == rows_of(slow.store)
         assert {key for keys in fast.notified for key in keys} == {key for keys in slow.notified for key in keys}
-        check_inner(fast.store)
+        check_invariants(fast.store)
 
 
 @COMPILED
@@ -198,7 +198,7 @@ def test_a_record_writes_the_same_wal_bytes_on_both_paths(fields: int) -> None:
     disks = []
     for fast in (True, False):
         disk = MemoryDisk()
-        store = on_seams(disk, MemoryMap(), segment_bytes=1 << 24)
+        store = open_store_on(disk, MemoryMap(), segment_bytes=1 << 24)
         replica, record = Replica(store, fast), {str(number): number for number in range(min(fields, 200))}
         replica.bucket.flag("first").enable()
         with replica.kernels():
@@ -273,7 +273,7 @@ def test_cached_values_are_refused_after_a_fork_and_a_close(open_node: Callable[
 
 def test_a_corrupt_row_is_reported_instead_of_skipped() -> None:
     table = MemoryMap()
-    store = on_seams(MemoryDisk(), table)
+    store = open_store_on(MemoryDisk(), table)
     bucket = bucket_on(store)
     bucket.map("m").update({"a": 1, "b": 2})
     store.checkpoint()
@@ -324,4 +324,4 @@ def test_threads_see_complete_records_while_the_cache_evicts(open_node: Callable
     for thread in threads:
         thread.join()
     assert not torn
-    check_inner(node._store)
+    check_invariants(node._store)

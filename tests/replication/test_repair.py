@@ -115,7 +115,7 @@ def test_last_member_is_not_replaced_by_older_state_without_an_operator() -> Non
     empty = cluster.node("n0")
     empty.start(join=(b.address,))
     cluster.until(lambda: empty.engine.state == b.engine.state == "member" and cluster.equal())
-    # the data loss that docs/guide/cluster.md describes
+    # the data loss that docs/guide/troubleshooting.md describes
     assert [key for key, _ in empty.rows()] == [row_key("k", "first")]
 
 

@@ -23,7 +23,7 @@ from crdtsync.storage.bucket import HIDDEN
 from crdtsync.storage.store import Store
 from crdtsync.storage.table.encoding import decode_row
 from tests.replication.cluster import BUCKET
-from tests.storage.helpers import NOW, batch, bucket_of, check_inner, config, met_in
+from tests.storage.helpers import NOW, batch, bucket_of, check_invariants, config, run_scenarios
 
 NEVER = 2**62
 # Verdicts that invalidate the staged rows.
@@ -357,16 +357,16 @@ def run_world(seed: int) -> Counter[str]:
     held = [one for one in world.machines if one.store.buckets.get(BUCKET) is not None]
     assert len({bucket_of(one.store).digest() for one in held}) <= 1, "Replicas differ."
     for one in held:
-        check_inner(one.store)
+        check_invariants(one.store)
     return world.counts
 
 
 def test_random_faults_end_in_convergence() -> None:
-    counts = met_in(run_world, range(140))
+    counts = run_scenarios(run_world, range(140))
     wanted = ("applied", "rounds", "collected", "resyncs", "restores", "flips", "power cuts", "DiskFull")
     assert all(counts[what] >= 10 for what in wanted), counts
 
 
 @pytest.mark.long
 def test_random_faults_end_in_convergence_on_many_seeds() -> None:
-    met_in(run_world, range(140, 10_000))
+    run_scenarios(run_world, range(140, 10_000))

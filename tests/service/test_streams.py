@@ -61,7 +61,7 @@ def test_scan_resumes_after_a_cursor(node: crdtsync.Node, paging: Caller) -> Non
                 break
             assert len(items) <= 7
             cursor = pages[-1].cursor
-        assert found == list(node.keys()) if keys_only else [item.key for item in node.items()]
+        assert found == (list(node.keys()) if keys_only else [item.key for item in node.items()])
 
 
 def test_scan_filters_by_type(node: crdtsync.Node, caller: Caller) -> None:

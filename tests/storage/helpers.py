@@ -57,7 +57,7 @@ def open_store(path: Path | None = None, seed: int = 1, now: int = NOW, **settin
     return Store.open(path, config(**settings), random=random.Random(seed), now_ms=lambda: now)
 
 
-def on_seams(disk: Disk, table: MemoryMap, seed: int = 1, now: int = NOW, **settings: Any) -> Store:
+def open_store_on(disk: Disk, table: MemoryMap, seed: int = 1, now: int = NOW, **settings: Any) -> Store:
     """Open a store on the given disk and map, which outlive it."""
     return Store.open(
         None, config(**settings), disk=disk, maps=lambda: table, random=random.Random(seed), now_ms=lambda: now
@@ -181,7 +181,7 @@ def recomputed_digest(store: Store, name: str = "default") -> int:
     return rows_digest(list(rows_of(store, name).items()))
 
 
-def check_inner(store: Store, name: str = "default") -> None:
+def check_invariants(store: Store, name: str = "default") -> None:
     """Assert that the digest, the version vector and the event log agree with the rows."""
     bucket, rows = bucket_of(store, name), rows_of(store, name)
     assert bucket.digest() == rows_digest(list(rows.items()))
@@ -231,7 +231,7 @@ def pull(reader: Store, server: Store, bucket: str = "default") -> Any:
     return reader.applier.apply(bucket, [reader.applier.decode(bucket, part) for part in parts], target, floor, stamp)
 
 
-def met_in(world: Callable[[int], Counter[str]], seeds: range) -> Counter[str]:
+def run_scenarios(world: Callable[[int], Counter[str]], seeds: range) -> Counter[str]:
     """Run one random scenario per seed and return their summed coverage counts. A failure names its seed."""
     met: Counter[str] = Counter()
     for seed in seeds:

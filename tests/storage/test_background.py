@@ -13,7 +13,7 @@ import pytest
 from crdtsync.errors import JournalFailed, TableFailed
 from crdtsync.storage.background import Background
 from crdtsync.storage.table import lmdb_kv
-from tests.storage.helpers import add, bucket_of, check_inner, increment, open_store, rows_of
+from tests.storage.helpers import add, bucket_of, check_invariants, increment, open_store, rows_of
 
 
 def wait_for(condition: Callable[[], bool], seconds: float = 20.0) -> None:
@@ -81,7 +81,7 @@ def test_many_threads_write_read_and_digest_while_checkpoints_run(
     assert not errors
     assert len(rows_of(store)) == 601
     assert store.buckets.clock("default") == {0: 1200}
-    check_inner(store)
+    check_invariants(store)
     store.close()
 
 

@@ -21,11 +21,11 @@ from tests.storage.helpers import (
     PART,
     add,
     bucket_of,
-    check_inner,
+    check_invariants,
     delta_chunks,
     increment,
-    on_seams,
     open_store,
+    open_store_on,
     publish,
     rows_of,
     set_register,
@@ -75,14 +75,14 @@ def test_rows_of_an_installed_snapshot_are_counted_once() -> None:
 
 def test_full_resync_releases_the_dirty_bytes_of_the_old_bucket() -> None:
     disk, table = MemoryDisk(), MemoryMap()
-    store = on_seams(disk, table)
+    store = open_store_on(disk, table)
     publish(store)
     store.transact("default", lambda txn: add(txn, "s", 1))
     store.resync.begin("default")
     store.installer.replace("default", [], {}, {}, 0, {})
     assert store.core.dirty == 0
     store.abandon()
-    store = on_seams(disk, table)
+    store = open_store_on(disk, table)
     assert store.core.dirty == 0
     assert rows_of(store) == {}
 
@@ -118,7 +118,7 @@ def test_checkpoint_during_a_sync_does_not_lower_the_synced_version_vector() -> 
             return segment
 
     disk = SlowDisk()
-    store = on_seams(disk, MemoryMap())
+    store = open_store_on(disk, MemoryMap())
     store.transact("default", lambda txn: increment(txn, "c"))
 
     def meanwhile() -> None:
@@ -134,7 +134,7 @@ def test_checkpoint_during_a_sync_does_not_lower_the_synced_version_vector() -> 
 
 def test_failed_checkpoint_of_only_member_records_is_retried() -> None:
     disk, table = MemoryDisk(), HookedMap()
-    store = on_seams(disk, table)
+    store = open_store_on(disk, table)
 
     def full() -> None:
         raise DiskFull("no room")
@@ -159,7 +159,7 @@ def test_checkpoint_releases_its_frozen_memtables() -> None:
 def test_recovery_does_not_mark_replayed_records_as_synced_before_syncing_them() -> None:
     """After `kill -9` the records are only in the page cache, so a torn tail after a power cut is not corruption."""
     disk, table = MemoryDisk(), HookedMap()
-    store = on_seams(disk, table)
+    store = open_store_on(disk, table)
     store.transact("default", lambda txn: increment(txn, "c"))
     store.flush()
     known = store.wal.synced_record
@@ -174,14 +174,14 @@ def test_recovery_does_not_mark_replayed_records_as_synced_before_syncing_them()
         headers.append(header.synced)
 
     table.before = record_header
-    store = on_seams(disk, table)
+    store = open_store_on(disk, table)
     assert headers[0] == known
     assert store.wal.synced_record == store.wal.last_record
 
 
 def test_repairing_one_row_keeps_the_corrupt_log_entry_of_another() -> None:
     table = MemoryMap()
-    store = on_seams(MemoryDisk(), table)
+    store = open_store_on(MemoryDisk(), table)
     publish(store)
     store.transact("default", lambda txn: set_register(txn, "a", 1))
     store.transact("default", lambda txn: set_register(txn, "b", 1))
@@ -222,7 +222,7 @@ def test_read_after_close_raises_closed(tmp_path: Path) -> None:
 
 def test_repair_changes_nothing_if_the_table_is_unreadable() -> None:
     table = MemoryMap()
-    store = on_seams(MemoryDisk(), table)
+    store = open_store_on(MemoryDisk(), table)
     store.transact("default", lambda txn: set_register(txn, "a", 1))
     store.transact("default", lambda txn: set_register(txn, "b", 1))
     store.checkpoint()
@@ -244,5 +244,5 @@ def test_repair_changes_nothing_if_the_table_is_unreadable() -> None:
     del snapshot.get  # type: ignore[method-assign]
     store.repair._replace(bucket, {b"a\0l": image})
     store.checkpoint()
-    check_inner(store)
+    check_invariants(store)
     assert store.buckets.row_counts("default") == {"rows": 2, "dead_rows": 0}

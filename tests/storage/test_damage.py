@@ -22,12 +22,12 @@ from tests.storage.helpers import (
     add,
     batch,
     bucket_of,
-    check_inner,
+    check_invariants,
     delta_chunks,
     element,
     increment,
-    on_seams,
     open_store,
+    open_store_on,
     publish,
     pull,
     remove,
@@ -39,7 +39,7 @@ from tests.storage.helpers import (
 def damaged_pair(keys: list[bytes], seed: int = 1) -> tuple[Store, Store, tuple[MemoryDisk, MemoryMap]]:
     """Return two equal stores, and the disk and table of the first, in which the rows at `keys` are corrupt."""
     disk, table = MemoryDisk(), MemoryMap()
-    a, b = on_seams(disk, table, seed=seed, name="a"), open_store(seed=seed + 1, name="b")
+    a, b = open_store_on(disk, table, seed=seed, name="a"), open_store(seed=seed + 1, name="b")
     publish(a, b)
     for store in (a, b):
         store.transact("default", lambda txn: [add(txn, "s", n) for n in range(10)])
@@ -51,7 +51,7 @@ def damaged_pair(keys: list[bytes], seed: int = 1) -> tuple[Store, Store, tuple[
     for key in keys:
         at = physical(1, key)
         rows[at] = rows[at][:-1] + bytes((rows[at][-1] ^ 1,))
-    return on_seams(disk, table, seed=seed + 2, name="a"), b, (disk, table)
+    return open_store_on(disk, table, seed=seed + 2, name="a"), b, (disk, table)
 
 
 def repair(a: Store, b: Store) -> int:
@@ -92,7 +92,7 @@ def test_quarantine_survives_a_restart() -> None:
     with pytest.raises(RowDamaged):
         bucket_of(a).get(key)
     a.close()
-    assert on_seams(*seam, seed=9, name="a").buckets.damaged("default") == [key]
+    assert open_store_on(*seam, seed=9, name="a").buckets.damaged("default") == [key]
 
 
 @pytest.mark.parametrize("checkpoint", [True, False])
@@ -116,12 +116,12 @@ def test_repair_copies_the_row_from_a_peer(change: str, checkpoint: bool) -> Non
         a.checkpoint()
     assert (bucket_of(a).get(key) is None) == (change == "collect")
     assert bucket_of(a).digest() == bucket_of(b).digest()
-    check_inner(a)
+    check_invariants(a)
     a.abandon()
-    again = on_seams(*seam, seed=9, name="a")
+    again = open_store_on(*seam, seed=9, name="a")
     assert bucket_of(again).digest() == bucket_of(b).digest()
     assert again.buckets.damaged("default") == []
-    check_inner(again)
+    check_invariants(again)
     again.checkpoint()
     assert bucket_of(again).rows == len(rows_of(again))
 
@@ -138,7 +138,7 @@ def test_delta_for_a_quarantined_row_is_rejected_until_the_row_is_repaired() -> 
     assert a.buckets.damaged("default") == [key]
     repair(a, b)
     assert a.buckets.damaged("default") == []
-    check_inner(a)
+    check_invariants(a)
 
 
 def corrupt_key(table: MemoryMap, key: bytes) -> None:
@@ -184,7 +184,7 @@ def test_row_whose_corrupt_key_equals_another_key_is_detected_as_lost(other: str
     b.transact("default", lambda txn: add(txn, "s", taken))
     pull(a, b)
     a.close()
-    again = on_seams(disk, table, seed=3, name="a")
+    again = open_store_on(disk, table, seed=3, name="a")
     assert bucket_of(again).get(element("s", taken))
     with pytest.raises(RowDamaged):
         bucket_of(again).get(element("s", item))
@@ -205,7 +205,7 @@ def test_corrupt_value_quarantines_no_other_row() -> None:
 def test_counter_with_a_corrupt_key_does_not_restart_from_zero() -> None:
     """Every replica would treat a new cell as a later state of the old one. Other counters work, without a peer."""
     table = MemoryMap()
-    store = on_seams(MemoryDisk(), table)
+    store = open_store_on(MemoryDisk(), table)
     for _ in range(3):
         store.transact("default", lambda txn: increment(txn, "c"))
     store.checkpoint()
@@ -236,14 +236,14 @@ def test_corrupt_key_that_the_log_cannot_identify_makes_absent_rows_raise() -> N
 
 def test_row_with_a_corrupt_key_is_readable_after_wal_replay_restores_it() -> None:
     disk, table = MemoryDisk(), MemoryMap()
-    store = on_seams(disk, table)
+    store = open_store_on(disk, table)
     store.transact("default", lambda txn: add(txn, "s", 3))
     store.checkpoint()
     store.transact("default", lambda txn: add(txn, "s", 3))
     store.flush()
     store.abandon()
     corrupt_key(table, element("s", 3))
-    again = on_seams(disk, table, seed=2)
+    again = open_store_on(disk, table, seed=2)
     bucket_of(again).scan(b"", skip_damaged=True)
     assert again.buckets.damaged("default")
     assert len(bucket_of(again).scan(b"s\0")) == 1
@@ -272,7 +272,7 @@ def test_row_with_a_corrupt_key_is_detected_when_reading_a_delta(
 def test_quarantined_row_is_not_written_from_its_cached_copy() -> None:
     key = element("s", 3)
     disk, table = MemoryDisk(), MemoryMap()
-    store = on_seams(disk, table, seed=1, name="a")
+    store = open_store_on(disk, table, seed=1, name="a")
     publish(store)
     store.transact("default", lambda txn: [add(txn, "s", n) for n in range(10)])
     store.checkpoint()
@@ -320,14 +320,14 @@ def test_reads_work_around_a_corrupt_event_log() -> None:
     log = table.database(LOG)
     for at in list(log)[::3]:
         log[at] = b"\0\0\0\0" + log[at][4:]
-    check_inner(a)
+    check_invariants(a)
 
 
 def test_random_bit_flips_in_the_table_never_return_wrong_rows() -> None:
     rng = random.Random(6)
     for seed in range(20):
         disk, table = MemoryDisk(), MemoryMap()
-        store = on_seams(disk, table, seed=seed)
+        store = open_store_on(disk, table, seed=seed)
         for _ in range(10):
             batch(store, rng, 6)
         expected = rows_of(store)
@@ -337,7 +337,7 @@ def test_random_bit_flips_in_the_table_never_return_wrong_rows() -> None:
         value = bytearray(rows[at])
         value[rng.randrange(len(value))] ^= 1 << rng.randrange(8)
         rows[at] = bytes(value)
-        store = on_seams(disk, table, seed=seed)
+        store = open_store_on(disk, table, seed=seed)
         refused = 0
         for key, image in expected.items():
             try:

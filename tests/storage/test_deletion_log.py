@@ -17,7 +17,7 @@ from crdtsync.storage.store import Store
 from crdtsync.storage.table.encoding import DELETIONS, LOG, META
 from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.wal.disk import MemoryDisk
-from tests.storage.helpers import NOW, PART, add, batch, on_seams, open_store, publish, pull, rows_of, set_register
+from tests.storage.helpers import NOW, PART, add, batch, open_store, open_store_on, publish, pull, rows_of, set_register
 
 BUCKET = "default"
 
@@ -52,7 +52,7 @@ def test_mirror_that_follows_the_feed_converges(seed: int, monkeypatch: pytest.M
     """The reader stops at any point and switches members, amid writes, GC, checkpoints and crashes."""
     monkeypatch.setattr(changes, "WINDOW", 3)
     rng, seams = random.Random(seed), [(MemoryDisk(), MemoryMap()) for _ in range(2)]
-    stores = [on_seams(*seams[at], seed=at, name=f"n{at}") for at in range(2)]
+    stores = [open_store_on(*seams[at], seed=at, name=f"n{at}") for at in range(2)]
     publish(*stores)
     mirror: dict[bytes, int] = {}  # object -> number of live rows
     position: dict[int, int] = {}
@@ -85,7 +85,7 @@ def test_mirror_that_follows_the_feed_converges(seed: int, monkeypatch: pytest.M
             collect(stores[at])
         elif choice < 0.75:
             stores[at].abandon()
-            stores[at] = on_seams(*seams[at], seed=100 + step, name=f"n{at}")
+            stores[at] = open_store_on(*seams[at], seed=100 + step, name=f"n{at}")
         else:
             exchange()
             position = follow(stores[at], rng.randrange(8))
@@ -101,7 +101,7 @@ def test_mirror_that_follows_the_feed_converges(seed: int, monkeypatch: pytest.M
 
 def test_entries_expire_with_time_and_leave_the_table() -> None:
     table = MemoryMap()
-    store = on_seams(MemoryDisk(), table, feed_retention=100.0)
+    store = open_store_on(MemoryDisk(), table, feed_retention=100.0)
     first = write_delete_collect(store, "a")
     store.core.now_ms = lambda: NOW + 60_000
     second = write_delete_collect(store, "b")
@@ -118,10 +118,10 @@ def test_entries_expire_with_time_and_leave_the_table() -> None:
 
 def test_size_limit_drops_the_oldest_entries_across_a_restart() -> None:
     disk, table = MemoryDisk(), MemoryMap()
-    store = on_seams(disk, table, feed_bytes_max=1000)
+    store = open_store_on(disk, table, feed_bytes_max=1000)
     clocks = [write_delete_collect(store, f"key{number}") for number in range(100)]
     store.close()
-    store = on_seams(disk, table, feed_bytes_max=1000)
+    store = open_store_on(disk, table, feed_bytes_max=1000)
     assert 900 < store.core.deletions.bytes <= 1000 and len(table.database(DELETIONS)) < 20
     assert len(changed_heads(store, clocks[-10])) == 10
     with pytest.raises(TokenTooOld):
@@ -144,7 +144,7 @@ def test_scan_fails_when_its_entries_expire(monkeypatch: pytest.MonkeyPatch) -> 
 @pytest.mark.parametrize("crash", [False, True])
 def test_member_that_never_held_the_tombstone_rejects_an_older_token(way: str, crash: bool) -> None:
     disk, table = MemoryDisk(), MemoryMap()
-    member, late = open_store(seed=2, name="member"), on_seams(disk, table, name="late")
+    member, late = open_store(seed=2, name="member"), open_store_on(disk, table, name="late")
     publish(member, late)
     member.transact(BUCKET, lambda txn: add(txn, "s", 1))
     if way == "resync":
@@ -162,7 +162,7 @@ def test_member_that_never_held_the_tombstone_rejects_an_older_token(way: str, c
         late.installer.replace(BUCKET, [staged], *versions, versions[0])
     if crash:
         late.abandon()
-        late = on_seams(disk, table, seed=5, name="late")
+        late = open_store_on(disk, table, seed=5, name="late")
     with pytest.raises(TokenTooOld):
         changed_heads(late, before)
     assert changed_heads(late, versions[0]) == set()
@@ -205,23 +205,23 @@ def test_resync_that_discards_writes_rejects_tokens_that_cover_them() -> None:
 @pytest.mark.parametrize("database", [DELETIONS, META])
 def test_corrupt_deletion_log_rejects_old_tokens_and_recovers(database: str) -> None:
     disk, table = MemoryDisk(), MemoryMap()
-    store = on_seams(disk, table)
+    store = open_store_on(disk, table)
     before = write_delete_collect(store, "a")
     store.close()
     key = next(iter(table.database(DELETIONS))) if database == DELETIONS else STATE + BUCKET.encode()
     table.database(database)[key] += b"x"
-    store = on_seams(disk, table)
+    store = open_store_on(disk, table)
     with pytest.raises(TokenTooOld):
         changed_heads(store, before)
     assert store.counters["deletion_log_damaged"] == 1
     later = write_delete_collect(store, "b")
     store.close()
-    assert changed_heads(on_seams(disk, table), later) == {b"b\0l"}
+    assert changed_heads(open_store_on(disk, table), later) == {b"b\0l"}
 
 
 def test_long_keys_and_a_corrupt_event_log_hide_no_changes() -> None:
     table = MemoryMap()
-    store = on_seams(MemoryDisk(), table)
+    store = open_store_on(MemoryDisk(), table)
     store.transact(BUCKET, lambda txn: [add(txn, "a", 1), add(txn, "long", "x" * 900), add(txn, "c", 1)])
     store.checkpoint()
     assert changed_heads(store, {}) == {b"a\0o", b"long\0o", b"c\0o"}

@@ -21,12 +21,12 @@ from tests.storage.helpers import (
     batch,
     beyond,
     bucket_of,
-    check_inner,
+    check_invariants,
     delta_chunks,
     element,
     increment,
-    on_seams,
     open_store,
+    open_store_on,
     publish,
     pull,
     recomputed_digest,
@@ -47,7 +47,7 @@ def test_random_histories_converge_with_checkpoints_and_crashes() -> None:
     for seed in range(15):
         rng = random.Random(seed)
         seams = [(MemoryDisk(), MemoryMap()) for _ in range(3)]
-        stores = [on_seams(*seam, seed=seed * 10 + n, name=f"n{n}") for n, seam in enumerate(seams)]
+        stores = [open_store_on(*seam, seed=seed * 10 + n, name=f"n{n}") for n, seam in enumerate(seams)]
         publish(*stores)
         for step in range(60):
             at = rng.randrange(3)
@@ -56,13 +56,13 @@ def test_random_histories_converge_with_checkpoints_and_crashes() -> None:
                 batch(stores[at], rng)
             elif roll < 0.8:
                 pull(stores[at], stores[rng.choice([n for n in range(3) if n != at])])
-                check_inner(stores[at]) if stores[at].buckets.get("default") else None
+                check_invariants(stores[at]) if stores[at].buckets.get("default") else None
             elif roll < 0.9:
                 stores[at].checkpoint()
             else:
                 before = state_of(stores[at])
                 stores[at].abandon()
-                stores[at] = on_seams(*seams[at], seed=seed * 1000 + step, name=f"n{at}", now=NOW + step)
+                stores[at] = open_store_on(*seams[at], seed=seed * 1000 + step, name=f"n{at}", now=NOW + step)
                 assert state_of(stores[at]) == before
         for _ in range(2):
             for reader in stores:
@@ -74,7 +74,7 @@ def test_random_histories_converge_with_checkpoints_and_crashes() -> None:
         assert len({bucket_of(store).digest() for store in stores}) == 1
         for store in stores:
             assert bucket_of(store).digest() == recomputed_digest(store)
-            check_inner(store)
+            check_invariants(store)
 
 
 @pytest.mark.parametrize("seed", range(8))

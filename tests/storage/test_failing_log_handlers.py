@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from crdtsync.storage.table.kv import MemoryMap
-from tests.storage.helpers import add, on_seams, open_store
+from tests.storage.helpers import add, open_store, open_store_on
 from tests.storage.test_runs import COMPILED
 from tests.storage.test_wal_sync import SlowDisk
 
@@ -41,7 +41,7 @@ def failing_handler(request: pytest.FixtureRequest) -> Iterator[FailingHandler]:
 
 def test_failed_sync_finishes_even_if_logging_raises(failing_handler: FailingHandler) -> None:
     disk = SlowDisk()
-    store = on_seams(disk, MemoryMap())
+    store = open_store_on(disk, MemoryMap())
     store.transact("default", lambda txn: add(txn, "s", 0))
 
     def refuse() -> None:

@@ -17,9 +17,9 @@ from tests.storage.helpers import (
     add,
     begin_segment,
     bucket_of,
-    check_inner,
-    on_seams,
+    check_invariants,
     open_store,
+    open_store_on,
     rows_of,
     set_register,
     state_of,
@@ -56,7 +56,7 @@ def fill(store: Store, start: int = 0) -> int:
 
 def test_full_wal_rejects_writes_and_resumes_once_there_is_space() -> None:
     disk, table = MemoryDisk(capacity=3 * SEGMENT), MemoryMap()
-    store = on_seams(disk, table, segment_bytes=SEGMENT)
+    store = open_store_on(disk, table, segment_bytes=SEGMENT)
     taken = fill(store)
     before = state_of(store)
     assert taken == len(rows_of(store)) > 10
@@ -66,16 +66,16 @@ def test_full_wal_rejects_writes_and_resumes_once_there_is_space() -> None:
     assert store.counters["disk_full"] >= 2
     store.abandon()
     disk.capacity = 4 * SEGMENT
-    store = on_seams(disk, table, segment_bytes=SEGMENT)
+    store = open_store_on(disk, table, segment_bytes=SEGMENT)
     assert state_of(store) == before
     store.checkpoint()
     store.transact("default", lambda txn: set_register(txn, "r", "x" * 3000))
-    check_inner(store)
+    check_invariants(store)
 
 
 def test_checkpoint_frees_space_for_the_wal() -> None:
     disk, table = MemoryDisk(capacity=3 * SEGMENT), MemoryMap()
-    store = on_seams(disk, table, segment_bytes=SEGMENT)
+    store = open_store_on(disk, table, segment_bytes=SEGMENT)
     taken = 0
     for _ in range(4):
         taken = fill(store, taken)
@@ -85,7 +85,7 @@ def test_checkpoint_frees_space_for_the_wal() -> None:
 
 def test_record_group_that_does_not_fit_has_no_effect() -> None:
     disk, table = MemoryDisk(capacity=4 * SEGMENT), MemoryMap()
-    store = on_seams(disk, table, segment_bytes=SEGMENT)
+    store = open_store_on(disk, table, segment_bytes=SEGMENT)
     store.transact("default", lambda txn: add(txn, "s", 1))
     before = state_of(store)
     with pytest.raises(DiskFull):
@@ -94,13 +94,13 @@ def test_record_group_that_does_not_fit_has_no_effect() -> None:
     store.transact("default", lambda txn: add(txn, "s", 2))
     after = state_of(store)
     store.abandon()
-    assert state_of(on_seams(disk, table, segment_bytes=SEGMENT)) == after
+    assert state_of(open_store_on(disk, table, segment_bytes=SEGMENT)) == after
 
 
 def test_failed_opens_do_not_accumulate_segments() -> None:
     """Otherwise a restart loop would fill the rest of the disk."""
     disk, table = MemoryDisk(), FullMap()
-    store = on_seams(disk, table, segment_bytes=SEGMENT)
+    store = open_store_on(disk, table, segment_bytes=SEGMENT)
     begin_segment(store)
     store.wal.journal.prepare()
     before, held = state_of(store), len(disk.list())
@@ -108,12 +108,12 @@ def test_failed_opens_do_not_accumulate_segments() -> None:
     table.refuse = True
     for _ in range(5):
         with pytest.raises(DiskFull):
-            on_seams(disk, table, segment_bytes=SEGMENT)
+            open_store_on(disk, table, segment_bytes=SEGMENT)
     assert len(disk.list()) <= held
     table.refuse = False
-    store = on_seams(disk, table, segment_bytes=SEGMENT)
+    store = open_store_on(disk, table, segment_bytes=SEGMENT)
     assert state_of(store) == before
-    check_inner(store)
+    check_invariants(store)
 
 
 def test_store_recovers_from_a_real_full_disk(small_disk: Path) -> None:
@@ -141,7 +141,7 @@ def test_store_recovers_from_a_real_full_disk(small_disk: Path) -> None:
     store.checkpoint()
     assert state_of(store) == before
     store.transact("default", lambda txn: set_register(txn, "room", "again"))
-    check_inner(store)
+    check_invariants(store)
     after = state_of(store)
     store.close()
     store = open_store(small_disk / "s", segment_bytes=SEGMENT)

@@ -14,9 +14,9 @@ from tests.storage.helpers import (
     add,
     batch,
     bucket_of,
-    check_inner,
-    on_seams,
+    check_invariants,
     open_store,
+    open_store_on,
     register,
     remove,
     rows_of,
@@ -28,7 +28,7 @@ from tests.storage.helpers import (
 @pytest.mark.parametrize("seed", range(10))
 def test_collects_exactly_what_a_full_scan_would(seed: int) -> None:
     rng, seam = random.Random(seed), (MemoryDisk(), MemoryMap())
-    store = on_seams(*seam)
+    store = open_store_on(*seam)
     store.transact("default", lambda txn: add(txn, "s", 0))
     for step in range(60):
         batch(store, rng, 4)
@@ -47,11 +47,11 @@ def test_collects_exactly_what_a_full_scan_would(seed: int) -> None:
             assert (done.rows, done.waiting, done.future) == (len(past), len(dead) - len(ready), len(ready - past))
             assert rows_of(store) == {key: image for key, image in before.items() if key not in past}
             assert all(seq >= floor.get(actor, 0) for actor, seq in store.buckets.floor("default").items())
-            check_inner(store)
+            check_invariants(store)
         if rng.random() < 0.1:
             kept = state_of(store)
             store.abandon()
-            store = on_seams(*seam, now=NOW + step)
+            store = open_store_on(*seam, now=NOW + step)
             assert state_of(store) == kept
     store.checkpoint()
     assert bucket_of(store).dead == sum(map(row_dead, rows_of(store).values()))
@@ -84,7 +84,7 @@ def test_waiting_tombstones_are_reported_every_time_but_examined_once() -> None:
 
 def test_collected_row_can_be_written_again() -> None:
     seam = MemoryDisk(), MemoryMap()
-    store = on_seams(*seam)
+    store = open_store_on(*seam)
     for turn in range(4):
         store.transact("default", lambda txn: add(txn, "s", 1))
         store.transact("default", lambda txn: remove(txn, "s", 1))
@@ -95,4 +95,4 @@ def test_collected_row_can_be_written_again() -> None:
     store.transact("default", lambda txn: add(txn, "s", 1))
     store.checkpoint()
     assert len(rows_of(store)) == 1
-    check_inner(store)
+    check_invariants(store)

@@ -11,7 +11,7 @@ import pytest
 from crdtsync.errors import TokenTooOld
 from crdtsync.storage.integrity.check import check
 from tests.storage.golden import GOLDEN, SETTINGS, describe, make
-from tests.storage.helpers import add, check_inner, open_store
+from tests.storage.helpers import add, check_invariants, open_store
 from tests.storage.test_deletion_log import changed_heads
 from tests.system.integration.released import Released, ReleasedError, unpack_release
 
@@ -46,7 +46,7 @@ def test_golden_stores_open(source: Path, tmp_path: Path) -> None:
     assert normalized(describe(store)) == normalized(expected)
     assert store.identity.start > expected["start"]
     for name in store.buckets.names():
-        check_inner(store, name)
+        check_invariants(store, name)
     store.transact("default", lambda txn: add(txn, "s", "written by a later version"))
     store.close()
     assert check(path).ok

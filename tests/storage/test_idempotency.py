@@ -25,8 +25,8 @@ from tests.storage.helpers import (
     add,
     config,
     increment,
-    on_seams,
     open_store,
+    open_store_on,
     publish,
     pull,
     remove,
@@ -82,14 +82,14 @@ def test_reusing_a_key_for_different_operations_is_rejected() -> None:
 
 def test_key_of_a_no_op_write_is_remembered_and_creates_no_bucket() -> None:
     disk, table = MemoryDisk(), MemoryMap()
-    store = on_seams(disk, table)
+    store = open_store_on(disk, table)
     assert write_once(store, "a", lambda txn: remove(txn, "s", 1)) == WriteOutcome(0, 0)
     assert store.buckets.names() == []
     store.transact("default", lambda txn: add(txn, "s", 1))
     for _ in range(2):
         assert write_once(store, "a", lambda txn: remove(txn, "s", 1)) == WriteOutcome(0, 0, repeated=True)
         store.abandon()
-        store = on_seams(disk, table)
+        store = open_store_on(disk, table)
         assert store.checkpoint() in (True, False) and len(rows_of(store)) == 1
 
 
@@ -132,21 +132,21 @@ def test_keys_survive_crashes_checkpoints_and_reopening(tmp_path: Path) -> None:
 
 def test_count_limit_evicts_the_oldest_keys_from_memory_and_the_table() -> None:
     disk, table = MemoryDisk(), MemoryMap()
-    store = on_seams(disk, table, requests_kept=5)
+    store = open_store_on(disk, table, requests_kept=5)
     for turn in range(20):
         write_once(store, f"r{turn}")
         if turn % 4 == 0:
             store.checkpoint()
         if turn % 7 == 0:
             store.abandon()
-            store = on_seams(disk, table, requests_kept=5)
+            store = open_store_on(disk, table, requests_kept=5)
         assert list(requests_of(store)) == [f"default/r{n}" for n in range(max(0, turn - 4), turn + 1)]
     store.checkpoint()
     assert len(table.database(REQUESTS)) == len(store.core.requests) == 5
     assert not write_once(store, "r14").repeated and write_once(store, "r19").repeated
     assert store.core.requests.bytes == sum(OVERHEAD + 36 + len(key) for key in requests_of(store))
     store.close()
-    store = on_seams(disk, table, requests_kept=2)
+    store = open_store_on(disk, table, requests_kept=2)
     assert list(requests_of(store)) == ["default/r19", "default/r14"]
     assert len(table.database(REQUESTS)) == 2
 
@@ -178,16 +178,16 @@ def test_keys_expire_by_age() -> None:
 
 def test_evicted_and_reused_key_replays_correctly_under_a_higher_limit() -> None:
     disk, table = MemoryDisk(), MemoryMap()
-    store = on_seams(disk, table, requests_kept=2)
+    store = open_store_on(disk, table, requests_kept=2)
     for id in ("a", "b", "c", "a", "d", "b"):
         assert not write_once(store, id).repeated
     store.abandon()
-    store = on_seams(disk, table, requests_kept=100)
+    store = open_store_on(disk, table, requests_kept=100)
     assert list(requests_of(store)) == ["default/c", "default/a", "default/d", "default/b"]
     assert requests_of(store)["default/a"].seq == 4 and store.core.requests.bytes == 4 * (OVERHEAD + 36 + 9)
     store.checkpoint()
     store.abandon()
-    assert list(requests_of(on_seams(disk, table))) == ["default/c", "default/a", "default/d", "default/b"]
+    assert list(requests_of(open_store_on(disk, table))) == ["default/c", "default/a", "default/d", "default/b"]
 
 
 class FailingMap(MemoryMap):
@@ -208,7 +208,7 @@ class FailingMap(MemoryMap):
 def test_failed_checkpoint_keeps_keys_consistent(when: str) -> None:
     """The retry writes the state that the first attempt froze, and a crash may follow either attempt."""
     disk, table = MemoryDisk(), FailingMap()
-    store = on_seams(disk, table, requests_kept=4)
+    store = open_store_on(disk, table, requests_kept=4)
     for turn in range(30):
         write_once(store, f"r{turn}")
         table.refuse = when if turn % 3 else ""
@@ -222,7 +222,7 @@ def test_failed_checkpoint_keeps_keys_consistent(when: str) -> None:
             known, dirty = requests_of(store), store.core.dirty
             assert dirty >= 0
             store.abandon()
-            store = on_seams(disk, table, requests_kept=4)
+            store = open_store_on(disk, table, requests_kept=4)
             assert requests_of(store) == known
             assert count(store) == turn + 1
     store.checkpoint()
@@ -234,7 +234,7 @@ def test_failed_checkpoint_keeps_keys_consistent(when: str) -> None:
 def test_no_key_reaches_the_table_before_its_write(seed: int) -> None:
     """A checkpoint retry writes an earlier frozen state, and then a power cut drops the unsynced part of the WAL."""
     disk, table = SimDisk(random.Random(seed)), FailingMap()
-    store = on_seams(disk, table)
+    store = open_store_on(disk, table)
     write_once(store, "a")
     table.refuse = "before"
     with pytest.raises(TableFailed):
@@ -245,7 +245,7 @@ def test_no_key_reaches_the_table_before_its_write(seed: int) -> None:
         store.checkpoint()
     disk.crash()
     table.refuse = ""
-    store = on_seams(disk, table, seed=2)
+    store = open_store_on(disk, table, seed=2)
     assert count(store) == len(requests_of(store))
     assert write_once(store, "a").repeated
     write_once(store, "b")
@@ -268,7 +268,7 @@ def test_keys_awaiting_a_checkpoint_count_as_dirty_bytes() -> None:
 
 def test_full_resync_keeps_the_keys_of_the_bucket() -> None:
     disk, table = MemoryDisk(), MemoryMap()
-    store, other = on_seams(disk, table), open_store(seed=2, name="n2")
+    store, other = open_store_on(disk, table), open_store(seed=2, name="n2")
     publish(store, other)
     first = write_once(store, "a")
     store.resync.begin("default")
@@ -281,7 +281,7 @@ def test_full_resync_keeps_the_keys_of_the_bucket() -> None:
         assert count(store) == 1
         store.checkpoint()
         store.abandon()
-        store = on_seams(disk, table)
+        store = open_store_on(disk, table)
 
 
 def test_concurrent_requests_with_one_key_write_once() -> None:
@@ -306,7 +306,7 @@ def test_crash_at_any_disk_operation_keeps_write_and_key_together(power: bool) -
     ended = 0
     for steps in range(1, 120):
         disk = SimDisk(random.Random(steps))
-        store = on_seams(disk, disk.map, segment_bytes=1 << 11)
+        store = open_store_on(disk, disk.map, segment_bytes=1 << 11)
         sent = acknowledged = 0
         disk.end_after(steps, power)
         try:
@@ -323,7 +323,7 @@ def test_crash_at_any_disk_operation_keeps_write_and_key_together(power: bool) -
             disk.crash() if gone.power else disk.next_process()
         else:
             disk.next_process()
-        store = on_seams(disk, disk.map, segment_bytes=1 << 11, seed=2)
+        store = open_store_on(disk, disk.map, segment_bytes=1 << 11, seed=2)
         known = requests_of(store)
         assert count(store) == sum(entry.seq > 0 for entry in known.values())
         if not power:

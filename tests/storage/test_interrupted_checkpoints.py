@@ -19,9 +19,9 @@ from crdtsync.storage.wal.disk import MemoryDisk
 from tests.storage.helpers import (
     FullMap,
     add,
-    check_inner,
+    check_invariants,
     increment,
-    on_seams,
+    open_store_on,
     remove,
     requests_of,
     rows_of,
@@ -53,9 +53,9 @@ def check(store: Store) -> None:
     """After a checkpoint, check the store's bookkeeping and compare it with a second store on the same table."""
     assert store.core.dirty == 0 and not store.checkpointer.is_dirty()
     table, states = store.core.table, {name: state_of(store, name) for name in NAMES}
-    again = on_seams(store.core.disk, table)  # type: ignore[arg-type]
+    again = open_store_on(store.core.disk, table)  # type: ignore[arg-type]
     for name in NAMES:
-        check_inner(store, name)
+        check_invariants(store, name)
         dead = sum(map(row_dead, rows_of(store, name).values()))
         assert (
             store.buckets.row_counts(name)
@@ -71,7 +71,7 @@ def check(store: Store) -> None:
 def test_interrupt_at_any_point_of_a_checkpoint_is_harmless(again: bool) -> None:
     """With `again`, the interrupted checkpoint is the retry of one that failed."""
     for point in count(1):
-        store = on_seams(MemoryDisk(), table := FullMap())
+        store = open_store_on(MemoryDisk(), table := FullMap())
         write(store, 1)
         store.checkpoint()
         write(store, 2)
@@ -93,7 +93,7 @@ def test_interrupt_at_any_point_of_a_checkpoint_is_harmless(again: bool) -> None
 
 def test_checkpoint_interrupted_in_its_final_lock_wait_wakes_the_next_one() -> None:
     """At that point it only has old segments to delete, and other checkpoints may be waiting for it."""
-    store = on_seams(disk := MemoryDisk(), MemoryMap())
+    store = open_store_on(disk := MemoryDisk(), MemoryMap())
     store.transact("a", lambda txn: add(txn, "s", 0))
     waiting, taken = threading.Thread(target=store.checkpoint, daemon=True), threading.Event()
 
@@ -124,9 +124,9 @@ def test_checkpoint_interrupted_in_its_final_lock_wait_wakes_the_next_one() -> N
 def test_interrupted_digest_computation_leaves_the_digest_correct(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(memtable, "FOLD", 1)
     for point in count(1):
-        store = on_seams(MemoryDisk(), MemoryMap())
+        store = open_store_on(MemoryDisk(), MemoryMap())
         write(store, 1)
         done = not interrupted(point, store.buckets.digest)
-        check_inner(store, "a")
+        check_invariants(store, "a")
         if done:
             return

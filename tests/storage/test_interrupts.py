@@ -34,12 +34,12 @@ from crdtsync.storage.wal.mmap_disk import full_disk
 from tests.storage.helpers import (
     add,
     bucket_of,
-    check_inner,
+    check_invariants,
     delta_chunks,
     element,
     increment,
-    on_seams,
     open_store,
+    open_store_on,
     publish,
     pull,
     rows_of,
@@ -64,7 +64,7 @@ from tests.storage.test_wal_sync import SMALL, SlowDisk, write_and_wait
 def test_interrupt_while_a_sync_waits_for_the_lock_aborts_the_sync() -> None:
     """Its records stay unsynced until the next sync, which must be able to start."""
     disk = SlowDisk()
-    store = on_seams(disk, MemoryMap())
+    store = open_store_on(disk, MemoryMap())
     store.transact("default", lambda txn: add(txn, "s", 0))
     taken = threading.Event()
 
@@ -167,7 +167,7 @@ def test_interrupt_at_any_point_keeps_memory_consistent_with_the_wal(
     """Otherwise later writes would reuse dots, and an idempotent request would be applied twice."""
     for point in count(1):
         disk, table = MemoryDisk(), MemoryMap()
-        store = on_seams(disk, table, segment_bytes=SMALL)
+        store = open_store_on(disk, table, segment_bytes=SMALL)
         publish(store)
         if write != first_write:
             store.transact("default", lambda txn: add(txn, "s", 0))
@@ -180,7 +180,7 @@ def test_interrupt_at_any_point_keeps_memory_consistent_with_the_wal(
         states = [state_of(store, name) for name in buckets]
         assert sum(map(len, [state[1] for state in states])) == len(buckets)  # one actor per bucket
         store.abandon()
-        again = on_seams(disk, table, segment_bytes=SMALL)
+        again = open_store_on(disk, table, segment_bytes=SMALL)
         assert (again.buckets.names(), [state_of(again, name) for name in again.buckets.names()]) == (
             buckets,
             states,
@@ -196,14 +196,14 @@ def test_interrupt_in_the_pure_kernels_keeps_memory_consistent_with_the_wal() ->
     folder = str(Path(pure.__file__).parent)
     for point in count(1):
         disk, table = MemoryDisk(), MemoryMap()
-        store = on_seams(disk, table, segment_bytes=SMALL)
+        store = open_store_on(disk, table, segment_bytes=SMALL)
         store.transact("default", lambda txn: add(txn, "s", 0))
         was_interrupted = interrupted(point, lambda store=store: write_in_the_next_segment(store), within=folder)
         store.transact("default", lambda txn: add(txn, "s", 1))
         store.flush()
         state = state_of(store)
         store.abandon()
-        assert state_of(on_seams(disk, table, segment_bytes=SMALL)) == state, point
+        assert state_of(open_store_on(disk, table, segment_bytes=SMALL)) == state, point
         if not was_interrupted:
             return
 
@@ -238,7 +238,7 @@ def found_cluster(store: Store, server: Store) -> object:
 
 def populated_server() -> Store:
     """Return a store with a few rows for others to replicate."""
-    server = on_seams(MemoryDisk(), MemoryMap(), seed=2)
+    server = open_store_on(MemoryDisk(), MemoryMap(), seed=2)
     publish(server)
     server.transact("default", lambda txn: [set_register(txn, "theirs", 1), add(txn, "s", 1), increment(txn, "n")])
     return server
@@ -246,7 +246,7 @@ def populated_server() -> Store:
 
 def store_with_gc_horizon(disk: MemoryDisk, table: MemoryMap) -> Store:
     """Return a store that has garbage-collected a register."""
-    store = on_seams(disk, table, new_cluster=True)
+    store = open_store_on(disk, table, new_cluster=True)
     publish(store)
     store.transact("default", lambda txn: [set_register(txn, f"mine-{each}", 1) for each in range(3)])
     store.transact("default", lambda txn: [add(txn, "s", 1), set_register(txn, "mine-2", None, delete=True)])
@@ -269,11 +269,11 @@ def test_interrupt_while_applying_remote_data_keeps_memory_consistent_with_the_w
         store.identity.raise_start(store.identity.start)
         store.installer.finish_interrupted()  # as recovery does
         store.flush()
-        check_inner(store)
+        check_invariants(store)
         cluster, state = store.identity.cluster(), state_of(store)
         assert {element("s", number) for number in later} <= state[0].keys()
         store.abandon()
-        again = on_seams(disk, table, new_cluster=True)
+        again = open_store_on(disk, table, new_cluster=True)
         assert (again.identity.cluster(), state_of(again)) == (cluster, state), point
         if not was_interrupted:
             assert point > 10
@@ -362,7 +362,7 @@ def test_write_from_a_signal_handler_is_atomic_or_rejected(call: Callable[[Store
     server = populated_server()
     for point in count(1):
         disk, table = MemoryDisk(), MemoryMap()
-        store = on_seams(disk, table, segment_bytes=SMALL)
+        store = open_store_on(disk, table, segment_bytes=SMALL)
         publish(store)
         if call != first_write:
             store.transact("default", lambda txn: add(txn, "s", 0))
@@ -396,11 +396,11 @@ def test_write_from_a_signal_handler_is_atomic_or_rejected(call: Callable[[Store
         assert sum(key.startswith(b"h\0o") for key in rows_of(store)) == 3 * made[0] + made[3]
         store.flush()
         for name in store.buckets.names():
-            check_inner(store, name)
+            check_invariants(store, name)
             assert bucket_of(store, name).synced == bucket_of(store, name).clock
         states = read_all(store)
         store.abandon()
-        assert read_all(on_seams(disk, table, segment_bytes=SMALL)) == states, point
+        assert read_all(open_store_on(disk, table, segment_bytes=SMALL)) == states, point
         if not was_interrupted:
             return
 
@@ -412,7 +412,7 @@ def test_listeners_are_notified_of_an_interrupted_write_that_took_effect(
 ) -> None:
     """Watchers must not miss the write, and the handler's exception must not be counted as a listener failure."""
     for point in count(1):
-        store = on_seams(MemoryDisk(), MemoryMap())
+        store = open_store_on(MemoryDisk(), MemoryMap())
         publish(store)
         store.transact("default", lambda txn: add(txn, "s", 0))
         store.checkpoint()
@@ -438,7 +438,7 @@ def test_listeners_are_notified_of_an_interrupted_write_that_took_effect(
 @pytest.mark.skipif(kernels.IMPLEMENTATION == "pure", reason="the pure kernels have no fast path")
 def test_signal_at_the_end_of_a_wait_leaves_the_waiter_holding_the_lock(monkeypatch: pytest.MonkeyPatch) -> None:
     """Acquiring the lock notifies listeners of lock-free increments, and that notification can be interrupted."""
-    store = on_seams(MemoryDisk(), MemoryMap())
+    store = open_store_on(MemoryDisk(), MemoryMap())
     publish(store)
     store.core.on_change.append(lambda bucket, keys, local: None)
     handle, _ = counter(store)
@@ -456,7 +456,7 @@ def test_signal_at_the_end_of_a_wait_leaves_the_waiter_holding_the_lock(monkeypa
 @pytest.mark.parametrize("wait", [True, False])
 def test_write_from_a_finalizer_during_a_write_is_rejected_on_any_thread(wait: bool) -> None:
     """The garbage collector can run a finalizer anywhere. Both writes would use the same dots, which peers reject."""
-    store, refused = on_seams(MemoryDisk(), MemoryMap()), []
+    store, refused = open_store_on(MemoryDisk(), MemoryMap()), []
     publish(store)
 
     class Closing:
@@ -479,7 +479,7 @@ def test_write_from_a_finalizer_during_a_write_is_rejected_on_any_thread(wait: b
 
 def test_timeout_signal_during_a_header_write_propagates(monkeypatch: pytest.MonkeyPatch) -> None:
     """The timeout is an OSError, but must not be logged and swallowed like a disk error."""
-    store = on_seams(MemoryDisk(), MemoryMap())
+    store = open_store_on(MemoryDisk(), MemoryMap())
     store.transact("default", lambda txn: add(txn, "s", 0))
     with monkeypatch.context() as patched, pytest.raises(TimeIsUp):
         patched.setattr(journal, "encode_synced", lambda synced: raise_timeout())
@@ -495,7 +495,7 @@ def test_os_error_from_a_signal_handler_is_not_a_disk_error() -> None:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     disk = SlowDisk()
-    store = on_seams(disk, MemoryMap())
+    store = open_store_on(disk, MemoryMap())
     store.transact("default", lambda txn: add(txn, "s", 0))
     with raising_signal(raise_broken_pipe) as disk.meanwhile, pytest.raises(PipeClosed):
         store.flush()
@@ -508,7 +508,7 @@ def test_os_error_from_a_signal_handler_is_not_a_disk_error() -> None:
 
 def test_signal_handler_can_read_the_event_log_during_another_read(monkeypatch: pytest.MonkeyPatch) -> None:
     """A read indexes received rows in the event log. Nested reads must not drop rows that neither has indexed."""
-    store = on_seams(MemoryDisk(), MemoryMap())
+    store = open_store_on(MemoryDisk(), MemoryMap())
     publish(store)
     server = populated_server()
     pull(store, server)
@@ -530,7 +530,7 @@ def test_signal_misuse_during_a_large_write_does_not_fail_the_wal() -> None:
         store.transact("default", lambda txn: add(txn, "h", 1))
 
     for point in range(200, 600, 40):
-        store = on_seams(MemoryDisk(), MemoryMap(), segment_bytes=SMALL)
+        store = open_store_on(MemoryDisk(), MemoryMap(), segment_bytes=SMALL)
         with pytest.raises(SignalMisuse):
             interrupted(point, lambda store=store: write_in_several_segments(store), handler=handle)
         assert not store.wal.failure()
@@ -541,7 +541,7 @@ def test_signal_misuse_during_a_large_write_does_not_fail_the_wal() -> None:
 def test_interrupted_scan_does_not_corrupt_later_scans(held: int) -> None:
     """Keys written since the previous scan must be merged into the sorted index completely, and only once."""
     for point in count(1):
-        store = on_seams(MemoryDisk(), MemoryMap())
+        store = open_store_on(MemoryDisk(), MemoryMap())
         store.transact("default", lambda txn: [add(txn, "s", number) for number in range(held)])
         bucket = bucket_of(store)
         bucket.scan(b"")
@@ -567,7 +567,7 @@ def test_interrupt_does_not_hide_a_failed_sync() -> None:
     for point in count(1):
         refused = False
         disk = SlowDisk()
-        store = on_seams(disk, MemoryMap())
+        store = open_store_on(disk, MemoryMap())
         store.transact("default", lambda txn: add(txn, "s", 0))
         disk.meanwhile = refuse
         ended = False
@@ -604,7 +604,7 @@ def test_interrupt_does_not_hide_a_failed_fast_path_sync(tmp_path: Path) -> None
 def test_interrupted_sync_clears_its_owner_thread() -> None:
     """With a stale owner, the thread's next sync would not wait for another thread's, and waiters would hang."""
     for point in count(1):
-        store = on_seams(MemoryDisk(), MemoryMap())
+        store = open_store_on(MemoryDisk(), MemoryMap())
         store.transact("default", lambda txn: add(txn, "s", 0))
         ended = not interrupted(point, store.flush)
         assert not store.wal.syncer
@@ -633,7 +633,7 @@ class InterruptedLock:
 def test_second_interrupt_does_not_abort_the_sync_of_another_thread() -> None:
     """Ctrl-C aborts a sync, another thread starts the next, and a second Ctrl-C hits the cleanup of the first."""
     disk = SlowDisk()
-    store = on_seams(disk, MemoryMap())
+    store = open_store_on(disk, MemoryMap())
     store.transact("default", lambda txn: add(txn, "s", 0))
     store.replace_lock(lock := InterruptedLock(store.lock))
     begun, resume = threading.Event(), threading.Event()

@@ -15,7 +15,7 @@ from crdtsync.errors import JournalFailed
 from crdtsync.storage.store import Store
 from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.wal.disk import MemoryDisk
-from tests.storage.helpers import add, check_inner, element, on_seams, publish, remove, rows_of, state_of
+from tests.storage.helpers import add, check_invariants, element, open_store_on, publish, remove, rows_of, state_of
 from tests.storage.test_interrupts import (
     apply_delta,
     found_cluster,
@@ -57,10 +57,10 @@ def without_memory(first: int, count: int, run: Callable[[], object]) -> None:
 
 def check_restart(store: Store, disk: MemoryDisk, table: MemoryMap) -> None:
     """Check the store's invariants, then crash it and check that it recovers the same state."""
-    check_inner(store)
+    check_invariants(store)
     state = state_of(store)
     store.abandon()
-    assert state_of(on_seams(disk, table)) == state
+    assert state_of(open_store_on(disk, table)) == state
 
 
 @COMPILED
@@ -72,19 +72,19 @@ def test_memory_error_after_the_wal_append_reuses_no_dot() -> None:
     refused = 0
     for point in range(30):
         disk, table = MemoryDisk(), MemoryMap()
-        store = on_seams(disk, table)
+        store = open_store_on(disk, table)
         publish(store)
         handles = [counter(store, f"c{number}")[0] for number in range(7)]
         for handle in handles[:5]:  # the next one does not fit into the dict's first eight slots
             handle.increment()
         without_memory(point, 1, handles[5].increment)
-        check_inner(store)
+        check_invariants(store)
         try:
             handles[6].increment()
         except JournalFailed:
             refused += 1
             store.abandon()
-            store = on_seams(disk, table)
+            store = open_store_on(disk, table)
             assert value(store, "c5") == 1
             counter(store, "c6")[0].increment()
         check_restart(store, disk, table)
@@ -96,7 +96,7 @@ def test_increments_delayed_by_a_memory_error_are_applied_later() -> None:
     """Acquiring the lock applies lock-free increments. If they were lost, later ones would reuse their dots."""
     for point in range(6):
         disk, table = MemoryDisk(), MemoryMap()
-        store = on_seams(disk, table)
+        store = open_store_on(disk, table)
         publish(store)
         handle, _ = counter(store)
         for _ in range(10):
@@ -113,7 +113,7 @@ def test_sustained_memory_errors_reuse_no_dot(way: str) -> None:
     """The WAL must be marked as failed even if there is no memory for the error message."""
     for point in range(80):
         disk, table = MemoryDisk(), MemoryMap()
-        store = on_seams(disk, table)
+        store = open_store_on(disk, table)
         publish(store)
         handles = [counter(store, f"c{number}")[0] for number in range(7)]
         for handle in handles[:5]:
@@ -136,7 +136,7 @@ def test_half_applied_write_is_not_checkpointed(way: str, end: str) -> None:
     refused = 0
     for point in range(100):
         disk, table = SlowDisk(), MemoryMap()
-        store = on_seams(disk, table)
+        store = open_store_on(disk, table)
         publish(store)
         for number in range(260):
             store.transact("default", lambda txn, number=number: add(txn, "s", number % 4))
@@ -150,8 +150,8 @@ def test_half_applied_write_is_not_checkpointed(way: str, end: str) -> None:
             with suppress(JournalFailed):
                 store.transact("default", lambda txn: add(txn, "s", 5))
             store.abandon()
-        store = on_seams(disk.cut_power() if end == "close" else disk, table)
-        check_inner(store)
+        store = open_store_on(disk.cut_power() if end == "close" else disk, table)
+        check_invariants(store)
         rows = rows_of(store)
         assert len(rows) >= 4 and (element("s", 8) in rows) == (element("s", 9) in rows)
     assert refused
@@ -161,12 +161,12 @@ def test_half_applied_write_is_not_checkpointed(way: str, end: str) -> None:
 def test_batch_applied_on_retry_is_visible_to_scans() -> None:
     """If the list of new keys cannot grow, the retry must not assume that the row's key is already in it."""
     for point in range(90):
-        store = on_seams(MemoryDisk(), MemoryMap())
+        store = open_store_on(MemoryDisk(), MemoryMap())
         publish(store)
         for number in range(4):  # the initial capacity of that list
             store.transact("default", lambda txn, number=number: add(txn, "s", number))
         without_memory(point, 1, partial(store.transact, "default", lambda txn: add(txn, "s", 4)))
-        check_inner(store)
+        check_invariants(store)
         store.abandon()
 
 
@@ -174,7 +174,7 @@ def test_sync_finishes_despite_a_memory_error_at_its_end() -> None:
     """Otherwise the next sync, and close, would wait for it forever."""
     for point in range(20):
         disk = SlowDisk()
-        store = on_seams(disk, MemoryMap())
+        store = open_store_on(disk, MemoryMap())
         store.transact("default", lambda txn: add(txn, "s", 1))
         disk.meanwhile = lambda point=point: testing.set_nomemory(point, point + 20)
         with suppress(MemoryError):
@@ -193,7 +193,7 @@ def test_memory_error_never_collects_a_row_without_raising_the_gc_horizon() -> N
     """Otherwise a peer that missed the deletion would not do a full resync, and would resurrect the row."""
     for point in range(200):
         disk, table = MemoryDisk(), MemoryMap()
-        store = on_seams(disk, table)
+        store = open_store_on(disk, table)
         publish(store)
         store.transact("default", lambda txn: [add(txn, "s", item) for item in range(6)])
         store.transact("default", lambda txn: [remove(txn, "s", item) for item in range(4)])
@@ -201,7 +201,7 @@ def test_memory_error_never_collects_a_row_without_raising_the_gc_horizon() -> N
         with suppress(JournalFailed):
             store.checkpoint()
         store.abandon()
-        store = on_seams(disk, table)
+        store = open_store_on(disk, table)
         assert len(rows_of(store)) == 6 or store.buckets.floor("default")
         store.abandon()
 
@@ -224,7 +224,7 @@ def test_memory_error_while_applying_remote_data_reuses_no_dot(take: Callable[..
                 store.transact("default", lambda txn: add(txn, "s", 6))
             store.installer.finish_interrupted()
             state = store.identity.cluster(), state_of(store)
-            check_inner(store)
+            check_invariants(store)
             store.abandon()
-            again = on_seams(disk, table, new_cluster=True)
+            again = open_store_on(disk, table, new_cluster=True)
             assert (again.identity.cluster(), state_of(again)) == state, point

@@ -30,17 +30,17 @@ from crdtsync.storage.txn import Txn
 from tests.storage.helpers import (
     NOW,
     add,
-    check_inner,
+    check_invariants,
     config,
     element,
     increment,
-    met_in,
     publish,
     register,
     remove,
     requests_of,
     reset,
     rows_of,
+    run_scenarios,
     set_register,
 )
 from tests.storage.test_runs import Backend
@@ -155,7 +155,7 @@ class World:
         self.coverage["writes lost"] += found != history.states[-1]
         for bucket in BUCKETS:
             if self.store.buckets.get(bucket) is not None:
-                check_inner(self.store, bucket)
+                check_invariants(self.store, bucket)
         self.history = History(found)
 
     def end(self, power: bool) -> None:
@@ -334,7 +334,7 @@ def _quiet() -> Iterator[None]:
 
 
 def test_random_crashes_recover_a_valid_state() -> None:
-    coverage = met_in(run_scenario, range(200))
+    coverage = run_scenarios(run_scenario, range(200))
     wanted = (
         "DiskFull", "JournalFailed", "TableFailed", "meanwhile", "collected", "closed", "power cuts", "kills",
         "ends at a start", "writes lost",
@@ -345,4 +345,4 @@ def test_random_crashes_recover_a_valid_state() -> None:
 @pytest.mark.long
 @pytest.mark.timeout(0)
 def test_random_crashes_recover_a_valid_state_over_many_seeds() -> None:
-    met_in(run_scenario, range(200, 20_200))
+    run_scenarios(run_scenario, range(200, 20_200))

@@ -18,8 +18,8 @@ from tests.storage.helpers import (
     add,
     batch,
     begin_segment,
-    check_inner,
-    on_seams,
+    check_invariants,
+    open_store_on,
     requests_of,
     rows_of,
     set_register,
@@ -41,7 +41,7 @@ def copy_of(disk: MemoryDisk, table: MemoryMap) -> tuple[MemoryDisk, MemoryMap]:
 def write_wal(synced: bool, count: int = 6) -> tuple[MemoryDisk, MemoryMap, list[object]]:
     """Return a disk whose WAL holds `count` transactions, its table, and the state before and after each."""
     disk, table, rng = MemoryDisk(), MemoryMap(), random.Random(2)
-    store = on_seams(disk, table, segment_bytes=SMALL)
+    store = open_store_on(disk, table, segment_bytes=SMALL)
     states = [full_state_of(store)]
     for turn in range(count):
         if turn % 2:
@@ -102,10 +102,10 @@ def test_wal_with_any_byte_flipped_recovers_a_prefix(synced: bool) -> None:
 def opens_to_a_prefix(disk: MemoryDisk, table: MemoryMap, states: list[object], synced: bool) -> bool:
     """Check that the store recovers to one of `states`. Return whether data was lost or corruption was reported."""
     try:
-        store = on_seams(disk, table, segment_bytes=SMALL)
+        store = open_store_on(disk, table, segment_bytes=SMALL)
     except StoreDamaged as error:
         assert "Journal" in str(error) or "journal" in str(error)
-        accepted = on_seams(disk, table, segment_bytes=SMALL, accept_damage=True)
+        accepted = open_store_on(disk, table, segment_bytes=SMALL, accept_damage=True)
         assert full_state_of(accepted) in states
         assert accepted.counters["damage_accepted"] == 1
         accepted.transact("default", lambda txn: add(txn, "after", 1))
@@ -115,7 +115,7 @@ def opens_to_a_prefix(disk: MemoryDisk, table: MemoryMap, states: list[object], 
     if synced:
         assert state == states[-1], "a synced record was silently lost"
     store.transact("default", lambda txn: add(txn, "after", 1))
-    again = on_seams(disk, table, segment_bytes=SMALL)
+    again = open_store_on(disk, table, segment_bytes=SMALL)
     assert len(rows_of(again)) == len(rows_of(store))
     return state != states[-1]
 
@@ -126,7 +126,7 @@ def test_missing_segment_is_corruption() -> None:
         cut, rows = copy_of(disk, table)
         if any(cut.files.pop(name)):
             with pytest.raises(StoreDamaged):
-                on_seams(cut, rows, segment_bytes=SMALL)
+                open_store_on(cut, rows, segment_bytes=SMALL)
 
 
 def test_half_written_segment_header_marks_the_end_of_the_wal() -> None:
@@ -151,7 +151,7 @@ def prepared(segment: bytearray, size: int) -> bytearray:
 def test_lost_first_sector_is_corruption_unless_the_segment_was_never_synced() -> None:
     """A power cut leaves the sector in its preallocated state, whereas a disk that lost it returns zeros."""
     disk, table = MemoryDisk(), MemoryMap()
-    store = on_seams(disk, table, segment_bytes=SMALL)
+    store = open_store_on(disk, table, segment_bytes=SMALL)
     begin_segment(store)
     store.transact("default", lambda txn: set_register(txn, "r", "x" * SECTOR))
     store.wal.journal.prepare()
@@ -161,16 +161,16 @@ def test_lost_first_sector_is_corruption_unless_the_segment_was_never_synced() -
         lost, rows = copy_of(disk, table)
         lost.files[name][:SECTOR] = bytes(SECTOR)
         with pytest.raises(StoreDamaged, match=f"{name}, offset 0"):
-            on_seams(lost, rows, segment_bytes=SMALL)
+            open_store_on(lost, rows, segment_bytes=SMALL)
     disk.files[last] = prepared(disk.files[last], SECTOR)
     assert any(disk.files[last][SECTOR:])
-    assert rows_of(on_seams(disk, table, segment_bytes=SMALL))
+    assert rows_of(open_store_on(disk, table, segment_bytes=SMALL))
 
 
 def test_lone_spare_segment_of_wal_format_4_is_treated_as_unused() -> None:
     """A sync failed and close checkpointed everything, so only the all-zero spare is left. The store must open."""
     disk, table = BadDisk(), MemoryMap()
-    store = on_seams(disk, table, segment_bytes=SMALL)
+    store = open_store_on(disk, table, segment_bytes=SMALL)
     store.transact("default", lambda txn: add(txn, "s", 1))
     store.wal.journal.prepare()
     with pytest.MonkeyPatch.context() as patched, pytest.raises(JournalFailed):
@@ -180,31 +180,31 @@ def test_lone_spare_segment_of_wal_format_4_is_treated_as_unused() -> None:
     store.close()
     (unused,) = disk.files
     disk.files[unused] = bytearray(SMALL)
-    store = on_seams(disk, table, segment_bytes=SMALL)
+    store = open_store_on(disk, table, segment_bytes=SMALL)
     assert state_of(store) == before
     store.abandon()
     (last,) = disk.files
     disk.files[last] = bytearray(SMALL)
     with pytest.raises(StoreDamaged, match=f"{last}, offset {HEADER_SIZE}"):
-        on_seams(disk, table, segment_bytes=SMALL)
+        open_store_on(disk, table, segment_bytes=SMALL)
 
 
 def test_segment_of_another_store_is_corruption() -> None:
     disk, table, _ = write_wal(synced=True)
     other, other_table = MemoryDisk(), MemoryMap()
-    stranger = on_seams(other, other_table, seed=5, segment_bytes=SMALL)
+    stranger = open_store_on(other, other_table, seed=5, segment_bytes=SMALL)
     stranger.transact("default", lambda txn: add(txn, "s", 1))
     name = segment_name(2)
     disk.files[name] = other.files[name]
     with pytest.raises(StoreDamaged, match="another store"):
-        on_seams(disk, table, segment_bytes=SMALL)
+        open_store_on(disk, table, segment_bytes=SMALL)
 
 
 def test_wal_without_its_table_is_corruption() -> None:
     disk, _, _ = write_wal(synced=True)
     with pytest.raises(StoreDamaged):
-        on_seams(disk, MemoryMap(), segment_bytes=SMALL)
-    store = on_seams(disk, MemoryMap(), segment_bytes=SMALL, accept_damage=True)
+        open_store_on(disk, MemoryMap(), segment_bytes=SMALL)
+    store = open_store_on(disk, MemoryMap(), segment_bytes=SMALL, accept_damage=True)
     assert any(name.endswith(".damaged") for name in disk.list())
     assert rows_of(store) == {}
 
@@ -214,13 +214,13 @@ def test_corrupt_segments_are_quarantined_unchanged() -> None:
     name = sorted(disk.files)[0]
     disk.files[name][100] ^= 1
     kept = bytes(disk.files[name])
-    on_seams(disk, table, segment_bytes=SMALL, accept_damage=True)
+    open_store_on(disk, table, segment_bytes=SMALL, accept_damage=True)
     assert disk.files[f"{name}.damaged"] == kept
 
 
 def test_record_group_larger_than_a_segment_is_atomic() -> None:
     disk, table = MemoryDisk(), MemoryMap()
-    store = on_seams(disk, table, segment_bytes=SMALL)
+    store = open_store_on(disk, table, segment_bytes=SMALL)
     store.transact("default", lambda txn: add(txn, "s", 0))
     small = state_of(store)
     store.transact("default", lambda txn: set_register(txn, "r", "x" * (5 * SMALL)))
@@ -235,10 +235,10 @@ def test_record_group_larger_than_a_segment_is_atomic() -> None:
             for later in sorted(cut.files):
                 if later > name:
                     cut.files[later] = prepared(cut.files[later], SMALL)
-            found = state_of(on_seams(cut, rows, segment_bytes=SMALL))
+            found = state_of(open_store_on(cut, rows, segment_bytes=SMALL))
             assert found in (small, complete) or not found[0]
             seen.add(found == complete)
-    assert state_of(on_seams(disk, table, segment_bytes=SMALL)) == complete
+    assert state_of(open_store_on(disk, table, segment_bytes=SMALL)) == complete
     assert False in seen
 
 
@@ -246,14 +246,14 @@ def test_payload_over_the_record_size_limit_is_split_into_a_group(monkeypatch: p
     """The length field has 29 bits. In a segment over 512 MiB, a longer record would silently truncate the WAL."""
     monkeypatch.setattr(journal, "LENGTH", 100)
     disk, table = MemoryDisk(), MemoryMap()
-    store = on_seams(disk, table)
+    store = open_store_on(disk, table)
     store.transact("default", lambda txn: add(txn, "s", 0))
     before = store.wal.last_record
     store.transact("default", lambda txn: set_register(txn, "r", "x" * 250))
     assert store.wal.last_record == before + 3
     complete = state_of(store)
     store.abandon()
-    assert state_of(on_seams(disk, table)) == complete
+    assert state_of(open_store_on(disk, table)) == complete
 
 
 class BadSegment(MemorySegment):
@@ -274,7 +274,7 @@ class BadDisk(MemoryDisk):
 
 def test_a_failed_sync_stops_writes_until_reopened() -> None:
     disk, table = BadDisk(), MemoryMap()
-    store = on_seams(disk, table)
+    store = open_store_on(disk, table)
     store.transact("default", lambda txn: add(txn, "s", 1))
     record = store.wal.last_record
     BadDisk.broken = True
@@ -295,7 +295,7 @@ def test_a_failed_sync_stops_writes_until_reopened() -> None:
     assert len(rows_of(store)) == 1
     assert store.counters["journal_failed"] >= 3
     store.abandon()
-    store = on_seams(disk, table)
+    store = open_store_on(disk, table)
     store.transact("default", lambda txn: add(txn, "s", 2))
     assert len(rows_of(store)) == 2
 
@@ -303,7 +303,7 @@ def test_a_failed_sync_stops_writes_until_reopened() -> None:
 def test_a_crash_between_any_two_steps_of_a_checkpoint_loses_nothing() -> None:
     """Whether or not the table commit completed, the WAL is still there."""
     disk, table, rng = MemoryDisk(), MemoryMap(), random.Random(8)
-    store = on_seams(disk, table, segment_bytes=SMALL)
+    store = open_store_on(disk, table, segment_bytes=SMALL)
     for _ in range(30):
         batch(store, rng)
     before, early = state_of(store), copy_of(disk, table)
@@ -311,9 +311,9 @@ def test_a_crash_between_any_two_steps_of_a_checkpoint_loses_nothing() -> None:
     store.checkpoint()
     late = segments, copy_of(disk, table)[1]
     for files, rows in (early, late, (disk, table)):
-        found = on_seams(files, rows, segment_bytes=SMALL)
+        found = open_store_on(files, rows, segment_bytes=SMALL)
         assert state_of(found) == before
-        check_inner(found)
+        check_invariants(found)
 
 
 def test_failed_checkpoint_is_retried_and_loses_nothing() -> None:
@@ -326,7 +326,7 @@ def test_failed_checkpoint_is_retried_and_loses_nothing() -> None:
             super().commit(changes)
 
     disk, table, rng = MemoryDisk(), FailingMap(), random.Random(4)
-    store = on_seams(disk, table, segment_bytes=SMALL)
+    store = open_store_on(disk, table, segment_bytes=SMALL)
     for turn in range(6):
         batch(store, rng)
         store.transact("default", lambda txn, turn=turn: add(txn, "turn", turn))
@@ -334,11 +334,11 @@ def test_failed_checkpoint_is_retried_and_loses_nothing() -> None:
         if table.refuse:
             with pytest.raises(CrdtsyncError):
                 store.checkpoint()
-            check_inner(store)
+            check_invariants(store)
         else:
             store.checkpoint()
         crashed = copy_of(disk, table)
-        assert state_of(on_seams(*crashed, segment_bytes=SMALL)) == state_of(store)
-    check_inner(store)
+        assert state_of(open_store_on(*crashed, segment_bytes=SMALL)) == state_of(store)
+    check_invariants(store)
     assert store.counters["table_failed"] == 4
     assert not any(bucket.frozen for bucket in store.core.numbered.values())

@@ -20,11 +20,11 @@ from tests.storage.helpers import (
     PART,
     add,
     bucket_of,
-    check_inner,
+    check_invariants,
     delta_chunks,
     element,
-    on_seams,
     open_store,
+    open_store_on,
     publish,
     pull,
     remove,
@@ -36,7 +36,7 @@ SLICE = 3
 
 def diverged_pair(disk: MemoryDisk, table: MemoryMap) -> tuple[Store, Store]:
     """Return a store that will resync and the member that it copies from. Each has rows that the other lacks."""
-    old, member = on_seams(disk, table, name="old", slice_rows=SLICE), open_store(seed=2, name="member")
+    old, member = open_store_on(disk, table, name="old", slice_rows=SLICE), open_store(seed=2, name="member")
     publish(old, member)
     old.transact("default", lambda txn: [add(txn, "s", n) for n in range(10)])
     pull(member, old)
@@ -47,7 +47,7 @@ def diverged_pair(disk: MemoryDisk, table: MemoryMap) -> tuple[Store, Store]:
 
 
 def reopen(disk: MemoryDisk, table: MemoryMap) -> Store:
-    return on_seams(disk, table, seed=9, name="old", slice_rows=SLICE)
+    return open_store_on(disk, table, seed=9, name="old", slice_rows=SLICE)
 
 
 def resync_from(old: Store, member: Store, scan_clock: dict[int, int] | None = None) -> ApplyResult:
@@ -99,12 +99,12 @@ def test_old_bucket_is_readable_until_the_new_one_replaces_it(monkeypatch: pytes
     assert notified >= UNSENT | set(rows_of(member)), "listeners are also notified of removed rows"
     old.transact("default", lambda txn: add(txn, "s", 9))
     assert old.identity.actor() not in (0, first)
-    check_inner(old)
+    check_invariants(old)
     while old.checkpoint():
         pass
     old.close()
     old = reopen(disk, table)
-    check_inner(old)
+    check_invariants(old)
     assert len(rows_of(old)) == len(rows_of(member))
     assert len({key[:4] for key in table.database(ROWS)}) == 1
 
@@ -155,7 +155,7 @@ def test_a_crash_leaves_the_old_state_or_the_new_one_with_its_rescue_file(
             assert resync_from(old, member).rescued == 7
         assert bucket_of(old).digest() == bucket_of(member).digest()
         assert rescued(disk) == UNSENT and len([name for name in disk.list() if name.startswith("rescue")]) == 1
-        check_inner(old)
+        check_invariants(old)
         if states[-1] == "all of it":
             break
     assert states[0] == "old" and "new" in states and states[-1] == "all of it"
@@ -176,7 +176,7 @@ def test_corrupt_bucket_is_replaced_without_rescuing_quarantined_rows() -> None:
     assert resync_from(old, member).rescued == 6
     assert not old.buckets.damaged("default")
     assert rescued(disk) == UNSENT - {element("unsent", 3)}
-    check_inner(old)
+    check_invariants(old)
 
 
 def test_write_to_a_bucket_awaiting_resync_is_rescued(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -241,7 +241,7 @@ def test_recovery_does_not_finish_a_resync_with_the_state_of_a_failed_attempt() 
     back = reopen(disk, table)
     for image in rows_of(back).values():
         assert all(seq <= bucket_of(back).clock.get(actor, 0) for actor, seq in row_context(image))
-    check_inner(back)
+    check_invariants(back)
     resync_from(back, member)
     assert back.buckets.clock("default") == member.buckets.clock("default")
-    check_inner(back)
+    check_invariants(back)

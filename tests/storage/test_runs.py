@@ -26,7 +26,7 @@ from crdtsync.storage.wal import framing
 from crdtsync.storage.wal.disk import MemoryDisk
 from crdtsync.storage.wal.mmap_disk import MappedDisk, PlainDisk
 from tests.laws import implementations
-from tests.storage.helpers import add, check_inner, element, increment, on_seams, open_store, state_of
+from tests.storage.helpers import add, check_invariants, element, increment, open_store, open_store_on, state_of
 from tests.storage.test_damage import damaged_pair
 
 COMPILED = pytest.mark.skipif(kernels.IMPLEMENTATION == "pure", reason="the pure kernels have no fast path")
@@ -117,7 +117,7 @@ def test_compiled_crc_matches_zlib() -> None:
 
 def store_with_open_run(disk: MemoryDisk, table: MemoryMap, steps: int) -> tuple[Store, int]:
     """Increment a counter `steps` times, leaving its run open. Return the store and the offset of the run's slots."""
-    store = on_seams(disk, table)
+    store = open_store_on(disk, table)
     handle, _ = counter(store)
     for _ in range(steps):
         handle.increment()
@@ -160,9 +160,9 @@ def test_step_torn_at_any_byte_recovers_the_previous_step() -> None:
             torn = copy_disk(before)
             torn.files[name][start : start + copied_bytes] = after[start : start + copied_bytes]
             expected = steps + 1 if torn.files[name] == after else steps
-            again = on_seams(torn, copy_table(table), seed=2)
+            again = open_store_on(torn, copy_table(table), seed=2)
             assert value(again) == expected, copied_bytes
-            check_inner(again)
+            check_invariants(again)
             again.abandon()
         store.abandon()
 
@@ -174,15 +174,15 @@ def test_run_without_a_valid_step_is_a_torn_tail_or_corruption() -> None:
     name = max(name for name in disk.files if name.startswith("segment-"))
     lost = copy_disk(disk)
     lost.files[name][slots : slots + SLOTS_SIZE] = bytes(SLOTS_SIZE)
-    again = on_seams(lost, copy_table(table), seed=2)
+    again = open_store_on(lost, copy_table(table), seed=2)
     assert value(again) < 9
-    check_inner(again)
+    check_invariants(again)
     again.abandon()
     store.flush()
     corrupted = copy_disk(disk)
     corrupted.files[name][slots : slots + SLOTS_SIZE] = bytes(SLOTS_SIZE)
     with pytest.raises(StoreDamaged, match="no step that passes its checksum"):
-        on_seams(corrupted, copy_table(table), seed=3)
+        open_store_on(corrupted, copy_table(table), seed=3)
 
 
 @COMPILED
@@ -197,16 +197,16 @@ def test_records_after_a_run_are_lost_with_its_last_step(steps: int) -> None:
     name = next(name for name, data in disk.files.items() if data != before.files[name])
     cut = copy_disk(disk)
     cut.files[name][slots : slots + SLOTS_SIZE] = before.files[name][slots : slots + SLOTS_SIZE]
-    again = on_seams(cut, copy_table(table), seed=2)
+    again = open_store_on(cut, copy_table(table), seed=2)
     assert value(again) == steps and sum(again.buckets.clock("default").values()) == steps
-    check_inner(again)
+    check_invariants(again)
     again.abandon()
     store.flush()
     store.transact("default", add_element)  # a record that proves the earlier ones were synced
     corrupted = copy_disk(disk)
     corrupted.files[name][slots : slots + SLOTS_SIZE] = before.files[name][slots : slots + SLOTS_SIZE]
     with pytest.raises(StoreDamaged, match="fails its checksum"):
-        on_seams(corrupted, copy_table(table), seed=3)
+        open_store_on(corrupted, copy_table(table), seed=3)
 
 
 @COMPILED
@@ -231,13 +231,13 @@ def test_bit_flip_in_a_synced_run_is_corruption_unless_the_last_step_is_confirme
             flipped.files[name][slots + at] ^= 1 << at % 8
             if what == "damage":
                 with pytest.raises(StoreDamaged, match=f"{name}, offset .* (slot of the run|fails its checksum)"):
-                    on_seams(copy_disk(flipped), copy_table(table), seed=2)
-                again = on_seams(flipped, copy_table(table), seed=3, accept_damage=True)
+                    open_store_on(copy_disk(flipped), copy_table(table), seed=2)
+                again = open_store_on(flipped, copy_table(table), seed=3, accept_damage=True)
                 assert again.counters["damage_accepted"] == 1 and f"{name}.damaged" in flipped.files
             else:
-                again = on_seams(flipped, copy_table(table), seed=4)
+                again = open_store_on(flipped, copy_table(table), seed=4)
             assert value(again) == steps - (newer and what != "harmless")
-            check_inner(again)
+            check_invariants(again)
             again.abandon()
 
 
@@ -254,7 +254,7 @@ def test_zeroed_slot_is_not_mistaken_for_an_empty_one(steps: int, slot: int) -> 
     at = slots + slot * SLOT.size
     disk.files[name][at : at + SLOT.size] = bytes(SLOT.size)
     with pytest.raises(StoreDamaged, match="slot of the run"):
-        on_seams(disk, table, seed=2)
+        open_store_on(disk, table, seed=2)
 
 
 @COMPILED
@@ -269,7 +269,7 @@ def test_empty_slots_and_segments_of_wal_format_4_are_not_corruption(monkeypatch
     last, unused = sorted(disk.files)[-2:]
     disk.files[last][slots + SLOT.size : slots + SLOTS_SIZE] = bytes(SLOT.size)
     disk.files[unused] = bytearray(len(disk.files[unused]))
-    assert value(on_seams(disk, table, seed=2)) == 3
+    assert value(open_store_on(disk, table, seed=2)) == 3
 
 
 @COMPILED
@@ -286,11 +286,11 @@ def test_discarded_step_stays_discarded_if_recovery_is_interrupted(
     disk.files[name][slots + SLOT.size] ^= 1
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
         patch.setattr(Store, "checkpoint", raise_interrupt)
-        on_seams(disk, table, seed=2, accept_damage=synced)
+        open_store_on(disk, table, seed=2, accept_damage=synced)
     assert max(name for name in disk.files if name.startswith("segment-")) > name
-    again = on_seams(disk, table, seed=3)
+    again = open_store_on(disk, table, seed=3)
     assert value(again) == 5
-    check_inner(again)
+    check_invariants(again)
 
 
 def raise_interrupt(store: Store) -> None:
@@ -311,7 +311,7 @@ def test_synced_or_checkpointed_run_is_not_overwritten() -> None:
             handle.increment()
         written = bytes(disk.files[name][: len(frozen)])
         assert written[80:] == frozen[80:]  # the header changes, since it records the synced position
-    again = on_seams(copy_disk(disk), copy_table(table), seed=2)
+    again = open_store_on(copy_disk(disk), copy_table(table), seed=2)
     assert value(again) == value(store) == 15
 
 
@@ -367,18 +367,18 @@ def test_fast_path_matches_the_slow_path(seed: int, tmp_path: Path) -> None:
             for bucket in fast.core.named.values():
                 bucket.cache.clear()  # so that the next writes read from the table
         elif what == 2 and fast.core.named:
-            check_inner(fast)
+            check_invariants(fast)
         elif what == 3:
             assert state_of(fast) == state_of(slow)
     assert state_of(fast) == state_of(slow)
-    check_inner(fast)
+    check_invariants(fast)
     if seed % 4 == 3:
         assert set(notified) == set(dict(fast.core.named["default"].all_rows()))
     if seed % 3:
         fast.abandon()  # like kill -9
         again = open_store(tmp_path / "short", **settings)
         assert state_of(again) == state_of(slow)
-        check_inner(again)
+        check_invariants(again)
 
 
 @COMPILED
@@ -426,7 +426,7 @@ def test_interleaved_write_is_ordered_after_earlier_increments(tmp_path: Path) -
     store.abandon()
     again = open_store(tmp_path / "s")
     assert value(again) == 200 and value(again, "other") == 25
-    check_inner(again)
+    check_invariants(again)
 
 
 def add_element(txn: Any) -> None:
@@ -455,4 +455,4 @@ def test_write_from_a_listener_closes_the_current_run(tmp_path: Path) -> None:
     store.abandon()
     again = open_store(tmp_path / "s")
     assert value(again) == 30 and value(again, "other") == seen
-    check_inner(again)
+    check_invariants(again)

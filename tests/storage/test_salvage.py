@@ -16,7 +16,7 @@ from crdtsync.storage.store import Store
 from tests.storage.helpers import (
     add,
     bucket_of,
-    check_inner,
+    check_invariants,
     open_store,
     overwrite_page,
     publish,
@@ -72,7 +72,7 @@ def test_readable_rows_are_kept_whichever_page_is_lost(tmp_path: Path) -> None:
         else:
             outcomes["whole"] += 1
             assert state_of(store) == expected
-            check_inner(store)
+            check_invariants(store)
         found = {}
         for key in rows:
             try:
@@ -139,9 +139,9 @@ def test_lost_rows_listed_in_the_event_log_are_repaired_from_a_peer(tmp_path: Pa
     repair(store, peer)
     assert not store.buckets.damaged("default")
     assert rows_of(store) == rows
-    check_inner(store)
+    check_invariants(store)
     store.checkpoint()
-    check_inner(store)
+    check_invariants(store)
     store.close()
     report = check(tmp_path / "s")
     assert report.ok, report.lines()
@@ -169,7 +169,7 @@ def test_unpublished_store_continues_with_the_remaining_rows(tmp_path: Path) -> 
     assert store.counters["rows_forgotten"] == len(rows) - len(left)
     assert not store.buckets.damaged("default")
     store.transact("default", lambda txn: add(txn, "s", "element 200"))
-    check_inner(store)
+    check_invariants(store)
     store.checkpoint()
     store.close()
     assert check(tmp_path / "s").ok

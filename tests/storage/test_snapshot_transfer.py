@@ -22,11 +22,11 @@ from tests.storage.helpers import (
     add,
     batch,
     bucket_of,
-    check_inner,
+    check_invariants,
     delta_chunks,
     increment,
-    on_seams,
     open_store,
+    open_store_on,
     publish,
     pull,
     recomputed_digest,
@@ -79,7 +79,7 @@ def test_transfer_survives_crashes_writes_and_a_change_of_sender(seed: int, empt
     publish(second)
     pull(second, first)
     seam = MemoryDisk(), MemoryMap()
-    reader = on_seams(*seam, seed=50 + seed, name="r", checkpoint_bytes=rng.choice([1, 1 << 20]))
+    reader = open_store_on(*seam, seed=50 + seed, name="r", checkpoint_bytes=rng.choice([1, 1 << 20]))
     publish(reader)
     if not empty:
         reader.transact("default", lambda txn: [add(txn, "mine", n) for n in range(5)])
@@ -92,7 +92,7 @@ def test_transfer_survives_crashes_writes_and_a_change_of_sender(seed: int, empt
         assert reader.staging.progress("default") == (t0, after)
         if rng.random() < 0.3:
             reader.abandon()
-            reader = on_seams(*seam, seed=rng.randrange(10**6), name="r")
+            reader = open_store_on(*seam, seed=rng.randrange(10**6), name="r")
             assert reader.staging.progress("default") == (t0, after)
         batch(first, rng)
         if not after:
@@ -106,19 +106,19 @@ def test_transfer_survives_crashes_writes_and_a_change_of_sender(seed: int, empt
         pull(first, reader)
     assert reader.buckets.clock("default") == first.buckets.clock("default")
     assert bucket_of(reader).digest() == bucket_of(first).digest() == recomputed_digest(reader)
-    check_inner(reader)
+    check_invariants(reader)
     while any(bucket.state == 2 for bucket in reader.core.numbered.values()):
         reader.checkpoint()
     reader.abandon()
-    reader = on_seams(*seam, seed=77, name="r")
+    reader = open_store_on(*seam, seed=77, name="r")
     assert bucket_of(reader).digest() == bucket_of(first).digest()
-    check_inner(reader)
+    check_invariants(reader)
 
 
 def test_recovery_installs_a_completely_staged_snapshot() -> None:
     for empty in (True, False):
         server, seam = server_with(30), (MemoryDisk(), MemoryMap())
-        reader = on_seams(*seam, seed=4, name="r")
+        reader = open_store_on(*seam, seed=4, name="r")
         publish(reader)
         if not empty:
             reader.transact("default", lambda txn: add(txn, "mine", 1))
@@ -126,11 +126,11 @@ def test_recovery_installs_a_completely_staged_snapshot() -> None:
         reader.staging.add("default", server.buckets.clock("default"), reader.applier.decode("default", part), after)
         reader.installer._install = lambda hidden, reader=reader: reader.abandon()  # type: ignore[assignment,method-assign]
         finish(reader, server, server.buckets.clock("default"))
-        reader = on_seams(*seam, seed=5, name="r")
+        reader = open_store_on(*seam, seed=5, name="r")
         assert reader.staging.progress("default") is None
         assert covers(reader.buckets.clock("default"), server.buckets.clock("default"))
         assert len(rows_of(reader)) == len(rows_of(server)) + (not empty)
-        check_inner(reader)
+        check_invariants(reader)
 
 
 def test_retried_install_applies_changes_to_rows_that_only_the_bucket_has(
@@ -153,7 +153,7 @@ def test_retried_install_applies_changes_to_rows_that_only_the_bucket_has(
     finish(reader, server, join(t0, reader.buckets.clock("default")))
     assert covers(reader.buckets.clock("default"), server.buckets.clock("default"))
     assert bucket_of(reader).digest() == bucket_of(server).digest()
-    check_inner(reader)
+    check_invariants(reader)
 
 
 def test_snapshot_with_lost_events_is_dropped() -> None:
@@ -311,7 +311,7 @@ def test_sync_started_before_the_bucket_swap_does_not_make_it_durable(
 def test_corruption_in_a_partly_staged_chunk_restarts_the_transfer() -> None:
     """A power cut leaves some slices of a chunk. The chunk is resent, over a row that has since been corrupted."""
     seam = MemoryDisk(), MemoryMap()
-    server, reader = server_with(40), on_seams(*seam, seed=2, name="r", slice_rows=10)
+    server, reader = server_with(40), open_store_on(*seam, seed=2, name="r", slice_rows=10)
     publish(reader)
     part, cursor = server.deltas.scan("default", b"", PART)
     t0 = server.buckets.clock("default")
@@ -327,7 +327,7 @@ def test_corruption_in_a_partly_staged_chunk_restarts_the_transfer() -> None:
     rows = seam[1].database("rows")
     key = next(iter(rows))
     rows[key] = rows[key][:-1] + bytes([rows[key][-1] ^ 1])
-    reader = on_seams(*seam, seed=3, name="r")
+    reader = open_store_on(*seam, seed=3, name="r")
     with pytest.raises(RowDamaged):
         reader.staging.add("default", t0, reader.applier.decode("default", part), cursor)
     assert reader.staging.progress("default") is None

@@ -17,11 +17,11 @@ from tests.storage.helpers import (
     add,
     batch,
     bucket_of,
-    check_inner,
+    check_invariants,
     element,
     increment,
-    on_seams,
     open_store,
+    open_store_on,
     register,
     rows_of,
     set_register,
@@ -35,7 +35,7 @@ def test_transaction_is_applied_atomically_and_numbered() -> None:
     assert store.buckets.clock("default") == {0: 5}
     assert store.buckets.names() == ["default"]
     assert len(rows_of(store)) == 5
-    check_inner(store)
+    check_invariants(store)
 
 
 def test_returned_version_vector_is_immutable_and_the_next_is_current() -> None:
@@ -67,7 +67,7 @@ def test_transaction_reads_its_own_writes() -> None:
 
     store.transact("default", ops)
     assert store.buckets.clock("default") == {0: 4}
-    check_inner(store)
+    check_invariants(store)
 
 
 def test_exception_rolls_back_the_transaction() -> None:
@@ -143,7 +143,7 @@ def test_checkpoint_changes_no_visible_state() -> None:
     assert not store.checkpoint()
     assert (state_of(store), state_of(store, "second"), store.buckets.digest()) == before
     for name in ("default", "second"):
-        check_inner(store, name)
+        check_invariants(store, name)
     assert bucket_of(store).rows == len(rows_of(store))
 
 
@@ -174,13 +174,13 @@ def test_store_matches_a_dict_model_across_checkpoints_and_restarts(seed: int, t
             assert bucket_of(store).get(key) == model[key]
     assert rows_of(store) == model
     if model:
-        check_inner(store)
+        check_invariants(store)
     store.close()
 
 
 def test_scans_are_sorted_merged_and_limited_across_memtables_and_the_table() -> None:
     disk, table = MemoryDisk(), MemoryMap()
-    store, keys = on_seams(disk, table), set()
+    store, keys = open_store_on(disk, table), set()
     rng = random.Random(3)
     for _ in range(6):
         for item in rng.sample(range(200), 30):
@@ -226,7 +226,7 @@ def test_long_keys_keep_their_order_and_round_trip(tmp_path: Path) -> None:
         found += rows
         after = rows[-1][0]
     assert dict(found) == expected
-    check_inner(store)
+    check_invariants(store)
     store.close()
 
 

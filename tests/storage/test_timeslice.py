@@ -27,11 +27,11 @@ from tests.storage.helpers import (
     PART,
     add,
     bucket_of,
-    check_inner,
+    check_invariants,
     element,
     increment,
-    on_seams,
     open_store,
+    open_store_on,
     publish,
     pull,
     random_op,
@@ -56,7 +56,7 @@ def in_thread(run: Any) -> None:
 def staged(*mine: int, seam: tuple[MemoryDisk, MemoryMap] | None = None) -> tuple[Store, Store]:
     """Return a server with 100 elements, and a reader with the elements `mine` and the server's snapshot staged."""
     server = open_store(seed=1, name="s")
-    reader = on_seams(*(seam or (MemoryDisk(), MemoryMap())), seed=2, name="r", slice_rows=SLICE)
+    reader = open_store_on(*(seam or (MemoryDisk(), MemoryMap())), seed=2, name="r", slice_rows=SLICE)
     publish(server, reader)
     for start in range(0, 100, 20):
         server.transact("default", lambda txn, start=start: [add(txn, "s", start + n) for n in range(20)])  # type: ignore[misc]
@@ -105,7 +105,7 @@ def test_writers_run_between_the_slices_of_a_snapshot_install(
     assert covers(reader.buckets.clock("default"), join(before, server.buckets.clock("default")))
     assert notified >= set(rows_of(server)) - expected, "listeners are notified of every new row"
     assert bucket_of(reader).notified_clock is None
-    check_inner(reader)
+    check_invariants(reader)
     pull(server, reader)
     assert bucket_of(server).digest() == bucket_of(reader).digest() == recomputed_digest(server)
 
@@ -167,7 +167,7 @@ def test_delta_is_read_from_one_state_while_writes_continue(monkeypatch: pytest.
     assert all(part.beyond(answer.target) < 0 for part in parts)
     reader.applier.apply("default", parts, answer.target, answer.floor, answer.stamp_floor)
     assert bucket_of(reader).digest() == digest_before
-    check_inner(reader)
+    check_invariants(reader)
 
 
 def test_sliced_delta_is_read_from_the_state_of_its_first_slice(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -256,22 +256,22 @@ def test_store_opens_with_a_corrupt_row_in_an_interrupted_snapshot_install(
     monkeypatch.setattr(reader.core, "let_others_in", crash)
     with pytest.raises(KeyboardInterrupt):
         finish(reader, server)
-    reader = on_seams(*seam, seed=3, name="r", slice_rows=SLICE)
+    reader = open_store_on(*seam, seed=3, name="r", slice_rows=SLICE)
     assert reader.counters["scans_dropped"] == 1 and "has to come again" in caplog.text
     assert reader.staging.progress("default") is None
     assert rows_of(reader) == before, "the dropped snapshot is invisible"
-    check_inner(reader)
+    check_invariants(reader)
     pull(reader, server)
     assert len(rows_of(reader)) == 101
-    check_inner(reader)
+    check_invariants(reader)
 
 
 def test_hidden_bucket_without_a_staging_record_is_dropped() -> None:
     seam = MemoryDisk(), MemoryMap()
-    reader = on_seams(*seam, seed=2, name="r")
+    reader = open_store_on(*seam, seed=2, name="r")
     reader.buckets.add(reader.buckets.new("default", 1))
     reader.abandon()
-    reader = on_seams(*seam, seed=3, name="r")
+    reader = open_store_on(*seam, seed=3, name="r")
     while reader.checkpoint():
         pass
     assert not reader.core.numbered

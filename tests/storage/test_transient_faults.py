@@ -22,10 +22,10 @@ from tests.storage.helpers import (
     add,
     begin_segment,
     bucket_of,
-    check_inner,
+    check_invariants,
     element,
-    on_seams,
     open_store,
+    open_store_on,
     rows_of,
     set_register,
     state_of,
@@ -132,7 +132,7 @@ def test_table_is_usable_again_after_a_failed_meta_page_write(tmp_path: Path) ->
     assert len(rows_of(store)) == 2
     store.transact("default", lambda txn: add(txn, "s", 3))
     assert store.checkpoint()
-    check_inner(store)
+    check_invariants(store)
     after = state_of(store)
     store.close()
     store = open_store(tmp_path / "s")
@@ -170,7 +170,7 @@ class UndeletableDisk(MemoryDisk):
 def test_checkpoint_succeeds_even_if_old_segments_cannot_be_deleted() -> None:
     """Otherwise closing the store would fail and leave its directory locked."""
     disk, table = UndeletableDisk(), MemoryMap()
-    store = on_seams(disk, table, segment_bytes=SEGMENT)
+    store = open_store_on(disk, table, segment_bytes=SEGMENT)
     fill(store)
     old = disk.list()
     disk.undeletable = True
@@ -180,7 +180,7 @@ def test_checkpoint_succeeds_even_if_old_segments_cannot_be_deleted() -> None:
     store.close()
     assert set(old) <= set(disk.list())
     disk.undeletable = False
-    store = on_seams(disk, table, segment_bytes=SEGMENT)
+    store = open_store_on(disk, table, segment_bytes=SEGMENT)
     assert state_of(store) == after and not set(old) & set(disk.list())
     store.close()
 
@@ -216,7 +216,7 @@ class ShortDisk(MemoryDisk):
 def test_partly_written_record_does_not_truncate_the_wal(error: BaseException) -> None:
     """Smaller records overwrite the start of the partial one, and the next record goes to a new segment."""
     disk, table = ShortDisk(), MemoryMap()
-    store = on_seams(disk, table, segment_bytes=SEGMENT)
+    store = open_store_on(disk, table, segment_bytes=SEGMENT)
     fill_to = SEGMENT - 5000
     while store.wal.journal.tail.offset < fill_to - 1100:
         store.transact("default", lambda txn: set_register(txn, "r", "x" * 1000))
@@ -231,7 +231,7 @@ def test_partly_written_record_does_not_truncate_the_wal(error: BaseException) -
     store.transact("default", lambda txn: add(txn, "s", 2))
     after = state_of(store)
     store.abandon()
-    assert state_of(on_seams(disk, table, segment_bytes=SEGMENT)) == after
+    assert state_of(open_store_on(disk, table, segment_bytes=SEGMENT)) == after
 
 
 class FillingMap(MemoryMap):
@@ -249,7 +249,7 @@ class FillingMap(MemoryMap):
 def test_table_that_fills_after_a_wal_failure_refers_to_no_missing_segment() -> None:
     """A partly committed checkpoint must not point to a segment that was never synced."""
     disk, table = SlowDisk(), FillingMap()
-    store = on_seams(disk, table, segment_bytes=SMALL)
+    store = open_store_on(disk, table, segment_bytes=SMALL)
     begin_segment(store)
 
     def refuse() -> None:
@@ -262,7 +262,7 @@ def test_table_that_fills_after_a_wal_failure_refers_to_no_missing_segment() -> 
     state = state_of(store)
     store.abandon()
     table.room = 1 << 30
-    assert state_of(on_seams(disk.cut_power(), table, segment_bytes=SMALL)) == state
+    assert state_of(open_store_on(disk.cut_power(), table, segment_bytes=SMALL)) == state
 
 
 def test_rows_repaired_during_a_checkpoint_are_counted_correctly_after_a_crash(
@@ -282,14 +282,14 @@ def test_rows_repaired_during_a_checkpoint_are_counted_correctly_after_a_crash(
     monkeypatch.setattr(a.checkpointer, "_write_buckets", meanwhile)
     assert a.checkpoint()
     a.abandon()
-    again = on_seams(*seam, seed=9, name="a")
+    again = open_store_on(*seam, seed=9, name="a")
     assert again.buckets.row_counts("default") == {"rows": len(rows_of(again)), "dead_rows": 0}
-    check_inner(again)
+    check_invariants(again)
 
 
 def test_write_during_close_is_durable(monkeypatch: pytest.MonkeyPatch) -> None:
     disk, table = SlowDisk(), MemoryMap()
-    store = on_seams(disk, table)
+    store = open_store_on(disk, table)
     store.transact("default", lambda txn: add(txn, "s", 1))
     checkpoint = store.checkpoint
 
@@ -300,7 +300,7 @@ def test_write_during_close_is_durable(monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr(store, "checkpoint", last)
     store.close()
-    assert len(rows_of(on_seams(disk.cut_power(), table))) == 2
+    assert len(rows_of(open_store_on(disk.cut_power(), table))) == 2
 
 
 def test_creating_a_store_raises_disk_full_if_no_file_can_be_created(

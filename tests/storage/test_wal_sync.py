@@ -16,7 +16,7 @@ from crdtsync.storage.store import Store
 from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.wal.disk import MemoryDisk, MemorySegment
 from crdtsync.storage.wal.framing import decode_header
-from tests.storage.helpers import add, begin_segment, on_seams, open_store, rows_of, state_of
+from tests.storage.helpers import add, begin_segment, open_store, open_store_on, rows_of, state_of
 from tests.storage.test_background import wait_for
 from tests.storage.test_recovery import copy_of
 
@@ -63,7 +63,7 @@ class SlowDisk(MemoryDisk):
 def test_a_segment_that_fills_up_while_it_is_synced_is_synced_again() -> None:
     """Records appended during the sync are not covered by it, even though the segment is now full."""
     disk, table = SlowDisk(), MemoryMap()
-    store = on_seams(disk, table, segment_bytes=SMALL)
+    store = open_store_on(disk, table, segment_bytes=SMALL)
     store.transact("default", lambda txn: add(txn, "s", 0))
 
     def fill() -> None:
@@ -75,24 +75,24 @@ def test_a_segment_that_fills_up_while_it_is_synced_is_synced_again() -> None:
     store.flush()
     state = state_of(store)
     store.abandon()
-    assert state_of(on_seams(disk.cut_power(), table, segment_bytes=SMALL)) == state
+    assert state_of(open_store_on(disk.cut_power(), table, segment_bytes=SMALL)) == state
 
 
 def test_checkpoint_refers_to_no_unsynced_segment() -> None:
     """Otherwise a power cut would leave a segment without its header, which recovery treats as corruption."""
     disk, table = SlowDisk(), MemoryMap()
-    store = on_seams(disk, table, segment_bytes=SMALL)
+    store = open_store_on(disk, table, segment_bytes=SMALL)
     begin_segment(store)
     store.checkpoint()
     state = state_of(store)
     store.abandon()
-    assert state_of(on_seams(disk.cut_power(), table, segment_bytes=SMALL)) == state
+    assert state_of(open_store_on(disk.cut_power(), table, segment_bytes=SMALL)) == state
 
 
 def test_checkpoint_starts_even_if_a_segment_fills_up_during_each_sync() -> None:
     """On a disk slower than the writers, the checkpoint must not be delayed until they stall."""
     disk, table = SlowDisk(), MemoryMap()
-    store = on_seams(disk, table, segment_bytes=SMALL)
+    store = open_store_on(disk, table, segment_bytes=SMALL)
     written = 0
 
     def fill() -> None:
@@ -112,7 +112,7 @@ def test_checkpoint_starts_even_if_a_segment_fills_up_during_each_sync() -> None
 def test_checkpoint_after_a_wal_failure_refers_to_no_unsynced_segment(by_checkpoint: bool) -> None:
     """A segment's first sync fails. A power cut or crash follows, before or after old segments are deleted."""
     disk, table = SlowDisk(), MemoryMap()
-    store = on_seams(disk, table, segment_bytes=SMALL)
+    store = open_store_on(disk, table, segment_bytes=SMALL)
     begin_segment(store)
 
     def refuse() -> None:
@@ -129,7 +129,7 @@ def test_checkpoint_after_a_wal_failure_refers_to_no_unsynced_segment(by_checkpo
     state = state_of(store)
     store.abandon()
     for left in (*before, disk.cut_power()):
-        assert state_of(on_seams(left, copy_of(disk, table)[1], segment_bytes=SMALL)) == state
+        assert state_of(open_store_on(left, copy_of(disk, table)[1], segment_bytes=SMALL)) == state
 
 
 def synced_in_header(store: Store) -> int:
@@ -218,7 +218,7 @@ def test_failed_fast_path_sync_fails_the_wal(tmp_path: Path) -> None:
 
 def test_wait_durable_succeeds_after_close_for_a_written_record() -> None:
     """The write is durable, so an error would make the caller repeat it."""
-    store = on_seams(MemoryDisk(), MemoryMap())
+    store = open_store_on(MemoryDisk(), MemoryMap())
     store.transact("a", lambda txn: add(txn, "s", 1))
     record = store.wal.last_record
     store.close()
