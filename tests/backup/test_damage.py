@@ -233,7 +233,7 @@ def test_kept_keys_missing_from_the_parent_are_rejected(files: tuple[Path, Path]
 
     forge(files[1], tmp_path / "b", lose)
     assert verify(tmp_path / "b").ok
-    with pytest.raises(BackupMismatch, match="to be kept and are not there"):
+    with pytest.raises(BackupMismatch, match="that the backup keeps are missing"):
         restore([files[0], tmp_path / "b"], tmp_path / "r", new_cluster=True)
     assert not (tmp_path / "r").exists() or [entry.name for entry in (tmp_path / "r").iterdir()] == ["lock"]
 

@@ -12,7 +12,7 @@ ROUNDS = 12  # a leak of the channel's lock shows in about one round in three; g
 SCRIPT = f"""
 import os, signal, sys, threading
 import crdtsync
-from crdtsync.client.admin import Operator
+from crdtsync.client.admin import AdminClient
 
 leaving = threading.Event()
 
@@ -23,7 +23,7 @@ def leave(timeout):
 with crdtsync.open(None) as node, crdtsync.serve(node, serve="", admin=sys.argv[1]) as server:
     node.leave = leave
     with crdtsync.connect(server.admin_address) as client:
-        operator = Operator(client)
+        operator = AdminClient(client)
         for number in range({ROUNDS}):
             leaving.clear()
             try:

@@ -262,7 +262,7 @@ def test_row_with_a_corrupt_key_is_detected_when_reading_a_delta(
     bucket_of(a).cache.clear()
     corrupt_key(table, element("t", item))
     before = b.buckets.clock("default")
-    with closing(a.backups.snapshot()) as cut, pytest.raises(StoreDamaged, match="leads to no row"):
+    with closing(a.backups.snapshot()) as cut, pytest.raises(StoreDamaged, match="points to no row"):
         list(cut.rows_beyond(cut.buckets[0], before))  # an incremental backup
     with pytest.raises(RowDamaged):
         pull(b, a)

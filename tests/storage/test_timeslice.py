@@ -257,7 +257,7 @@ def test_store_opens_with_a_corrupt_row_in_an_interrupted_snapshot_install(
     with pytest.raises(KeyboardInterrupt):
         finish(reader, server)
     reader = open_store_on(*seam, seed=3, name="r", slice_rows=SLICE)
-    assert reader.counters["scans_dropped"] == 1 and "has to come again" in caplog.text
+    assert reader.counters["scans_dropped"] == 1 and "must be sent again" in caplog.text
     assert reader.staging.progress("default") is None
     assert rows_of(reader) == before, "the dropped snapshot is invisible"
     check_invariants(reader)

@@ -63,7 +63,7 @@ def test_mixed_cluster_replicates_and_accepts_new_values_after_an_upgrade(tmp_pa
             b.map("order").lwwregister("due").set({"after": datetime.timedelta(days=3)})
         assert b.pncounter("n").value == 7
 
-        digest = "node._net()._engine.ctx.replica.roster().digest"
+        digest = "node._net()._engine.core.replica.roster().digest"
         until(lambda: old(digest) == a._net()._engine.ctx.replica.roster().digest, SECONDS)
         assert "peer_faults" not in old("node.status()['counters']")
         old("node.close()")
