@@ -1,4 +1,5 @@
-# Prometheus alert rules for crdtsync; load them with rule_files. docs/reference/metrics.md describes the metrics.
+# Prometheus alert rules for crdtsync; load them with rule_files. docs/guide/runbooks.md has a section for each alert.
+# Aggregations keep the `namespace` label, so that clusters in different Kubernetes namespaces stay apart.
 # The thresholds assume that all nodes are normally up and within seconds of each other. Adjust them to your cluster.
 groups:
   - name: crdtsync
@@ -10,6 +11,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not respond to scrapes."
           action: "Check whether the process is running; its log shows why it exited. Other nodes still accept writes."
+          runbook: docs/guide/runbooks.md#crdtsyncnodegone
 
       - alert: CrdtsyncNodeNotReady
         expr: crdtsync_node_ready == 0
@@ -18,6 +20,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not accepting writes."
           action: "GET /readyz gives the reason: the node is joining, leaving, doing a full resync or shutting down, or its WAL has failed."
+          runbook: docs/guide/runbooks.md#crdtsyncnodenotready
 
       - alert: CrdtsyncNodeSuperseded
         expr: crdtsync_node_state{state="superseded"} == 1
@@ -26,6 +29,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} was superseded by a newer incarnation of the same node; its writes do not replicate."
           action: "Decide which of the two data directories is correct and stop the other node. This node's writes replicate once it is restarted as the only one."
+          runbook: docs/guide/runbooks.md#crdtsyncnodesuperseded
+
+      - alert: CrdtsyncMemberBehind
+        expr: count by (namespace, peer) (crdtsync_peer_lag_seconds > 5 or crdtsync_peer_up == 0)
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.peer }} is paused, unreachable or more than 5 s behind. Nodes that report it: {{ $value }}."
+          action: "Its readers see stale data. crdtsync status on another node shows its connection and lag."
+          runbook: docs/guide/runbooks.md#crdtsyncmemberbehind
 
       - alert: CrdtsyncPeerUnreachable
         expr: crdtsync_peer_up == 0
@@ -34,6 +47,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot reach {{ $labels.peer }}."
           action: "Check that node and the network. If it is permanently lost, evict it: tombstone GC is blocked until then."
+          runbook: docs/guide/runbooks.md#crdtsyncpeerunreachable
 
       - alert: CrdtsyncPeerLags
         expr: crdtsync_peer_lag_seconds > 60 and on (instance, peer) crdtsync_peer_up == 1
@@ -42,6 +56,7 @@ groups:
         annotations:
           summary: "{{ $labels.peer }} is connected to {{ $labels.instance }} but has lagged for {{ $value | humanizeDuration }}."
           action: "Check crdtsync_refusals_total, crdtsync_links_queued_bytes and the logs on both nodes. The peer is rejecting data or is too slow."
+          runbook: docs/guide/runbooks.md#crdtsyncpeerlags
 
       - alert: CrdtsyncCollectionBlocked
         expr: crdtsync_collection_waits_for_seconds > 3600
@@ -50,22 +65,25 @@ groups:
         annotations:
           summary: "Tombstone GC on {{ $labels.instance }} has waited for {{ $labels.member }} for {{ $value | humanizeDuration }}."
           action: "Bring that member back. If it is permanently lost, evict it."
+          runbook: docs/guide/runbooks.md#crdtsynccollectionblocked
 
       - alert: CrdtsyncSyncSlow
-        expr: histogram_quantile(0.99, sum by (instance, le) (rate(crdtsync_journal_sync_seconds_bucket[5m]))) > 0.1
+        expr: histogram_quantile(0.99, sum by (namespace, instance, le) (rate(crdtsync_journal_sync_seconds_bucket[5m]))) > 0.1
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "The p99 fsync latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
           action: "The disk is slow or shared. Writers with durability=each wait for it, and a power failure loses writes that are not fsynced."
+          runbook: docs/guide/runbooks.md#crdtsyncsyncslow
 
       - alert: CrdtsyncCheckpointsSlow
-        expr: histogram_quantile(0.9, sum by (instance, le) (rate(crdtsync_checkpoint_seconds_bucket[10m]))) > 5
+        expr: histogram_quantile(0.9, sum by (namespace, instance, le) (rate(crdtsync_checkpoint_seconds_bucket[10m]))) > 5
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "Checkpoints on {{ $labels.instance }} take {{ $value | humanizeDuration }}."
           action: "The disk cannot keep up with the writes. Writers stall when the memtable reaches dirty_bytes_max."
+          runbook: docs/guide/runbooks.md#crdtsynccheckpointsslow
 
       - alert: CrdtsyncCheckpointFails
         expr: crdtsync_checkpoint_failed == 1
@@ -74,6 +92,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write its row table."
           action: "Free up disk space or repair the disk. Nothing is lost yet: the WAL grows instead."
+          runbook: docs/guide/runbooks.md#crdtsynccheckpointfails
 
       - alert: CrdtsyncJournalFailed
         expr: crdtsync_journal_failed == 1
@@ -81,6 +100,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not accepting writes: its WAL has failed."
           action: "Check the disk, then restart the node."
+          runbook: docs/guide/runbooks.md#crdtsyncjournalfailed
 
       - alert: CrdtsyncWritesStall
         expr: increase(crdtsync_events_total{name="write_stalls"}[10m]) > 0
@@ -88,6 +108,7 @@ groups:
         annotations:
           summary: "Writers on {{ $labels.instance }} are stalled waiting for checkpoints."
           action: "Writes arrive faster than the disk can store them. Slow the writers down, or raise dirty_bytes_max."
+          runbook: docs/guide/runbooks.md#crdtsyncwritesstall
 
       - alert: CrdtsyncDiskLow
         expr: crdtsync_storage_disk_free_bytes < 1073741824
@@ -96,6 +117,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} has {{ $value | humanize1024 }}B left."
           action: "Free up disk space. A full disk stops writes; existing data stays readable."
+          runbook: docs/guide/runbooks.md#crdtsyncdisklow
 
       - alert: CrdtsyncDiskFillsUp
         expr: predict_linear(crdtsync_storage_disk_free_bytes[1h], 14400) < 0
@@ -104,6 +126,7 @@ groups:
         annotations:
           summary: "At the current rate, the disk of {{ $labels.instance }} will be full within four hours."
           action: "Find out what is growing. Free up space, or move the data directory to a larger disk."
+          runbook: docs/guide/runbooks.md#crdtsyncdiskfillsup
 
       - alert: CrdtsyncRowsDamaged
         expr: crdtsync_bucket_damaged_rows > 0
@@ -112,6 +135,7 @@ groups:
         annotations:
           summary: "{{ $value }} rows of bucket {{ $labels.bucket }} on {{ $labels.instance }} fail their checksums, and no peer has repaired them."
           action: "Check that a peer with these rows is reachable, and replace the disk."
+          runbook: docs/guide/runbooks.md#crdtsyncrowsdamaged
 
       - alert: CrdtsyncActorsRunOut
         expr: crdtsync_bucket_actors >= 3 * crdtsync_bucket_actors_left
@@ -120,6 +144,7 @@ groups:
         annotations:
           summary: "{{ $value }} actors have written to bucket {{ $labels.bucket }} on {{ $labels.instance }}: at least three quarters of the limit."
           action: "Each node restart can add an actor. Find the node that keeps restarting, then raise actors_per_part_max on every member."
+          runbook: docs/guide/runbooks.md#crdtsyncactorsrunout
 
       - alert: CrdtsyncRescueWaits
         expr: crdtsync_rescue_files > 0
@@ -128,14 +153,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} did a full resync and saved its unreplicated writes in {{ $value }} rescue files."
           action: "Review them with crdtsync rescue show, then replay or drop them."
+          runbook: docs/guide/runbooks.md#crdtsyncrescuewaits
 
       - alert: CrdtsyncRefusals
-        expr: sum by (instance, error) (rate(crdtsync_refusals_total[5m])) > 1
+        expr: sum by (namespace, instance, error) (rate(crdtsync_refusals_total[5m])) > 1
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} rejects {{ $value | humanize }} requests per second: {{ $labels.error }}."
           action: "The log shows what was rejected and why."
+          runbook: docs/guide/runbooks.md#crdtsyncrefusals
 
       - alert: CrdtsyncPeerFaults
         expr: increase(crdtsync_events_total{name="peer_faults"}[15m]) > 0
@@ -143,6 +170,7 @@ groups:
         annotations:
           summary: "A peer is sending {{ $labels.instance }} messages that violate the protocol."
           action: "The log names the peer. It runs a different version, has faulty memory, or is not a crdtsync node."
+          runbook: docs/guide/runbooks.md#crdtsyncpeerfaults
 
       - alert: CrdtsyncBug
         expr: increase(crdtsync_refusals_total{error=~"internal_error|invariant_violated"}[15m]) > 0
@@ -150,6 +178,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} hit an internal error."
           action: "This is a bug. Please report it with the log."
+          runbook: docs/guide/runbooks.md#crdtsyncbug
 
       - alert: CrdtsyncClockSkew
         expr: abs(crdtsync_peer_clock_skew_seconds) > 1
@@ -158,6 +187,7 @@ groups:
         annotations:
           summary: "The clocks of {{ $labels.instance }} and {{ $labels.peer }} are {{ $value | humanizeDuration }} apart."
           action: "Fix time synchronization. Last-writer-wins registers use these clocks to order concurrent writes."
+          runbook: docs/guide/runbooks.md#crdtsyncclockskew
 
       - alert: CrdtsyncReplicationBusy
         expr: crdtsync_engine_snapshot_age_seconds > 30
@@ -166,6 +196,7 @@ groups:
         annotations:
           summary: "The replication thread on {{ $labels.instance }} has not responded for {{ $value | humanizeDuration }}."
           action: "It is applying a large delta, or the machine is overloaded. Peers will suspect that the node has failed."
+          runbook: docs/guide/runbooks.md#crdtsyncreplicationbusy
 
       - alert: CrdtsyncConsumerStalled
         expr: crdtsync_consumer_lag_changes > 0 and crdtsync_consumer_commit_age_seconds > 600
@@ -174,6 +205,7 @@ groups:
         annotations:
           summary: "Consumer {{ $labels.consumer }} of bucket {{ $labels.bucket }} is {{ $value }} changes behind and does not commit."
           action: "Restart the consumer before feed_retention expires, or remove it with crdtsync consumers delete."
+          runbook: docs/guide/runbooks.md#crdtsyncconsumerstalled
 
       - alert: CrdtsyncCertificateEnds
         expr: crdtsync_tls_not_after_timestamp_seconds - time() < 14 * 86400
@@ -181,6 +213,7 @@ groups:
         annotations:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
           action: "Replace the certificate file. The node reloads it without a restart."
+          runbook: docs/guide/runbooks.md#crdtsynccertificateends
 
       - alert: CrdtsyncCertificateEndsSoon
         expr: crdtsync_tls_not_after_timestamp_seconds - time() < 2 * 86400
@@ -188,6 +221,7 @@ groups:
         annotations:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
           action: "Replace the certificate file now. Once it expires, peers reject this node."
+          runbook: docs/guide/runbooks.md#crdtsynccertificateendssoon
 
       - alert: CrdtsyncTlsReloadFails
         expr: crdtsync_tls_reload_failed == 1
@@ -196,77 +230,87 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot load its changed TLS files and is still using the previous ones."
           action: "The log shows what is wrong with the files."
+          runbook: docs/guide/runbooks.md#crdtsynctlsreloadfails
 
   - name: crdtsync-hub
     rules:
       - alert: CrdtsyncHubLatencyHigh
-        expr: histogram_quantile(0.95, sum by (flow, le) (rate(crdtsync_hub_latency_seconds_bucket{stage="total", tier!="batch"}[5m]))) > 1
+        expr: histogram_quantile(0.95, sum by (namespace, flow, le) (rate(crdtsync_hub_latency_seconds_bucket{stage="total", tier!="batch"}[5m]))) > 1
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "Changes take {{ $value | humanizeDuration }} to reach the target of {{ $labels.flow }} (p95)."
           action: "Compare the stages detect, apply and deliver to find the slow one."
+          runbook: docs/guide/runbooks.md#crdtsynchublatencyhigh
 
       - alert: CrdtsyncHubSuccessLow
-        expr: sum by (flow) (rate(crdtsync_hub_events_total{outcome=~"quarantined|dead"}[10m])) / sum by (flow) (rate(crdtsync_hub_events_total{outcome!~"retried|failed"}[10m])) > 0.05
+        expr: sum by (namespace, flow) (rate(crdtsync_hub_events_total{outcome=~"quarantined|dead"}[10m])) / sum by (namespace, flow) (rate(crdtsync_hub_events_total{outcome!~"retried|failed"}[10m])) > 0.05
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the events of {{ $labels.flow }} become dead letters."
           action: "Read the reasons with crdtsync hub dlq list, remove the cause, and replay them."
+          runbook: docs/guide/runbooks.md#crdtsynchubsuccesslow
 
       - alert: CrdtsyncHubSystemNotRun
-        expr: max by (system) (crdtsync_hub_system_running) == 0
+        expr: max by (namespace, system) (crdtsync_hub_system_running) == 0
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "No node runs the system {{ $labels.system }}."
           action: "Start a hub on one of its nodes. A majority of them must be reachable."
+          runbook: docs/guide/runbooks.md#crdtsynchubsystemnotrun
 
       - alert: CrdtsyncHubFlowFails
-        expr: max by (flow, direction) (crdtsync_hub_flow_failing) == 1
+        expr: max by (namespace, flow, direction) (crdtsync_hub_flow_failing) == 1
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.flow }} ({{ $labels.direction }}) keeps failing."
           action: "crdtsync hub status shows the error. The hub keeps trying, and loses nothing meanwhile."
+          runbook: docs/guide/runbooks.md#crdtsynchubflowfails
 
       - alert: CrdtsyncHubFlowStale
-        expr: max by (flow, direction) (crdtsync_hub_freshness_seconds) > 900
+        expr: max by (namespace, flow, direction) (crdtsync_hub_freshness_seconds) > 900
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.flow }} ({{ $labels.direction }}) has made no progress for {{ $value | humanizeDuration }}."
           action: "See whether it is paused or failing. Raise this threshold for flows with a longer schedule."
+          runbook: docs/guide/runbooks.md#crdtsynchubflowstale
 
       - alert: CrdtsyncHubConflictRateHigh
-        expr: sum(rate(crdtsync_hub_conflicts_total[15m])) / sum(rate(crdtsync_hub_events_total{outcome="applied"}[15m])) > 0.05 and sum(increase(crdtsync_hub_conflicts_total[15m])) > 10
+        expr: sum by (namespace) (rate(crdtsync_hub_conflicts_total[15m])) / sum by (namespace) (rate(crdtsync_hub_events_total{outcome="applied"}[15m])) > 0.05 and sum by (namespace) (increase(crdtsync_hub_conflicts_total[15m])) > 10
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the changes cause a conflict."
           action: "crdtsync hub conflicts list --status all shows which systems edit the same fields."
+          runbook: docs/guide/runbooks.md#crdtsynchubconflictratehigh
 
       - alert: CrdtsyncHubConflictsOverdue
-        expr: max(crdtsync_hub_overdue_conflicts) > 0
+        expr: max by (namespace) (crdtsync_hub_overdue_conflicts) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "Conflicts past their deadline: {{ $value }}."
           action: "Settle them with crdtsync hub conflicts resolve."
+          runbook: docs/guide/runbooks.md#crdtsynchubconflictsoverdue
 
       - alert: CrdtsyncHubDeadLetters
-        expr: max by (system) (crdtsync_hub_dead_letters) > 0
+        expr: max by (namespace, system) (crdtsync_hub_dead_letters) > 0
         for: 1h
         labels: {severity: warning}
         annotations:
           summary: "Dead letters of {{ $labels.system }}: {{ $value }}."
           action: "Replay or drop them with crdtsync hub dlq."
+          runbook: docs/guide/runbooks.md#crdtsynchubdeadletters
 
       - alert: CrdtsyncHubUnusualVolume
-        expr: abs(ln((sum by (flow, direction) (increase(crdtsync_hub_events_total[1h])) + 100) / (sum by (flow, direction) (increase(crdtsync_hub_events_total[1h] offset 1d)) + 100))) > 1.1  # a factor of 3
+        expr: abs(ln((sum by (namespace, flow, direction) (increase(crdtsync_hub_events_total[1h])) + 100) / (sum by (namespace, flow, direction) (increase(crdtsync_hub_events_total[1h] offset 1d)) + 100))) > 1.1  # a factor of 3
         for: 30m
         labels: {severity: info}
         annotations:
           summary: "The hourly volume of {{ $labels.flow }} ({{ $labels.direction }}) is more than three times, or less than a third of, that of a day ago."
           action: "crdtsync hub report shows the trend. A backfill or a promotion explains a rise; a drop can mean lost webhooks."
+          runbook: docs/guide/runbooks.md#crdtsynchubunusualvolume

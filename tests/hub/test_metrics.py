@@ -55,6 +55,7 @@ def test_a_scrape_has_throughput_latency_and_the_breaker(hub, systems):
         scrape = Scrape(server)
         assert scrape("crdtsync_hub_events_total", outcome="delivered", **cache) == len(systems["cache"].writes)
         assert scrape("crdtsync_hub_events_total", outcome="dead", **cache) == 0
+        assert scrape("crdtsync_hub_conflicts_total", entity="product", kind="manual") == 0
         assert scrape("crdtsync_hub_latency_seconds_count", flow="cache.product", stage="total", tier="critical") >= 1
         assert (scrape("crdtsync_hub_healthy"), scrape("crdtsync_hub_inbox_events", system="shop")) == (1, 0)
         systems["cache"].down = True

@@ -2,22 +2,18 @@
 
 from __future__ import annotations
 
-import json
 import re
-import shutil
-import socket
 import subprocess
-import urllib.parse
-import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 import crdtsync
 from crdtsync import Node
 from crdtsync.web.metrics import MetricsServer
+from tests.deploy.servers import ADVICE, Prometheus
+from tests.hub.servers import program
 from tests.system.integration.waiting import until
 from tests.web.reading import get
 
@@ -28,10 +24,7 @@ DAILY_TESTS = TESTS.with_name("daily-alerts.test.yml")
 
 
 def tool(name: str) -> str:
-    path = shutil.which(name)
-    if path is None:
-        pytest.skip(f"{name} is not installed (Debian: apt-get install prometheus)")
-    return path
+    return str(program(name, advice=ADVICE))
 
 
 def promtool(*arguments: str, stdin: str = "") -> str:
@@ -99,58 +92,13 @@ def test_metrics_follow_prometheus_conventions(server: MetricsServer) -> None:
     promtool("check", "metrics", stdin=get(server, "/metrics")[2])
 
 
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
-
-
-class Prometheus:
-    """A Prometheus server that scrapes one target every second and evaluates the project's alert rules."""
-
-    def __init__(self, target: str, directory: Path) -> None:
-        self.address = f"127.0.0.1:{free_port()}"
-        config = {
-            "global": {"scrape_interval": "1s", "scrape_timeout": "1s", "evaluation_interval": "1s"},
-            "scrape_configs": [{"job_name": "crdtsync", "static_configs": [{"targets": [target]}]}],
-            "rule_files": [str(RULES)],
-        }
-        (directory / "prometheus.yml").write_text(json.dumps(config))  # JSON is YAML
-        self.log = (directory / "log").open("w")
-        self.process = subprocess.Popen(
-            [
-                tool("prometheus"), f"--config.file={directory / 'prometheus.yml'}", f"--storage.tsdb.path={directory}",
-                f"--web.listen-address={self.address}",
-            ],
-            stdout=self.log, stderr=self.log,
-        )  # fmt: skip
-
-    def close(self) -> None:
-        self.process.terminate()
-        self.process.wait(20)
-        self.log.close()
-
-    def api(self, path: str, **query: str) -> Any:
-        url = f"http://{self.address}/api/v1/{path}?{urllib.parse.urlencode(query)}"
-        with urllib.request.urlopen(url, timeout=10) as response:
-            return json.load(response)["data"]
-
-    def value(self, query: str) -> float | None:
-        """Return the value of the query's only series, or None if there is no series yet."""
-        try:
-            found = self.api("query", query=query)["result"]
-        except OSError:  # Prometheus is still starting
-            assert self.process.poll() is None, Path(self.log.name).read_text()
-            return None
-        assert len(found) <= 1, found
-        return float(found[0]["value"][1]) if found else None
-
-
-def test_a_prometheus_scrapes_a_node(server: MetricsServer, tmp_path: Path) -> None:
-    tool("prometheus")
-    (tmp_path / "prometheus").mkdir()
-    prometheus = Prometheus(server.address, tmp_path / "prometheus")
-    try:
+def test_a_prometheus_scrapes_a_node(server: MetricsServer) -> None:
+    config = {
+        "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
+        "scrape_configs": [{"job_name": "crdtsync", "static_configs": [{"targets": [server.address]}]}],
+        "rule_files": [str(RULES)],
+    }
+    with Prometheus(config) as prometheus:
         until(lambda: prometheus.value("crdtsync_node_ready") == 1, 60)
         until(lambda: prometheus.value('crdtsync_peer_lag_events{peer="b"}') == 0, 30)
         assert prometheus.value('up{job="crdtsync"}') == 1
@@ -164,5 +112,3 @@ def test_a_prometheus_scrapes_a_node(server: MetricsServer, tmp_path: Path) -> N
         until(lambda: all(rule["health"] == "ok" for rule in prometheus.api("rules")["groups"][0]["rules"]), 30)
         firing = {alert["labels"]["alertname"] for alert in prometheus.api("alerts")["alerts"]}
         assert firing <= {"CrdtsyncDiskLow", "CrdtsyncClockSkew"}, "only alerts about the test machine may fire"
-    finally:
-        prometheus.close()

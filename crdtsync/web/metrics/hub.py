@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 FLOW = ("flow", "direction")
 LATENCY, LATENCY_LABELS = "crdtsync_hub_latency_seconds", ("flow", "stage", "tier")
 OUTCOMES = {"in": ("applied", "quarantined", "failed"), "out": ("delivered", "retried", "dead", "failed")}
+CONFLICT_KINDS = ("concurrent", "manual", "review", "negative", "error")
 
 
 def _counted(name: str) -> Read:
@@ -119,7 +120,9 @@ class HubCollector(Collector):
         zeros = {
             (row["name"], row["direction"], each): 0 for row in found["flows"] for each in OUTCOMES[row["direction"]]
         }
-        counts = {"outcomes": zeros | totals.outcomes, "webhooks": totals.webhooks, "conflicts": totals.conflicts}
+        conflicts = {(entity, kind): 0 for entity in found["conflicts_by_entity"] for kind in CONFLICT_KINDS}
+        conflicts |= totals.conflicts
+        counts = {"outcomes": zeros | totals.outcomes, "webhooks": totals.webhooks, "conflicts": conflicts}
         yield from simple_families(METRICS, found | counts)
         if totals.latencies:
             yield self._latencies(totals)
