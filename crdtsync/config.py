@@ -276,6 +276,7 @@ class ConnectConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_
     tls_cert: str = ""  # PEM file of this client's certificate
     tls_key: str = ""  # PEM file of the certificate's private key, not encrypted
     tls_node: str = ""  # name that the node's certificate must have; empty: any node of a trusted authority
+    token: str = ""  # bearer token from `crdtsync access token create`; beyond loopback it needs TLS
 
     # -- connections
     keepalive_interval: float = 10.0  # s of silence after which a connection with an active call is probed
@@ -301,7 +302,13 @@ class ConnectConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_
         _check_tls_files(self)
         if self.tls_node and not self.tls_cert:
             raise ConfigError("tls_node needs TLS: give tls_ca, tls_cert and tls_key, too.")
+        if len(self.token) > 256 or not all("!" <= character <= "~" for character in self.token):
+            raise ConfigError("token is not an access token.", hint="Create one with `crdtsync access token create`.")
         return self
+
+    def __repr__(self) -> str:
+        shown = msgspec.structs.asdict(self) | {"token": "***" if self.token else ""}
+        return f"ConnectConfig({', '.join(f'{name}={value!r}' for name, value in shown.items())})"
 
     @property
     def anywhere(self) -> bool:

@@ -26,6 +26,8 @@ OTHER_VARIABLES = {
     "CRDTSYNC_CONFIG": "TOML settings file, like `--config`",
     "CRDTSYNC_NODE": "node to connect to, like `--node`; separate several with commas",
     "CRDTSYNC_BUCKET": "bucket, like `--bucket`",
+    "CRDTSYNC_TOKEN": "bearer token for access control",
+    "CRDTSYNC_TOKEN_FILE": "file with a bearer token, like `--token-file`",
     "CRDTSYNC_TIMEOUT": "request timeout in seconds, like `--timeout`",
     "CRDTSYNC_OUTPUT": "output format, like `--output`",
     "CRDTSYNC_KERNELS": "native or pure: use these kernels instead of the fastest available",
