@@ -131,6 +131,7 @@ class ConnectSettings(TypedDict, total=False):
     tls_cert: str
     tls_key: str
     tls_node: str
+    token: str
     keepalive_interval: float
     keepalive_timeout: float
     lane_idle: float
