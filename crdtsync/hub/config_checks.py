@@ -13,6 +13,7 @@ from crdtsync.hub.connectors import connector_class
 from crdtsync.hub.connectors.httpclient import check_url
 from crdtsync.hub.pii import Cipher
 from crdtsync.hub.spec import POLICIES, STORE, Entity, Field, Flow, HubConfig
+from crdtsync.hub.tracing.settings import destination
 from crdtsync.hub.validation import load_schema, threshold
 
 Keys = tuple[str | int, ...]
@@ -79,6 +80,7 @@ def _settings(config: HubConfig) -> Findings:
     if bool(hub.tls_cert) != bool(hub.tls_key):
         yield ("hub", "tls_cert" if hub.tls_cert else "tls_key"), "Set both tls_cert and tls_key."
     yield from _attempt(("hub", "pii_key" if hub.pii_key else "pii_key_file"), Cipher.of, config)
+    yield from _attempt(("hub", "tracing"), destination, hub.tracing)
     for index, level in enumerate(hub.escalation):
         keys = ("hub", "escalation", index, "url")
         yield from _attempt(keys, lambda url: check_url("url", url, insecure=hub.insecure), level.url)

@@ -64,6 +64,8 @@ class Event:
     type: str = ""  # the system's name for the event, for the event log
     erase: bool = False  # a request to forget the person: the hub erases the record everywhere
     error: str = ""  # why the event cannot be read.  It is quarantined with `data`, and the others go on
+    traceparent: str = ""  # the W3C trace context that came with the event, if any
+    tracestate: str = ""
 
 
 @dataclass(slots=True)
@@ -114,6 +116,8 @@ class Write:
     version: int = 0  # grows with every change of the record; below 2**63
     time: float = 0  # of the change in its source, in seconds since 1970
     correlation: str = ""
+    traceparent: str = ""  # the W3C trace context to send with it; empty unless it is traced
+    tracestate: str = ""
 
 
 @dataclass(slots=True)

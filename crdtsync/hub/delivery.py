@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from contextlib import closing
-from typing import Any
+from contextlib import closing, nullcontext
+from typing import TYPE_CHECKING, Any
 
 from crdtsync.hub import queues, state
 from crdtsync.hub.connector import Result, Unavailable
@@ -18,6 +18,9 @@ from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.routes import Route, consumer_name
 from crdtsync.hub.sources import Source
 from crdtsync.hub.worker import WAKE, Worker, backoff
+
+if TYPE_CHECKING:
+    from crdtsync.hub.tracing.outbound import DeliverySpans
 
 LINGER = 0.02  # s for which the normal tier lets changes gather
 STALE_ROUNDS = 3  # then a record that keeps changing in the system waits for the next batch
@@ -38,6 +41,7 @@ class Delivery:
         self._size = min(
             route.flow.batch_size, max(1, int(route.flow.rate)) if route.flow.rate else route.flow.batch_size
         )
+        self._spans = _spans(pipeline, route)
         self.worker = Worker(pipeline, queues.outbox(route.flow.name), self._run, route.flow.system, [route.flow])
 
     def _run(self, worker: Worker) -> None:
@@ -117,13 +121,19 @@ class Delivery:
 
     def _deliver_some(self, keys: list[str], force: bool) -> None:
         """Return once each record is delivered or a dead letter.  Every attempt sends the record as it is then."""
-        flow, attempts = self._flow, Counter[str]()
-        while keys and (items := self._plan(keys, force)):
+        flow, spans, attempts = self._flow, self._spans, Counter[str]()
+        while keys:
+            items = self._plan(keys, force)
+            if spans:
+                spans.start(keys, [item.write for item in items], attempts, force)
+            if not items:
+                return
             if flow.dry_run:
                 self._outbound.dry_run(items)
                 self._pipeline.stats.count(flow.name, "out", "dry_run", len(items))
                 return
-            results = self._send(items)
+            with spans.sending(len(items)) if spans else nullcontext():
+                results = self._send(items)
             keys, delay = [], 0.0
             for index, (item, result) in enumerate(zip(items, results, strict=True)):
                 if result.status == "ok":
@@ -137,6 +147,8 @@ class Delivery:
                     delay = max(delay, result.retry_after, backoff(flow, attempts[key]) * (result.status == "retry"))
             self._outbound.settle(items, results, attempts)
             self._measure(items, results, force)
+            if spans:
+                spans.end([item.write for item in items], results)
             if delay:
                 self._pipeline.behind.discard(flow.name)
                 self.worker.sleep(delay)
@@ -193,3 +205,11 @@ class Delivery:
         if not force:
             done = (item.write.time for item, result in zip(items, results, strict=True) if result.status == "ok")
             stats.latency(name, "total", (now - changed for changed in done))
+
+
+def _spans(pipeline: Pipeline, route: Route) -> DeliverySpans | None:
+    if pipeline.spans is None or route.flow.dry_run:
+        return None
+    from crdtsync.hub.tracing.outbound import DeliverySpans
+
+    return DeliverySpans(pipeline.spans.tracer, pipeline.state, route.flow)

@@ -6,6 +6,7 @@ import dataclasses
 import math
 import time
 from collections import Counter
+from contextlib import nullcontext
 from typing import Any, NamedTuple
 
 import xxhash
@@ -80,7 +81,8 @@ class Intake:
         outcomes: list[tuple[str, str]] = []
         entries: list[Entry] = []
         ids: dict[str, None] = {}
-        with pipeline.work() as work:
+        spans = pipeline.spans.page(self._system, origin.kind) if pipeline.spans and not origin.baseline else None
+        with spans or nullcontext(), pipeline.work() as work:
             for route in routes:
                 if isinstance(reader := self._readers[route.flow.name], RecordReader):
                     reader.prefetch(work, [event for event in events if route.flow.resource in ("", event.resource)])
@@ -88,6 +90,7 @@ class Intake:
                 correlation = (event.correlation or event.id)[:TEXT_MAX] or f"{page}-{number}"
                 takers = by_resource[event.resource]
                 records: list[str] = []
+                trace = spans.start(event) if spans else ""
                 if (
                     event.id
                     and not origin.attempts
@@ -96,12 +99,14 @@ class Intake:
                     results = [(route.flow.name, "duplicate") for route in takers]
                     status = "duplicate"
                 else:
-                    results = self._dispatch(work, takers, event, origin, correlation, records)
+                    results = self._dispatch(work, takers, event, origin, correlation, trace, records)
                     found = (outcome for _, outcome in results)
                     status = results[0][1] if len(results) == 1 else min(found, key=OUTCOMES.index, default="ignored")
                     if event.id:
                         ids[event.id] = None
                 outcomes += results
+                if spans:
+                    spans.describe(event, correlation, status, results)
                 if status == "quarantined" or not (origin.baseline or (origin.kind == "poll" and status != "applied")):
                     entries.append(self._entry(event, origin, status, correlation, records))
             work.late |= rows or {}
@@ -109,12 +114,13 @@ class Intake:
         self._measure(events, origin, Counter(outcomes))
 
     def _dispatch(
-        self, work: Work, routes: list[Route], event: Event, origin: Origin, correlation: str, records: list[str]
-    ) -> list[tuple[str, str]]:
+        self, work: Work, routes: list[Route], event: Event, origin: Origin, correlation: str, trace: str,
+        records: list[str],
+    ) -> list[tuple[str, str]]:  # fmt: skip
         """(flow, outcome) for each flow that takes the event.  The records that it concerns are added to `records`."""
         if event.error:
             self._quarantine(
-                work, routes[0] if len(routes) == 1 else None, event, origin, correlation, Invalid(event.error)
+                work, routes[0] if len(routes) == 1 else None, event, origin, correlation, trace, Invalid(event.error)
             )
             return [(route.flow.name, "quarantined") for route in routes] or [(self._system, "quarantined")]
         when = origin.received if event.time is None else event.time
@@ -125,22 +131,30 @@ class Intake:
         results = []
         for route in routes:
             name = route.flow.name
-            arrival = Arrival(when, version, correlation, origin.received, origin.baseline, name in self.filling)
+            arrival = Arrival(when, version, correlation, origin.received, origin.baseline, name in self.filling, trace)
             try:
                 outcome, touched = self._readers[name].apply(work, event, arrival)
             except Invalid as error:
-                self._quarantine(work, route, event, origin, correlation, error)
+                self._quarantine(work, route, event, origin, correlation, trace, error)
                 outcome, touched = "quarantined", []
             records += touched
             results.append((name, outcome))
         return results
 
     def _quarantine(
-        self, work: Work, route: Route | None, event: Event, origin: Origin, correlation: str, error: Invalid
+        self,
+        work: Work,
+        route: Route | None,
+        event: Event,
+        origin: Origin,
+        correlation: str,
+        trace: str,
+        error: Invalid,
     ) -> None:
         self._set_aside.add(
             work, route, event, error,
             received=origin.received, correlation=correlation, attempts=origin.attempts, baseline=origin.baseline,
+            trace=trace,
         )  # fmt: skip
 
     def _entry(self, event: Event, origin: Origin, status: str, correlation: str, records: list[str]) -> Entry:

@@ -7,7 +7,7 @@ other keeps a `History`.
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -77,6 +77,7 @@ class Link:
     intent: Intent | None = None
     history: History | None = None
     unmerged: str = ""  # identifies edits that were left to another node to merge; see `Merged.inputs`
+    traces: Sequence[str] = ()  # the trace contexts of those edits, while tracing is on
 
     # -- reading the system
 
@@ -274,7 +275,7 @@ class Link:
             sent = self.intent
             intent = sent and [sent.id, sent.values, sent.times, sent.known, sent.since, sent.failed, sent.restored]
             row += [self.written, self.pending, self.refused, intent, self.history and self.history.to_row()]
-            row.append(self.unmerged)
+            row += [self.unmerged, self.traces] if self.traces else [self.unmerged]
         packed = codec.pack(row)
         if len(packed) > ROW_BYTES_MAX and self.history and self.history.moments:
             self.history.prune(rules.policies, None, keep=len(self.history.moments) // 2)

@@ -87,6 +87,7 @@ class Merger:
             mark = record.links[route.links].unmerged
             if mark and mark != merged.inputs.get(route.flow.link):
                 merged.inputs[route.flow.link], record.merged_changed, record.edited = mark, True, None
+                record.traces = (*record.links[route.links].traces, *record.traces)
         if record.edited is None or EXISTS in record.edited:
             self._merge_existence(record, sources)
         if merged.exists:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -11,11 +12,18 @@ from crdtsync.hub.edits import EXISTS, NEVER, TIME, Edit
 
 VERSION_STEP = 1000  # the numbers in between are for deliveries that an operator asks for
 HOLDING = ("manual", "review", "error")  # kinds of open conflict that freeze a field
+TRACES = 7  # the position of `Merged.traces` in the row, which ends before it if there are none
 
 
 def next_version(version: int) -> int:
     """Microseconds since 1970, in steps, and always growing."""
     return max(version + VERSION_STEP, time.time_ns() // (1000 * VERSION_STEP) * VERSION_STEP)
+
+
+def traces_of(packed: bytes | None) -> list[list[Any]]:
+    """`Merged.traces` of a stored row."""
+    row = codec.unpack(packed) if packed else []
+    return row[TRACES] if len(row) > TRACES else []
 
 
 @dataclass(slots=True)
@@ -45,6 +53,7 @@ class Merged(Published):
     decisions: dict[str, list[Any]] = field(default_factory=dict)
     inputs: dict[str, str] = field(default_factory=dict)  # link -> its `Link.unmerged` at the last merge
     mirrored: dict[str, Edit] | None = None  # the edits of a link that is stored in the short form of `mirror.py`
+    traces: Sequence[list[Any]] = ()  # [version, trace context] of the last edits, while tracing is on
 
     def open_conflict(self, name: str) -> str:
         """The kind of the open conflict about a field, or ""."""
@@ -57,16 +66,22 @@ class Merged(Published):
     def pack(self) -> bytes:
         rest = [self.winners, self.deleted_at, self.store_edits, self.conflicts, self.decisions, self.inputs]
         details = codec.pack([*rest, self.mirrored])
-        return codec.pack([self.version, self.time, self.correlation, self.exists, self.erased, self.values, details])
+        row = [self.version, self.time, self.correlation, self.exists, self.erased, self.values, details]
+        return codec.pack([*row, self.traces] if self.traces and self.traces[-1][0] == self.version else row)
 
     @classmethod
     def unpack(cls, packed: bytes | None) -> Merged:
         if packed is None:
             return cls()
-        *start, details = codec.unpack(packed)
+        row = codec.unpack(packed)
+        traces = row.pop() if len(row) > TRACES else ()
+        details = row.pop()
         if type(details) is bytes:
-            return cls(*start, *codec.unpack(details))
-        merged, (system, created, times) = cls(*start), details
+            merged = cls(*row, *codec.unpack(details))
+            merged.traces = traces
+            return merged
+        merged, (system, created, times) = cls(*row), details
+        merged.traces = traces
         values = {**merged.values, EXISTS: True}
         merged.mirrored = {name: [times.get(name, created), value, None, NEVER] for name, value in values.items()}
         merged.winners = {name: [system, edit[TIME]] for name, edit in merged.mirrored.items()}

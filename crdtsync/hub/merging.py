@@ -151,7 +151,7 @@ def _serve(pipeline: Pipeline, worker: Worker) -> None:
                     if "resolve" in request:
                         resolve(pipeline, request["resolve"], request["value"], request["by"], request["reason"])
                     elif request["entity"] in pipeline.mergers:
-                        erase(pipeline, request["entity"], request["erase"])
+                        erase(pipeline, request["entity"], request["erase"], request.get("trace", ""))
                     reader.done([entry])
                 worker.succeeded()
 
@@ -176,7 +176,7 @@ def resolve(pipeline: Pipeline, id: str, value: Any, by: str, reason: str) -> No
             merger.resolve(work, record, name, value, by, reason)
 
 
-def erase(pipeline: Pipeline, entity: str, key: str) -> None:
+def erase(pipeline: Pipeline, entity: str, key: str, trace: str = "") -> None:
     """Forget a record: in the store, the sync state and the logs.  Flows then delete it in every target."""
     rows = pipeline.state.rows
     for prefix in (state.OPEN_CONFLICTS, state.CLOSED_CONFLICTS, state.DEAD_LETTERS):
@@ -187,6 +187,7 @@ def erase(pipeline: Pipeline, entity: str, key: str) -> None:
         record.merged = Merged(record.merged.version, erased=True, deleted_at=now, winners={EXISTS: ["forget", now]})
         record.delete = True
         publish(record)
+        record.merged.traces = [[record.merged.version, trace]] if trace else ()
         record.rows |= {prefix + key: None for prefix in pipeline.links[entity]}
         for route in pipeline.routes.values():
             if route.flow.entity == entity and route.flow.inbound and not route.flow.movements:

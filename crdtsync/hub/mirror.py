@@ -14,6 +14,7 @@ from crdtsync.hub.edits import BLANK, INITIAL, TICK
 from crdtsync.hub.link import SHORT_ROW, UNKNOWN
 from crdtsync.hub.merged import next_version
 from crdtsync.hub.routes import Route
+from crdtsync.hub.tracing.context import extended
 from crdtsync.hub.work import Arrival, Mirrored, Work
 
 
@@ -39,11 +40,11 @@ class Mirror:
         """Take a complete snapshot.  Returns whether it changed the record, or None if it needs the general path."""
         if not values or (self._entity, key) in work.records:
             return None
-        time, version, correlation, received, baseline, filling = arrival
+        time, version, correlation, received, baseline, filling, trace = arrival
         record = work.mirrored.get((self._entity, key)) or self._load(work, key)
         if record is None or version < record.link[0] or not values.keys() >= record.merged[5].keys():
             return None
-        last_version, _, _, exists, _, known, (_, created, times) = record.merged
+        last_version, _, _, exists, _, known, (_, created, times), *traces = record.merged
         if exists:
             changes = {name: value for name, value in values.items() if known.get(name, UNKNOWN) != value}
             first = INITIAL if baseline or filling else time
@@ -60,6 +61,8 @@ class Mirror:
             changed_at = received if baseline else time
             details = [self._system, created, times]
             record.merged = [next_version(last_version), changed_at, correlation, True, False, known | changes, details]
+            if trace:
+                record.merged.append(extended(traces[0] if traces else (), record.merged[0], [trace]))
             record.updates |= changes
         work.mirrored[self._entity, key] = record
         return bool(changes)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from crdtsync.hub import state
 from crdtsync.hub.conflicts import Conflicts
@@ -17,7 +17,11 @@ from crdtsync.hub.routes import compile_routes
 from crdtsync.hub.spec import Flow, HubConfig
 from crdtsync.hub.state import State
 from crdtsync.hub.stats import Stats
-from crdtsync.hub.work import Work
+from crdtsync.hub.tracing.context import HISTORY_MAX
+from crdtsync.hub.work import Record, Work
+
+if TYPE_CHECKING:
+    from crdtsync.hub.tracing.inbound import InboundSpans
 
 
 class FairLock:
@@ -44,7 +48,8 @@ class FairLock:
 class Pipeline:
     """It has no threads and no connections, so a test can drive it step by step."""
 
-    def __init__(self, node: Any, config: HubConfig) -> None:
+    def __init__(self, node: Any, config: HubConfig, spans: InboundSpans | None = None) -> None:
+        self.spans = spans  # None unless tracing is on
         self.config, self.state, self.stats = config, State(node, config.hub.bucket), Stats()
         self.cipher = Cipher.of(config)
         self.routes = compile_routes(config, self.cipher)
@@ -84,12 +89,22 @@ class Pipeline:
             yield work
             work.post()
             for record in work.records.values():
-                if record.to_merge and self.merging:
+                if not record.to_merge:
+                    continue
+                if not self.merging:
+                    self._leave_unmerged(record)
+                elif self.spans:
+                    self.spans.merge(self.mergers[record.entity], work, record)
+                else:
                     self.mergers[record.entity].merge(work, record)
-                elif record.to_merge:
-                    for prefix in record.dirty:
-                        record.links[prefix].unmerged = state.unique_id()
             work.commit()
+
+    def _leave_unmerged(self, record: Record) -> None:
+        """Mark the record's edits for the node that merges."""
+        for prefix in record.dirty:
+            link = record.links[prefix]
+            waiting = link.traces if self.spans and link.unmerged not in record.merged.inputs.values() else ()
+            link.unmerged, link.traces = state.unique_id(), (*waiting, *record.traces)[-HISTORY_MAX:]
 
     def cipher_for(self, system: str) -> Cipher | None:
         """The cipher for a system's raw events, if they can hold personal data.

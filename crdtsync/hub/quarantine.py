@@ -37,7 +37,7 @@ class Quarantine:
 
     def add(
         self, work: Work, route: Route | None, event: Event, error: Invalid, *,
-        received: float, correlation: str, attempts: int, baseline: bool,
+        received: float, correlation: str, attempts: int, baseline: bool, trace: str,
     ) -> None:  # fmt: skip
         flow, reason = route.flow if route else None, self._pipeline.config.redact(str(error))[:2000]
         try:
@@ -45,7 +45,7 @@ class Quarantine:
         except Invalid:
             key = ""
         try:
-            payload = queues.seal_events([queues.pack_event(event)], self._cipher)
+            payload = queues.seal_events([queues.pack_event(event, trace)], self._cipher)
         except (TypeError, ValueError) as problem:
             payload, reason = None, f"{reason} The event cannot be kept for a replay: {problem}"
         content = ascii(event.id or (event.data, event.deleted, event.error))

@@ -4,7 +4,7 @@
 |----------------|--------------------------------------------------------------------------------------------------|
 | `in/<system>`  | the inbox: {"events", "received"}, optionally with "flow" and "baseline"; {"poll"}; {"backfill"} |
 | `out/<flow>`   | {"keys"} to deliver again                                                                        |
-| `merge`        | {"resolve": conflict id, "value", "by", "reason"}; {"erase": key, "entity"}                      |
+| `merge`        | {"resolve": conflict id, "value", "by", "reason"}; {"erase": key, "entity"}, optionally "trace"  |
 """
 
 from __future__ import annotations
@@ -22,16 +22,17 @@ from crdtsync.hub.state import ROW_BYTES_MAX, State
 
 MERGE = "merge"
 ENTRY_BYTES = 200_000
-_event_row = attrgetter(*(field.name for field in dataclasses.fields(Event)))  # stored by position: only append
+# Events are stored by position, so only append fields.  The last two, the trace context, are stored only when tracing.
+_event_row = attrgetter(*(field.name for field in dataclasses.fields(Event)[:-2]))
 
 
 class TooLarge(ValueError):
     """An event does not fit into a row."""
 
 
-def pack_event(event: Event) -> bytes:
-    """Raises TooLarge, and TypeError or ValueError for data that cannot be stored."""
-    packed = codec.pack(_event_row(event))
+def pack_event(event: Event, trace: str = "") -> bytes:
+    """`trace` is the context to continue.  Raises TooLarge, and TypeError or ValueError for what cannot be stored."""
+    packed = codec.pack((*_event_row(event), *trace.split(" ", 1)) if trace else _event_row(event))
     if len(packed) > ENTRY_BYTES:
         packed = codec.pack(zlib.compress(packed, 1))
         if len(packed) > ROW_BYTES_MAX // 2:

@@ -55,7 +55,8 @@ class RecordReader:
         records = [record for key in keys if not (record := work.record(flow.entity, key)).merged.erased]
         if event.erase and not flow.dry_run:
             for record in records:
-                queues.put(work.state, queues.MERGE, {"erase": record.key, "entity": flow.entity})
+                request = {"erase": record.key, "entity": flow.entity}
+                queues.put(work.state, queues.MERGE, request | {"trace": arrival.trace} if arrival.trace else request)
             return "applied", [record.name for record in records]
         if gone and (flow.where or flow.transform) and not (arrival.filling or self._route.rules.history):
             records = [record for record in records if not self._always_skipped(work, record, arrival)]

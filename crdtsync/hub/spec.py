@@ -43,6 +43,15 @@ class Escalation(Table):
     min_priority: int = 0
 
 
+class Tracing(Table):
+    """The `[hub.tracing]` table.  What it leaves out comes from the OTEL_* variables."""
+
+    endpoint: str = ""
+    protocol: Literal["", "http/protobuf", "grpc"] = ""
+    ratio: Annotated[float, Meta(ge=0, le=1)] | None = None  # of the traces that the hub starts
+    insecure: bool = False
+
+
 class Settings(Table):
     """The `[hub]` table."""
 
@@ -59,6 +68,7 @@ class Settings(Table):
     failover_after: Seconds = Seconds(5)
     retention: Retention = msgspec.field(default_factory=Retention)
     escalation: list[Escalation] = []
+    tracing: Tracing | None = None
 
 
 class Field(Table):

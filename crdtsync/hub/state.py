@@ -47,6 +47,7 @@ QUEUES = "queues/"  # + name/id
 EVENTS = "events/"  # + descending time-id-count
 EVENT_IDS = "ids/"  # + day/digest of system and id
 METRICS = "metrics/"
+TRACED = "traced/"  # + digest of flow and key: the version up to which the record's sampled edits are delivered
 
 _counter = itertools.count()
 

@@ -11,6 +11,7 @@ from crdtsync.hub import codec, state
 from crdtsync.hub.link import Link, Rules
 from crdtsync.hub.merged import Merged
 from crdtsync.hub.state import State
+from crdtsync.hub.tracing.context import HISTORY_MAX
 
 BATCH_BYTES = 2 << 20  # a larger unit is written as several batches, which the store bounds at 4 MiB
 POSTS_PER_BATCH = 200
@@ -28,6 +29,7 @@ class Arrival(NamedTuple):
     received: float
     baseline: bool  # it comes from a backfill
     filling: bool  # the flow's first backfill, or the first since its mapping changed, is not complete
+    trace: str = ""  # the context of its span; see `tracing.context`
 
 
 @dataclass(slots=True)
@@ -43,6 +45,7 @@ class Record:
     to_merge: bool = False
     time: float = 0  # of the last event
     correlation: str = ""
+    traces: tuple[str, ...] = ()  # the contexts of the traced events that have edited it
     stored_at: float = 0  # when a service last wrote to its map, if that is known
     resolved: tuple[str, ...] = ()  # fields that a person has just decided
     # The outcome of merging.
@@ -58,6 +61,8 @@ class Record:
 
     def caused_by(self, arrival: Arrival) -> None:
         self.time, self.correlation = 0 if arrival.baseline else arrival.time, arrival.correlation
+        if arrival.trace and arrival.trace not in self.traces:
+            self.traces = (*self.traces, arrival.trace)[-HISTORY_MAX:]
 
     def touch(self, fields: Iterable[str] | None) -> None:
         """Have these fields merged, or all."""

@@ -43,6 +43,8 @@ def build(flow: Flow, write: Write, data: dict[str, Any]) -> dict[str, Any]:
         "time": datetime.fromtimestamp(write.time or time.time(), UTC).isoformat().replace("+00:00", "Z"),
         "correlationid": write.correlation,
         "crdtsyncversion": str(write.version),  # integer attributes have only 32 bits
+        "traceparent": write.traceparent,
+        "tracestate": write.tracestate,
         "datacontenttype": "application/json",
     }
     return {name: value for name, value in event.items() if value} | {"data": data}

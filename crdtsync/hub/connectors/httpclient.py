@@ -12,6 +12,7 @@ import urllib3
 
 from crdtsync.config import is_loopback
 from crdtsync.hub.connector import Unavailable
+from crdtsync.hub.tracing.context import batch_headers
 
 RESPONSE_BYTES_MAX = 64 << 20
 RETRY_AFTER_MAX = 3600
@@ -57,9 +58,15 @@ class HttpClient:
         self.pool = urllib3.PoolManager(timeout=limits, retries=False, ca_certs=ca_file or None)
 
     def request(
-        self, method: str, url: str, *, headers: Mapping[str, str] | None = None, body: bytes | None = None
-    ) -> Response:
-        """The response, whatever its status.  Raises Unavailable if there is none, or if it is too large."""
+        self, method: str, url: str, *,
+        headers: Mapping[str, str] | None = None, body: bytes | None = None, batch: bool = True,
+    ) -> Response:  # fmt: skip
+        """The response, whatever its status.  Raises Unavailable if there is none, or if it is too large.
+
+        During a traced delivery the request carries the batch's trace context, unless `batch` is false.
+        """
+        if batch and (trace := batch_headers.get()):
+            headers = {**trace, **(headers or {})}
         try:
             response = self.pool.request(method, url, headers=headers, body=body, redirect=False, preload_content=False)
             content = response.read(RESPONSE_BYTES_MAX + 1)

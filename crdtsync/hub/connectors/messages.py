@@ -10,6 +10,7 @@
 | `crdtsync-correlation-id` | follows a change through all systems                       |
 | `crdtsync-deleted`        | `true`, or `erase` if the record's history must go too     |
 | `crdtsync-key`            | of a deletion: the key as a JSON object                    |
+| `traceparent`             | with `tracestate`: W3C trace context, not percent-encoded  |
 
 `cloudevents`: the body is a structured CloudEvent.  `decode` recognises the format by itself.
 """
@@ -27,6 +28,7 @@ from crdtsync.hub import jsontext
 from crdtsync.hub.connector import Event, Problem, Write
 from crdtsync.hub.connectors import cloudevents
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.tracing import context
 
 Format = Literal["json", "cloudevents"]
 
@@ -65,7 +67,8 @@ def encode(flow: Flow, write: Write, format: Format = "json") -> tuple[bytes, di
         if write.deleted:
             headers |= {DELETED: "erase" if write.erase else "true", KEY: jsontext.dumps(write.key_data).decode()}
         body = None if write.deleted else record_of(write)
-    return jsontext.dumps(body), {name: cloudevents.escape(value) for name, value in headers.items() if value}
+    escaped = {name: cloudevents.escape(value) for name, value in headers.items() if value}
+    return jsontext.dumps(body), escaped | context.headers_of(write) if write.traceparent else escaped
 
 
 def decode(
@@ -86,7 +89,9 @@ def decode(
     try:
         value = parse(body)
     except ValueError as error:
-        return [unreadable(resource, body, str(error), id)]
+        event = unreadable(resource, body, str(error), id)
+        context.extract(event, headers)
+        return [event]
     return from_value(resource, value, headers, id=id, time=time, version=version, key=key)
 
 
@@ -132,6 +137,8 @@ def from_value(
             event = unreadable(resource, jsontext.dumps(item), str(error), id and id + suffix)
         if not event.correlation:
             event.correlation = correlation_of(headers) or id
+        if context.PARENT in headers:
+            context.extract(event, headers)
         events.append(event)
     return events
 
@@ -157,6 +164,7 @@ def _read_cloudevent(event: Event, cloudevent: Mapping[str, Any], suffix: str) -
     set_type(event, cloudevent["type"])
     event.id = f"{cloudevent['source']} {cloudevent['id']}{suffix}"  # ids are unique only within a source
     event.correlation = str(cloudevent.get("correlationid") or "")
+    context.extract(event, cloudevent)
     if cloudevent.get("time"):
         event.time, event.version = seconds(cloudevent["time"]), None
     if cloudevent.get("crdtsyncversion"):

@@ -28,6 +28,7 @@ from crdtsync.hub.connectors.documents import stored_event
 from crdtsync.hub.connectors.httpclient import check_url, without_secrets
 from crdtsync.hub.connectors.messages import record_of
 from crdtsync.hub.spec import Flow, Table
+from crdtsync.hub.tracing.context import batch_headers
 from crdtsync.hub.units import Seconds
 
 OK = Result()
@@ -206,8 +207,9 @@ class OpenSearch(Connector):
         """Send one request, and yield the failures."""
         places = [place for place, actions in items for _ in actions]
         body = b"".join(action for _, actions in items for action in actions)
+        trace = batch_headers.get()
         try:
-            response = self.client.bulk(body=body, filter_path="items.*.status,items.*.error")
+            response = self.client.bulk(body=body, headers=trace, filter_path="items.*.status,items.*.error")
         except TransportError as error:
             if error.status_code != 413:
                 raise

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import hashlib
 import queue
 import threading
@@ -219,5 +220,9 @@ def _entry(flow: Flow, write: Write) -> tuple[dict[str, Any], int]:
     }
     if flow.resource.endswith(".fifo"):  # digests, because both ids are limited to 128 ASCII characters
         entry["MessageGroupId"] = hashlib.sha256(f"{flow.entity}:{write.key}".encode()).hexdigest()
-        entry["MessageDeduplicationId"] = hashlib.sha256(repr((flow.name, headers)).encode() + body).hexdigest()
+        content, names = body, headers
+        if write.traceparent:  # it differs between attempts
+            untraced = dataclasses.replace(write, traceparent="", tracestate="")
+            content, names = messages.encode(flow, untraced, flow.options.format)
+        entry["MessageDeduplicationId"] = hashlib.sha256(repr((flow.name, names)).encode() + content).hexdigest()
     return entry, len(text.encode()) + sum(len(name) + len(value) + len("String") for name, value in headers.items())

@@ -15,6 +15,7 @@ from crdtsync.hub.connectors.http.gate import Gate
 from crdtsync.hub.connectors.kafka.client import ClientSettings
 from crdtsync.hub.connectors.kafka.reader import Reader, Record
 from crdtsync.hub.spec import Table
+from crdtsync.hub.tracing import context
 
 HEADER_PREFIX = "x-debezium-"
 
@@ -70,7 +71,10 @@ class Debezium(Connector):
             value = messages.parse(record.value)
         except ValueError as error:
             return [messages.unreadable(record.topic, record.value, f"{error}. Use the JsonConverter")]
-        return self.decoder.decode(Message(value, record.topic, record.parsed_key(), record.headers, record.version))
+        events = self.decoder.decode(Message(value, record.topic, record.parsed_key(), record.headers, record.version))
+        for event in events:
+            context.extract(event, record.headers)
+        return events
 
     def receive(self, request: Request) -> Receipt:
         """An unreadable message is quarantined and answered with 200, because Debezium Server stops on an error."""

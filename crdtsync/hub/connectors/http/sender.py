@@ -11,6 +11,7 @@ from crdtsync.hub.connectors import cloudevents, messages, standard_webhooks
 from crdtsync.hub.connectors.http.settings import HttpSettings
 from crdtsync.hub.connectors.httpclient import RETRY_AFTER_MAX, HttpClient, Response, without_secrets
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.tracing import context
 
 # Statuses that say nothing about the record that was sent, and what to do about them.
 ADVICE = {
@@ -33,11 +34,12 @@ def send(client: HttpClient, settings: HttpSettings, flow: Flow, writes: Sequenc
         body, headers = _encode(flow, write, "cloudevents" if dapr else flow.options.format)
         if write.correlation:
             headers["x-correlation-id"] = cloudevents.escape(write.correlation)
+        headers |= context.headers_of(write)
         headers["webhook-id"] = cloudevents.escape(write.id)
         if settings.signing_secret:
             headers |= standard_webhooks.sign(settings.signing_secret, write.id, body)
         try:
-            response = client.request("POST", url, headers=fixed | headers, body=body)
+            response = client.request("POST", url, headers=fixed | headers, body=body, batch=False)
             results.append(_result(url, response, dapr=bool(dapr)))
         except Unavailable as error:
             if not results:

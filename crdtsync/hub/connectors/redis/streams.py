@@ -12,6 +12,7 @@ from crdtsync.hub.connector import IDLE_SECONDS, Event, Page, Write
 from crdtsync.hub.connectors import messages
 from crdtsync.hub.connectors.redis.client import PAGE, Client, Command, pack, pairs
 from crdtsync.hub.spec import Flow
+from crdtsync.hub.tracing import context
 
 KEY_FIELD = "key"
 CONSUMER = "hub"  # the same on every node, so that a node that takes over inherits the pending entries
@@ -141,4 +142,6 @@ class Reader:
         if body is not None:
             return messages.decode(stream, body, headers, **known)
         record = {name: value for name, value in texts.items() if not name.startswith("crdtsync-")}
+        record.pop(context.PARENT, None)
+        record.pop(context.STATE, None)
         return messages.from_value(stream, record, headers, **known)
