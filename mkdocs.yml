@@ -49,6 +49,7 @@ nav:
       - guide/security.md
       - guide/deployment.md
       - guide/monitoring.md
+      - guide/tracing.md
       - guide/runbooks.md
       - guide/backup.md
       - guide/upgrading.md

@@ -102,6 +102,7 @@ HEAVY = {
     "cryptography": {"security", "hub.pii"},
     "click": {"cli"},
     "rich": {"cli", "devtools.demo"},
+    "opentelemetry": {"hub.tracing.tracer", "hub.tracing.inbound", "hub.tracing.outbound"},
     "prometheus_client": {"web"},
     "pytest": {"testing.plugin"},
     "psutil": {"devtools.bench"},

@@ -16,6 +16,7 @@ from crdtsync.hub.pipeline import Pipeline
 from crdtsync.hub.roles import MERGE, Roles, heartbeat_interval
 from crdtsync.hub.sources import Source
 from crdtsync.hub.spec import HubConfig
+from crdtsync.hub.tracing.startup import spans_for
 from crdtsync.hub.upkeep import Upkeep
 from crdtsync.hub.webhooks import WebhookApp
 from crdtsync.hub.worker import Worker
@@ -37,7 +38,7 @@ class Hub:
     """A context manager.  `address` is the `host:port` at which it receives webhooks, or empty."""
 
     def __init__(self, node: Any, config: HubConfig) -> None:
-        self.node, self.config, self.pipeline = node, config, Pipeline(node, config)
+        self.node, self.config, self.pipeline = node, config, Pipeline(node, config, spans_for(config, node.name))
         self.pipeline.merging = False
         reconfiguration.check(self.pipeline)
         self._roles = Roles(self.pipeline.state, config)
@@ -50,6 +51,8 @@ class Hub:
         self._upkeep = Upkeep(self.pipeline)
         self._supervisor = Worker(self.pipeline, "roles", self._supervise)
         try:
+            if self.pipeline.spans:
+                self.pipeline.spans.tracer.open()
             reconfiguration.publish(self.pipeline)
             self._beat()
         except BaseException:
@@ -116,6 +119,8 @@ class Hub:
         for worker in workers:
             worker.join(deadline - time.monotonic())
         self.pipeline.merging, self._held, self._released = False, {}, {}
+        if self.pipeline.spans:
+            self.pipeline.spans.tracer.close()
 
     def _supervise(self, worker: Worker) -> None:
         worker.sleep(heartbeat_interval(self.config))

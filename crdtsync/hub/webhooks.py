@@ -127,12 +127,21 @@ class WebhookApp:
             for event in receipt.events:
                 if event.time is None:  # its only order is that of arrival
                     event.time = self._last_time = max(time.time(), self._last_time + 1e-6)
-            packed = [queues.pack_event(event) for event in receipt.events]
+            tracing = self._pipeline.spans
+            spans = tracing.request(system, request.headers, receipt.events) if tracing else None
+            packed = spans.packed() if spans else [queues.pack_event(event) for event in receipt.events]
         except queues.TooLarge as error:
             return _refusal(413, str(error))
         except Exception as error:
             log.warning("%s: cannot read a webhook: %s", system, type(error).__name__)
             return _refusal(400, "The body does not have the form that this system sends.")
+        receipt = await self._keep(system, packed, receipt)
+        if spans:
+            spans.end(receipt.status)
+        return receipt
+
+    async def _keep(self, system: str, packed: list[bytes], receipt: Receipt) -> Receipt:
+        """Return the receipt once its events are on disk, or else a refusal."""
         if packed or receipt.poll:
             if self.inbox.depths.get(system, 0) >= self._settings.inbox_max:
                 return _refusal(503, "The inbox is full. Send it again later.")
