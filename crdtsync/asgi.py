@@ -19,13 +19,18 @@ from typing import Any
 from crdtsync.config import split_address
 from crdtsync.errors import ConfigError, ListenFailed
 
+
+def missing_package(error: ImportError) -> ConfigError:
+    """Return the error for a package of the `server` extra that is not installed."""
+    hint = "Install it with: pip install 'crdtsync[server]'."
+    return ConfigError(f"Serving HTTP needs the package {(error.name or '').partition('.')[0]}.", hint=hint)
+
+
 try:
     import uvicorn
     from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 except ImportError as missing:
-    raise ConfigError(
-        f"Serving HTTP needs the package {missing.name}.", hint="Install it with: pip install 'crdtsync[server]'."
-    ) from missing
+    raise missing_package(missing) from missing
 
 Message = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Message]]
@@ -60,8 +65,9 @@ class Listener:
         except OSError as error:
             raise ListenFailed(f"{what} cannot listen on {address}: {error.strerror}.") from None
         listening.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # accepted sockets inherit it
-        self.bound: tuple[str, int] = listening.getsockname()[:2]
-        self.address = f"{address.rpartition(':')[0]}:{self.bound[1]}"
+        host, port = listening.getsockname()[:2]
+        self.address = f"{address.rpartition(':')[0]}:{port}"  # with the host as given
+        self.bound_address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         self._server = _Server(options)
         self._thread = threading.Thread(target=self._server.run, args=([listening],), name="crdtsync-http", daemon=True)
         self._thread.start()

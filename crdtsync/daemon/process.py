@@ -23,14 +23,13 @@ from types import FrameType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from crdtsync.daemon.settings.sources import Effective
-from crdtsync.node.health import Health
 from crdtsync.node.node import Node
 from crdtsync.node.resources import load_tls, named
 from crdtsync.transport.descriptors import raise_limit
 
 if TYPE_CHECKING:
     from crdtsync.hub import HubConfig
-    from crdtsync.web.metrics import MetricsServer
+    from crdtsync.web.context import Context
 
 log = logging.getLogger("crdtsync.process")
 
@@ -56,6 +55,7 @@ class Addresses(NamedTuple):
     metrics: str
     hint: str  # the value to suggest for `--node`
     webhooks: str = ""
+    http: str = ""  # a URL
 
 
 class Signals:
@@ -188,18 +188,16 @@ def _open(
     from crdtsync.service import serve
 
     last = stack.enter_context(ExitStack())  # closed after the node, so health checks work until the end
-    metrics: list[MetricsServer] = []
-    served = threading.Event()
+    web, metrics, url = _serve_web(last, settings)
 
     def begin(node: Node) -> None:
         on_name(node.name)
-        if settings.service.metrics:
-            metrics.append(_serve_metrics(last, node, settings, served))
+        if web is not None:
+            web.add_node(node)
 
     node = stack.enter_context(Node(directory, settings.config, on_open=begin))
     server = stack.enter_context(serve(node, on_stop=signals.stop, **{**settings.server, "admin": admin}))
-    metrics_address = "".join(each.address for each in metrics)
-    addresses = Addresses(node.address, server.address, server.admin_address, metrics_address, server.admin_address)
+    addresses = Addresses(node.address, server.address, server.admin_address, metrics, server.admin_address, http=url)
     if hub is not None:
         from crdtsync.hub import run as run_hub
 
@@ -211,24 +209,35 @@ def _open(
         sys.setswitchinterval(HUB_SWITCH_INTERVAL)
         running = stack.enter_context(run_hub(node, hub))
         addresses = addresses._replace(webhooks=running.address)
-        for each in metrics:
-            each.add_hub(running)
-    served.set()
+        if web is not None:
+            web.add_hub(running)
+    if web is not None:
+        web.serve()
+        stack.callback(web.stop)
     return node, addresses if settings.service.admin else addresses._replace(hint=str(directory))
 
 
-def _serve_metrics(stack: ExitStack, node: Node, settings: Effective, served: threading.Event) -> MetricsServer:
-    """Serve metrics and health checks, even while the node is joining. Readiness also waits for `served`."""
-    from crdtsync.web.metrics import MetricsServer
+def _serve_web(stack: ExitStack, settings: Effective) -> tuple[Context | None, str, str]:
+    """Start the HTTP listeners before the store is opened, which can take minutes, so that health checks answer.
 
-    def health() -> Health:
-        now = node.health()
-        if served.is_set() or not now.ready:
-            return now
-        return Health(now.alive, False, ("The client API is not being served yet.",))
+    Return what they serve, the address for metrics and the URL of the HTTP server.
+    """
+    service, config, metrics, url = settings.service, settings.config, "", ""
+    if not (service.http or service.metrics):
+        return None, metrics, url
+    from crdtsync.asgi import Listener
+    from crdtsync.web.server import Context, HttpServer
 
-    server = MetricsServer(node, settings.service.metrics, insecure=settings.config.insecure, health=health)
-    return stack.enter_context(server)
+    context = Context()
+    if service.metrics:
+        listener = stack.enter_context(contextlib.closing(Listener(context.probes, service.metrics, "Metrics")))
+        metrics = listener.bound_address
+        logging.getLogger("crdtsync.metrics").info("metrics on http://%s/metrics", metrics)
+    if service.http:
+        server = HttpServer(context, service.http, config, service.http_cert, service.http_key, config.insecure)
+        url = stack.enter_context(server).url
+        log.info("health checks on %s/readyz", url)
+    return context, metrics, url
 
 
 def notify(state: str) -> None:

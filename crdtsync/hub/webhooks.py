@@ -147,7 +147,7 @@ class WebhookApp:
                 return _refusal(503, "The inbox is full. Send it again later.")
             try:
                 await self.inbox.add(system, packed, receipt.poll)
-            except (errors.CrdtsyncError, OSError) as error:
+            except (errors.CrdtsyncError, OSError, RuntimeError) as error:  # the last if the hub has stopped
                 log.warning("%s: cannot store a webhook: %s", system, error)
                 return _refusal(503, "The event cannot be stored now. Send it again later.")
         return receipt

@@ -12,11 +12,11 @@ from starlette.routing import Match
 from starlette.routing import Route as Matcher
 
 from crdtsync.asgi import App, Message, Receive, Send
-from crdtsync.errors import CrdtsyncError, NotOffered
+from crdtsync.errors import CrdtsyncError, Denied
 from crdtsync.threads import run_in_thread
 from crdtsync.web import sites
 from crdtsync.web.api import ROUTES
-from crdtsync.web.context import Context
+from crdtsync.web.context import Context, no_hub
 from crdtsync.web.dispatch import Dispatcher, error_response
 from crdtsync.web.failures import HttpError, not_found
 from crdtsync.web.metrics import probes
@@ -29,7 +29,7 @@ MEDIA_TYPES = {
 
 
 class Application:
-    """`loopback` is whether the server listens on a loopback address."""
+    """`loopback`: the server listens on a loopback address. `insecure`: beyond it, no login is needed."""
 
     def __init__(self, context: Context, loopback: bool, insecure: bool) -> None:
         self._context, self._loopback, self._insecure = context, loopback, insecure
@@ -41,9 +41,15 @@ class Application:
         if path in probes.PATHS:
             return await self._context.probes(scope, receive, send)
         try:
+            protected = self._context.serving()[1].enabled
+            if not (protected or self._loopback or self._insecure):
+                raise Denied(
+                    "Access control is off, so this address serves only /livez, /readyz and /metrics.",
+                    hint="Create a user with `crdtsync access user add`, then run `crdtsync access enable`.",
+                )
             if path.startswith("/hooks/") or path == "/dapr/subscribe":
                 return await self._webhooks(scope)(scope, receive, send)
-            if self._loopback:
+            if self._loopback and not protected:  # otherwise a rebound name has no credentials, and proxies work
                 sites.check_host(Headers(scope=scope))
             app = await self._api(scope, receive) if path.startswith("/api/") else await _console_file(scope)
         except CrdtsyncError as error:
@@ -53,7 +59,7 @@ class Application:
     def _webhooks(self, scope: Message) -> App:
         sites.check_not_browser(Headers(scope=scope))
         if self._context.webhooks is None:
-            raise NotOffered("This node runs no hub.", hint="Start it with --hub FILE.")
+            raise no_hub()
         return self._context.webhooks
 
     async def _api(self, scope: Message, receive: Receive) -> App:

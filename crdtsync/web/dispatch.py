@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import inspect
 import logging
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -11,7 +14,6 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from crdtsync.errors import CrdtsyncError, ServerBusy
-from crdtsync.threads import run_in_thread
 from crdtsync.web.arguments import arguments, read_body
 from crdtsync.web.context import Call, Context
 from crdtsync.web.failures import describe
@@ -20,6 +22,7 @@ from crdtsync.web.routing import Route
 log = logging.getLogger("crdtsync.http")
 
 CALLS_MAX = 128  # concurrent; further ones get status 503
+INLINE_BYTES = 4096  # a larger body is parsed off the event loop
 ERROR_HEADERS = {401: {"WWW-Authenticate": "Bearer"}, 503: {"Retry-After": "1"}}
 
 
@@ -46,9 +49,31 @@ class Dispatcher:
     async def _run(self, route: Route, request: Request) -> Response:
         call = Call(self._context, route, request)
         body = await read_body(request) if any(each.source == "body" for each in route.parameters) else b""
-        if inspect.iscoroutinefunction(route.handler):
-            return response_of(await route.handler(call, **arguments(route, request, body)))
-        return await run_in_thread(lambda: response_of(route.handler(call, **arguments(route, request, body))))
+        read = partial(arguments, route, request, body)
+        given = await call.run(read) if len(body) > INLINE_BYTES else read()
+        with _audited(call, given):
+            if inspect.iscoroutinefunction(route.handler):
+                return response_of(await route.handler(call, **given))
+            return await call.run(lambda: response_of(route.handler(call, **given)))
+
+
+@contextmanager
+def _audited(call: Call, given: dict[str, Any]) -> Iterator[None]:
+    """Record the outcome of the block. Of an error only the class is kept, because its message may hold a value."""
+    outcome, failure = "requested", []  # if the server stops first, the handler may still finish on its thread
+    try:
+        yield
+        outcome = "ok"
+    except Exception as error:
+        outcome, failure = "failed", [describe(error)[1].error.name]
+        raise
+    finally:
+        if call.route.audit:
+            notes = dict(call.details)
+            path = "/".join(str(given[each.name]) for each in call.route.parameters if each.source == "path")
+            target = str(notes.pop("target", path)) or ",".join(notes.pop("ids", ()))
+            detail = " ".join([*(f"{name}={value}" for name, value in notes.items()), *failure])
+            call.guard.record(call.principal, call.route.audit, target, outcome, detail)
 
 
 def response_of(result: Any, status: int = 200, headers: dict[str, str] | None = None) -> Response:

@@ -22,6 +22,7 @@ STATUS: dict[type[Exception], int] = {
     e.Forked: 503,
     e.EnvironmentFault: 409,
     e.Denied: 403,
+    e.Unauthenticated: 401,
     e.BadIdentity: 403,
     e.TokenLost: 410,
     e.TokenTooOld: 410,

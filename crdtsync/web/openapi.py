@@ -11,12 +11,12 @@ from starlette.responses import Response
 
 from crdtsync.version import __version__
 from crdtsync.web.failures import Failure
+from crdtsync.web.logins import COOKIE
 from crdtsync.web.routing import PUBLIC, REQUIRED, Parameter, Route
 
-SESSION_COOKIE = "crdtsync_session"
 SECURITY = {
     "bearer": {"type": "http", "scheme": "bearer", "description": "A token from `crdtsync access`."},
-    "session": {"type": "apiKey", "in": "cookie", "name": SESSION_COOKIE, "description": "From POST /api/v1/session."},
+    "session": {"type": "apiKey", "in": "cookie", "name": COOKIE, "description": "From POST /api/v1/session."},
     "certificate": {"type": "mutualTLS", "description": "A client certificate of the cluster's CA."},
 }
 

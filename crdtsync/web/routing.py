@@ -57,7 +57,8 @@ class Route(NamedTuple):
     method: str
     path: str  # with PREFIX
     rule: str  # PUBLIC, SIGNED_IN, or the action that the caller must be allowed
-    per_key: bool  # the handler checks the action for each key, with `call.require` or `call.visible`
+    per_key: bool  # the handler checks the action for each key, with `call.guard`
+    audit: str  # the action that the audit log records; empty if the handler records it or changes nothing
     handler: Callable[..., Any]
     parameters: tuple[Parameter, ...]
     returns: Any
@@ -66,7 +67,7 @@ class Route(NamedTuple):
 
     @property
     def name(self) -> str:
-        """The operation's name in the OpenAPI document and the audit log."""
+        """The operation's name in the OpenAPI document."""
         return self.handler.__name__.rstrip("_")
 
     @property
@@ -84,7 +85,10 @@ class Routes(list[Route]):
     def add(
         self, method: str, path: str, rule: str, *, per_key: bool = False, media_type: str = "application/json"
     ) -> Callable[[Handler], Handler]:
-        """Return a decorator that declares its function as the handler of `method` on PREFIX + `path`."""
+        """Return a decorator that declares its function as the handler of `method` on PREFIX + `path`.
+
+        A route that changes something is audited with the path's parameters: `hub_pause` as the action `hub.pause`.
+        """
 
         def declare(handler: Handler) -> Handler:
             hints = get_type_hints(handler, include_extras=True)
@@ -94,10 +98,12 @@ class Routes(list[Route]):
                 Parameter(each.name, _source(each.name, hints[each.name], in_path), hints[each.name], each.default)
                 for each in given
             )
-            route = Route(
-                method, PREFIX + path, rule, per_key, handler, parameters, hints["return"], media_type, self._tag
+            audited = method != "GET" and rule != PUBLIC and not per_key
+            action = handler.__name__.replace("_", ".", 1) if audited else ""
+            returns = hints["return"]
+            self.append(
+                Route(method, PREFIX + path, rule, per_key, action, handler, parameters, returns, media_type, self._tag)
             )
-            self.append(route)
             return handler
 
         return declare

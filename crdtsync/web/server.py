@@ -4,38 +4,62 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from crdtsync.asgi import Listener
-from crdtsync.config import is_loopback, split_address
+from crdtsync.asgi import Listener, missing_package
+from crdtsync.config import Config, is_loopback, split_address
 from crdtsync.node.node import Node
-from crdtsync.web.app import Application
-from crdtsync.web.context import Context
+from crdtsync.web.addresses import check_http
+from crdtsync.web.tls import RenewingContext
+
+try:
+    from crdtsync.web.app import Application
+    from crdtsync.web.context import Context
+except ModuleNotFoundError as missing:
+    raise missing_package(missing) from missing
 
 if TYPE_CHECKING:
     from crdtsync.hub import Hub
 
+__all__ = ["Context", "HttpServer", "serve_http"]
 
-def serve_http(node: Node, address: str = "127.0.0.1:7420", *, hub: Hub | None = None) -> HttpServer:
-    """Serve a node over HTTP until the result is closed."""
+
+def serve_http(
+    node: Node, address: str = "127.0.0.1:7420", *, hub: Hub | None = None, cert: str = "", key: str = "",
+    insecure: bool = False,
+) -> HttpServer:  # fmt: skip
+    """Serve a node, and a hub that runs on it, over HTTP. Close the result before the hub and the node.
+
+    `address` is host:port, where port 0 picks a free port. It serves HTTPS with the PEM files `cert` and `key`, or else
+    with the node's certificate if it has one. Beyond loopback it needs TLS and enabled access control, or `insecure`.
+
+    Raises ConfigError, InsecureAddress, CertificateError or ListenFailed.
+    """
     context = Context()
     context.add_node(node)
     if hub is not None:
         context.add_hub(hub)
-    return HttpServer(context, address)
+    context.serve()
+    return HttpServer(context, address, node.config, cert, key, insecure)
 
 
 class HttpServer:
     """A running server, and a context manager that closes it. `address` is its host:port and `url` its base URL."""
 
-    def __init__(self, context: Context, address: str) -> None:
-        self.context = context
-        app = Application(context, is_loopback(split_address("http", address)[0]), False)
-        self._listener = Listener(app, address, "The HTTP server")
+    def __init__(self, context: Context, address: str, config: Config, cert: str, key: str, insecure: bool) -> None:
+        check_http(address, config, cert, key, insecure)
+        cert, key = (cert, key) if cert else (config.tls_cert, config.tls_key)
+        tls = RenewingContext(cert, key, config.tls_ca).context if cert else None
+        # A node with TLS may have `insecure` just for its metrics, and that must not open its data to the network.
+        app = Application(context, is_loopback(split_address("http", address)[0]), insecure and not config.tls_cert)
+        self._context, self._listener = context, Listener(app, address, "The HTTP server", tls)
         self.address = self._listener.address
-        self.url = f"http://{self.address}"
+        self.url = f"{'https' if tls else 'http'}://{self.address}"
 
     def close(self) -> None:
-        """Stop listening and end the streams. Idempotent."""
+        """End the streams, finish the requests in progress and stop listening. Idempotent."""
+        self._context.stop()
         self._listener.close()
+        self._context.pool.shutdown(wait=False)
+        self._context.stop()  # for the audit entries of those last requests
 
     def __enter__(self) -> HttpServer:
         return self

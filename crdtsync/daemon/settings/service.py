@@ -6,7 +6,7 @@ import msgspec
 
 from crdtsync.config import SECONDS_MAX, Config, check_address, is_socket
 from crdtsync.errors import ConfigError
-from crdtsync.web.addresses import check_metrics
+from crdtsync.web.addresses import check_http, check_metrics
 
 LISTEN = "127.0.0.1:7400"  # default address for peers
 SERVE = "127.0.0.1:7410"  # default address for clients, and the default `--node` of data commands
@@ -21,7 +21,10 @@ class ServiceSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True, k
     directory: str = ""  # data directory; the DIR argument
     serve: str = SERVE  # address for clients, host:port or unix:PATH; empty disables it
     admin: str = ""  # address for admin commands, host:port or unix:PATH; empty means unix:DIR/admin.sock
-    metrics: str = ""  # host:port for HTTP metrics and health checks; empty disables them
+    http: str = ""  # host:port for the console, the JSON API, metrics and health checks, usually port 7420; empty: none
+    http_cert: str = ""  # PEM certificate for HTTPS; empty means tls_cert, or plain HTTP without that
+    http_key: str = ""  # PEM key of http_cert
+    metrics: str = ""  # host:port for metrics and health checks alone, in plain HTTP; empty: none
     log_format: str = "text"  # text, or json for one object per line
     log_level: str = "info"  # minimum log level: debug, info, warning or error
 
@@ -46,6 +49,8 @@ def check_listeners(service: ServiceSettings, config: Config) -> None:
             check_address(what, address, config.anywhere)
     if service.metrics:
         check_metrics(service.metrics, config.insecure)
+    if service.http:
+        check_http(service.http, config, service.http_cert, service.http_key, config.insecure)
 
 
 # Defaults of `crdtsync start` that differ from those of an embedded node.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from crdtsync.web import openapi
-from crdtsync.web.api import hub
+from crdtsync.web.api import access, changes, cluster, hub, reads, writes
 from crdtsync.web.context import Call
 from crdtsync.web.routing import PUBLIC, Routes
 
@@ -18,4 +18,4 @@ def openapi_document(call: Call) -> dict[str, Any]:
     return openapi.document(ROUTES)
 
 
-ROUTES = (*routes, *hub.routes)
+ROUTES = (*routes, *reads.routes, *writes.routes, *changes.routes, *cluster.routes, *access.routes, *hub.routes)

@@ -40,10 +40,7 @@ class MetricsServer:
     @property
     def address(self) -> str:
         """Return the host:port being listened on, or "" before `start` and after `close`."""
-        if self._listener is None:
-            return ""
-        host, port = self._listener.bound
-        return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        return self._listener.bound_address if self._listener else ""
 
     def add_hub(self, hub: Hub) -> None:
         """Export the metrics of a hub that runs on the node, too."""

@@ -1,0 +1,151 @@
+"""Routes that write data. Every request is one atomic batch."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Annotated, Any
+
+from msgspec import Meta, Struct
+
+from crdtsync.access import READ, WRITE
+from crdtsync.datatypes.expiry import EXPIRE
+from crdtsync.datatypes.registry import DELETE, VERBS
+from crdtsync.errors import BatchTooLarge, CrdtsyncError, JournalFailed, NotDurable
+from crdtsync.handles.backoff import retry_insufficient
+from crdtsync.handles.batches import DEFAULT_BUCKET, Batch, check_request_id
+from crdtsync.handles.removal import remove_in_steps
+from crdtsync.node import Bucket
+from crdtsync.rows import jsonform
+from crdtsync.web.api.operations import PUT, UPDATE, Action, KeyAction, operations_of
+from crdtsync.web.api.places import After, BucketName, Fields, TypeName, catch_up
+from crdtsync.web.context import Call
+from crdtsync.web.failures import bad_request, not_found
+from crdtsync.web.routing import Header, Routes
+
+Ttl = Annotated[float | None, Meta(description="Seconds until the key or field expires.")]
+Sync = Annotated[bool, Meta(description="Respond only once the write is on disk.")]
+Once = Annotated[str, Header, Meta(description="This node applies the request once, however often it is sent.")]
+
+routes = Routes("data")
+
+
+class Written(Struct):
+    """`token` covers the write. `repeated`: its Idempotency-Key was known. `result`: that of the last operation."""
+
+    token: str
+    repeated: bool
+    result: Any
+
+
+class Actions(Struct, forbid_unknown_fields=True):
+    operations: Annotated[list[KeyAction], Meta(min_length=1)]
+
+
+@routes.put("/keys/{key:path}", WRITE, per_key=True)
+async def put_key(
+    call: Call, key: str, body: Any, bucket: BucketName = DEFAULT_BUCKET, field: Fields = (), ttl: Ttl = None,
+    sync: Sync = False, after: After = "", idempotency_key: Once = "",
+) -> Written:  # fmt: skip
+    """Replace a key or field, and its expiry. A JSON object becomes a record, and any other value a register."""
+    action = KeyAction(op=PUT, key=key, field=field, value=body, ttl=ttl)
+    return await _write(call, bucket, [action], sync, after, idempotency_key)
+
+
+@routes.add("PATCH", "/keys/{key:path}", WRITE, per_key=True)
+async def update_key(
+    call: Call, key: str, body: dict[str, Any], bucket: BucketName = DEFAULT_BUCKET, field: Fields = (),
+    ttl: Ttl = None, sync: Sync = False, after: After = "", idempotency_key: Once = "",
+) -> Written:  # fmt: skip
+    """Merge fields into a record. Fields that the body lacks are kept."""
+    action = KeyAction(op=UPDATE, key=key, field=field, value=body, ttl=ttl)
+    return await _write(call, bucket, [action], sync, after, idempotency_key)
+
+
+@routes.post("/keys/{key:path}", WRITE, per_key=True)
+async def apply_operation(
+    call: Call, key: str, body: Action, bucket: BucketName = DEFAULT_BUCKET, sync: Sync = False, after: After = "",
+    idempotency_key: Once = "",
+) -> Written:  # fmt: skip
+    """Apply one operation of any type to a key."""
+    action = KeyAction(key=key, op=body.op, field=body.field, value=body.value, type=body.type, ttl=body.ttl)
+    return await _write(call, bucket, [action], sync, after, idempotency_key)
+
+
+@routes.delete("/keys/{key:path}", WRITE, per_key=True)
+async def delete_key(
+    call: Call, key: str, bucket: BucketName = DEFAULT_BUCKET, field: Fields = (), type: TypeName = "",
+    sync: Sync = False, after: After = "", idempotency_key: Once = "",
+) -> Written:  # fmt: skip
+    """Delete a key or field. Deleting one that does not exist is no error."""
+    action = KeyAction(op=DELETE.name, key=key, field=field, type=type)
+    return await _write(call, bucket, [action], sync, after, idempotency_key)
+
+
+@routes.post("/batch", WRITE, per_key=True)
+async def apply_batch(
+    call: Call, body: Actions, bucket: BucketName = DEFAULT_BUCKET, sync: Sync = False, after: After = "",
+    idempotency_key: Once = "",
+) -> Written:  # fmt: skip
+    """Apply operations in order and atomically: all of them or, after an error, none."""
+    return await _write(call, bucket, body.operations, sync, after, idempotency_key)
+
+
+async def _write(call: Call, bucket: str, actions: Sequence[KeyAction], sync: bool, after: str, once: str) -> Written:
+    def check() -> None:
+        for action in actions:
+            call.guard.check(call.principal, WRITE, bucket, action.key)
+            if _returns_data(action):
+                call.guard.check(call.principal, READ, bucket, action.key)
+
+    def write() -> Written:
+        check()
+        within = call.node.bucket(bucket)
+        if once:
+            check_request_id(once)
+        batch = Batch(call.node.local, bucket, sync, None, once or None)
+        _fill(batch, within, actions)
+        answer = _apply(batch, within)
+        call.guard.wrote(call.principal, bucket, actions[0].key)
+        if batch.sync:
+            try:
+                call.node.local.wait_durable()
+            except JournalFailed as error:  # which would imply that the write was rejected
+                raise NotDurable(error.message) from error
+        last = actions[-1]
+        has_result = answer is not None and (_returns_data(last) or last.op == EXPIRE.name)
+        result = jsonform.encode(answer.result) if has_result else None
+        return Written(call.node.local.token_after(bucket, answer), answer is not None and answer.repeated, result)
+
+    if after:
+        await call.run(check)
+        await catch_up(call, after)
+    return await call.run(write)
+
+
+def _returns_data(action: Action) -> bool:
+    return action.op in VERBS and VERBS[action.op].returns
+
+
+def _fill(batch: Batch, bucket: Bucket, actions: Sequence[KeyAction]) -> None:
+    for number, action in enumerate(actions):
+        try:
+            if _returns_data(action) and (number < len(actions) - 1 or action.ttl is not None):
+                raise bad_request(f"{action.op} has a result, so it must be the last operation, without `ttl`.", "")
+            batch.add_all(bucket.name, operations_of(bucket, action.key, action))
+        except CrdtsyncError as error:
+            if len(actions) > 1:
+                error.message = f"operations[{number}]: {error.message}"
+            raise bucket.refused(error) from None
+
+
+def _apply(batch: Batch, bucket: Bucket) -> Any:
+    """Apply the batch and return its outcome, or None if it has none."""
+    try:
+        retry_insufficient(batch.apply_batch, None)
+    except KeyError as missing:
+        raise not_found(f"There is no element or field {missing.args[0]!r:.200} to remove.") from None
+    except BatchTooLarge as error:
+        if len(batch.operations) > 1 or batch.request_id is not None:
+            raise
+        remove_in_steps(bucket, error, batch.operations[0])
+    return batch.answer
