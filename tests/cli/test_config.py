@@ -202,7 +202,7 @@ def test_address_error_keeps_its_class_and_names_its_origin() -> None:
         effective(gather(environment={"CRDTSYNC_LISTEN": "10.0.0.1:1"}))
 
 
-@pytest.mark.parametrize("name", ["serve", "admin", "metrics"])
+@pytest.mark.parametrize("name", ["serve", "admin", "metrics", "http"])
 def test_validate_rejects_an_insecure_address(name: str, tmp_path: Path) -> None:
     file = toml(tmp_path, f'fan_out = 2\n{name} = "0.0.0.0:7420"\n')
     done = crdtsync("config", "validate", str(file))

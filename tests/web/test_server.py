@@ -4,21 +4,28 @@ from __future__ import annotations
 
 import socket
 import threading
-import time
 from collections.abc import Iterator
+from contextlib import ExitStack, suppress
 
 import pytest
 
-from crdtsync import Node
+import crdtsync
+from crdtsync import Node, asgi
 from crdtsync.errors import ConfigError, InsecureAddress, ListenFailed, Misuse
-from crdtsync.web.metrics import MetricsServer
-from crdtsync.web.metrics import server as module
+from crdtsync.web.metrics import MetricsServer, probes
 from tests.system.integration.waiting import until
 from tests.web.reading import get
 
 
+@pytest.fixture(scope="module")
+def server() -> Iterator[MetricsServer]:
+    with crdtsync.open(None) as node, MetricsServer(node, "127.0.0.1:0") as server:
+        yield server
+
+
 @pytest.fixture
-def server(node: Node) -> Iterator[MetricsServer]:
+def own_server(node: Node) -> Iterator[MetricsServer]:
+    """For a test that changes the node."""
     with MetricsServer(node, "127.0.0.1:0") as server:
         yield server
 
@@ -39,7 +46,7 @@ def send_raw(server: MetricsServer, data: bytes, linger: bool = False) -> bytes 
 
 
 def server_threads() -> int:
-    return sum(thread.name.startswith("crdtsync-metrics") for thread in threading.enumerate())
+    return sum(thread.name == "crdtsync-http" for thread in threading.enumerate())
 
 
 def test_health_and_metrics_endpoints_respond(server: MetricsServer) -> None:
@@ -52,7 +59,7 @@ def test_health_and_metrics_endpoints_respond(server: MetricsServer) -> None:
     assert content_type.startswith("application/openmetrics-text") and text.endswith("# EOF\n")
 
 
-@pytest.mark.parametrize("path", ["/", "/metrics/", "/METRICS", "/livez/../metrics", "*"])
+@pytest.mark.parametrize("path", ["/", "/metrics/", "/METRICS", "/livez/../metrics", "*", "/api/v1/keys", "/hooks/a"])
 def test_other_paths_return_404(server: MetricsServer, path: str) -> None:
     status, _, text = get(server, path)
     assert status == 404 and "/readyz" in text
@@ -64,7 +71,8 @@ def test_head_has_no_body_and_other_methods_are_refused(server: MetricsServer) -
         assert get(server, "/metrics", method)[0] == 501
 
 
-def test_readyz_reports_why_a_node_is_not_ready(node: Node, server: MetricsServer) -> None:
+def test_readyz_reports_why_a_node_is_not_ready(node: Node, own_server: MetricsServer) -> None:
+    server = own_server
     node._store.wal.journal.failed = "the test says so"
     assert get(server, "/livez")[0] == 200
     assert get(server, "/readyz")[::2] == (503, "The write-ahead log cannot be written.\n")
@@ -76,7 +84,10 @@ def test_readyz_reports_why_a_node_is_not_ready(node: Node, server: MetricsServe
         assert status == 503 and "has been closed" in text
 
 
-def test_busy_engine_does_not_block_scrapes(node: Node, server: MetricsServer, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_busy_engine_does_not_block_scrapes(
+    node: Node, own_server: MetricsServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    server = own_server
     monkeypatch.setattr("crdtsync.web.metrics.collector.STATUS_TIMEOUT", 0.05)
     busy, release = threading.Event(), threading.Event()
     held = threading.Thread(target=lambda: node._network._loop.call(lambda now, wall: (busy.set(), release.wait(30))))
@@ -116,66 +127,61 @@ def test_malformed_requests_do_not_break_the_server(server: MetricsServer, reque
     try:
         response = send_raw(server, request_bytes)
         assert isinstance(response, bytes) and len(response) < 100_000
-        assert b"<script>" not in response and response.count(b"ok\n") <= 1
+        assert b"<script>" not in response and response.count(b"ok\n") <= request_bytes.count(b"/livez")
     except OSError:  # the server closed the connection with part of the request unread
         pass
     assert get(server, "/livez")[0] == 200
 
 
-def test_slow_clients_are_limited_and_disconnected(server: MetricsServer, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "REQUESTS_MAX", 3)
-    slow = [send_raw(server, b"GET /met", linger=True) for _ in range(3)]
-    until(lambda: len(server._server._running) == 3, 10)
-    assert server_threads() == 4
-    with pytest.raises(OSError):
-        get(server, "/livez")
-    assert server_threads() == 4, "a rejected connection must not get a thread"
-    monkeypatch.setattr(module, "REQUEST_TIMEOUT", 0.2)
-    stop = time.monotonic() + 20
-    while len(server._server._running) and time.monotonic() < stop:
-        for connection in slow:  # trickling bytes does not extend the timeout
-            try:
-                connection.send(b"x")
-            except OSError:
-                pass
-        time.sleep(0.02)
-    monkeypatch.setattr(module, "REQUEST_TIMEOUT", 10.0)
-    until(lambda: server_threads() == 1, 10)
-    assert get(server, "/livez")[0] == 200
-    for connection in slow:
-        connection.close()
+def connections(server: MetricsServer) -> int:
+    assert server._listener is not None
+    return server._listener.connections
 
 
-def test_failed_thread_start_frees_its_request_slot(server: MetricsServer, monkeypatch: pytest.MonkeyPatch) -> None:
-    start, refused = threading.Thread.start, []
-
-    def failing(thread: threading.Thread) -> None:
-        if thread.name == "crdtsync-metrics-request":
-            refused.append(thread)
-            raise RuntimeError("can't start new thread")
-        start(thread)
-
-    with monkeypatch.context() as patched:
-        patched.setattr(threading.Thread, "start", failing)
-        for _ in range(module.REQUESTS_MAX + 1):
-            with pytest.raises(OSError):
-                get(server, "/livez")
-    assert len(refused) == module.REQUESTS_MAX + 1
-    assert get(server, "/livez")[0] == 200
+def test_idle_connections_cannot_lock_out_a_probe(server: MetricsServer, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(asgi, "CONNECTIONS_MAX", 20)
+    with ExitStack() as idle:
+        for number in range(60):
+            idle.enter_context(send_raw(server, b"GET /met" * (number % 2), linger=True))
+        assert get(server, "/livez")[0] == 200
+        assert connections(server) <= 20
 
 
-def test_client_that_does_not_read_is_disconnected(server: MetricsServer, monkeypatch: pytest.MonkeyPatch) -> None:
-    huge = (module.HTTPStatus.OK, module.PLAIN, b"x" * 50_000_000)
-    monkeypatch.setitem(server._pages, "/metrics", lambda accept: huge)
-    monkeypatch.setattr(module, "REQUEST_TIMEOUT", 0.5)
-    connection = send_raw(server, b"GET /metrics HTTP/1.0\r\n\r\n", linger=True)
-    until(lambda: server_threads() == 2, 10)
-    until(lambda: server_threads() == 1, 20)
-    connection.close()
+def test_client_that_trickles_its_request_is_disconnected(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(asgi, "SWEEP_SECONDS", 0.02)
+    with MetricsServer(node, "127.0.0.1:0") as server, send_raw(server, b"GET /met", linger=True) as slow:
+        until(lambda: connections(server) == 1, 20)
+        monkeypatch.setattr(asgi, "STALL_SECONDS", 0.2)
+
+        def trickle() -> bool:
+            with suppress(OSError):
+                slow.send(b"x")
+            return connections(server) == 0
+
+        until(trickle, 20)
+
+
+def test_endless_headers_are_refused(server: MetricsServer) -> None:
+    with send_raw(server, b"GET /livez HTTP/1.1\r\nA: ", linger=True) as wire, pytest.raises(ConnectionError):
+        for _ in range(10_000):
+            wire.sendall(b"x" * 10_000)
+
+
+def test_client_that_stops_sending_still_gets_its_response(server: MetricsServer) -> None:
+    assert b"crdtsync_node_ready 1.0" in send_raw(server, b"GET /metrics HTTP/1.1\r\n\r\n")
+
+
+def test_client_that_does_not_read_is_disconnected(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(probes, "choose_encoder", lambda accept: (lambda registry: b"x" * 50_000_000, probes.PLAIN))
+    monkeypatch.setattr(asgi, "SWEEP_SECONDS", 0.02)
+    with MetricsServer(node, "127.0.0.1:0") as server, send_raw(server, b"GET /metrics HTTP/1.0\r\n\r\n", True) as wire:
+        assert wire.recv(12) == b"HTTP/1.1 200" and connections(server) == 1
+        monkeypatch.setattr(asgi, "STALL_SECONDS", 0.1)
+        until(lambda: connections(server) == 0, 20)
 
 
 def test_internal_error_returns_500_without_details(server: MetricsServer, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(server._pages, "/metrics", lambda accept: 1 / 0)
+    monkeypatch.setattr(probes, "choose_encoder", lambda accept: 1 / 0)
     status, _, text = get(server, "/metrics")
     assert status == 500 and "ZeroDivision" not in text
     assert get(server, "/livez")[0] == 200
@@ -197,6 +203,7 @@ def test_listen_address_is_validated(node: Node) -> None:
 def test_server_starts_closes_and_frees_its_port(node: Node) -> None:
     server = MetricsServer(node, "127.0.0.1:0")
     assert server.address == ""
+    others = server_threads()
     server.close()
     server.start()
     with pytest.raises(Misuse):
@@ -206,7 +213,7 @@ def test_server_starts_closes_and_frees_its_port(node: Node) -> None:
     server.close()
     server.close()
     assert server.address == ""
-    until(lambda: server_threads() == 0, 10)
+    until(lambda: server_threads() <= others, 10)
     assert isinstance(lingering, socket.socket)
     lingering.close()
     with MetricsServer(node, address) as again:
