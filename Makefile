@@ -1,4 +1,4 @@
-# Two commands do everything: `make demo` and `make test`.  Both set up what they need in .venv.
+# Start with `make demo` and `make test`; `make check` is the quick one. Each sets up what it needs in .venv.
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
@@ -12,7 +12,7 @@ export PYTHONHASHSEED := 0
 # Tests start hundreds of processes, and each would compile every module again if bytecode caching were disabled.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: demo demo-flights test test-hub test-alone test-pure test-long test-sanitized bench bench-everyday bench-quick bench-large bench-micro collect lint mypy types docs proto-check proto build env clean
+.PHONY: demo demo-flights check test test-hub test-alone test-pure test-long test-sanitized bench bench-everyday bench-quick bench-large bench-micro collect lint mypy types docs proto-check proto build env clean
 
 demo:
 	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels $(VENV)/.groceries
@@ -28,7 +28,7 @@ $(VENV)/.tools: pyproject.toml
 	$(PIP) install -U "setuptools>=77" "Cython>=3.1,<4"
 	@touch $@
 
-# Kernels are compiled again when a source of theirs has changed; everything else is used from the tree as it is.
+# The kernels are rebuilt when their sources change. Everything else runs directly from the tree.
 $(VENV)/.kernels: $(VENV)/.tools setup.py $(wildcard native/*.pyx native/*.pxd native/*.pxi)
 	$(BIN)/python setup.py -q build_ext --inplace --force --build-lib $(VENV)/build --build-temp $(VENV)/build
 	@touch $@
@@ -77,13 +77,19 @@ proto-check: $(VENV)/.tools
 proto: $(VENV)/.tools
 	$(BIN)/python proto/generate.py
 
-# Compiles the tests once, which all workers would do side by side.
+# The inner loop, about two minutes: linter, type checker and the unit tests, which need no server and no data set.
+UNIT := clocks membership rows datatypes kernels handles storage replication node files released
+check:
+	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels lint mypy
+	$(BIN)/python -m pytest -q -n 3 --dist worksteal -m 'not long and not slow' --ignore $(ALONE) \
+		$(UNIT:%=tests/%) tests/test_*.py
+
+# Compile the test modules once, instead of in every worker.
 collect: $(VENV)/.kernels $(VENV)/.packages
 	@$(BIN)/python -m pytest --collect-only -qqq > $(VENV)/collected || { cat $(VENV)/collected; exit 1; }
 
-# Everything on the compiled kernels, some of it again on the pure ones: what meets them most.  That both give the same
-# bytes is tested in the first run; `make test-long` has everything on both.  Fails when the compiled ones are missing.
-# Many tests wait for processes: four at a time keep two cores busy.
+# All tests on the compiled kernels, then those closest to the kernels again on the pure ones. The first run also checks
+# that both produce the same bytes. Many tests wait for processes, so four workers keep two cores busy.
 ON_PURE := clocks membership rows datatypes $(foreach name,bulk damage golden store,storage/test_$(name).py) node/test_batches.py
 ALONE := tests/storage/test_lack_of_memory.py
 test:
@@ -101,7 +107,7 @@ test-alone: $(VENV)/.kernels $(VENV)/.packages
 test-pure: $(VENV)/.packages
 	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest -q $(ON_PURE:%=tests/%)
 
-# The kernels built with AddressSanitizer and UBSan, in a copy of the tree, on what feeds them bytes good and bad.
+# Build the kernels with AddressSanitizer and UBSan in a copy of the tree, and feed them valid and invalid bytes.
 SANITIZED := .sanitized
 PRELOAD = $(shell $(CC) -print-file-name=libasan.so) $(shell $(CC) -print-file-name=libubsan.so)
 test-sanitized test-long: export ALL_CASES := 1
@@ -113,15 +119,15 @@ test-sanitized: env
 	cd $(SANITIZED) && LD_PRELOAD="$(PRELOAD)" ASAN_OPTIONS=detect_leaks=0 PYTHONMALLOC=malloc CRDTSYNC_KERNELS=native \
 		$(CURDIR)/$(BIN)/python -m pytest -q tests/kernels tests/rows tests/datatypes tests/system/fuzz tests/system/hostile --timeout 3600
 
-# On the pure kernels without whole processes under load, which slower kernels only stretch.
+# Every test with all its cases, on both kernels. Load tests of real processes skip the pure ones, which only slow them.
 NOT_PURE := cli client daemon hub security web $(addprefix devtools/,bench demo maelstrom) $(addprefix system/,floods integration nemesis power)
 test-long: $(VENV)/.flights $(VENV)/.groceries test-sanitized
 	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -m 'long or not long' --timeout 7200
 	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest -n 2 --dist worksteal $(NOT_PURE:%=--ignore tests/%) --ignore $(ALONE)
 	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest $(ALONE)
 
-# The default set of workloads with every peer that can be had, then the report; an hour.  ^C ends the measuring,
-# not the report of what was measured.
+# The default workloads with every available peer, then the report: about an hour. After Ctrl-C, the report covers what
+# has been measured.
 $(VENV)/.bench: $(VENV)/.kernels $(VENV)/.packages
 	CRDTSYNC_PURE=1 $(PIP) install --no-build-isolation -e '.[bench]'
 	@touch $@
@@ -134,12 +140,12 @@ bench-everyday: $(VENV)/.bench
 	trap : INT; $(BIN)/crdtsync bench run everyday --out bench-results/everyday $(BENCH_ARGS); \
 	status=$$?; $(BIN)/crdtsync bench report bench-results/everyday && exit $$status
 
-# Every workload, seconds each: whether all of it runs here, and no claim.
+# Every workload for a few seconds, to check that it runs. The figures mean nothing.
 bench-quick: $(VENV)/.bench
 	trap : INT; $(BIN)/crdtsync bench run --quick --repetitions 1 --warm-up 0 --time 240 --out bench-results/quick $(BENCH_ARGS); \
 	status=$$?; $(BIN)/crdtsync bench report bench-results/quick && exit $$status
 
-# The targets that are about 10 M rows, sets of 10 M and 1,000 nodes, and the long ends of the curves: one sample of each.
+# One sample of each large target: 10 million rows, sets of 10 million, 1,000 nodes, and the far ends of the curves.
 LARGE := set-sizes many-rows footprint catch-up curve-set curve-keys curve-actors gossip
 bench-large: $(VENV)/.bench
 	trap : INT; $(BIN)/crdtsync bench run --size full --repetitions 1 --warm-up 0 $(LARGE) $(BENCH_ARGS); \

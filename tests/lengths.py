@@ -1,12 +1,20 @@
-"""Scales random tests: `make test-long` sets ALL_CASES=1 and runs all cases, and `make test` runs a third."""
+"""Scales random tests and fault matrices: `make test-long` sets ALL_CASES=1 and runs all cases, others a sample."""
 
 from __future__ import annotations
 
+import itertools
 import os
+from collections.abc import Iterator
 
 ALL_CASES = os.environ.get("ALL_CASES") == "1"
+STRIDE = 1 if ALL_CASES else 5
 
 
 def cases(count: int) -> int:
     """Return how many of `count` cases to run."""
     return count if ALL_CASES else max(1, count // 3)
+
+
+def fault_points() -> Iterator[int]:
+    """Yield the points at which to inject a fault, from 1 on: all of them, or every fifth."""
+    return itertools.count(1, STRIDE)

@@ -30,6 +30,8 @@ from crdtsync.rows.columns import Texts
 from tests.handles.conftest import Data, Deployment
 from tests.lengths import cases
 
+pytestmark = pytest.mark.slow
+
 INT64_MAX = 2**63 - 1
 KEYS = ["b", "ключ", "a", "b"]
 PACKED_KEYS = "bключab".encode()

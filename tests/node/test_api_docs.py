@@ -16,6 +16,8 @@ from crdtsync.datatypes.registry import BY_NAME, UNTYPED
 from crdtsync.node.aio import AioNode
 from crdtsync.node.rescue import Rescue
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parent.parent.parent
 TEXT = (ROOT / "docs/reference/python-api.md").read_text()
 TYPES = (ROOT / "docs/guide/types.md").read_text()

@@ -29,6 +29,8 @@ from crdtsync.errors import (
 from crdtsync.node.engine_thread import EngineLoop
 from crdtsync.replication.sync.transfers import Transfers
 
+pytestmark = pytest.mark.slow
+
 DEADLINE = 30.0  # s
 
 

@@ -18,6 +18,8 @@ import pytest
 import crdtsync
 from crdtsync.errors import Closed, CounterOverflow, Forked
 
+pytestmark = pytest.mark.slow
+
 CHILD = """
 import sys, mmap
 import crdtsync

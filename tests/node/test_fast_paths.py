@@ -38,6 +38,8 @@ from crdtsync.storage.writes import LocalWrites
 from tests.lengths import cases
 from tests.storage.helpers import NOW, check_invariants, open_store, open_store_on, publish, pull, rows_of
 
+pytestmark = pytest.mark.slow
+
 COMPILED = pytest.mark.skipif(kernels.IMPLEMENTATION == "pure", reason="only the compiled kernels have fast paths")
 KEYS = ("a", "ab", "é")
 FIELDS = ("", "f", "fm", "ü")

@@ -20,6 +20,8 @@ from crdtsync.storage.wal.journal import SyncPoint
 from tests.node.test_cluster import until
 from tests.storage.interrupting import interrupted
 
+pytestmark = pytest.mark.slow
+
 PACKAGE = str(Path(crdtsync.__file__).parent)
 TIMEOUT = 60.0  # s
 ROUNDS = 1500

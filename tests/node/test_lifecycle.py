@@ -23,6 +23,8 @@ from crdtsync.node.status import _text
 from crdtsync.rows import values
 from tests.node.test_cluster import until
 
+pytestmark = pytest.mark.slow
+
 
 def test_data_survives_a_reopen(open_node: Any) -> None:
     node = open_node()

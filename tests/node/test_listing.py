@@ -13,6 +13,8 @@ from crdtsync.storage import bucket
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.bulk import SCAN_SLICE
 
+pytestmark = pytest.mark.slow
+
 ELEMENTS = range(5 * SCAN_SLICE)
 FIELDS = [f"{number:05}" for number in range(5000)]
 NAMES = [f"r{number:02}" for number in range(50)]

@@ -14,6 +14,8 @@ from crdtsync.replication.messages import Announce
 from tests.replication.cluster import Cluster, Node
 from tests.replication.test_gossip import mesh
 
+pytestmark = pytest.mark.slow
+
 AFTER = 100
 POLICY = {"cluster": ClusterSettings(evict_after=AFTER)}
 MARGIN = 3.0  # seconds for periodic checks, failure detection and voting

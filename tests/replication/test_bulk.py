@@ -15,6 +15,8 @@ from crdtsync.storage.txn import Txn
 from tests.replication.cluster import Cluster, Node, row_key
 from tests.replication.test_gossip import mesh, sent
 
+pytestmark = pytest.mark.slow
+
 QUEUE = 4 * MIB  # send_queue_bytes_max
 ROW = 2 * KIB
 

@@ -17,6 +17,8 @@ from tests.replication.test_eviction import evict
 from tests.replication.test_gossip import mesh
 from tests.replication.test_memory_bounds import fill, parts_slowly
 
+pytestmark = pytest.mark.slow
+
 PATIENCE = 120.0  # seconds; a departed node is dialed at least once a minute
 
 

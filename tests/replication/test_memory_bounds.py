@@ -22,6 +22,8 @@ from crdtsync.replication.sync.reorder_buffer import PARKED_MAX, BufferedPush, R
 from tests.replication.cluster import BUCKET, Cluster, Node, linked, row_key
 from tests.replication.test_gossip import mesh, sent
 
+pytestmark = pytest.mark.slow
+
 
 def fill(node: Node, count: int, name: str = "k", bucket: str = BUCKET) -> None:
     """Write `count` elements of 100 bytes, one per transaction."""

@@ -25,6 +25,8 @@ from crdtsync.storage.table.encoding import decode_row
 from tests.replication.cluster import BUCKET
 from tests.storage.helpers import NOW, batch, bucket_of, check_invariants, config, run_scenarios
 
+pytestmark = pytest.mark.slow
+
 NEVER = 2**62
 # Verdicts that invalidate the staged rows.
 DISCARD_STAGED = frozenset({verdicts.STALE_BASE, verdicts.BELOW_FLOOR, verdicts.OLD_NEWS})

@@ -202,7 +202,7 @@ CORRUPTIONS = {
     longer_actor_key: "fails its checksum",
     longer_bucket_key: "fails its checksum",
     stale_log: "leads to a row without that event",
-    lost_row: "points to no row",
+    lost_row: "leads to no row",
     mark_dead: "live but is indexed as a tombstone",
     mark_alive: "a tombstone but is not indexed as one",
     mark_missing_row: "tombstone index refers to a missing row",

@@ -16,6 +16,7 @@ from crdtsync.storage.store import Store
 from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.txn import Txn
 from crdtsync.storage.wal.disk import MemoryDisk
+from tests.lengths import fault_points
 from tests.storage.helpers import (
     FullMap,
     add,
@@ -70,7 +71,7 @@ def check(store: Store) -> None:
 @pytest.mark.parametrize("again", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_interrupt_at_any_point_of_a_checkpoint_is_harmless(again: bool) -> None:
     """With `again`, the interrupted checkpoint is the retry of one that failed."""
-    for point in count(1):
+    for point in fault_points():
         store = open_store_on(MemoryDisk(), table := FullMap())
         write(store, 1)
         store.checkpoint()

@@ -31,6 +31,7 @@ from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.wal import journal
 from crdtsync.storage.wal.disk import MemoryDisk
 from crdtsync.storage.wal.mmap_disk import full_disk
+from tests.lengths import fault_points
 from tests.storage.helpers import (
     add,
     bucket_of,
@@ -59,6 +60,8 @@ from tests.storage.interrupting import (
 )
 from tests.storage.test_runs import Backend, counter, value
 from tests.storage.test_wal_sync import SMALL, SlowDisk, write_and_wait
+
+pytestmark = pytest.mark.slow
 
 
 def test_interrupt_while_a_sync_waits_for_the_lock_aborts_the_sync() -> None:
@@ -165,7 +168,7 @@ def test_interrupt_at_any_point_keeps_memory_consistent_with_the_wal(
     write: Callable[[Store], object], handler: Callable[[], object]
 ) -> None:
     """Otherwise later writes would reuse dots, and an idempotent request would be applied twice."""
-    for point in count(1):
+    for point in fault_points():
         disk, table = MemoryDisk(), MemoryMap()
         store = open_store_on(disk, table, segment_bytes=SMALL)
         publish(store)
@@ -258,7 +261,7 @@ def store_with_gc_horizon(disk: MemoryDisk, table: MemoryMap) -> Store:
 def test_interrupt_while_applying_remote_data_keeps_memory_consistent_with_the_wal(take: Callable[..., object]) -> None:
     """Otherwise a write would reuse a merge's dot, or go to a bucket that recovery then replaces."""
     server = populated_server()
-    for point in count(1):
+    for point in fault_points():
         disk, table = MemoryDisk(), MemoryMap()
         store = store_with_gc_horizon(disk, table)
         was_interrupted = interrupted(point, lambda store=store: take(store, server))
@@ -360,7 +363,7 @@ HANDLER_WRITES: list[Callable[[Store], object]] = [
 def test_write_from_a_signal_handler_is_atomic_or_rejected(call: Callable[[Store], object], caught: bool) -> None:
     """The handler and the interrupted call must not use the same dots, or the store would fail to reopen."""
     server = populated_server()
-    for point in count(1):
+    for point in fault_points():
         disk, table = MemoryDisk(), MemoryMap()
         store = open_store_on(disk, table, segment_bytes=SMALL)
         publish(store)

@@ -15,6 +15,7 @@ from crdtsync.errors import JournalFailed
 from crdtsync.storage.store import Store
 from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.wal.disk import MemoryDisk
+from tests.lengths import STRIDE
 from tests.storage.helpers import add, check_invariants, element, open_store_on, publish, remove, rows_of, state_of
 from tests.storage.test_interrupts import (
     apply_delta,
@@ -111,7 +112,7 @@ def test_increments_delayed_by_a_memory_error_are_applied_later() -> None:
 @pytest.mark.parametrize("way", ["short", "long"])
 def test_sustained_memory_errors_reuse_no_dot(way: str) -> None:
     """The WAL must be marked as failed even if there is no memory for the error message."""
-    for point in range(80):
+    for point in range(0, 80, STRIDE):
         disk, table = MemoryDisk(), MemoryMap()
         store = open_store_on(disk, table)
         publish(store)
@@ -160,7 +161,7 @@ def test_half_applied_write_is_not_checkpointed(way: str, end: str) -> None:
 @COMPILED
 def test_batch_applied_on_retry_is_visible_to_scans() -> None:
     """If the list of new keys cannot grow, the retry must not assume that the row's key is already in it."""
-    for point in range(90):
+    for point in range(0, 90, STRIDE):
         store = open_store_on(MemoryDisk(), MemoryMap())
         publish(store)
         for number in range(4):  # the initial capacity of that list
@@ -191,7 +192,7 @@ def test_sync_finishes_despite_a_memory_error_at_its_end() -> None:
 
 def test_memory_error_never_collects_a_row_without_raising_the_gc_horizon() -> None:
     """Otherwise a peer that missed the deletion would not do a full resync, and would resurrect the row."""
-    for point in range(200):
+    for point in range(0, 200, STRIDE):
         disk, table = MemoryDisk(), MemoryMap()
         store = open_store_on(disk, table)
         publish(store)
@@ -215,7 +216,7 @@ def test_memory_error_while_applying_remote_data_reuses_no_dot(take: Callable[..
     process if it cannot enlarge it.
     """
     server = populated_server()
-    for point in range(0, 900, 2):
+    for point in range(0, 900, 2 * STRIDE):
         disk, table = MemoryDisk(), MemoryMap()
         store = store_with_gc_horizon(disk, table)
         without_memory(point, 20, partial(take, store, server))

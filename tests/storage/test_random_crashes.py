@@ -45,6 +45,8 @@ from tests.storage.helpers import (
 )
 from tests.storage.test_runs import Backend
 
+pytestmark = pytest.mark.slow
+
 BUCKETS = ("a", "b")
 NEVER = 2**62
 DISK_ERRORS = (DiskFull, JournalFailed, TableFailed)  # the only errors that a disk fault may cause

@@ -26,6 +26,8 @@ from tests.storage.helpers import (
     state_of,
 )
 
+pytestmark = pytest.mark.slow
+
 SMALL = 1 << 11
 
 
