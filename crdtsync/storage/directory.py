@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import fcntl
 import os
 import threading
 from pathlib import Path
 
-from crdtsync.errors import ConfigError, ForeignDirectory, StoreDamaged, StoreInUse, UnsupportedFormat
-from crdtsync.storage.wal.mmap_disk import chown_to_parent, full_disk, sync_directory
+from crdtsync.errors import ConfigError, ForeignDirectory, StoreDamaged, StoreInUse, StoreUnavailable, UnsupportedFormat
+from crdtsync.portable import sync_directory, sync_file, sync_name
+from crdtsync.storage.wal.mmap_disk import chown_to_parent, full_disk
 
 MARKER, LOCK, TABLE, JOURNAL = "CRDTSYNC", "lock", "table.mdb", "journal"
+# Entries that a file system puts into the root of an empty volume: ext4; NetApp and others; ZFS; Snapper on btrfs.
+VOLUME_ENTRIES = frozenset(("lost+found", ".snapshot", ".zfs", ".snapshots"))
 MAJOR, MINOR = 1, 5
 TEXT = "crdtsync store, format {}.{}; see docs/reference/store-format.md\n"
 
@@ -25,7 +29,8 @@ class Directory:
     def __init__(self, path: str | os.PathLike[str], create: bool = True) -> None:
         """Lock the directory. If it has no store, create one if `create` is set and fail otherwise.
 
-        Raises StoreInUse, ForeignDirectory, UnsupportedFormat, StoreDamaged, DiskFull, ConfigError, OSError.
+        Raises StoreInUse, StoreUnavailable, ForeignDirectory, UnsupportedFormat, StoreDamaged, DiskFull, ConfigError,
+        OSError.
         """
         self.path = check_path(path).absolute()  # after a chdir, a relative path could name another store
         if create:
@@ -90,7 +95,8 @@ def check_path(path: str | os.PathLike[str]) -> Path:
 
 
 def make_directory(path: Path) -> None:
-    """Create the directory if it is missing. Raises ForeignDirectory if a file is in the way, DiskFull, OSError."""
+    """Durably create the directory and its parents. Raises ForeignDirectory if a file is there, DiskFull, OSError."""
+    missing = [place for place in (path, *path.parents) if not os.path.lexists(place)]
     try:
         with full_disk(str(path)):
             path.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -100,6 +106,13 @@ def make_directory(path: Path) -> None:
             f"{path} cannot be a directory: {taken} exists and is not a directory.",
             hint="Give the path of a directory, or a path that does not exist yet.",
         ) from None
+    for made in missing:
+        sync_name(made)
+
+
+def contents(path: Path) -> set[str]:
+    """Return the names in a directory, without the lock file and the file system's own entries."""
+    return set(os.listdir(path)) - VOLUME_ENTRIES - {LOCK}
 
 
 MARKER_HINT = (
@@ -115,7 +128,7 @@ def check_marker(path: Path) -> bool:
     except IsADirectoryError:
         raise ForeignDirectory(f"{path / MARKER} is a directory: {path} is not a crdtsync store.") from None
     except FileNotFoundError:
-        others = sorted(entry.name for entry in os.scandir(path) if entry.name != LOCK)
+        others = sorted(contents(path))
         if (path / MARKER).exists():  # another process has just created the store
             return check_marker(path)
         if others == [f"{MARKER}.new"] or not others:
@@ -138,11 +151,11 @@ def write_marker(path: Path) -> None:
     with full_disk(MARKER), open(temporary, "w", encoding="ascii") as file:
         file.write(TEXT.format(MAJOR, MINOR))
         file.flush()
-        os.fsync(file.fileno())
+        sync_file(file.fileno())
     chown_to_parent(temporary)
     os.replace(temporary, path / MARKER)
-    for directory in (path, path.parent):
-        sync_directory(directory)
+    sync_directory(path)
+    sync_name(path)
 
 
 def lock_file(path: Path) -> int:
@@ -156,7 +169,11 @@ def lock_file(path: Path) -> int:
         chown_to_parent(path)
     try:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except OSError:
+    except OSError as error:
+        if error.errno not in (errno.EWOULDBLOCK, errno.EACCES):  # SMB reports a held lock as EACCES
+            os.close(fd)
+            hint = "Use a local file system, or one with working file locks."
+            raise StoreUnavailable(f"{path} cannot be locked: {error.strerror}.", hint=hint) from error
         holder = os.pread(fd, 32, 0).decode("ascii", "replace").strip() or "unknown"
         os.close(fd)
         raise StoreInUse(f"{path.parent} is open in another process (pid {holder}).") from None

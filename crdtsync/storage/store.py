@@ -93,7 +93,7 @@ class Store:
         """Open or create the store in a directory, or in memory if `path` is None.
 
         The keyword arguments replace the disk, the row table, randomness and time, for tests and the simulator.
-        Raises StoreInUse, ForeignDirectory, UnsupportedFormat, StoreDamaged, DiskFull, ConfigError.
+        Raises StoreInUse, StoreUnavailable, ForeignDirectory, UnsupportedFormat, StoreDamaged, DiskFull, ConfigError.
         """
         directory = Directory(path) if path is not None else None
         table: OrderedMap | None = None

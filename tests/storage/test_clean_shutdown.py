@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 import crdtsync
+from crdtsync import portable
 from crdtsync.errors import ConfigError, RowDamaged, StoreDamaged
 from crdtsync.storage.integrity import clean_shutdown
 from crdtsync.storage.integrity.check import check
@@ -101,9 +102,10 @@ def test_table_is_verified_after_a_machine_crash(
     tmp_path: Path, verified: list[Path], monkeypatch: pytest.MonkeyPatch, boot: str | None
 ) -> None:
     make_closed_store(tmp_path / "s")
-    where = tmp_path / "boot_id"
+    where = tmp_path / "sys/kernel/random/boot_id"
+    where.parent.mkdir(parents=True)
     where.write_text("one\n")
-    monkeypatch.setattr(clean_shutdown, "BOOT", where if boot else tmp_path / "nowhere")
+    monkeypatch.setattr(portable, "PROC", tmp_path if boot else tmp_path / "nowhere")
     crash(tmp_path / "s")
     if boot:
         where.write_text(boot)

@@ -212,13 +212,13 @@ def test_a_newer_format_is_refused(tmp_path: Path) -> None:
 def test_store_created_concurrently_by_another_process_is_recognized(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    scandir = os.scandir
+    listdir = os.listdir
 
     def late(path: Path) -> Any:
         write_marker(tmp_path)
-        return scandir(path)
+        return listdir(path)
 
-    monkeypatch.setattr(os, "scandir", late)
+    monkeypatch.setattr(os, "listdir", late)
     assert check_marker(tmp_path)
 
 

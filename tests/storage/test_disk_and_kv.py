@@ -14,11 +14,12 @@ import pytest
 
 from crdtsync.devtools.bench.drivers.footprint import anonymous
 from crdtsync.errors import DiskFull, StoreDamaged
+from crdtsync.portable import file_system
 from crdtsync.storage.table.kv import Changes, MemoryMap, OrderedMap, Snapshot
 from crdtsync.storage.table.lmdb_kv import LARGE_COMMIT, LmdbMap
 from crdtsync.storage.util.malloc import malloc_trim
 from crdtsync.storage.wal.disk import Disk, MemoryDisk
-from crdtsync.storage.wal.mmap_disk import MappedDisk, PlainDisk, file_system, open_disk
+from crdtsync.storage.wal.mmap_disk import MappedDisk, PlainDisk, open_disk
 from tests.storage.helpers import open_store, rows_of, set_register
 from tests.storage.interrupting import Interrupted, interrupted
 
@@ -91,7 +92,9 @@ def test_the_disk_follows_the_setting_and_the_file_system(tmp_path: Path) -> Non
     assert type(open_disk(tmp_path / "e", None, each=True)) is PlainDisk
     assert type(open_disk(tmp_path / "f", True, each=True)) is MappedDisk
     automatic = open_disk(tmp_path / "c", None)
-    assert isinstance(automatic, MappedDisk) == (file_system(tmp_path) not in ("tmpfs", "btrfs", "zfs", "nfs4"))
+    assert isinstance(automatic, MappedDisk) == (
+        file_system(tmp_path) in ("ext2", "ext3", "ext4", "xfs", "tmpfs", "overlay")
+    )
 
 
 def test_half_created_files_are_deleted_on_open(tmp_path: Path) -> None:

@@ -19,12 +19,12 @@ from pathlib import Path
 import msgspec
 
 from crdtsync.errors import StoreDamaged
+from crdtsync.portable import boot_id
 from crdtsync.storage.wal.mmap_disk import chown_to_parent
 
 log = logging.getLogger("crdtsync.storage")
 STATE_FILE, STATE_FILE_TEMP = "table.state", "table.new"
 HEAD = 16 * 1024  # the marker has a checksum of this many leading bytes of the table: LMDB's meta pages
-BOOT = Path("/proc/sys/kernel/random/boot_id")
 
 
 class ShutdownMarker(msgspec.Struct, frozen=True, kw_only=True):
@@ -78,7 +78,7 @@ def _can_skip_verification(table: Path) -> bool:
         return False
     if marker.closed:
         return marker == _closed_marker(table)
-    return bool(marker.boot) and marker == ShutdownMarker(closed=False, boot=_boot(), inode=table.stat().st_ino)
+    return bool(marker.boot) and marker == ShutdownMarker(closed=False, boot=boot_id(), inode=table.stat().st_ino)
 
 
 def read_marker(table: Path) -> ShutdownMarker | None:
@@ -93,7 +93,7 @@ def mark_open(table: Path, verified: bool) -> None:
     """Record that the table is being opened."""
     before = read_marker(table)
     crashes = 0 if verified or before is None or before.closed else before.crashes + 1
-    _write(table, ShutdownMarker(closed=False, boot=_boot(), inode=table.stat().st_ino, crashes=crashes))
+    _write(table, ShutdownMarker(closed=False, boot=boot_id(), inode=table.stat().st_ino, crashes=crashes))
 
 
 def mark_closed(table: Path) -> None:
@@ -120,10 +120,3 @@ def _write(table: Path, marker: ShutdownMarker) -> None:
         log.warning("%s cannot be written, so the next start verifies the table: %s", target, error)
         with contextlib.suppress(OSError):
             target.unlink()
-
-
-def _boot() -> str:
-    try:
-        return BOOT.read_text().strip()
-    except OSError:
-        return ""

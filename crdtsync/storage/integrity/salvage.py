@@ -23,6 +23,7 @@ import msgspec
 
 from crdtsync.errors import StoreDamaged
 from crdtsync.kernels import LOG_KEY, NUMBER, encode_log, row_dead, row_log_dots
+from crdtsync.portable import sync_directory
 from crdtsync.storage.bucket import DROPPED, HIDDEN
 from crdtsync.storage.integrity.lmdb_pages import Pages
 from crdtsync.storage.table.encoding import (
@@ -43,7 +44,7 @@ from crdtsync.storage.table.encoding import (
 )
 from crdtsync.storage.table.kv import Pairs
 from crdtsync.storage.table.lmdb_kv import open_environment
-from crdtsync.storage.wal.mmap_disk import chown_to_parent, sync_directory
+from crdtsync.storage.wal.mmap_disk import chown_to_parent
 
 log = logging.getLogger("crdtsync.storage")
 REQUIRED_META = (b"identity", b"position", b"members")

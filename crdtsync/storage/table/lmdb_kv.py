@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
+import resource
 import struct
 import threading
 from bisect import bisect_left
@@ -15,12 +17,14 @@ from typing import Any, cast
 
 import lmdb
 
-from crdtsync.errors import DiskFull, StoreDamaged, TableFailed
+from crdtsync.errors import DiskFull, StoreDamaged, StoreUnavailable, TableFailed
 from crdtsync.kernels import Entries, pairs_take
+from crdtsync.portable import sync_directory
 from crdtsync.storage.integrity.clean_shutdown import first_problem
 from crdtsync.storage.table.kv import READ_BYTES_MAX, Changes, Snapshot
 from crdtsync.storage.util.forks import Forks, check_fork
-from crdtsync.storage.wal.mmap_disk import chown_to_parent, sync_directory
+from crdtsync.storage.wal.disk import NO_ROOM
+from crdtsync.storage.wal.mmap_disk import chown_to_parent
 
 DATABASES = 16
 READERS = 512
@@ -31,6 +35,14 @@ GROW_AT = 0.8  # the map is doubled when this fraction is in use, because even d
 GROW_SOON, GROW_NOW = 0.05, 1.0
 PAGES_PER_BYTE = 4  # approximate bytes of pages that a commit touches per byte that it puts
 HEADROOM = 4 << 20
+MAP_BYTES_MIN = 16 << 20  # the smallest map to try when address space is short
+ADDRESS_SPACE_SHARE = 4  # under `ulimit -v`, the map starts with at most a quarter of the limit
+SYSTEM_HINTS = {
+    errno.ENOMEM: "The whole table must fit in the process's address space: raise its limit (ulimit -v).",
+    errno.ENOLCK: "Use a local file system, or one with working file locks.",
+    errno.ENODEV: "Use a file system that supports memory-mapped files.",
+    errno.EMFILE: "Raise the limit on open files (ulimit -n).",
+}
 ROOM_FOR_ERRORS = 4 << 20  # with fewer free bytes than this, an LMDB I/O error is reported as a full disk
 META = struct.Struct("<IIQQ")  # magic, version, address, map size: what follows the page header of a meta page
 MAGIC = 0xBEEFC0DE
@@ -67,7 +79,7 @@ class LmdbMap:
     """An OrderedMap in one LMDB file. Snapshots and commits may run on any thread; commits are serialized."""
 
     def __init__(self, path: str | os.PathLike[str], map_bytes: int) -> None:
-        """Open or create the file. Raises StoreDamaged if it would crash LMDB, DiskFull, TableFailed."""
+        """Open or create the file. Raises StoreDamaged, StoreUnavailable, DiskFull, TableFailed."""
         self.path = os.fspath(path)
         check_file(self.path)
         check_access(self.path)
@@ -78,6 +90,9 @@ class LmdbMap:
         self._snapshot_closed = threading.Condition(self._env_lock)
         self._open_snapshots, self._map_full, self._excess_memory = 0, False, False
         self._failed = False  # a commit has failed, so LMDB may refuse everything until the file is reopened
+        limit, _ = resource.getrlimit(resource.RLIMIT_AS)
+        if limit != resource.RLIM_INFINITY:
+            map_bytes = min(map_bytes, limit // ADDRESS_SPACE_SHARE)
         if not os.path.exists(self.path):
             self._create(map_bytes)
         self._map_bytes = map_bytes
@@ -101,7 +116,7 @@ class LmdbMap:
             self._databases = existing(env)
         except lmdb.Error as error:
             env.close()
-            raise unreadable(self.path, error) from error
+            raise system_fault(self.path, error) or unreadable(self.path, error) from error
         env.reader_check()
         self._opened = env
         return env
@@ -132,11 +147,12 @@ class LmdbMap:
         while True:
             try:
                 return open_environment(path, map_bytes)
-            except lmdb.MemoryError:
-                if map_bytes <= 1 << 30:  # the address space is limited: map less now and grow later
-                    raise
-                map_bytes //= 2
             except lmdb.Error as error:
+                if isinstance(error, lmdb.MemoryError) and map_bytes > MAP_BYTES_MIN:
+                    map_bytes //= 2  # the address space is limited: map less now and grow later
+                    continue
+                if (fault := system_fault(self.path, error)) is not None:
+                    raise fault from error
                 if existing:
                     raise StoreDamaged(f"LMDB cannot open {path}: {error}.") from error
                 raise self._fault(error) from error
@@ -212,7 +228,13 @@ class LmdbMap:
             room, self._map_full = 2 * room, False
         with self._writing, self._env_lock:
             if self._snapshot_closed.wait_for(lambda: self._open_snapshots == 0, timeout=timeout):
-                self._env.set_mapsize(room)
+                try:
+                    self._env.set_mapsize(room)
+                except lmdb.Error as error:
+                    self._failed = True  # LMDB has dropped the old mapping
+                    hint = SYSTEM_HINTS.get(getattr(error, "code", 0))
+                    text = f"The row table {self.path} cannot grow to {room:,} bytes: {error}."
+                    raise TableFailed(text, hint=hint) from error
                 self._map_bytes = room
 
     def must_grow(self, size: int) -> bool:
@@ -344,6 +366,18 @@ class LmdbSnapshot:
             if not self._owner.forked():  # a child would clear the parent's slot in LMDB's reader table
                 self._txn.abort()
                 self._owner.snapshot_closed()
+
+
+def system_fault(path: str, error: lmdb.Error) -> DiskFull | StoreUnavailable | None:
+    """Return the error to raise if the system or a limit kept LMDB from opening a table, or None if its content did."""
+    code = getattr(error, "code", 0)  # an errno, or negative for LMDB's own errors
+    if code in NO_ROOM:
+        return DiskFull(f"There is no room for the row table {path} ({error}).")
+    if code > 0:
+        return StoreUnavailable(f"LMDB cannot open {path}: {os.strerror(code)}.", hint=SYSTEM_HINTS.get(code))
+    if isinstance(error, lmdb.ReadersFullError | lmdb.TlsFullError):
+        return StoreUnavailable(f"LMDB cannot open {path}: {error}.")
+    return None
 
 
 def unreadable(path: str, error: lmdb.Error) -> StoreDamaged:

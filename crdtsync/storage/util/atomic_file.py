@@ -11,7 +11,8 @@ from pathlib import Path
 from typing import BinaryIO
 
 from crdtsync.errors import FileThere
-from crdtsync.storage.wal.mmap_disk import full_disk, sync_directory
+from crdtsync.portable import sync_directory, sync_file
+from crdtsync.storage.wal.mmap_disk import full_disk
 
 Write = Callable[[BinaryIO], object]
 
@@ -45,7 +46,7 @@ def opened(partial: Path, target: Path, rights: int, flags: int = 0) -> Iterator
         with open(fd, "r+b") as file:
             yield file
             file.flush()
-            os.fsync(fd)
+            sync_file(fd)
 
 
 def check_folder(target: Path) -> None:

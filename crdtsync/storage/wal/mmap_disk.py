@@ -8,35 +8,39 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
+from crdtsync import portable
 from crdtsync.errors import DiskFull
+from crdtsync.portable import sync_directory as sync_directory
 from crdtsync.storage.wal.disk import NO_ROOM, Segment, is_from_signal
 
 ZEROS = bytes(1 << 20)
 TEMP_SUFFIX = ".new"  # suffix of files that are still being written
-# File systems on which a mapped page can run out of space despite fallocate (copy-on-write, quotas), or whose server
-# can disappear under the mapping. Either would cause SIGBUS instead of an error.
-UNSAFE_FOR_MMAP = frozenset(("tmpfs", "ramfs", "btrfs", "zfs", "nfs", "nfs4", "cifs", "smb3", "9p", "virtiofs", "ceph"))
+# File systems that overwrite an allocated block in place. On others, a mapped page can run out of space (copy-on-write)
+# or lose its server, and either causes SIGBUS instead of an error.
+SAFE_FOR_MMAP = frozenset(("ext2", "ext3", "ext4", "xfs", "tmpfs", "overlay"))
 
 
 class FileSegment:
     """A segment written with pwrite: one system call per write."""
 
     def __init__(self, name: str, size: int, fd: int) -> None:
-        self.name, self.size, self.file = name, size, fd
+        self.name, self.size, self._fd = name, size, fd
+        # The compiled kernels call pwrite and fdatasync on this descriptor. With -1 they use the methods instead.
+        self.file = fd if portable.FDATASYNC_IS_DURABLE else -1
 
     def write(self, offset: int, data: bytes) -> None:
         with full_disk(self.name):
-            done = os.pwrite(self.file, data, offset)
+            done = os.pwrite(self._fd, data, offset)
             while done < len(data):
-                done += os.pwrite(self.file, memoryview(data)[done:], offset + done)
+                done += os.pwrite(self._fd, memoryview(data)[done:], offset + done)
 
     def sync(self) -> None:
-        os.fdatasync(self.file)
+        portable.sync_data(self._fd)
 
     def close(self) -> None:
-        if self.file >= 0:
-            os.close(self.file)
-            self.file = -1
+        if self._fd >= 0:
+            os.close(self._fd)
+            self._fd = self.file = -1
 
 
 class MappedSegment(FileSegment):
@@ -97,7 +101,7 @@ class PlainDisk:
                 chown_to_parent(temporary)
                 file.write(data)
                 file.flush()
-                os.fsync(fd)
+                portable.sync_file(fd)
         except BaseException:
             temporary.unlink(missing_ok=True)
             raise
@@ -124,26 +128,17 @@ class MappedDisk(PlainDisk):
 def open_disk(path: str | os.PathLike[str], mapped: bool | None, each: bool = False) -> PlainDisk:
     """Open a directory as a disk, deleting leftover temporary files. No other process may have it open.
 
-    `mapped` selects mmap or pwrite. If it is None, mmap is used unless the file system is unsafe for it or every write
-    is synced (`each`). A synced page is write-protected, and the fault on the next write costs more than a system call
-    (2,800 against 6,100 synced writes per second).
+    `mapped` selects mmap or pwrite. If it is None, mmap is used on the file systems of SAFE_FOR_MMAP, unless every
+    write is synced (`each`). A synced page is write-protected, and the fault on the next write costs more than a system
+    call (2,800 against 6,100 synced writes per second).
     """
     if mapped is None:
-        mapped = not each and file_system(path) not in UNSAFE_FOR_MMAP
+        mapped = not each and portable.file_system(path) in SAFE_FOR_MMAP
     disk = MappedDisk(path) if mapped else PlainDisk(path)
     for name in disk.list():
         if name.endswith(TEMP_SUFFIX):
             disk.remove(name)
     return disk
-
-
-def sync_directory(path: str | os.PathLike[str]) -> None:
-    """Make the creations, renames and deletions in a directory durable. Raises OSError."""
-    fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(fd)
-    finally:
-        os.close(fd)
 
 
 def chown_to_parent(made: str | os.PathLike[str]) -> None:
@@ -159,19 +154,6 @@ def chown_to_parent(made: str | os.PathLike[str]) -> None:
             os.chown(made, owner.st_uid, owner.st_gid, follow_symlinks=False)
 
 
-def file_system(path: str | os.PathLike[str]) -> str:
-    """Return the type of the file system that holds `path`, such as "ext4", or "" if it is unknown."""
-    real, best, kind = os.path.realpath(path), "", ""
-    with contextlib.suppress(OSError), open("/proc/self/mounts", encoding="utf-8", errors="replace") as mounts:
-        for line in mounts:
-            point, what = line.split(" ", 3)[1:3]
-            point = point.replace("\\040", " ")
-            inside = real == point or real.startswith(point.rstrip("/") + "/")
-            if inside and len(point) >= len(best):
-                best, kind = point, what
-    return kind
-
-
 @contextlib.contextmanager
 def full_disk(name: str) -> Iterator[None]:
     """Turn "no space left" and "quota exceeded" into DiskFull."""
@@ -185,9 +167,9 @@ def full_disk(name: str) -> Iterator[None]:
 
 def _preallocate(fd: int, size: int, head: bytes) -> None:
     """Allocate the file and write real zeros, so that no unwritten extents remain and fdatasync is enough."""
-    os.posix_fallocate(fd, 0, size)
+    portable.try_allocate(fd, size)
     offset = 0
     while offset < size:
         offset += os.pwrite(fd, memoryview(ZEROS)[: size - offset], offset)
     os.pwrite(fd, head, 0)
-    os.fsync(fd)
+    portable.sync_file(fd)
