@@ -7,6 +7,8 @@
     failed_handshakes  counts failed handshakes between nodes, which gRPC does not report
     diagnosis          `diagnose`: finds the cause when gRPC only reports UNAVAILABLE
     keypair            loads one set of files and validates it, with in-memory handshakes from `selftest`
+    algorithms         rejects keys and signatures that OpenSSL accepts but gRPC cannot use
+    rejections         decides from failed dials whether a node is cut off by its own files
     issue              issues certificates for `crdtsync tls` and tests; needs `cryptography`
     inspection         describes PEM files for `crdtsync tls inspect`; needs `cryptography`
 

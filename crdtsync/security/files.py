@@ -22,6 +22,7 @@ from crdtsync.config import TLS_FILES, Config, ConnectConfig
 from crdtsync.errors import CertificateError
 from crdtsync.security.identity import Identity
 from crdtsync.security.keypair import Material, Paths, load
+from crdtsync.security.rejections import Rejections
 
 log = logging.getLogger("crdtsync.security")
 DAY = 86_400.0  # seconds
@@ -38,6 +39,7 @@ class TlsFiles:
     def __init__(self, paths: Paths, interval: float = Config().tls_reload_interval) -> None:
         """Load the files. `interval` is the seconds between polls after `start`. Raises CertificateError."""
         self.paths, self.counters = paths, Counter[str]()
+        self.rejections = Rejections()
         self._interval = interval
         self._lock = threading.Lock()  # serializes polls
         self._listeners: list[Callable[[], None]] = []
@@ -166,6 +168,12 @@ class TlsFiles:
     def days_left(self) -> float:
         """Return the days until the certificate or its CA expires. Negative after expiry."""
         return (min(self._material.not_after, self._material.ca_not_after) - time.time()) / DAY
+
+    def cut_off(self, linked: bool) -> str:
+        """Return why these files isolate the node, or "". `linked`: the node has a link to a peer. Never blocks."""
+        if self.days_left() <= 0:
+            return f"The node's certificate or its CA expired at {self._expiry()}."
+        return "" if linked else self.rejections.reason()
 
     def _warn_of_expiry(self) -> None:
         """Warn once at each of WARN_DAYS, and once at expiry."""

@@ -10,9 +10,10 @@ from typing import Any
 import msgspec
 
 from crdtsync.errors import BadIdentity
+from crdtsync.security import algorithms
 from crdtsync.security.identity import ANY_NODE, NODE, Identity, identity_of, server_name
 from crdtsync.security.issue import is_authority, read_certificates, read_key
-from crdtsync.security.x509 import ExtendedKeyUsageOID, InvalidSignature, x509
+from crdtsync.security.x509 import ExtendedKeyUsageOID, InvalidSignature, serialization, x509
 
 DAY = dt.timedelta(days=1)
 EXPIRY_NOTE_DAYS = 30  # a certificate that expires within this many days gets a note
@@ -74,6 +75,9 @@ def _certificate(
     _check_issuer(finding, cert, certificates)
     if finding.kind != AUTHORITY:
         _check_leaf(finding, cert, owner)
+        authorities = "".join(_pem(ca) for _, ca in certificates if is_authority(ca))
+        if problem := algorithms.problem(_pem(cert), authorities):
+            finding.problems.append(problem)
         if keys and not finding.key_file:
             finding.problems.append("matches none of the private keys")
     return finding
@@ -164,6 +168,10 @@ def _signed(cert: x509.Certificate, authority: x509.Certificate) -> bool:
 
 def _key_file(cert: x509.Certificate, keys: list[tuple[Path, Any]]) -> str:
     return next((str(path) for path, key in keys if key.public_key() == cert.public_key()), "")
+
+
+def _pem(cert: x509.Certificate) -> str:
+    return cert.public_bytes(serialization.Encoding.PEM).decode()
 
 
 def _date(when: dt.datetime) -> str:

@@ -12,6 +12,7 @@ import msgspec
 
 from crdtsync.config import TLS_FILES
 from crdtsync.errors import BadIdentity, CertificateError
+from crdtsync.security import algorithms
 from crdtsync.security.identity import ANY_NODE, NODE, Identity, identity_of, server_name
 from crdtsync.security.selftest import (
     EXPIRED,
@@ -99,6 +100,8 @@ def _contexts(paths: Paths, texts: dict[str, bytes]) -> tuple[ssl.SSLContext, ss
     but ignores validity dates.
     """
     ca = _authorities(paths, texts)
+    if problem := algorithms.problem(_certificates("tls_cert", paths.tls_cert, texts["tls_cert"]), ca):
+        raise CertificateError(f"tls_cert: {paths.tls_cert!r} {problem}.", hint=algorithms.HINT)
     contexts = (client_context(None, False), client_context(ca, True), server_context(ca, True, NO_CHECK_TIME))
     for context in contexts:
         _load_key_pair(context, paths, texts)
@@ -123,7 +126,6 @@ def _certificates(setting: str, path: str, text: bytes) -> str:
 
 
 def _load_key_pair(context: ssl.SSLContext, paths: Paths, texts: dict[str, bytes]) -> None:
-    _certificates("tls_cert", paths.tls_cert, texts["tls_cert"])
     try:
         context.load_cert_chain(paths.tls_cert, paths.tls_key, password=_no_password)
     except _Encrypted:

@@ -14,21 +14,21 @@ LONG = 0x80  # DER long form: the low bits give the size of the length field
 def not_after(pem: bytes) -> float:
     """Return the expiry in seconds since the epoch (RFC 5280, 4.1). A handshake must have validated `pem`."""
     der = ssl.PEM_cert_to_DER_cert(pem.decode("ascii"))
-    _, certificate, _ = _element(der, 0)
-    _, at, _ = _element(der, certificate)
+    _, certificate, _ = element(der, 0)
+    _, at, _ = element(der, certificate)
     before = 4 if der[at] == VERSION else 3  # version, serial number, signature's algorithm, issuer
     for _ in range(before):
-        _, _, at = _element(der, at)
-    _, validity, _ = _element(der, at)
-    _, _, at = _element(der, validity)
-    tag, begin, end = _element(der, at)
+        _, _, at = element(der, at)
+    _, validity, _ = element(der, at)
+    _, _, at = element(der, validity)
+    tag, begin, end = element(der, at)
     text = der[begin:end].decode("ascii")
     if tag == UTC_TIME:
         text = ("20" if text < "50" else "19") + text
     return dt.datetime.strptime(text, "%Y%m%d%H%M%SZ").replace(tzinfo=dt.UTC).timestamp()
 
 
-def _element(der: bytes, at: int) -> tuple[int, int, int]:
+def element(der: bytes, at: int) -> tuple[int, int, int]:
     """Return the tag of the DER element at offset `at`, and the start and end of its content."""
     tag, length, begin = der[at], der[at + 1], at + 2
     if length >= LONG:
