@@ -3,14 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
+
+import click
 
 from crdtsync.cli.options import Remote
 from crdtsync.cli.output import as_json, say
 from crdtsync.daemon.escape import safe
+from crdtsync.errors import CrdtsyncError
 
 if TYPE_CHECKING:
     from crdtsync.client.sync.bucket import RemoteBucket
+
+WARNING_TIMEOUT = 5.0  # seconds that a finished write may spend on looking for other types
 
 
 def write(
@@ -23,6 +29,31 @@ def write(
     with remote.client() as client:
         within = client.bucket(bucket)
         write_in(remote, within, lambda: act(handle(within, key, fields, kind)), sync=sync, token=token)
+        if not fields and not _type_was_chosen():  # a field refuses a second type
+            with suppress(CrdtsyncError), client.deadline(WARNING_TIMEOUT):  # the write has succeeded in any case
+                _warn_of_other_types(within, key, kind)
+
+
+def _type_was_chosen() -> bool:
+    """Return whether the command line names the type, in which case a second object is taken to be intended."""
+    source = click.get_current_context().get_parameter_source
+    return click.core.ParameterSource.COMMANDLINE in (source("kind"), source("mv"))
+
+
+def _warn_of_other_types(bucket: RemoteBucket, key: str, kind: str) -> None:
+    """Warn if a key holds other objects beside the one just written. Each type under a key is a separate object."""
+    from crdtsync.client.objects import run_queries
+    from crdtsync.datatypes.registry import BY_NAME
+    from crdtsync.transport.pb import data_pb2 as pb
+
+    names = sorted(BY_NAME)
+    results = run_queries(bucket, [pb.Query(place=pb.Place(key=key, type=name), exists=True) for name in names])
+    held = [name for name, result in zip(names, results, strict=True) if result.truth]
+    if kind in held and (others := [name for name in held if name != kind]):
+        say(
+            f"Warning: {key} also holds a separate {' and '.join(others)}, which this write to its {kind} did not "
+            "change. `crdtsync get` shows them all, and `crdtsync delete --type` removes one."
+        )
 
 
 def write_in(remote: Remote, bucket: RemoteBucket, act: Callable[[], object], *, sync: bool, token: bool) -> None:

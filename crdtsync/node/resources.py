@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from crdtsync.config import Config
+from crdtsync.errors import ConfigError
+from crdtsync.portable import patched_by_gevent
 from crdtsync.storage.background import Background
 from crdtsync.storage.store import Store
 
@@ -33,6 +35,11 @@ class Resources:
 
 def open_store(path: str | os.PathLike[str] | None, config: Config) -> Resources:
     """Open or create the store and start its threads. Raises the errors of Store.open."""
+    if patched_by_gevent("queue") and not patched_by_gevent("threading"):
+        raise ConfigError(
+            "gevent has patched `queue` but not `threading`, so the node's threads could not wake each other.",
+            hint="Use patch_all(thread=False, queue=False).",
+        )
     store = Store.open(path, config)
     resources = Resources(store, None if path is None else str(Path(path).absolute()))
     resources.background.start()

@@ -12,7 +12,8 @@ import os
 import threading
 from typing import Any
 
-from crdtsync.errors import Forked
+from crdtsync.errors import ConfigError, Forked
+from crdtsync.portable import patched_by_gevent
 
 log = logging.getLogger("crdtsync.transport")
 
@@ -23,7 +24,12 @@ _shared: tuple[int, asyncio.AbstractEventLoop] | None = None  # (pid, loop)
 
 
 def check_process() -> None:
-    """Raise Forked in the child of a process that has started gRPC, which would hang or abort there."""
+    """Raise where gRPC would hang: ConfigError under gevent, Forked in the child of a process that has started it."""
+    if patched_by_gevent("threading") or patched_by_gevent("selectors"):
+        raise ConfigError(
+            "listen=, serve() and the asyncio client do not work in a process that gevent has monkey-patched.",
+            hint="Run the node with `crdtsync start` and use crdtsync.connect(), which works under gevent.",
+        )
     if _shared is not None and _shared[0] != os.getpid():
         raise Forked("This process was forked from one that opened a node with listen=: gRPC does not survive a fork.")
 

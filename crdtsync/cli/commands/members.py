@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import click
 
 from crdtsync.cli.options import Remote, operator_options
@@ -13,8 +15,19 @@ def command(remote: Remote) -> None:
     """List the members of the cluster.
 
     This is one node's view of the member list. STATE is joining, member, left, evicted, or expired (the node never
-    finished joining). EPOCH increases each time a node rejoins. To see which members are reachable, use `crdtsync
-    status`.
+    finished joining). EPOCH increases each time a node rejoins. CONNECTION is up, suspect (its heartbeats are late) or
+    down. A member that is down stays a member until it is evicted.
     """
     with remote.operator() as operator:
-        remote.printer.rows(operator.members(), ("node", "state", "address", "epoch"))
+        members, status = operator.members(), operator.status()
+    rows = [{**member, "connection": connection(member, status)} for member in members]
+    remote.printer.rows(rows, ("node", "state", "address", "epoch", "connection"))
+
+
+def connection(member: dict[str, Any], status: dict[str, Any]) -> str | None:
+    """Return the state of the node's link to a member, or None for a former member."""
+    if member["node"] == status.get("node"):
+        return "this node"
+    if member["state"] not in ("member", "joining"):
+        return None
+    return str(status.get("peers", {}).get(member["node"], {}).get("state", "down"))

@@ -35,6 +35,9 @@ def command(
 
     RANK, and the VALUE of a maxregister or minregister, are parsed whenever they are valid JSON, so that 10 is greater
     than 9. Anything else is text. A write that loses to the current value is not an error.
+
+    A register does not replace an object of another type, such as a counter. The key then holds both, and the command
+    warns unless --type or --mv was given.
     """
     from crdtsync.files.dump.formats import from_cell
 
