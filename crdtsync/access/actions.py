@@ -16,6 +16,7 @@ RESERVED_BUCKETS = frozenset((POLICY_BUCKET, AUDIT_BUCKET))  # closed to every r
 
 # The hub's state is under this prefix in the records' bucket, and in a log bucket; see hub/state.py.
 HUB_PREFIX = "~hub/"
+HUB_CONSUMERS = ("hub:", "hub-records:", "hub-links:")  # how the names of its consumers start
 HUB_ACTION = {READ: VIEW_HUB, WRITE: OPERATE_HUB}
 _HUB_BUCKET = re.compile(r"~hub(-[0-9a-f]{8})?")
 

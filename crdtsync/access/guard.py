@@ -3,21 +3,35 @@
 from __future__ import annotations
 
 import hmac
+import shlex
 import threading
 import time
 import weakref
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
-from crdtsync.access.actions import DATA_ACTIONS, HUB_ACTION, READ, RESERVED_BUCKETS, WRITE, is_hub_state
+from crdtsync.access.actions import (
+    DATA_ACTIONS,
+    HUB_ACTION,
+    HUB_CONSUMERS,
+    OPERATE_HUB,
+    READ,
+    RESERVED_BUCKETS,
+    WRITE,
+    is_hub_state,
+)
 from crdtsync.access.audit import AuditLog
+from crdtsync.access.hub_requests import hub_requests
 from crdtsync.access.policy import ANONYMOUS, EVERYTHING, NOTHING, Policy, Principal, Scope
 from crdtsync.access.registry import TOKEN, Registry, digest_of
+from crdtsync.datatypes import cursor
 from crdtsync.errors import Denied, Unauthenticated
+from crdtsync.rows import values
 from crdtsync.security.identity import NODE, Identity
 
 if TYPE_CHECKING:
+    from crdtsync.handles.batches import Operation
     from crdtsync.node.node import Node
 
 ASK = "An administrator can change this with `crdtsync access`."
@@ -75,6 +89,15 @@ class Guard:
         if policy.enabled and (reason := _invalid(policy, who)):
             raise self._unauthenticated(who, reason)
 
+    def check_user(self, who: Principal, operation: str) -> None:
+        """As `check_valid`, and also raise Denied if `who` has no role. `operation` is for the audit log."""
+        self.check_valid(who)
+        policy = self.registry.policy
+        if policy.enabled and not who.unrestricted and not policy.users.get(who.name):
+            self.audit.count(who, "authenticate", operation, "denied", detail="The user has no role.")
+            hint = f"An administrator can grant one: crdtsync access user add {shlex.quote(who.name)} --role ROLE"
+            raise Denied(f"Access control is on, and the user {who.name!r} has no role.", hint=hint)
+
     def _unauthenticated(self, who: Principal, reason: str) -> Unauthenticated:
         self.audit.count(who, "authenticate", "", "denied", detail=reason)
         return Unauthenticated(reason, hint=NEW_TOKEN)
@@ -117,6 +140,52 @@ class Guard:
         if not scope.within(prefix):
             raise self.denied(who, READ, bucket, prefix + "*")
         return scope
+
+    def check_reader(self, who: Principal) -> None:
+        """Raise Denied unless `who` may read something in some bucket, as a feed of all buckets requires."""
+        self.check_valid(who)
+        actions = {rule.action for rule in self.registry.policy.rules(who.name)}
+        if actions.isdisjoint((READ, HUB_ACTION[READ])):
+            self.check(who, READ)
+
+    def check_batch(self, who: Principal, bucket: str, operations: Sequence[Operation]) -> None:
+        """Raise Denied unless `who` may apply every operation. May take the store's lock."""
+        scope = self.scope(who, bucket, WRITE)
+        if scope is EVERYTHING:
+            return
+        if not operations and not self.scope(who, bucket).prefixes and not scope.prefixes:
+            raise self.denied(who, WRITE, bucket, "*")
+        for verb, place, argument in operations:
+            if place.code == cursor.CODE:
+                self.check_consumer(who, bucket, place.name, _prefix_in(argument) if verb is cursor.COMMIT else None)
+            elif not scope.allows(place.name):
+                raise self.denied(who, WRITE, bucket, place.name)
+
+    def check_consumer(self, who: Principal, bucket: str, name: str, prefix: str | None) -> None:
+        """Raise Denied unless `who` may use, move or delete (prefix None) a consumer. Takes the store's lock.
+
+        A consumer skips what it has committed, so `who` must be able to read its whole prefix. Moving the cursor of
+        another program makes that program miss changes, so it also needs WRITE unless it is named after the user.
+        """
+        if self.scope(who, bucket, WRITE) is EVERYTHING:
+            return
+        with self._node.local.store.lock:
+            rows = self._node.local.read(bucket)
+            stored = None if rows is None else cursor.read(rows.get(cursor.place_of(name).prefix))
+        if name.startswith(HUB_CONSUMERS):
+            self.check(who, OPERATE_HUB)
+        own = name.rpartition("/")[0] == who.name
+        if prefix is None and stored is None:
+            self.readable(who, bucket)
+        for each in {prefix, stored.prefix if stored else None}:
+            if each is None:
+                continue
+            if not self.allows(who, READ, bucket, each):
+                raise self.denied(who, READ, bucket, each + "*")
+            if not own and not self.allows(who, WRITE, bucket, each):
+                error = self.denied(who, WRITE, bucket, each + "*")
+                error.hint = f"A user who may only read can use consumers named '{who.name}/NAME'."
+                raise error
 
     def denied(self, who: Principal, action: str, bucket: str | None = None, key: str = "") -> Denied:
         """Record a denial, and return the error for the caller to raise."""
@@ -170,6 +239,22 @@ class Guard:
         """Record a data write. A principal's further writes to the bucket in the same minute are only counted."""
         if self.enabled:
             self.audit.count(who, WRITE, f"{bucket}/{key}", "ok", bucket)
+
+    def wrote_batch(self, who: Principal, bucket: str, operations: Sequence[Operation]) -> None:
+        """Record an applied batch: its requests to the hub, and otherwise a write of its first key."""
+        requests = hub_requests(bucket, operations)
+        for action, target in requests:
+            self.record(who, action, target)
+        if operations and not requests:
+            self.wrote(who, bucket, operations[0][1].name)
+
+
+def _prefix_in(payload: bytes) -> str:
+    """Return the prefix of an encoded cursor, or "" if it is malformed."""
+    try:
+        return cursor.cursor_of(values.load(payload)).prefix
+    except (TypeError, ValueError):
+        return ""
 
 
 def _invalid(policy: Policy, who: Principal) -> str:

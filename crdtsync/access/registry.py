@@ -15,13 +15,15 @@ import threading
 import time
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from crdtsync.access.actions import ACTIONS, DATA_ACTIONS, POLICY_BUCKET, RESERVED_BUCKETS, is_hub_state
 from crdtsync.access.policy import BUILT_IN_ROLES, OFF, Policy, Rule, Token
-from crdtsync.errors import Misuse, RowDamaged
+from crdtsync.errors import Misuse, RowDamaged, UnsupportedByMember
+from crdtsync.membership.records import missing_features
 from crdtsync.rows import keys
 from crdtsync.security.identity import NAME_BYTES
 
@@ -38,7 +40,11 @@ FIELDS = {
 }
 FACTS_MAX = 10_000  # every node reads all of them after each change
 TOKEN = re.compile(r"crdtsync_([0-9a-f]{12})_[0-9a-f]{64}")  # the group is the token's id, which is not secret
-LOCKED = Policy(True, {}, {}, ())
+OWN_ROLE = "user:"  # + a user's name: the role that the command line creates for that user's own rules
+LOCKED = Policy(True, {}, {}, ())  # applies while the policy cannot be read
+# Holds a date while access control is on. The first release, which does not enforce it, cannot read dates, so such a
+# node is refused when it asks to join.
+MARKER, DATE_FEATURE = "access control enabled", "value.date"
 
 
 def digest_of(token: str) -> str:
@@ -77,7 +83,7 @@ class Registry:
     """Reads and changes the policy through one node. Thread-safe. A change is on disk when it returns."""
 
     def __init__(self, node: Node) -> None:
-        self._node, self._buckets = node, node.local.store.core.named
+        self._node, self._local, self._buckets = node, node.local, node.local.store.core.named
         self._cached: tuple[object, dict[int, int], Policy] = (None, {}, LOCKED)
         self._changing = threading.RLock()
 
@@ -85,11 +91,12 @@ class Registry:
     def policy(self) -> Policy:
         """The current policy. It is cached until the bucket's version vector changes."""
         rows = self._buckets.get(POLICY_BUCKET)
-        if rows is None:
-            return OFF
+        if rows is None or not rows.clock:
+            engine = self._local.engine
+            return LOCKED if engine is not None and POLICY_BUCKET in engine.bootstrap.pending else OFF
         cached_rows, clock, policy = self._cached
         while rows is not cached_rows or rows.clock != clock:
-            with self._node.local.store.lock:
+            with self._local.store.lock:
                 rows = cached_rows = self._buckets[POLICY_BUCKET]
                 clock = dict(rows.clock)
             try:
@@ -100,6 +107,11 @@ class Registry:
                 return self._cached[2]
             self._cached = rows, clock, policy
         return policy
+
+    @property
+    def awaited(self) -> bool:
+        """Whether the node is joining a cluster whose policy has not arrived yet. Until then nothing is permitted."""
+        return self.policy is LOCKED and self._node.state != "member"
 
     def _stored(self) -> tuple[dict[str, Fact], list[str], Counter[Fact]]:
         """Return the valid facts by set element, the elements of cancelled facts, and the revocations by subject."""
@@ -141,11 +153,24 @@ class Registry:
     # -- changes; all raise Misuse for an unknown name, and the errors of a write
 
     def set_enabled(self, enabled: bool) -> None:
-        """Switch access control on or off. If both happen concurrently, it is on."""
+        """Switch access control on or off. If both happen concurrently, it is on.
+
+        Raises UnsupportedByMember if a member would not enforce it.
+        """
         bucket = self._node.bucket(POLICY_BUCKET)
+        members = self._local.store.identity.members().values()
+        if enabled and (old := list(missing_features(members, (DATE_FEATURE,), self._node.name))):
+            raise UnsupportedByMember(
+                f"These members run a release that does not enforce access control: {', '.join(map(repr, old))}.",
+                hint="Upgrade them, or remove them from the cluster.",
+            )
         with bucket.batch(sync=True):
-            flag = bucket.flag("enabled")
-            flag.enable() if enabled else flag.disable()
+            if enabled:
+                bucket.flag("enabled").enable()
+                bucket.lwwregister(MARKER).set(datetime.now(UTC).date())
+            else:
+                bucket.flag("enabled").disable()
+                bucket.lwwregister(MARKER).clear()
 
     def allow(self, role: str, rules: Sequence[Rule]) -> None:
         """Add rules to a role, creating it if needed."""
@@ -186,10 +211,10 @@ class Registry:
             self._change(revoke=[("grant", user, role) for role in roles])
 
     def remove_user(self, user: str) -> None:
-        """Delete a user with all grants and tokens."""
+        """Delete a user with all grants and tokens, and the role "user:NAME", which a namesake must not inherit."""
         with self._changing:
             self._user(user)
-            self._change(revoke=[("user", user)])
+            self._change(revoke=[("user", user), ("role", OWN_ROLE + user)])
 
     def create_token(self, user: str, lifetime: float = 0) -> tuple[str, Token]:
         """Return a new token of a user and its record. It expires after `lifetime` seconds; 0 means never."""
@@ -229,14 +254,14 @@ def _stamp(fact: Fact, revoked: Counter[Fact]) -> int:
     return sum(revoked[subject] for subject in subjects_of(fact))
 
 
-def _check_name(name: str, what: str) -> None:
-    keys.check_name(name, what, NAME_BYTES)
+def _check_name(name: str, what: str, most: int = NAME_BYTES) -> None:
+    keys.check_name(name, what, most)
     if name.startswith("("):  # as do the names of ANONYMOUS and LOCAL
         raise Misuse(f"{what} cannot start with '('.")
 
 
 def _check_custom(role: str) -> None:
-    _check_name(role, "A role name")
+    _check_name(role, "A role name", len(OWN_ROLE) + NAME_BYTES)
     if role in BUILT_IN_ROLES:
         raise Misuse(f"The role {role!r} is built in and cannot be changed.", hint="Create a role with another name.")
 

@@ -142,6 +142,13 @@ _CONNECTION: tuple[Decorator, ...] = (
     click.option("--tls-ca", envvar="CRDTSYNC_TLS_CA", metavar="FILE", help="Trusted CA certificates (PEM)."),
     click.option("--tls-cert", envvar="CRDTSYNC_TLS_CERT", metavar="FILE", help="Client certificate (PEM)."),
     click.option("--tls-key", envvar="CRDTSYNC_TLS_KEY", metavar="FILE", help="Client private key (PEM)."),
+    click.option(
+        "--token-file",
+        type=FilePath(exists=True),
+        envvar="CRDTSYNC_TOKEN_FILE",
+        metavar="FILE",
+        help="File with an access token.  [env: CRDTSYNC_TOKEN_FILE, or the token itself in CRDTSYNC_TOKEN]",
+    ),
 )
 
 
@@ -232,6 +239,7 @@ def connection_options(function: Function) -> Function:
     @functools.wraps(function)
     def command(node: tuple[str, ...], timeout: float, output: str = "table", **arguments: Any) -> Any:
         security = {name: arguments.pop(name) for name in ("insecure", "tls_ca", "tls_cert", "tls_key")}
+        security["token"] = read_token(arguments.pop("token_file"))
         check_utf8(arguments)
         return function(Remote(node, timeout, output, **security), **arguments)
 
@@ -239,6 +247,17 @@ def connection_options(function: Function) -> Function:
     for option in reversed(_CONNECTION):
         decorated = option(decorated)
     return decorated
+
+
+def read_token(file: Path | None) -> str:
+    """Return the access token in a file or else in the environment, or "". No flag takes it, since `ps` shows flags."""
+    if file is None:
+        return os.environ.get("CRDTSYNC_TOKEN", "").strip()
+    with file.open(errors="replace") as opened:
+        token = opened.read(1024).strip()
+    if not token:
+        raise click.UsageError(f"--token-file {safe(str(file))} is empty.")
+    return token
 
 
 def check_utf8(arguments: Mapping[str, Any]) -> None:

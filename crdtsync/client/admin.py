@@ -28,7 +28,8 @@ CHUNK = 256 * 1024  # bytes of a backup file per message
 BUSY_TIMEOUT = 25.0
 VOTE_TIMEOUT = 5.0  # seconds that members have to vote
 MAY_CONTINUE = "It may have received the request and may still be working on it."
-MUTATING = ("Join", "Leave", "Evict", "ReplayRescue", "DropRescue", "Stop")  # continue if the caller disconnects
+# These continue if the caller disconnects.
+MUTATING = ("Join", "Leave", "Evict", "ReplayRescue", "DropRescue", "Stop", "ChangeAccess")
 M = TypeVar("M", bound=Message)
 T = TypeVar("T")
 
@@ -109,6 +110,29 @@ class AdminClient:
             answer = self._conn.answer(self._conn.caller.nodes.current, SERVICE + "Restore", chunks)
         self.unanswered = False
         return _read_json(read(pb.RestoreResponse, answer).json, dict[str, int])
+
+    def access(self) -> dict[str, Any]:
+        """Return `enabled`, `users`, `roles` and `tokens`."""
+        return _read_json(self._call("GetAccess", pb.GetAccessRequest(), pb.GetAccessResponse).json, dict[str, Any])
+
+    def change_access(self, **change: Any) -> pb.ChangeAccessResponse:
+        """Make one change, given as a field of ChangeAccessRequest."""
+        return self._call("ChangeAccess", pb.ChangeAccessRequest(**change), pb.ChangeAccessResponse)
+
+    def audit_tail(self, **filters: Any) -> list[dict[str, Any]]:
+        """Return the last entries of the audit log, oldest first. `filters` are the fields of TailAuditRequest."""
+        answer = self._call("TailAudit", pb.TailAuditRequest(**filters), pb.TailAuditResponse, self._audit_timeout)
+        return _read_json(answer.json, list[dict[str, Any]])
+
+    def audit_verify(self, anchors: Sequence[dict[str, Any]] = ()) -> list[dict[str, Any]]:
+        """Return a report on each audit chain. An anchor has the node, chain, seq and hash of an earlier report."""
+        request = pb.VerifyAuditRequest(anchors=anchors)
+        answer = self._call("VerifyAudit", request, pb.VerifyAuditResponse, self._audit_timeout)
+        return _read_json(answer.json, list[dict[str, Any]])
+
+    @property
+    def _audit_timeout(self) -> float:
+        return self._conn.caller.config.timeout + BUSY_TIMEOUT  # the node may read the whole log
 
     @contextmanager
     def _stream_errors(self) -> Iterator[None]:

@@ -2,9 +2,10 @@
 
     server       starts and stops the listeners; `listener` binds addresses; `health` adds health and reflection
     interceptor  admission, counters and error mapping for every call
+    gate         access control: the rule of each method, and who is calling
     workers      decides whether work runs on the event loop or on a thread
     data         the Data service, with `apply`, `apply_stream`, `read`, `scan`, `watch`, `consumers` and `tokens`
-    admin        the Admin service
+    admin        the Admin service, with `access`
     values       Value messages <-> Python values and canonical bytes; `encode` builds them from rows
     operations   Operation messages -> validated operations; `places` does the same for Place messages
     errors       error classes -> gRPC statuses

@@ -16,8 +16,11 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 
 import msgspec
 
+from crdtsync.access import ANONYMOUS
 from crdtsync.errors import BadRequest, CrdtsyncError, DiskFull, NotOffered, ValueTooLarge
 from crdtsync.rows import jsonform
+from crdtsync.service.access import AccessAdmin
+from crdtsync.service.gate import ALL_CONTENTS, Gate
 from crdtsync.service.interceptor import Interceptor, confirm, read, read_next, write
 from crdtsync.transport.pb import admin_pb2 as pb
 
@@ -57,7 +60,7 @@ class Admin:
         self, node: Node, config: ServeConfig, calls: Interceptor, workers: Workers, on_stop: Callable[[], None] | None
     ) -> None:
         self._node, self._config, self._calls, self._workers = node, config, calls, workers
-        self._on_stop = on_stop
+        self._on_stop, self._gate = on_stop, Gate(node)
 
     def handlers(self) -> dict[str, Any]:
         """Return {method name: handler}."""
@@ -65,6 +68,7 @@ class Admin:
             "Status": self.status, "Members": self.members, "Join": self.join, "Leave": self.leave,
             "Evict": self.evict, "ListRescue": self.list_rescue, "ReplayRescue": self.replay_rescue,
             "DropRescue": self.drop_rescue, "Stop": self.stop,
+            **AccessAdmin(self._gate, self._calls, self._workers).handlers(),
         }  # fmt: skip
         return {
             **{name: self._calls.unary(f"Admin.{name}", handler) for name, handler in unary_handlers.items()},
@@ -78,14 +82,21 @@ class Admin:
         bounds = (self._config.wait_max, left, requested_ms / 1000 if requested_ms else None)
         return min(bound for bound in bounds if bound is not None)
 
+    async def _record_request(self, context: Any, action: str) -> None:
+        """Record an action beforehand, because the node cannot write once it has succeeded."""
+        if (who := self._gate.caller(context)) is not None:
+            self._gate.guard.record(who, action, self._node.name, "requested")
+            await self._workers.run_admin(self._gate.guard.audit.flush, True)
+
     # -- status
 
     async def status(self, data: bytes, context: Any) -> bytes:
         """Return the node's status."""
         read(pb.StatusRequest, data)
-        return self._calls.serialize(
-            pb.StatusResponse(json=json.dumps(await self._workers.run_admin(self._node.status)))
-        )
+        status = await self._workers.run_admin(self._node.status)
+        if (who := self._gate.caller(context)) is not None:
+            status = self._gate.guard.visible_status(who, status)
+        return self._calls.serialize(pb.StatusResponse(json=json.dumps(status)))
 
     async def members(self, data: bytes, context: Any) -> bytes:
         """Return the member list."""
@@ -102,14 +113,21 @@ class Admin:
         request = read(pb.JoinClusterRequest, data)
         timeout = self._timeout(context, request.timeout_ms or int(self._node.config.join_timeout * 1000))
         joining = self._workers.run_waiting(self._node.join, list(request.addresses), timeout)
-        state = await self._calls.run_detached("Admin.Join", joining)
+        with self._gate.recording(context, "cluster.join", " ".join(request.addresses)):
+            state = await self._calls.run_detached("Admin.Join", joining)
         return pb.JoinClusterResponse(state=state).SerializeToString()
 
     async def leave(self, data: bytes, context: Any) -> bytes:
         """Leave the cluster gracefully."""
         request = read(pb.LeaveRequest, data)
+        await self._record_request(context, "cluster.leave")
         leaving = self._workers.run_waiting(self._node.leave, self._timeout(context, request.timeout_ms))
-        await self._calls.run_detached("Admin.Leave", leaving)
+        try:
+            await self._calls.run_detached("Admin.Leave", leaving)
+        except CrdtsyncError as error:
+            who = self._gate.caller(context) or ANONYMOUS
+            self._gate.guard.record(who, "cluster.leave", self._node.name, "failed", type(error).__name__)
+            raise
         return pb.LeaveResponse().SerializeToString()
 
     async def evict(self, data: bytes, context: Any) -> bytes:
@@ -118,7 +136,8 @@ class Admin:
         if not request.node:
             raise BadRequest("node is not set.")
         evicting = self._workers.run_admin(lambda: self._node.evict(request.node, force=request.force))
-        await self._calls.run_detached("Admin.Evict", evicting)
+        with self._gate.recording(context, "cluster.evict", request.node):
+            await self._calls.run_detached("Admin.Evict", evicting)
         return pb.EvictResponse().SerializeToString()
 
     # -- rescue files
@@ -126,6 +145,9 @@ class Admin:
     async def list_rescue(self, data: bytes, context: Any) -> bytes:
         """List the writes that this node saved in rescue files before a full resync."""
         request = read(pb.ListRescueRequest, data)
+        if request.contents and (who := self._gate.caller(context)) is not None:
+            for action in ALL_CONTENTS:
+                self._gate.guard.check(who, action)
         files = await self._workers.run_admin(self._node.rescue.show)
         for file in files:
             objects = file.pop("objects")
@@ -137,14 +159,16 @@ class Admin:
         """Apply a rescue file, at most once."""
         request = read(pb.ReplayRescueRequest, data)
         replaying = self._workers.run_admin(self._node.rescue.replay, request.name)
-        done = await self._calls.run_detached("Admin.ReplayRescue", replaying)
+        with self._gate.recording(context, "rescue.replay", request.name):
+            done = await self._calls.run_detached("Admin.ReplayRescue", replaying)
         return pb.ReplayRescueResponse(**done).SerializeToString()
 
     async def drop_rescue(self, data: bytes, context: Any) -> bytes:
         """Delete a rescue file."""
         request = read(pb.DropRescueRequest, data)
         dropping = self._workers.run_admin(self._node.rescue.drop, request.name)
-        await self._calls.run_detached("Admin.DropRescue", dropping)
+        with self._gate.recording(context, "rescue.drop", request.name):
+            await self._calls.run_detached("Admin.DropRescue", dropping)
         return pb.DropRescueResponse().SerializeToString()
 
     # -- backups
@@ -152,6 +176,10 @@ class Admin:
     async def backup(self, data: bytes, context: Any) -> None:
         """Stream an online backup."""
         request = read(pb.BackupRequest, data)
+        with self._gate.recording(context, "backup.create"):
+            await self._send_backup(request, context)
+
+    async def _send_backup(self, request: pb.BackupRequest, context: Any) -> None:
         opening = self._workers.run_admin(
             lambda: self._node.backup_stream(since=request.since or None, parent=request.parent)
         )
@@ -160,6 +188,7 @@ class Admin:
         reader = BackupReader(stream)
         try:
             while piece := await self._workers.run_admin(reader.next):
+                self._gate.admit("Admin.Backup", context)  # a revocation ends the stream
                 for at in range(0, len(piece), self._config.page_bytes):
                     chunk = pb.BackupChunk(data=piece[at : at + self._config.page_bytes])
                     await write(context, chunk.SerializeToString(), self._config.stall_max)
@@ -173,12 +202,14 @@ class Admin:
         try:
             paths = await self._receive_files(context, Path(upload_dir.name))
             await confirm(context)
+            self._gate.admit("Admin.Restore", context)  # again, since the upload may have taken long
         except BaseException:
             threading.Thread(
                 target=upload_dir.cleanup, name="crdtsync-restore"
             ).start()  # a thread may be writing there
             raise
-        merged = await self._calls.run_detached("Admin.Restore", self._merge_on_thread(paths, upload_dir))
+        with self._gate.recording(context, "backup.restore"):
+            merged = await self._calls.run_detached("Admin.Restore", self._merge_on_thread(paths, upload_dir))
         return pb.RestoreResponse(json=merged).SerializeToString()
 
     async def _merge_on_thread(self, paths: list[Path], upload_dir: TemporaryDirectory[str]) -> str:
@@ -237,5 +268,6 @@ class Admin:
             raise NotOffered(
                 "The program that embeds this node does not allow a remote stop.", hint="Stop that program itself."
             )
+        await self._record_request(context, "cluster.stop")
         threading.Thread(target=self._on_stop, name="crdtsync-stop", daemon=True).start()
         return pb.StopResponse().SerializeToString()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from crdtsync.access import ANONYMOUS, RESERVED_BUCKETS, Principal
 from crdtsync.errors import JournalFailed, NotDurable
 from crdtsync.handles.batches import DEFAULT_BUCKET, Operation, check_request_id
 from crdtsync.rows import txn, values
@@ -14,6 +15,7 @@ from crdtsync.transport.pb import data_pb2 as pb
 
 if TYPE_CHECKING:
     from crdtsync.node.node import Node
+    from crdtsync.service.gate import Gate
     from crdtsync.service.operations import Operations
     from crdtsync.service.tokens import Tokens
     from crdtsync.service.workers import Workers
@@ -26,24 +28,26 @@ class Applier:
     """The write path of one server."""
 
     def __init__(
-        self, node: Node, calls: Interceptor, workers: Workers, operations: Operations, tokens: Tokens
+        self, node: Node, calls: Interceptor, workers: Workers, operations: Operations, tokens: Tokens, gate: Gate
     ) -> None:
         self._node, self._calls, self._workers = node, calls, workers
         self._operations, self._tokens = operations, tokens
+        self._gate, self._guard = gate, gate.guard
         self._always_sync = node.config.durability == "each"  # every response waits for a sync
 
     async def apply(self, data: bytes, context: Any) -> tuple[pb.ApplyResponse, bool]:
         """Apply a request. Return the response, and whether it must wait for `durable` before it is sent."""
+        who = self._gate.caller(context)
         if len(data) <= self._workers.inline_bytes:
             request, operations = self._read(data)
             outcome = None
         else:
-            request, operations, outcome = await self._workers.run(self._decode_and_apply, data)
+            request, operations, outcome = await self._workers.run(self._decode_and_apply, data, who)
         if outcome is None:
             if request.after:
                 await self._tokens.wait_for(request.after, context)
             call = self._workers.run if is_heavy(operations) else self._workers.run_short
-            outcome = await call(self._apply, request, operations)
+            outcome = await call(self._apply, request, operations, who)
         self._calls.operations += len(operations)
         token, repeated, result = outcome
         response = pb.ApplyResponse(token=token, repeated=repeated)
@@ -66,20 +70,26 @@ class Applier:
         request = self._calls.read(pb.ApplyRequest, data)
         return request, self._operations.of(request.operations)
 
-    def _decode_and_apply(self, data: bytes) -> tuple[pb.ApplyRequest, list[Operation], Outcome | None]:
+    def _decode_and_apply(
+        self, data: bytes, who: Principal | None
+    ) -> tuple[pb.ApplyRequest, list[Operation], Outcome | None]:
         """Decode a large request and apply it on the same thread, unless it must wait for a token."""
         request, operations = self._read(data)
-        return request, operations, None if request.after else self._apply(request, operations)
+        return request, operations, None if request.after else self._apply(request, operations, who)
 
-    def _apply(self, request: pb.ApplyRequest, operations: list[Operation]) -> Outcome:
-        """Apply a batch. Raises Absent for `orset.remove` of a missing element, and the errors of `Node.batch`."""
+    def _apply(self, request: pb.ApplyRequest, operations: list[Operation], who: Principal | None) -> Outcome:
+        """Apply a batch. Raises Absent for `orset.remove` of a missing element, Denied, and as `Node.batch`."""
         if request.request_id:
             check_request_id(request.request_id)
         local, bucket = self._node.local, request.bucket or DEFAULT_BUCKET
+        if who is not None or bucket in RESERVED_BUCKETS:
+            self._guard.check_batch(who or ANONYMOUS, bucket, operations)
         try:
             answer = local.apply_batch(bucket, operations, request.request_id or None, wait=False)
         except KeyError as missing:
             raise Absent(values.encode(missing.args[0])) from None
+        if who is not None and not answer.repeated:
+            self._guard.wrote_batch(who, bucket, operations)
         return local.token_after(bucket, answer) if answer.seq else "", answer.repeated, answer.result
 
 

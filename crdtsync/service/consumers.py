@@ -9,8 +9,10 @@ from __future__ import annotations
 import asyncio
 import itertools
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
+from crdtsync.access import ANONYMOUS, READ, VIEW_CLUSTER
+from crdtsync.access.policy import EVERYTHING, Scope
 from crdtsync.datatypes import cursor
 from crdtsync.datatypes.cursor import Cursor
 from crdtsync.errors import BadRequest, InvalidToken, ServerBusy, Unavailable
@@ -27,6 +29,7 @@ from crdtsync.transport.pb import data_pb2 as pb
 if TYPE_CHECKING:
     from crdtsync.config import ServeConfig
     from crdtsync.node.node import Node
+    from crdtsync.service.gate import Gate
     from crdtsync.service.interceptor import Interceptor
     from crdtsync.service.workers import Workers
 
@@ -48,22 +51,30 @@ class FeedOperations(Operations):
 class Consumers:
     """The consumer calls of one server. Its methods run on the event loop."""
 
-    def __init__(self, node: Node, config: ServeConfig, calls: Interceptor, workers: Workers) -> None:
+    def __init__(self, node: Node, config: ServeConfig, calls: Interceptor, workers: Workers, gate: Gate) -> None:
+        self._gate, self._guard = gate, gate.guard
         self._node, self._config, self._calls, self._workers = node, config, calls, workers
         self._readers: dict[ConsumerOptions, tuple[int, FeedReader]] = {}  # idle readers with their ids, oldest first
         self._ids = itertools.count(1)
         self._running = 0
 
-    async def consume(self, request: pb.ConsumeRequest) -> bytes:
+    async def consume(self, request: pb.ConsumeRequest, context: Any) -> bytes:
         """Return the next batch, waiting up to `wait_ms`. Without a cursor, return the committed position."""
         if self._running >= self._config.watchers_max:
             raise ServerBusy(f"{self._running:,} consumers are being served already.")
         self._running += 1
         try:
+            bucket = request.bucket or DEFAULT_BUCKET
+            self._gate.readable(context, bucket, request.prefix)
+            if (who := self._gate.caller(context)) is not None:
+                await self._workers.run(self._guard.check_consumer, who, bucket, request.name, request.prefix)
             reader = await self._reader(request)
             batch = await self._next(reader, request.wait_ms / 1000) if request.cursor else None
+            scope = self._gate.readable(context, bucket, request.prefix)  # again, after the wait
+            if who is not None and not scope.allows(request.prefix):
+                raise self._guard.denied(who, READ, bucket, request.prefix + "*")
             number = next(self._ids)
-            response = await self._workers.run(self._encode, reader, number, batch, request.packed)
+            response = await self._workers.run(self._encode, reader, number, batch, request.packed, scope)
         finally:
             self._running -= 1
         self._readers[reader.options] = number, reader
@@ -98,20 +109,24 @@ class Consumers:
             raise Unavailable("The server is stopping.", hint="Resume at another node with the same cursor.")
         return batch
 
-    def _encode(self, reader: FeedReader, number: int, batch: ChangeBatch | None, packed: bool) -> bytes:
+    def _encode(self, reader: FeedReader, number: int, batch: ChangeBatch | None, packed: bool, scope: Scope) -> bytes:
         response = pb.ConsumeResponse(cursor=reader.position.encode(), reader=number, more=reader.more)
         if batch is not None:
             response.batch, response.snapshot = True, batch.snapshot
             response.snapshot_start, response.snapshot_end = batch.snapshot_start, batch.snapshot_end
             for change in batch:
-                encode_change(response.changes.add(), change, PACKED if packed else PLAIN, self._config)
+                if scope is EVERYTHING or scope.allows(change.key):
+                    encode_change(response.changes.add(), change, PACKED if packed else PLAIN, self._config)
         return self._calls.serialize(response)
 
-    async def list(self, request: pb.ConsumersRequest) -> bytes:
+    async def list(self, request: pb.ConsumersRequest, context: Any) -> bytes:
         """List the consumers of one bucket or of all buckets, optionally filtered by name."""
         self._node.local.check()
         bucket = self._node.bucket(request.bucket).name if request.bucket else None
         found = await self._workers.run(list_consumers, self._node.local, bucket, request.name or None)
+        who = self._gate.caller(context) or ANONYMOUS
+        if not self._guard.allows(who, VIEW_CLUSTER):
+            found = [info for info in found if self._guard.allows(who, READ, info.bucket, info.prefix)]
         return self._calls.serialize(pb.ConsumersResponse(consumers=[pb.Consumer(**info._asdict()) for info in found]))
 
 

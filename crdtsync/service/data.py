@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from crdtsync.access import ANONYMOUS, READ, RESERVED_BUCKETS, VIEW_CLUSTER, Principal
 from crdtsync.errors import BadRequest, Unavailable
 from crdtsync.handles.batches import DEFAULT_BUCKET
 from crdtsync.service.apply import Applier
 from crdtsync.service.apply_stream import ApplyStream
 from crdtsync.service.consumers import Consumers, FeedOperations
+from crdtsync.service.gate import Gate
 from crdtsync.service.interceptor import Interceptor, write
 from crdtsync.service.places import Places
 from crdtsync.service.read import QUICK_QUERIES, QueryRunner, TooManyRows
@@ -31,11 +33,13 @@ class Data:
         self._node, self._config, self._calls, self._workers = node, config, calls, workers
         places = Places(node.config.cluster)
         operations = FeedOperations(node.config.cluster, places)
+        self._gate = gate = Gate(node)
+        self._guard = gate.guard
         self._tokens = Tokens(node, config, calls, workers)
-        self._applier = Applier(node, calls, workers, operations, self._tokens)
+        self._applier = Applier(node, calls, workers, operations, self._tokens, gate)
         self._queries = QueryRunner(config, places, operations)
-        self._watches = Watches(node, config, calls, workers)
-        self._consumers = Consumers(node, config, calls, workers)
+        self._watches = Watches(node, config, calls, workers, gate)
+        self._consumers = Consumers(node, config, calls, workers, gate)
 
     def handlers(self) -> dict[str, Any]:
         """Return {method name: handler}."""
@@ -74,7 +78,7 @@ class Data:
             value_bytes_max=cluster.value_bytes_max,
             batch_bytes_max=cluster.batch_bytes_max,
             message_bytes_max=self._config.message_bytes_max,
-            buckets=node.buckets(),
+            buckets=self._guard.buckets(self._gate.caller(context) or ANONYMOUS),
             instance=node.local.store.identity.instance,
             store=node.local.store.core.store_id,
         ).SerializeToString()
@@ -101,6 +105,8 @@ class Data:
         if request.after:
             await self._tokens.wait_for(request.after, context)
         bucket = self._node.bucket(request.bucket or DEFAULT_BUCKET)
+        if (who := self._gate.caller(context)) is not None or bucket.name in RESERVED_BUCKETS:
+            await self._workers.run_by_size(len(data), self._check_queries, who or ANONYMOUS, bucket.name, request)
         answer = self._queries.answer
         try:
             run = self._workers.run_short if len(request.queries) <= QUICK_QUERIES else self._workers.run
@@ -109,13 +115,22 @@ class Data:
             response = await self._workers.run(answer, bucket, request, False)
         return self._calls.serialize(response)
 
+    def _check_queries(self, who: Principal, bucket: str, request: pb.ReadRequest) -> None:
+        scope = self._guard.scope(who, bucket)
+        for query in request.queries:
+            if not scope.allows(query.place.key):
+                raise self._guard.denied(who, READ, bucket, query.place.key)
+        self._guard.readable(who, bucket)
+
     async def scan(self, data: bytes, context: Any) -> None:
         """Stream keys or objects in order, page by page."""
         request = await self._workers.run_by_size(len(data), self._calls.read, pb.ScanRequest, data)
         if request.after:
             await self._tokens.wait_for(request.after, context)
-        listing = Scan(self._node.bucket(request.bucket or DEFAULT_BUCKET), request, self._config)
+        bucket = self._node.bucket(request.bucket or DEFAULT_BUCKET)
+        listing = Scan(bucket, request, self._config, self._gate.readable(context, bucket.name, request.prefix))
         while not listing.ended:
+            listing.scope = self._gate.readable(context, bucket.name, request.prefix)
             if self._calls.stopping:
                 raise Unavailable("The server is stopping.", hint="Resume at another node from the last cursor.")
             page = await self._workers.run(listing.page)
@@ -130,12 +145,12 @@ class Data:
     async def consume(self, data: bytes, context: Any) -> bytes:
         """Return the next batch of a consumer."""
         request = await self._workers.run_by_size(len(data), self._calls.read, pb.ConsumeRequest, data)
-        return await self._consumers.consume(request)
+        return await self._consumers.consume(request, context)
 
     async def consumers(self, data: bytes, context: Any) -> bytes:
         """List consumers and their lag."""
         request = await self._workers.run_by_size(len(data), self._calls.read, pb.ConsumersRequest, data)
-        return await self._consumers.list(request)
+        return await self._consumers.list(request, context)
 
     # -- tokens
 
@@ -153,21 +168,34 @@ class Data:
         self._node.local.check()
         if request.sync:
             await self._workers.durable()
-        return self._calls.serialize(await self._workers.run(self._position, list(request.buckets)))
+        who = self._gate.caller(context) or ANONYMOUS
+        return self._calls.serialize(await self._workers.run(self._position, list(request.buckets), who))
 
-    def _position(self, wanted: list[str]) -> pb.PositionResponse:
+    def _position(self, wanted: list[str], who: Principal) -> pb.PositionResponse:
         store = self._node.local.store
         with store.lock:  # for a consistent snapshot
             names = sorted(set(wanted)) or sorted(store.buckets.names())
             response = pb.PositionResponse(
                 token=self._node.sessions.token(names), digest=_digest(store.buckets.digest())
             )
-            for name in names:
+            for name in sorted(set(wanted)) or self._guard.buckets(who):
+                if name in RESERVED_BUCKETS:
+                    raise self._guard.denied(who, READ, name)
                 bucket, clock = self._node.bucket(name), store.buckets.clock(name)
                 response.buckets.add(
                     bucket=name, digest=_digest(int(bucket.digest(), 16)), actors=clock.keys(), seqs=clock.values()
                 )
+        if not self._guard.allows(who, VIEW_CLUSTER):
+            self._withhold_digests(response, who)
         return response
+
+    def _withhold_digests(self, response: pb.PositionResponse, who: Principal) -> None:
+        """Clear the digests that cover keys which `who` may not read: a guessed value can be tested against them."""
+        if not self._guard.allows(who, READ):
+            response.digest = b""
+        for position in response.buckets:
+            if not self._guard.allows(who, READ, position.bucket, ""):
+                position.digest = b""
 
 
 def _digest(digest: int) -> bytes:

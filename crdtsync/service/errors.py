@@ -48,6 +48,7 @@ STATUS: dict[type[Exception], grpc.StatusCode] = {
     e.PeerFault: Code.INTERNAL,
     e.BadIdentity: Code.PERMISSION_DENIED,
     e.Denied: Code.PERMISSION_DENIED,
+    e.Unauthenticated: Code.UNAUTHENTICATED,
     e.InternalError: Code.INTERNAL,
     KeyError: Code.NOT_FOUND,
 }
@@ -80,7 +81,7 @@ def make_error(error: BaseException, token: str = "") -> pb.Error:
             name="InternalError", message="A bug in crdtsync; see the node's log.", hint=e.InternalError.hint
         )
     message = pb.Error(
-        name=type(error).__name__,
+        name="Denied" if isinstance(error, e.Unauthenticated) else type(error).__name__,  # which older clients know
         message=_truncate(error.message),
         hint=_truncate(error.hint),
         changed=_truncate(error.changed),

@@ -28,6 +28,7 @@ from crdtsync.service.errors import TRAILER, Absent, details, make_error, status
 if TYPE_CHECKING:
     from crdtsync.config import ServeConfig
     from crdtsync.node.local import LocalReplica
+    from crdtsync.service.gate import Gate
 
 log = logging.getLogger("crdtsync.service")
 M = TypeVar("M", bound=Message)
@@ -51,8 +52,9 @@ class MethodStats:
 class Interceptor:
     """Wraps and tracks the calls of one server. Its methods run on the event loop."""
 
-    def __init__(self, local: LocalReplica, config: ServeConfig, verified: bool) -> None:
-        """With `verified`, TCP callers present a certificate, and its role is checked."""
+    def __init__(self, local: LocalReplica, config: ServeConfig, verified: bool, gate: Gate | None = None) -> None:
+        """With `verified`, TCP callers present a certificate, and its role is checked unless `gate` decides."""
+        self._gate = gate
         self._local, self._config, self._verified = local, config, verified
         self.running = 0
         self._bytes = 0  # total size of the unary requests in progress
@@ -200,7 +202,8 @@ class Interceptor:
         self.running -= 1
 
     def _admit(self, stats: MethodStats, context: Any) -> None:
-        if self._verified and b"ssl" in context.auth_context().get("transport_security_type", ()):
+        admitted = self._gate is not None and self._gate.admit(stats.name, context)
+        if not admitted and self._verified and b"ssl" in context.auth_context().get("transport_security_type", ()):
             who = caller(context)
             if who.role not in stats.roles:
                 raise RefusedRole(f"{stats.name} is for operators and nodes; the certificate is that of {who}.")

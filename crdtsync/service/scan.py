@@ -7,8 +7,10 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Iterator
+from itertools import chain
 from typing import TYPE_CHECKING
 
+from crdtsync.access.policy import EVERYTHING, Scope
 from crdtsync.datatypes.registry import TYPES
 from crdtsync.errors import InvalidToken
 from crdtsync.rows import keys
@@ -27,17 +29,20 @@ VERSION = b"\x01"
 class Scan:
     """One scan in progress."""
 
-    def __init__(self, bucket: Bucket, request: pb.ScanRequest, config: ServeConfig) -> None:
-        """Raises InvalidKey, InvalidValue or InvalidToken."""
+    def __init__(self, bucket: Bucket, request: pb.ScanRequest, config: ServeConfig, scope: Scope) -> None:
+        """`scope` has the keys that the caller may read. Raises InvalidKey, InvalidValue or InvalidToken."""
+        self.scope = scope  # may be narrowed between pages
         self._bucket, self._config = bucket, config
         self._encoder = PACKED if request.packed else PLAIN
         self._left = request.limit or None  # items still to return; None: no limit
-        prefix, after = keys.check_prefix(request.prefix), read_cursor(request.cursor)
+        keys.check_prefix(request.prefix)
+        prefixes, after = [each.encode() for each in scope.within(request.prefix)], read_cursor(request.cursor)
         code = code_of(request.type) if request.type else b""
         if request.keys_only and not code:
-            self._found = _names(bucket, prefix, after)
+            listings = [_names(bucket, prefix, after) for prefix in prefixes]
         else:
-            self._found = self._items(bucket, prefix, after, code, request.keys_only)
+            listings = [self._items(bucket, prefix, after, code, request.keys_only) for prefix in prefixes]
+        self._found = chain.from_iterable(listings)
         self.ended = False
 
     def page(self) -> pb.ScanResponse:
@@ -45,10 +50,13 @@ class Scan:
         response = pb.ScanResponse()
         size, position = 0, b""
         while size < self._config.page_bytes and self._left != 0:
-            item, position = next(self._found, (None, position))
+            item, after = next(self._found, (None, position))
             if item is None:
                 self.ended = True
                 break
+            if self.scope is not EVERYTHING and not self.scope.allows(item.key):
+                continue
+            position = after
             response.items.append(item)
             size += item.ByteSize()
             self._left = self._left and self._left - 1

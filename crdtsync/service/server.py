@@ -21,6 +21,7 @@ from crdtsync.replication import peers as states
 from crdtsync.security.credentials import ServerCredentials
 from crdtsync.service.admin import Admin
 from crdtsync.service.data import Data
+from crdtsync.service.gate import Gate
 from crdtsync.service.health import Health, offer_reflection
 from crdtsync.service.interceptor import Interceptor
 from crdtsync.service.listener import Listener, bind
@@ -65,7 +66,8 @@ class Server:
         self._node, self.config, self._on_stop = node, config, on_stop
         self.address = self.admin_address = ""
         self._workers = Workers(node.local, config.workers, config.inline_bytes)
-        self._calls = Interceptor(node.local, config, verified=node.tls is not None)
+        self._gate = Gate(node)
+        self._calls = Interceptor(node.local, config, verified=node.tls is not None, gate=self._gate)
         self._data = Data(node, config, self._calls, self._workers)
         self._listeners: list[Listener] = []
         self._servers: list[Any] = []
@@ -162,6 +164,7 @@ class Server:
             self._node.detach(self)
             seconds = self.config.stop_grace if grace is None else grace
             self._await(self._shut_down(seconds), seconds + LOOP_TIMEOUT)
+            self._gate.guard.audit.flush(counts=True)
 
     async def _shut_down(self, grace: float) -> None:
         deadline = self._loop.time() + grace

@@ -7,9 +7,13 @@ No values are buffered.
 from __future__ import annotations
 
 import asyncio
+import time
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from crdtsync.access import READ, RESERVED_BUCKETS
+from crdtsync.access.policy import EVERYTHING
 from crdtsync.errors import BadRequest, Closed, ServerBusy, SlowConsumer, Unavailable, WaitTimeout
 from crdtsync.handles import Change
 from crdtsync.handles.batches import DEFAULT_BUCKET
@@ -17,6 +21,7 @@ from crdtsync.node.aio import WakeEvent
 from crdtsync.node.watcher import Watcher
 from crdtsync.rows.packed import Row
 from crdtsync.service.encode import PACKED, PLAIN, RowEncoder
+from crdtsync.service.gate import RECHECK_INTERVAL, Gate
 from crdtsync.service.interceptor import Interceptor, write
 from crdtsync.service.scan import set_value
 from crdtsync.transport.pb import data_pb2 as pb
@@ -28,6 +33,7 @@ if TYPE_CHECKING:
 
 CHANGES_MAX = 1000  # per response
 HEARTBEAT_MIN = 0.1  # seconds; shorter requested intervals are raised to this
+Visible = Callable[[Change], bool] | None  # which changes the caller may see; None: all
 
 
 class Rows(NamedTuple):
@@ -52,7 +58,8 @@ def encode_change(message: pb.Change, change: Change, encoder: RowEncoder, confi
 class Watches:
     """All watches of one server."""
 
-    def __init__(self, node: Node, config: ServeConfig, calls: Interceptor, workers: Workers) -> None:
+    def __init__(self, node: Node, config: ServeConfig, calls: Interceptor, workers: Workers, gate: Gate) -> None:
+        self._gate = gate
         self._node, self._config, self._calls, self._workers = node, config, calls, workers
         self._make_watcher = partial(Watcher, value_of=Rows, seen_max=config.backlog_max)
         self.running = 0
@@ -70,6 +77,7 @@ class Watches:
             self.running -= 1
 
     async def _watch(self, request: pb.WatchRequest, context: Any) -> None:
+        self._visible(request, context)
         watcher = await self._begin(request)
         sender = WatchSender(watcher, request, self._config)
         wake = WakeEvent(asyncio.get_running_loop())
@@ -77,13 +85,19 @@ class Watches:
         self._calls.on_stop.add(wake.set)
         try:
             await sender.send(context, await self._heartbeat(watcher))
+            due = time.monotonic() + sender.heartbeat
             while True:
                 wake.clear()
                 if not watcher.ready and not self._calls.stopping:
-                    await wake.next(sender.heartbeat)
+                    await wake.next(min(due - time.monotonic(), RECHECK_INTERVAL))
                 if self._calls.stopping:
                     raise Unavailable("The server is stopping.")
-                await sender.send(context, await self._next(sender, watcher))
+                visible = self._visible(request, context)
+                if watcher.ready or watcher.closed or time.monotonic() >= due:
+                    response = await self._next(sender, watcher, visible)
+                    if response.changes or not sender.filtered or time.monotonic() >= due:
+                        await sender.send(context, response)
+                        due = time.monotonic() + sender.heartbeat
         except SlowConsumer as slow:
             slow.token = sender.token
             raise
@@ -93,6 +107,18 @@ class Watches:
             self._calls.on_stop.discard(wake.set)
             watcher.close()
 
+    def _visible(self, request: pb.WatchRequest, context: Any) -> Visible:
+        """Return the filter for the caller's changes. Raises Denied once the caller may read none."""
+        if not request.all_buckets:
+            scope = self._gate.readable(context, request.bucket or DEFAULT_BUCKET, request.prefix)
+            return None if scope is EVERYTHING else lambda change: scope.allows(change.key)
+        self._gate.admit("Data.Watch", context)
+        guard, who = self._gate.guard, self._gate.caller(context)
+        if who is None:
+            return lambda change: change.bucket not in RESERVED_BUCKETS
+        guard.check_reader(who)
+        return lambda change: guard.allows(who, READ, change.bucket, change.key)
+
     async def _begin(self, request: pb.WatchRequest) -> Watcher:
         bucket = None if request.all_buckets else request.bucket or DEFAULT_BUCKET
         options = request.prefix, request.after or None, not request.no_values, request.records
@@ -100,11 +126,11 @@ class Watches:
         watcher: Watcher = await self._workers.create(starting, Watcher.close)
         return watcher
 
-    async def _next(self, sender: WatchSender, watcher: Watcher) -> pb.WatchResponse:
+    async def _next(self, sender: WatchSender, watcher: Watcher, visible: Visible) -> pb.WatchResponse:
         """Return the pending changes, or a heartbeat if there are none."""
         if not watcher.ready:
             return await self._heartbeat(watcher)
-        return await self._workers.run(sender.gather)
+        return await self._workers.run(sender.gather, visible)
 
     async def _heartbeat(self, watcher: Watcher) -> pb.WatchResponse:
         """Return a response with only the token. Reading the token needs the store's lock."""
@@ -120,21 +146,25 @@ class WatchSender:
         requested = request.heartbeat_ms / 1000
         self.heartbeat = max(requested, HEARTBEAT_MIN) if requested else config.heartbeat
         self.token = ""  # the last one sent
+        self.filtered = 0  # changes that the last `gather` left out
 
-    def gather(self) -> pb.WatchResponse:
+    def gather(self, visible: Visible = None) -> pb.WatchResponse:
         """Collect about a page of pending changes. Raises SlowConsumer, or Closed if the node has been closed."""
         response = pb.WatchResponse()
-        size = 0
-        while size < self._config.page_bytes and len(response.changes) < CHANGES_MAX:
+        size = self.filtered = 0
+        while size < self._config.page_bytes and len(response.changes) + self.filtered < CHANGES_MAX:
             change = self._watcher.next(0)
             if change is None:
                 if self._watcher.closed:
                     raise Closed("The node has been closed.", hint="Resume at another node from the last token.")
                 break
+            response.token = change.token
+            if visible is not None and not visible(change):
+                self.filtered += 1
+                continue
             message = response.changes.add()
             encode_change(message, change, self._encoder, self._config)
             size += message.ByteSize()
-            response.token = change.token
         response.token = response.token or self._watcher.token
         return response
 

@@ -124,7 +124,7 @@ class AsyncBucket(AsyncObjects, AsyncBulkCalls):
 
     async def digest(self) -> str:
         """Return a hash of the contents as 32 hex digits. It does not depend on who wrote them, or in what order."""
-        return (await self.rpc(rpcs.bucket_position)).digest.hex().rjust(32, "0")
+        return rpcs.digest_of(await self.rpc(rpcs.bucket_position))
 
     async def token(self) -> str:
         """Return a token for the node's current state of this bucket, for `wait_for` and `watch` on any node."""

@@ -136,7 +136,7 @@ class AsyncClient(AsyncObjects, AsyncBulkCalls):
 
     async def digest(self) -> str:
         """As Client.digest."""
-        return (await self._conn.run(rpcs.position(self._caller))).digest.hex().rjust(32, "0")
+        return rpcs.digest_of(await self._conn.run(rpcs.position(self._caller)))
 
     async def sync(self) -> None:
         """As Client.sync."""

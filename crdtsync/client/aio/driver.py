@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 
 import grpc.aio
 
-from crdtsync.client.core.channels import ChannelFactory, method
+from crdtsync.client.core.channels import ChannelFactory
 from crdtsync.client.core.effects import Diagnose, Sleep, Step, Steps, StreamingCall, UnaryCall
 from crdtsync.client.core.failures import CallFailed, failed
 from crdtsync.client.core.nodes import Node
@@ -37,7 +37,7 @@ class AsyncDriver:
         self._factory = ChannelFactory(caller.config)
         self._retired: list[Any] = []  # channels whose certificates have been replaced
         self._channels: dict[Node, Any] = {}
-        self._calls: dict[tuple[Node, str], Any] = {}
+        self._calls: dict[tuple[Node, str], Callable[..., Any]] = {}
         self._running: weakref.WeakSet[Any] = weakref.WeakSet()  # closing a channel does not end all of its calls
 
     async def run(self, steps: Steps[T]) -> T:
@@ -129,8 +129,8 @@ class AsyncDriver:
     def _call(self, node: Node, name: str, kind: str) -> Callable[..., Any]:
         call = self._calls.get((node, name))
         if call is None:
-            call = self._calls[node, name] = getattr(self._channel(node), kind)(method(name))
-        return call  # type: ignore[no-any-return]
+            call = self._calls[node, name] = self._factory.method(self._channel(node), kind, name)
+        return call
 
     def _channel(self, node: Node) -> Any:
         self.caller.check()

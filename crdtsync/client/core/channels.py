@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from crdtsync.client.core.nodes import UNIX, Node
@@ -28,6 +30,7 @@ class ChannelFactory:
         """Raises CertificateError."""
         self._config = config
         self._files = TlsFiles.of(config)
+        self.metadata = (("authorization", f"Bearer {config.token}"),) if config.token else ()  # of every call
         self._name = server_name(config.tls_node) if config.tls_node else ANY_NODE
 
     def renewed(self) -> bool:
@@ -40,6 +43,11 @@ class ChannelFactory:
             return grpc.insecure_channel(node.target, options(self._config))
         chosen = [*options(self._config), *name_options(self._name)]
         return grpc.secure_channel(node.target, channel_credentials(self._files), chosen)
+
+    def method(self, channel: Any, kind: str, name: str) -> Callable[..., Any]:
+        """Return a channel's callable for a method of a `kind` such as "unary_unary". It sends the token, if any."""
+        call: Callable[..., Any] = getattr(channel, kind)(method(name))
+        return partial(call, metadata=self.metadata) if self.metadata else call
 
     def diagnose(self, node: Node) -> Diagnosis | None:
         """Probe why a node is unreachable. Takes at most two seconds."""

@@ -11,8 +11,8 @@ import threading
 from collections.abc import Callable, Iterable
 
 from crdtsync.client.core.encode import instance_field
-from crdtsync.config import HOST_CHARACTERS, ConnectConfig, check_address, split_address
-from crdtsync.errors import ConfigError
+from crdtsync.config import HOST_CHARACTERS, ConnectConfig, check_address, is_loopback, split_address
+from crdtsync.errors import ConfigError, InsecureAddress
 
 UNIX = "unix:"
 
@@ -75,6 +75,11 @@ def target_of(address: str, config: ConnectConfig) -> str:
     if not port or not HOST_CHARACTERS.issuperset(host):
         raise ConfigError(f"The address {address!r} cannot be dialled.")
     check_address("The address", address, config.anywhere)
+    if config.token and not config.tls_cert and not is_loopback(host):
+        raise InsecureAddress(
+            f"The address {address!r} is not a loopback address, and a token is never sent there without TLS.",
+            hint="Set tls_ca, tls_cert and tls_key.",
+        )
     return f"dns:///[{host}]:{port}" if ":" in host else f"dns:///{host}:{port}"
 
 

@@ -10,7 +10,7 @@ from crdtsync.client.core.decode import item_of, plain, value_of
 from crdtsync.client.core.effects import Steps
 from crdtsync.client.core.retry import Call, Caller
 from crdtsync.config import milliseconds
-from crdtsync.errors import BadFrame, BatchTooLarge, CrdtsyncError, InvalidToken, ValueTooLarge, WaitTimeout
+from crdtsync.errors import BadFrame, BatchTooLarge, CrdtsyncError, Denied, InvalidToken, ValueTooLarge, WaitTimeout
 from crdtsync.handles import Item
 from crdtsync.handles.batches import Operation
 from crdtsync.rows.keys import Place
@@ -233,6 +233,13 @@ def bucket_position(caller: Caller, bucket: str) -> Steps[pb.BucketPosition]:
     """Return the position of one bucket, which is empty if it was never written to."""
     response = yield from position(caller, [bucket])
     return next((found for found in response.buckets if found.bucket == bucket), pb.BucketPosition())
+
+
+def digest_of(position: pb.PositionResponse | pb.BucketPosition) -> str:
+    """Return a position's digest as 32 hex digits. Raises Denied if the node withheld it."""
+    if not position.digest and position.ByteSize():
+        raise Denied("A digest needs the permission cluster.view, or to read all the keys that it covers.")
+    return position.digest.hex().rjust(32, "0")
 
 
 def wait_for(caller: Caller, token: str, timeout: float | None) -> Steps[None]:

@@ -189,7 +189,7 @@ class RemoteBucket(TypedAccessors, BulkCalls):
 
     def digest(self) -> str:
         """Return a hash of the contents as 32 hex digits. It does not depend on who wrote them, or in what order."""
-        return self._conn.run(rpcs.bucket_position(self._conn.caller, self.name)).digest.hex().rjust(32, "0")
+        return rpcs.digest_of(self._conn.run(rpcs.bucket_position(self._conn.caller, self.name)))
 
     def token(self) -> str:
         """Return a token for the node's current state of this bucket, for `wait_for` and `watch` on any node."""

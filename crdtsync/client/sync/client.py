@@ -150,7 +150,7 @@ class Client(TypedAccessors, BulkCalls):
 
     def digest(self) -> str:
         """Return a hash of all of the node's buckets as 32 hex digits. Equal replicas have equal digests."""
-        return self._conn.run(rpcs.position(self._caller)).digest.hex().rjust(32, "0")
+        return rpcs.digest_of(self._conn.run(rpcs.position(self._caller)))
 
     def sync(self) -> None:
         """Wait until all writes that the node has accepted are on its disk. Raises JournalFailed."""

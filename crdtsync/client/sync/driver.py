@@ -61,7 +61,7 @@ class SyncDriver:
         self._factory = ChannelFactory(caller.config)
         self._retired: list[Any] = []  # channels whose certificates have been replaced
         self._channels: dict[Node, Any] = {}
-        self._calls: dict[tuple[Node, str], Any] = {}
+        self._calls: dict[tuple[Node, str], Callable[..., Any]] = {}
         self._lanes: dict[Node, StickyStream] = {}
         self._lock = threading.Lock()
         self._interruptible = Interruptible(self.channels)
@@ -164,16 +164,17 @@ class SyncDriver:
     def _begin(self, node: Node, may_end: Callable[[], bool]) -> CygrpcStream | BidiStream:
         """Open the call behind a sticky stream. Raises Closed, or ValueError if the channel has just been closed."""
         idle = self.caller.config.lane_idle
-        direct = begin(self._channel(node), method("ApplyStream"), METADATA, idle, may_end)
+        metadata = (*METADATA, *self._factory.metadata)
+        direct = begin(self._channel(node), method("ApplyStream"), metadata, idle, may_end)
         if direct is not None:
             return direct
-        return BidiStream(partial(self.open, node, "ApplyStream", "stream_stream", metadata=METADATA), idle, may_end)
+        return BidiStream(partial(self.open, node, "ApplyStream", "stream_stream", metadata=metadata), idle, may_end)
 
     def _call(self, node: Node, name: str, kind: str) -> Callable[..., Any]:
         call = self._calls.get((node, name))
         if call is None:
-            call = self._calls[node, name] = getattr(self._channel(node), kind)(method(name))
-        return call  # type: ignore[no-any-return]
+            call = self._calls[node, name] = self._factory.method(self._channel(node), kind, name)
+        return call
 
     def _channel(self, node: Node) -> Any:
         with self._lock:

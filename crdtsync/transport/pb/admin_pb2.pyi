@@ -145,3 +145,123 @@ class StopRequest(_message.Message):
 class StopResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
+
+class GetAccessRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class GetAccessResponse(_message.Message):
+    __slots__ = ("json",)
+    JSON_FIELD_NUMBER: _ClassVar[int]
+    json: str
+    def __init__(self, json: _Optional[str] = ...) -> None: ...
+
+class ChangeAccessRequest(_message.Message):
+    __slots__ = ("enabled", "allow", "disallow", "remove_role", "grant", "revoke", "remove_user", "create_token", "revoke_token")
+    ENABLED_FIELD_NUMBER: _ClassVar[int]
+    ALLOW_FIELD_NUMBER: _ClassVar[int]
+    DISALLOW_FIELD_NUMBER: _ClassVar[int]
+    REMOVE_ROLE_FIELD_NUMBER: _ClassVar[int]
+    GRANT_FIELD_NUMBER: _ClassVar[int]
+    REVOKE_FIELD_NUMBER: _ClassVar[int]
+    REMOVE_USER_FIELD_NUMBER: _ClassVar[int]
+    CREATE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    REVOKE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    enabled: bool
+    allow: RoleRules
+    disallow: RoleRules
+    remove_role: str
+    grant: UserRoles
+    revoke: UserRoles
+    remove_user: str
+    create_token: NewToken
+    revoke_token: str
+    def __init__(self, enabled: bool = ..., allow: _Optional[_Union[RoleRules, _Mapping]] = ..., disallow: _Optional[_Union[RoleRules, _Mapping]] = ..., remove_role: _Optional[str] = ..., grant: _Optional[_Union[UserRoles, _Mapping]] = ..., revoke: _Optional[_Union[UserRoles, _Mapping]] = ..., remove_user: _Optional[str] = ..., create_token: _Optional[_Union[NewToken, _Mapping]] = ..., revoke_token: _Optional[str] = ...) -> None: ...
+
+class RoleRules(_message.Message):
+    __slots__ = ("role", "rules")
+    ROLE_FIELD_NUMBER: _ClassVar[int]
+    RULES_FIELD_NUMBER: _ClassVar[int]
+    role: str
+    rules: _containers.RepeatedCompositeFieldContainer[AccessRule]
+    def __init__(self, role: _Optional[str] = ..., rules: _Optional[_Iterable[_Union[AccessRule, _Mapping]]] = ...) -> None: ...
+
+class AccessRule(_message.Message):
+    __slots__ = ("action", "bucket", "prefix")
+    ACTION_FIELD_NUMBER: _ClassVar[int]
+    BUCKET_FIELD_NUMBER: _ClassVar[int]
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    action: str
+    bucket: str
+    prefix: str
+    def __init__(self, action: _Optional[str] = ..., bucket: _Optional[str] = ..., prefix: _Optional[str] = ...) -> None: ...
+
+class UserRoles(_message.Message):
+    __slots__ = ("user", "roles")
+    USER_FIELD_NUMBER: _ClassVar[int]
+    ROLES_FIELD_NUMBER: _ClassVar[int]
+    user: str
+    roles: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, user: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class NewToken(_message.Message):
+    __slots__ = ("user", "lifetime_seconds")
+    USER_FIELD_NUMBER: _ClassVar[int]
+    LIFETIME_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    user: str
+    lifetime_seconds: int
+    def __init__(self, user: _Optional[str] = ..., lifetime_seconds: _Optional[int] = ...) -> None: ...
+
+class ChangeAccessResponse(_message.Message):
+    __slots__ = ("token", "token_id")
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_ID_FIELD_NUMBER: _ClassVar[int]
+    token: str
+    token_id: str
+    def __init__(self, token: _Optional[str] = ..., token_id: _Optional[str] = ...) -> None: ...
+
+class TailAuditRequest(_message.Message):
+    __slots__ = ("limit", "user", "action", "outcome", "target", "since")
+    LIMIT_FIELD_NUMBER: _ClassVar[int]
+    USER_FIELD_NUMBER: _ClassVar[int]
+    ACTION_FIELD_NUMBER: _ClassVar[int]
+    OUTCOME_FIELD_NUMBER: _ClassVar[int]
+    TARGET_FIELD_NUMBER: _ClassVar[int]
+    SINCE_FIELD_NUMBER: _ClassVar[int]
+    limit: int
+    user: str
+    action: str
+    outcome: str
+    target: str
+    since: int
+    def __init__(self, limit: _Optional[int] = ..., user: _Optional[str] = ..., action: _Optional[str] = ..., outcome: _Optional[str] = ..., target: _Optional[str] = ..., since: _Optional[int] = ...) -> None: ...
+
+class TailAuditResponse(_message.Message):
+    __slots__ = ("json",)
+    JSON_FIELD_NUMBER: _ClassVar[int]
+    json: str
+    def __init__(self, json: _Optional[str] = ...) -> None: ...
+
+class VerifyAuditRequest(_message.Message):
+    __slots__ = ("anchors",)
+    ANCHORS_FIELD_NUMBER: _ClassVar[int]
+    anchors: _containers.RepeatedCompositeFieldContainer[AuditAnchor]
+    def __init__(self, anchors: _Optional[_Iterable[_Union[AuditAnchor, _Mapping]]] = ...) -> None: ...
+
+class AuditAnchor(_message.Message):
+    __slots__ = ("node", "chain", "seq", "hash")
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    CHAIN_FIELD_NUMBER: _ClassVar[int]
+    SEQ_FIELD_NUMBER: _ClassVar[int]
+    HASH_FIELD_NUMBER: _ClassVar[int]
+    node: str
+    chain: str
+    seq: int
+    hash: str
+    def __init__(self, node: _Optional[str] = ..., chain: _Optional[str] = ..., seq: _Optional[int] = ..., hash: _Optional[str] = ...) -> None: ...
+
+class VerifyAuditResponse(_message.Message):
+    __slots__ = ("json",)
+    JSON_FIELD_NUMBER: _ClassVar[int]
+    json: str
+    def __init__(self, json: _Optional[str] = ...) -> None: ...
