@@ -89,11 +89,12 @@ class Watches:
             while True:
                 wake.clear()
                 if not watcher.ready and not self._calls.stopping:
-                    await wake.next(min(due - time.monotonic(), RECHECK_INTERVAL))
+                    left = due - time.monotonic()
+                    await wake.next(min(left, RECHECK_INTERVAL) if self._gate.guard.enabled else left)
                 if self._calls.stopping:
                     raise Unavailable("The server is stopping.")
                 visible = self._visible(request, context)
-                if watcher.ready or watcher.closed or time.monotonic() >= due:
+                if watcher.ready or time.monotonic() >= due:
                     response = await self._next(sender, watcher, visible)
                     if response.changes or not sender.filtered or time.monotonic() >= due:
                         await sender.send(context, response)
