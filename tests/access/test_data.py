@@ -191,7 +191,7 @@ def test_the_asyncio_client_sends_its_token(secured: Secured) -> None:
 
     async def main() -> list[str]:
         async with await crdtsync.aio.connect(secured.server.address, token=secured.token("al", PRODUCTS)) as client:
-            return [key async for key in client.keys()]
+            return [item.key async for item in client.items()]
 
     assert asyncio.run(main()) == ["product:1"]
 
