@@ -47,6 +47,7 @@ nav:
       - guide/hub.md
       - guide/hub-operations.md
       - guide/security.md
+      - guide/access-control.md
       - guide/deployment.md
       - guide/monitoring.md
       - guide/tracing.md
@@ -92,6 +93,7 @@ nav:
       - design/membership.md
       - design/garbage-collection.md
       - design/transport.md
+      - design/access-control.md
       - design/client.md
       - design/change-feed.md
       - design/backups.md

@@ -69,6 +69,10 @@ SECTIONS = {
         "token": "Print a consistency token for a node's current state.",
         "wait-for": "Wait until a node has all writes that a token covers.",
     },
+    "Access control": {
+        "access": "Manage users, roles and tokens, and switch access control on.",
+        "audit": "Show and verify the audit log.",
+    },
     "Tools": {
         "demo": "Run a demo that replays real data while nodes fail.",
         "bench": "Benchmark crdtsync and other systems on this machine.",
