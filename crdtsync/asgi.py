@@ -2,7 +2,7 @@
 
 Health checks, metrics, webhooks and the API all use it. It adds the limits that uvicorn lacks: on the size of a
 request's head, and on how long a client may stay silent or leave a response unread. At the connection limit it drops
-the connection that has been idle longest, so that idle connections cannot lock out a health check.
+the connection that has waited longest for its client, so that idle connections cannot lock out a health check.
 """
 
 from __future__ import annotations
@@ -139,8 +139,9 @@ class _Connection(HttpToolsProtocol):
         if certificate := transport.get_extra_info("peercert"):
             self.app_state = {PEER_CERTIFICATE: certificate}
         if len(self.connections) > CONNECTIONS_MAX:
-            idle = [each for each in self.connections if isinstance(each, _Connection) and each._is_idle()]
-            oldest = min(idle, key=lambda each: each._since)  # this one, if all others are busy
+            others = (each for each in self.connections if isinstance(each, _Connection))
+            waiting = [each for each in others if each._is_idle() or each.cycle.more_body]
+            oldest = min(waiting, key=lambda each: each._since)  # this one, if all others are busy
             self.connections.discard(oldest)
             oldest.transport.abort()
 

@@ -12,28 +12,30 @@ from starlette.requests import ClientDisconnect, Request
 
 from crdtsync.rows import jsonform
 from crdtsync.web.failures import HttpError, bad_request
-from crdtsync.web.routing import REQUIRED, Parameter, Route
+from crdtsync.web.routing import PUBLIC, REQUIRED, Parameter, Route
 
 BODY_BYTES_MAX = 4 * 1024 * 1024
+PUBLIC_BODY_BYTES_MAX = 4096
 BODY_SECONDS = 30
 QUERY_FIELDS_MAX = 100
 
 
-async def read_body(request: Request) -> bytes:
-    """Return the body of a request, which must be JSON. Raises HttpError."""
+async def read_body(route: Route, request: Request) -> bytes:
+    """Return the body of a request, which must be JSON, or b"" if the route takes none. Raises HttpError."""
+    if not any(parameter.source == "body" for parameter in route.parameters):
+        return b""
     if request.headers.get("content-type", "").partition(";")[0].strip().lower() != "application/json":
         raise HttpError(
             415, "BadRequest", "The body must be sent as JSON.",
             "Set the header Content-Type: application/json, as `curl --json` does.",
         )  # fmt: skip
-    body = bytearray()
+    body, most = bytearray(), PUBLIC_BODY_BYTES_MAX if route.rule == PUBLIC else BODY_BYTES_MAX
     try:
         async with asyncio.timeout(BODY_SECONDS):
             async for part in request.stream():
                 body += part
-                if len(body) > BODY_BYTES_MAX:
-                    message = f"The body exceeds {BODY_BYTES_MAX:,} bytes."
-                    raise HttpError(413, "BatchTooLarge", message, "Send it in several requests.")
+                if len(body) > most:
+                    raise HttpError(413, "BatchTooLarge", f"The body exceeds {most:,} bytes.", "Send less at a time.")
     except (TimeoutError, ClientDisconnect):
         raise HttpError(408, "BadRequest", f"The body did not arrive within {BODY_SECONDS} seconds.") from None
     return bytes(body)

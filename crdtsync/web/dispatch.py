@@ -17,7 +17,7 @@ from crdtsync.errors import CrdtsyncError, ServerBusy
 from crdtsync.web.arguments import arguments, read_body
 from crdtsync.web.context import Call, Context
 from crdtsync.web.failures import describe
-from crdtsync.web.routing import Route
+from crdtsync.web.routing import PUBLIC, Route
 
 log = logging.getLogger("crdtsync.http")
 
@@ -33,22 +33,30 @@ class Dispatcher:
         self._context, self._running = context, 0
 
     async def respond(self, route: Route, request: Request) -> Response:
-        self._running += 1
         try:
-            if self._running > CALLS_MAX:
-                raise ServerBusy(f"The node is busy with {CALLS_MAX} HTTP requests.", hint="Try again in a moment.")
-            return await self._run(route, request)
+            call = Call(self._context, route, request)
+            if route.rule == PUBLIC:  # a slow body from a stranger must not occupy a slot
+                body = await read_body(route, request)
+            with self._slot():
+                return await self._run(call, body if route.rule == PUBLIC else await read_body(route, request))
         except CrdtsyncError as error:
             return error_response(error)
         except Exception as error:
             log.exception("%s %s failed", route.method, route.template)
             return error_response(error)
+
+    @contextmanager
+    def _slot(self) -> Iterator[None]:
+        if self._running >= CALLS_MAX:
+            raise ServerBusy(f"The node is busy with {CALLS_MAX} HTTP requests.", hint="Try again in a moment.")
+        self._running += 1
+        try:
+            yield
         finally:
             self._running -= 1
 
-    async def _run(self, route: Route, request: Request) -> Response:
-        call = Call(self._context, route, request)
-        body = await read_body(request) if any(each.source == "body" for each in route.parameters) else b""
+    async def _run(self, call: Call, body: bytes) -> Response:
+        route, request = call.route, call.request
         read = partial(arguments, route, request, body)
         given = await call.run(read) if len(body) > INLINE_BYTES else read()
         with _audited(call, given):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import cache
 from typing import Any
 
 from crdtsync.web import openapi
@@ -15,6 +16,11 @@ routes = Routes("api")
 @routes.get("/openapi.json", PUBLIC)
 def openapi_document(call: Call) -> dict[str, Any]:
     """Return this document."""
+    return _document()
+
+
+@cache
+def _document() -> dict[str, Any]:
     return openapi.document(ROUTES)
 
 

@@ -49,9 +49,11 @@ def get_status(call: Call) -> dict[str, Any]:
 def list_members(call: Call) -> Members:
     """List the members, with the state of this node's link to each."""
     status, members = call.node.status(), []
-    for name, member in status["members"].items():
-        peer = {"state": "self"} if name == status["node"] else status["peers"].get(name, {"state": "down"})
-        members.append(Member(name, member["state"], member["address"], peer["state"], peer.get("lag_seconds")))
+    alone = {status["node"]: status}  # a node has no member records until another has joined it
+    for name, member in (status["members"] or alone).items():
+        peer = status["peers"].get(name, {})
+        link = "self" if name == status["node"] else peer.get("state", "down")
+        members.append(Member(name, member["state"], member["address"], link, peer.get("lag_seconds")))
     return Members(members)
 
 
