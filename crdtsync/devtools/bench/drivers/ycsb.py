@@ -97,8 +97,7 @@ class Mix:
 
     def read(self) -> list[Call]:
         """Read a record, which must be what was written last."""
-        key = self.key()
-        return [(self.system.get_record, (key,), partial(eq, self.written[key]))]
+        return self.get(self.key())
 
     def update(self) -> list[Call]:
         """Write an existing record."""
@@ -113,8 +112,13 @@ class Mix:
         return [(self.system.scan_records, (self.key()[:-2], self.params.scanned), bool)]
 
     def modify(self) -> list[Call]:
-        """Read a record, then update one."""
-        return self.read() + self.update()
+        """Read a record, then update the same record."""
+        key = self.key()
+        return self.get(key) + self.write(key)
+
+    def get(self, key: str) -> list[Call]:
+        """Read a record, and expect its last value."""
+        return [(self.system.get_record, (key,), partial(eq, self.written[key]))]
 
     def write(self, key: str) -> list[Call]:
         """Write a record, and remember its value."""
