@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from contextlib import ExitStack
 from typing import Any
 
@@ -12,6 +13,7 @@ from crdtsync.devtools.bench.adapters import open_adapter
 from crdtsync.devtools.bench.peer_process import LISTEN, fill, hosted, key_of
 from crdtsync.devtools.bench.results import Check, Sample, Unit
 from crdtsync.devtools.bench.sample import Task
+from crdtsync.errors import EnvironmentFault
 
 UNITS = {
     "bytes_per_row": Unit("B", what="bytes sent per changed row and receiver"),
@@ -74,8 +76,18 @@ def await_mesh(node: Any, others: list[Any]) -> None:
 
 def traffic(node: Any, others: list[Any]) -> tuple[int, int]:
     """Return (bytes sent by the writer, rows sent by all nodes)."""
-    counters = [node.status()["counters"], *(other.call("counters") for other in others)]
+    counters = [drained_counters(node), *(other.call("counters") for other in others)]
     return counters[0].get("bytes_sent", 0), sum(each.get("rows_sent", 0) for each in counters)
+
+
+def drained_counters(node: Any) -> dict[str, int]:
+    """Return the counters once the send queues are empty. A frame can arrive before its sender has counted it."""
+    deadline = time.monotonic() + TIMEOUT
+    while any(link["queued_bytes"] for link in (status := node.status())["links"]):
+        if time.monotonic() > deadline:
+            raise EnvironmentFault(f"The writer's send queues did not drain in {TIMEOUT:.0f} seconds.", changed="")
+        time.sleep(0.005)
+    return dict(status["counters"])
 
 
 def per_row(sent: float, rows: int) -> dict[str, float]:
