@@ -58,9 +58,9 @@ class RequestSpans:
     def __init__(self, tracer: Tracer, system: str, headers: Mapping[str, str], events: list[Event]) -> None:
         self._spans: dict[str, Span] = {}
         self._events: list[tuple[Event, Span]] = []
-        request = f"{headers.get(context.PARENT, '')} {headers.get(context.STATE, '')}"
+        request = f"{headers.get(context.PARENT, '')} {headers.get(context.STATE, '')}".strip()
         for event in events:
-            own = f"{event.traceparent} {event.tracestate}"
+            own = f"{event.traceparent} {event.tracestate}".strip()
             parent = own if own != request and parse(own) else request
             if parent not in self._spans:
                 links = [] if parent == request else [request]
@@ -98,7 +98,7 @@ class PageSpans:
 
     def start(self, event: Event) -> str:
         """Returns the span's context."""
-        parent = f"{event.traceparent} {event.tracestate}"
+        parent = f"{event.traceparent} {event.tracestate}".strip()
         self._spans.append(self._tracer.start(f"process {self._system}", SpanKind.CONSUMER, parent))
         return context_of(self._spans[-1])
 

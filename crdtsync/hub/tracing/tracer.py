@@ -6,6 +6,7 @@ The hub has a provider of its own, so it neither needs nor changes the global on
 from __future__ import annotations
 
 import os
+import random
 import re
 import threading
 from collections.abc import Iterable
@@ -15,7 +16,7 @@ from opentelemetry.context import Context
 from opentelemetry.sdk.resources import OTELResourceDetector, Resource
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor, SpanExporter
-from opentelemetry.sdk.trace.sampling import ParentBasedTraceIdRatio
+from opentelemetry.sdk.trace.sampling import DEFAULT_ON, ParentBased
 from opentelemetry.trace import Link, NonRecordingSpan, Span, SpanContext, SpanKind, StatusCode, TraceFlags, TraceState
 
 from crdtsync.errors import ConfigError
@@ -26,7 +27,16 @@ QUEUE_SIZE = 16_384  # spans; the SDK's default is smaller than a few pages of e
 FLUSH_SECONDS = 3  # that stopping waits for the collector
 STATE_MAX = 512
 TRACEPARENT = re.compile(r"(?:00|(?!ff|00)([0-9a-f]{2}))-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})(?(1)(?:-.*)?)")
+UNSAMPLED = re.compile(r"00-(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-0[02]")
 STATE_MEMBER = re.compile(r"[a-z][a-z0-9_*/-]{0,240}(@[a-z][a-z0-9_*/-]{0,13})?=[ -+\--<>-~]{1,256}")
+
+
+class Unsampled(NonRecordingSpan):
+    """A span that only passes a context on.  It costs a fraction of one from the SDK."""
+
+    def __init__(self, context: str) -> None:
+        super().__init__(trace.INVALID_SPAN_CONTEXT)
+        self.stored = context
 
 
 class Tracer:
@@ -35,8 +45,10 @@ class Tracer:
     def __init__(self, destination: Destination, ratio: float | None, node: str) -> None:
         ours = {"service.name": "crdtsync", "service.version": __version__, "service.instance.id": node}
         resource = Resource.create(ours).merge(OTELResourceDetector().detect())
-        sampler = None if ratio is None else ParentBasedTraceIdRatio(ratio)
-        self._provider = TracerProvider(sampler, resource, shutdown_on_exit=False)
+        # `start` applies a ratio from the hub file.  Without one, the SDK takes its sampler from the variables.
+        self._provider = TracerProvider(None if ratio is None else DEFAULT_ON, resource, shutdown_on_exit=False)
+        self._ratio, self._random = 1 if ratio is None else ratio, random.Random()
+        self._follows_parent = isinstance(self._provider.sampler, ParentBased)
         self._tracer = self._provider.get_tracer("crdtsync.hub", __version__)
         self._exporter = _exporter(destination)
 
@@ -52,7 +64,12 @@ class Tracer:
         self, name: str, kind: SpanKind, parent: str, links: Iterable[str] = (), start_time: int | None = None
     ) -> Span:
         """A span under a stored context.  With an empty or invalid one it starts a trace."""
+        if self._follows_parent and UNSAMPLED.fullmatch(parent):
+            return Unsampled(parent)
         found = parse(parent)
+        if found is None and self._random.random() >= self._ratio:
+            bits = self._random.getrandbits
+            return Unsampled(f"00-{bits(128) | 1:032x}-{bits(64) | 1:016x}-00")
         context = Context() if found is None else trace.set_span_in_context(NonRecordingSpan(found), Context())
         linked = [Link(other) for other in map(parse, links) if other]
         return self._tracer.start_span(name, context, kind, links=linked, start_time=start_time)
@@ -90,6 +107,8 @@ def parse(context: str) -> SpanContext | None:
 
 def context_of(span: Span) -> str:
     """The stored form of a span's context."""
+    if type(span) is Unsampled:
+        return span.stored
     found = span.get_span_context()
     parent = f"00-{found.trace_id:032x}-{found.span_id:016x}-{found.trace_flags:02x}"
     return f"{parent} {found.trace_state.to_header()}" if found.trace_state else parent
