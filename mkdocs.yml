@@ -43,6 +43,7 @@ nav:
       - guide/types.md
       - guide/cluster.md
       - guide/client.md
+      - guide/http-api.md
       - guide/feed.md
       - guide/hub.md
       - guide/hub-operations.md
@@ -64,6 +65,7 @@ nav:
       - reference/errors.md
       - reference/metrics.md
       - reference/grpc.md
+      - reference/http-api.md
       - Connectors:
           - reference/connectors/postgres.md
           - reference/connectors/sqlite.md

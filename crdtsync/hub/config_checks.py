@@ -178,5 +178,13 @@ def _directions(config: HubConfig, connector: Connector) -> Iterator[Problem]:
             yield Problem(
                 f"With these settings, {kind} cannot be read. Its page says which it needs.", flow, "direction"
             )
-        elif flow.inbound and not pulls and not config.hub.listen:
-            yield Problem('This flow reads webhooks. Add listen = "127.0.0.1:7430" to [hub].', flow, "direction")
+
+
+def without_listener(config: HubConfig) -> Iterator[tuple[str, str]]:
+    """(file:line, message) for each flow that only webhooks feed, if the file has no `listen`."""
+    for index, flow in enumerate(() if config.hub.listen else config.flows):
+        connector = new_connector(config, flow.system)
+        if flow.inbound and not any(map(connector.can, ("stream", "poll", "scan"))):
+            message = 'This flow reads webhooks. Start the node with --http, or add listen = "127.0.0.1:7430" to [hub].'
+            yield config.where("flows", index, "direction"), message
+        connector.close()

@@ -55,7 +55,7 @@ class Tracing(Table):
 class Settings(Table):
     """The `[hub]` table."""
 
-    listen: str = ""  # empty: no webhooks are received
+    listen: str = ""  # empty: webhooks arrive only at the node's HTTP server, if it has one
     tls_cert: str = ""
     tls_key: str = ""
     insecure: bool = False

@@ -10,7 +10,7 @@ from typing import Any
 
 from crdtsync.errors import ConfigError
 from crdtsync.hub.config import load
-from crdtsync.hub.config_checks import keys_of, new_connector
+from crdtsync.hub.config_checks import keys_of, new_connector, without_listener
 from crdtsync.hub.connector import Problem, Unavailable
 from crdtsync.hub.connectors.standard_webhooks import key_of
 from crdtsync.hub.spec import HubConfig
@@ -48,6 +48,7 @@ def _finding(level: str, where: str, system: str, message: str) -> Row:
 def _file(config: HubConfig) -> Iterator[Row]:
     if not config.flows:
         yield _finding("warning", config.where(), "", "The file has no [[flows]], so the hub moves no data.")
+    yield from (_finding("warning", where, "", message) for where, message in without_listener(config))
     for index, level in enumerate(config.hub.escalation):
         where = config.where("hub", "escalation", index, "secret")
         try:
