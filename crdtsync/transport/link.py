@@ -198,13 +198,13 @@ class Link:
             self._events.message(self.number, message)
 
     def _sent(self, frame: bytes, messages: int) -> None:
-        self.outbox.written(len(frame))
         size, traffic = len(frame) + PREFIX_BYTES, self.traffic
         traffic.bytes_sent += size
         traffic.frames_sent += 1
         traffic.messages_sent += messages
         self._count("bytes_sent", size)
         self._count("frames_sent", 1)
+        self.outbox.written(len(frame))  # last, so that an empty queue implies up-to-date counters
 
     def _overflow(self) -> None:
         if not self._ended.done() and not self._closing:
