@@ -23,7 +23,7 @@ KEY_NAMES = {
 }  # fmt: skip
 HANDSHAKE_KEYS = frozenset(("RSA", "P-256", "P-384"))
 AUTHORITY_KEYS = HANDSHAKE_KEYS | {"P-521", "Ed25519"}  # these only sign certificates
-SHA3_SIGNATURES = tuple(f"60864801650304030{last}" for last in "9abcdef") + ("608648016503040310",)
+SHA3_SIGNATURES = frozenset(f"6086480165030403{last:02x}" for last in range(9, 17))  # with ECDSA or RSA
 PSS_DIGESTS = tuple(bytes.fromhex(f"060960864801650304020{last}") for last in "123")  # SHA-256, SHA-384, SHA-512
 
 
@@ -71,7 +71,9 @@ def _parse(der: bytes) -> Certificate:
     kind, *parameters = _children(_children(key_info)[0])
     key = parameters[0].hex() if kind.hex() == EC_KEY else kind.hex()
     algorithm = _children(signature)[0].hex()
-    usable = any(each in signature for each in PSS_DIGESTS) if algorithm == RSA_PSS else algorithm not in SHA3_SIGNATURES
+    usable = algorithm not in SHA3_SIGNATURES
+    if algorithm == RSA_PSS:
+        usable = any(digest in signature for digest in PSS_DIGESTS)
     return Certificate(subject, issuer, KEY_NAMES.get(key, "unknown"), usable)
 
 
