@@ -33,7 +33,16 @@ from crdtsync.config import Config
 from crdtsync.errors import BackupMismatch, CrdtsyncError, FileThere
 from crdtsync.membership.records import JOINING, MEMBER, MemberRecord
 from crdtsync.rows.keys import BUCKET_MAX, check_name
-from crdtsync.storage.directory import LOCK, MARKER, TABLE, check_marker, check_path, lock_file, make_directory
+from crdtsync.storage.directory import (
+    LOCK,
+    MARKER,
+    TABLE,
+    check_marker,
+    check_path,
+    contents,
+    lock_file,
+    make_directory,
+)
 from crdtsync.storage.filenames import STAGE, is_own
 from crdtsync.storage.store import Store
 from crdtsync.storage.wal.mmap_disk import chown_to_parent, full_disk, sync_directory
@@ -95,7 +104,7 @@ def restore(
 
 def _prepare(target: FilePath, force: bool, chain: Chain) -> None:
     """Reject a non-empty target before changing anything, unless it is a store and `force` is set."""
-    names = set(os.listdir(target)) - {LOCK}
+    names = contents(target)
     interrupted = STAGE in names and MARKER not in names  # leftovers of an interrupted restore are not a store
     others = sorted(name for name in names - {STAGE} if not (interrupted and is_own(name)))
     if others and not force:
@@ -140,7 +149,7 @@ def _drop_stage(target: FilePath) -> None:
     that those files do not block the next one.
     """
     shutil.rmtree(target / STAGE, ignore_errors=True)
-    names = set(os.listdir(target)) - {LOCK}
+    names = contents(target)
     if names and MARKER not in names:
         _make_stage(target)
 

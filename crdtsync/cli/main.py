@@ -14,7 +14,6 @@ import sys
 import threading
 from collections.abc import Iterator, Sequence
 from importlib import import_module
-from pathlib import Path
 from types import FrameType
 
 import click
@@ -168,8 +167,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
 def ensure_utf8_mode() -> None:
     """Re-execute in Python's UTF-8 mode if the locale is not UTF-8, because keys and values always are."""
     if sys.getfilesystemencoding() != "utf-8" and sys.executable:
-        arguments = Path("/proc/self/cmdline").read_bytes().split(b"\0")[1:-1]  # sys.orig_argv can lose bytes
-        os.execv(sys.executable, [os.fsencode(sys.executable), b"-X", b"utf8", *arguments])
+        from crdtsync.portable import command_line
+
+        os.execv(sys.executable, [os.fsencode(sys.executable), b"-X", b"utf8", *command_line()])
 
 
 class Terminated(BaseException):

@@ -73,7 +73,7 @@ class Signals:
         self._before: dict[int, Any] = {}
 
     def __enter__(self) -> Signals:
-        self._reading, self._writing = os.pipe2(os.O_CLOEXEC)
+        self._reading, self._writing = os.pipe()
         os.set_blocking(self._writing, False)
         self._wakeup_before = signal.set_wakeup_fd(self._writing, warn_on_full_buffer=False)
         ignored = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN  # under nohup, keep running without the terminal

@@ -34,6 +34,8 @@ def health(resources: Resources, local: LocalReplica, network: Network | None) -
         unready.append("The node is still opening.")
     elif network.state != MEMBER:
         unready.append(f"The node's state is {network.state}.")
+    if network is not None and (reason := network.cut_off()):
+        unready.append(reason)
     if resources.store.wal.failure():
         unready.append("The write-ahead log cannot be written.")
     return Health(not failures, not failures and not unready, (*failures, *unready))

@@ -201,6 +201,12 @@ class Network:
         assert engine is not None, "started"
         return self._loop.call(lambda now, wall: run(engine, now, wall), timeout)
 
+    def cut_off(self) -> str:
+        """Return why the node's own TLS files isolate it, or "". Never blocks."""
+        if self.tls is None or not self.tls.cut_off(linked=False):
+            return ""
+        return self.tls.cut_off(linked=bool(self._transport.stats()["links"]))
+
     def ended(self) -> bool:
         """Return whether the engine thread has ended unexpectedly."""
         return self._loop.ended()

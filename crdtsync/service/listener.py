@@ -14,6 +14,7 @@ import socket
 import stat
 import tempfile
 from typing import Any
+from urllib.parse import quote
 
 from crdtsync.config import is_loopback, is_socket, split_address
 from crdtsync.errors import ConfigError, ListenFailed
@@ -85,7 +86,7 @@ def _bind_unix(server: Any, path: str) -> Listener:
         raise ListenFailed(f"Nothing can listen at unix:{path}: {error.strerror}.") from error
     try:
         fresh = os.path.join(private, "s")
-        _add_port(server, UNIX + fresh, UNIX + path)
+        _add_port(server, UNIX + quote(os.fsencode(fresh)), UNIX + path)  # gRPC parses a URI
         os.chmod(fresh, 0o600)
         os.rename(fresh, path)
     finally:

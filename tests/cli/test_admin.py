@@ -88,7 +88,7 @@ def test_status_has_text_and_json_output(first: Process, second: Process) -> Non
     status = json_of(first, "status")
     assert (status["node"], status["state"], set(status["members"])) == ("alpha", "member", {"alpha", "beta"})
     members = run_on(second, "members").out.splitlines()
-    assert members[0].split() == ["NODE", "STATE", "ADDRESS", "EPOCH"]
+    assert members[0].split() == ["NODE", "STATE", "ADDRESS", "EPOCH", "CONNECTION"]
     assert [line.split()[:2] for line in members[1:]] == [["alpha", "member"], ["beta", "member"]]
 
 

@@ -76,6 +76,10 @@ class AsyncDriver:
     async def _unary(self, step: UnaryCall) -> bytes:
         if step.method == "Describe" and self._factory.renewed():
             self._retire()
+        if step.method == "Describe" and self._factory.must_resolve(step.node, self._channels.get(step.node)):
+            self._calls = {key: call for key, call in self._calls.items() if key[0] is not step.node}
+            step.node.identified = False
+            await self._channels.pop(step.node).close()
         try:
             call = self._begin(step.node, step.method, "unary_unary", step.request, step.timeout)
             answer: bytes = await call

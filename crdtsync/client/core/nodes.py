@@ -6,9 +6,12 @@ have been tried, then with backoff.
 
 from __future__ import annotations
 
+import ipaddress
+import os
 import random
 import threading
 from collections.abc import Callable, Iterable
+from urllib.parse import quote
 
 from crdtsync.client.core.encode import instance_field
 from crdtsync.config import HOST_CHARACTERS, ConnectConfig, check_address, is_loopback, split_address
@@ -40,7 +43,7 @@ class Node:
     def __init__(self, address: str, config: ConnectConfig) -> None:
         self.address = address
         self.target = target_of(address, config)
-        self.instance = Instance(self)  # from the last Describe
+        self.resolved = _has_host_name(address)  # the address can come to stand for other IP addresses        self.instance = Instance(self)  # from the last Describe
         self.identified = False  # Describe has succeeded, and the connection has not failed since
         self.connected: Callable[[], bool] = lambda: True  # whether that connection is still up, as far as is known
         self.trouble = ""  # the last failure
@@ -59,6 +62,16 @@ class Node:
         return f"{self.name} at {self.address}" if self.name else self.address
 
 
+def _has_host_name(address: str) -> bool:
+    if address.startswith(UNIX):
+        return False
+    try:
+        ipaddress.ip_address(split_address("The address", address)[0])
+    except ValueError:
+        return True
+    return False
+
+
 def _checked(address: object) -> str:
     if type(address) is not str:
         raise ConfigError(f'An address must be "host:port" or "unix:path", not of type {type(address).__name__}.')
@@ -70,7 +83,7 @@ def target_of(address: str, config: ConnectConfig) -> str:
     if address.startswith(UNIX):
         if len(address) == len(UNIX) or "\0" in address:
             raise ConfigError(f"The address {address!r} names no socket; write unix:path.")
-        return address
+        return UNIX + quote(os.fsencode(address.removeprefix(UNIX)))  # gRPC parses a URI
     host, port = split_address("The address", address)
     if not port or not HOST_CHARACTERS.issuperset(host):
         raise ConfigError(f"The address {address!r} cannot be dialled.")
