@@ -2,7 +2,7 @@
 
 Health checks, metrics, webhooks and the API all use it. It adds the limits that uvicorn lacks: on the size of a
 request's head, and on how long a client may stay silent or leave a response unread. At the connection limit it drops
-the connection that has waited longest for its client, so that idle connections cannot lock out a health check.
+those that have waited longest for their clients, so that idle connections cannot lock out a health check.
 """
 
 from __future__ import annotations
@@ -139,11 +139,15 @@ class _Connection(HttpToolsProtocol):
         if certificate := transport.get_extra_info("peercert"):
             self.app_state = {PEER_CERTIFICATE: certificate}
         if len(self.connections) > CONNECTIONS_MAX:
-            others = (each for each in self.connections if isinstance(each, _Connection))
-            waiting = [each for each in others if each._is_idle() or each.cycle.more_body]
-            oldest = min(waiting, key=lambda each: each._since)  # this one, if all others are busy
-            self.connections.discard(oldest)
-            oldest.transport.abort()
+            self._make_room()
+
+    def _make_room(self) -> None:
+        """Drop the connections that have waited longest for their clients, several at once to spread the cost."""
+        others = (each for each in self.connections if isinstance(each, _Connection) and each is not self)
+        waiting = sorted((each for each in others if each._is_idle() or each.cycle.more_body), key=lambda c: c._since)
+        for dropped in waiting[: CONNECTIONS_MAX // 20] or [self]:
+            self.connections.discard(dropped)
+            dropped.transport.abort()
 
     def data_received(self, data: bytes) -> None:
         if self._head_bytes is not None:
