@@ -13,9 +13,11 @@ from pathlib import Path
 import pytest
 
 import crdtsync
+from crdtsync.hub.connectors import standard_webhooks
 from tests.cli.running import PATIENCE, Process, call, command, started
 from tests.service.caller import Caller, add
 from tests.system.integration.waiting import until
+from tests.web.serving import client_of
 
 
 def test_start_prints_its_addresses_and_stops_on_sigterm(tmp_path: Path) -> None:
@@ -171,6 +173,22 @@ def test_health_is_served_while_waiting_to_join(tmp_path: Path, closed_address: 
     assert get("readyz") == (503, "The node's state is joining.\n")
     assert 'crdtsync_node_state{state="joining"} 1.0' in get("metrics")[1]
     assert node.end() == 0 and "Traceback" not in node.stderr
+
+
+def test_http_address_receives_the_webhooks_of_a_hub(tmp_path: Path) -> None:
+    file = tmp_path / "hub.toml"
+    file.write_text(
+        '[entities.item]\n[systems.till]\ntype = "http"\nsecret = "whsec_c2VjcmV0"\n'
+        '[[flows]]\nsystem = "till"\nentity = "item"\ndirection = "in"\n'
+    )
+    assert "--http" in call("start", str(tmp_path / "a"), "--hub", str(file)).err
+    with started(tmp_path / "a", "--hub", str(file), "--http", "127.0.0.1:0") as node:
+        body = b'{"id": "K", "x": 1}'
+        headers = {**standard_webhooks.sign("whsec_c2VjcmV0", "1", body), "Content-Type": "application/json"}
+        with client_of(node.addresses["http"]) as api:
+            assert api.post(api.base_url.join("/hooks/till/item"), content=body, headers=headers).is_success
+            until(lambda: api.get("keys/item:K").status_code == 200, PATIENCE)
+        assert node.end() == 0 and "Traceback" not in node.stderr
 
 
 def test_metrics_and_health_are_served(tmp_path: Path) -> None:

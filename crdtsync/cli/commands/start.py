@@ -39,6 +39,8 @@ def command(directory: str | None, config: Path | None, hub_file: Path | None, *
     DIR is created if it does not exist. Without --join, a new node starts a single-node cluster that others can join.
     With --join, it waits until a member admits it. A node that is already a member resumes its membership.
 
+    With --http HOST:PORT it also serves the web console, the JSON API, metrics and health checks.
+
     Every setting can be given as a flag, as an environment variable or in a TOML file, in that order of precedence.
 
     SIGTERM or ^C stops the node gracefully: it pushes pending writes to its peers and flushes everything to disk. A
@@ -55,7 +57,7 @@ def command(directory: str | None, config: Path | None, hub_file: Path | None, *
     service = settings.service
     if not service.directory:
         raise click.UsageError("Missing argument 'DIR': the node's data directory.")
-    hub_config = None if hub_file is None else load_hub(hub_file)
+    hub_config = None if hub_file is None else load_hub(hub_file, bool(service.http))
     announce = print_ready if service.log_format == "text" else log_ready
     with GrpcLog() if settings.config.tls_cert else nullcontext() as handshakes:
         log_as = partial(configure, service.log_format, service.log_level)
@@ -63,16 +65,20 @@ def command(directory: str | None, config: Path | None, hub_file: Path | None, *
         return run(settings, Path(service.directory), partial(on_ready, handshakes, announce), log_as, hub_config)
 
 
-def load_hub(path: Path) -> HubConfig:
+def load_hub(path: Path, serves_http: bool) -> HubConfig:
     """Load a hub file. Raises ConfigError with the first of its errors."""
     from crdtsync import hub
+    from crdtsync.hub.config_checks import without_listener
 
     try:
-        return hub.load(path)
+        config = hub.load(path)
     except ConfigError as error:
         first, *others = error.message.split("\n")
         hint = f"`crdtsync hub check {shlex.quote(str(path))}` lists {len(others)} more." if others else error.hint
         raise ConfigError(first, hint=hint, changed="") from None
+    for where, message in () if serves_http else without_listener(config):
+        raise ConfigError(f"{where}: {message}", changed="")
+    return config
 
 
 def on_ready(
