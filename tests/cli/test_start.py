@@ -13,7 +13,6 @@ from pathlib import Path
 import pytest
 
 import crdtsync
-from crdtsync.hub.connectors import standard_webhooks
 from tests.cli.running import PATIENCE, Process, call, command, started
 from tests.service.caller import Caller, add
 from tests.system.integration.waiting import until
@@ -178,15 +177,15 @@ def test_health_is_served_while_waiting_to_join(tmp_path: Path, closed_address: 
 def test_http_address_receives_the_webhooks_of_a_hub(tmp_path: Path) -> None:
     file = tmp_path / "hub.toml"
     file.write_text(
-        '[entities.item]\n[systems.till]\ntype = "http"\nsecret = "whsec_c2VjcmV0"\n'
-        '[[flows]]\nsystem = "till"\nentity = "item"\ndirection = "in"\n'
+        '[entities.item]\n[systems.till]\ntype = "http"\nwebhook_token = "a-token-of-the-till-0123456789"\n'
+        '[[flows]]\nsystem = "till"\nentity = "item"\ndirection = "in"\nresource = "items"\n'
     )
-    assert "--http" in call("start", str(tmp_path / "a"), "--hub", str(file)).err
+    unheard = start_error(2, str(tmp_path / "a"), "--hub", str(file), "--listen", "127.0.0.1:0", "--serve", "")
+    assert "hub.toml:8" in unheard and "--http" in unheard
     with started(tmp_path / "a", "--hub", str(file), "--http", "127.0.0.1:0") as node:
-        body = b'{"id": "K", "x": 1}'
-        headers = {**standard_webhooks.sign("whsec_c2VjcmV0", "1", body), "Content-Type": "application/json"}
+        headers = {"Authorization": "Bearer a-token-of-the-till-0123456789"}
         with client_of(node.addresses["http"]) as api:
-            assert api.post(api.base_url.join("/hooks/till/item"), content=body, headers=headers).is_success
+            assert api.post(api.base_url.join("/hooks/till/items"), json={"id": "K", "x": 1}, headers=headers).is_success
             until(lambda: api.get("keys/item:K").status_code == 200, PATIENCE)
         assert node.end() == 0 and "Traceback" not in node.stderr
 
