@@ -126,6 +126,8 @@ class Encryption:
         """Record a successful link to `node` ("" without TLS) and discard the address's cached diagnosis."""
         _put(self._names, address, node)
         self._diagnoses.pop(address, None)
+        if self.files is not None:
+            self.files.rejections.record(address, None)
 
     def forget(self, address: str) -> None:
         """Forget which node was at an address, since it may have been replaced."""
@@ -155,6 +157,8 @@ class Encryption:
         material = None if self.files is None else self.files.material
         diagnosis = await run_in_thread(diagnose, address, material, self.expected(node), self._config.connect_proxy)
         _put(self._diagnoses, address, (time.monotonic(), diagnosis))
+        if self.files is not None:
+            self.files.rejections.record(address, diagnosis)
         return diagnosis
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 from functools import partial
 from typing import Any
@@ -14,7 +15,8 @@ from crdtsync.security.files import TlsFiles
 from crdtsync.security.identity import ANY_NODE, server_name
 
 SERVICE = "/crdtsync.v1.Data/"
-READY = 2  # grpc.ChannelConnectivity.READY; `core` does not import grpc
+READY, TRANSIENT_FAILURE = 2, 3  # values of grpc.ChannelConnectivity; `core` does not import grpc
+RESOLVE_INTERVAL = 0.25  # seconds between DNS lookups of an unreachable node, at least; gRPC's default is 30
 RECONNECT_MIN, RECONNECT_MAX = 20, 200  # ms between gRPC's own reconnects; short, since `retry` does the backoff
 
 
@@ -30,6 +32,7 @@ class ChannelFactory:
         """Raises CertificateError."""
         self._config = config
         self._files = TlsFiles.of(config)
+        self._created: dict[Node, float] = {}  # when each node's channel was created
         self.metadata = (("authorization", f"Bearer {config.token}"),) if config.token else ()  # of every call
         self._name = server_name(config.tls_node) if config.tls_node else ANY_NODE
 
@@ -37,8 +40,19 @@ class ChannelFactory:
         """Return whether the TLS files have been replaced, in which case the channels must be recreated."""
         return self._files is not None and self._files.reload()
 
+    def must_resolve(self, node: Node, channel: Any) -> bool:
+        """Return whether to replace a channel that cannot connect, so that its host name is looked up again.
+
+        After a failed lookup, as while a pod restarts, gRPC backs off for up to two minutes, and no option shortens
+        that. Such a channel fails every call at once, so closing it interrupts none.
+        """
+        if not node.resolved or channel is None or time.monotonic() - self._created[node] < RESOLVE_INTERVAL:
+            return False
+        return _state(channel) == TRANSIENT_FAILURE
+
     def channel(self, grpc: Any, node: Node) -> Any:
         """Create a channel with `grpc`, which is that module or grpc.aio. Unix sockets never use TLS."""
+        self._created[node] = time.monotonic()
         if self._files is None or node.address.startswith(UNIX):
             return grpc.insecure_channel(node.target, options(self._config))
         chosen = [*options(self._config), *name_options(self._name)]
@@ -58,10 +72,14 @@ class ChannelFactory:
 
 def connected(channel: Any) -> bool:
     """Return whether a synchronous channel is connected. A lost connection is only re-established by the next call."""
+    return _state(channel) == READY
+
+
+def _state(channel: Any) -> int | None:
     try:
-        return bool(channel._channel.check_connectivity_state(False) == READY)  # the public API would need a thread
+        return int(channel._channel.check_connectivity_state(False))  # the public API would need a thread
     except ValueError:  # closed
-        return False
+        return None
 
 
 def options(config: ConnectConfig) -> list[tuple[str, Any]]:
@@ -78,6 +96,7 @@ def options(config: ConnectConfig) -> list[tuple[str, Any]]:
         ("grpc.initial_reconnect_backoff_ms", RECONNECT_MIN),
         ("grpc.min_reconnect_backoff_ms", milliseconds(config.connect_timeout)),
         ("grpc.max_reconnect_backoff_ms", RECONNECT_MAX),
+        ("grpc.dns_min_time_between_resolutions_ms", milliseconds(RESOLVE_INTERVAL)),
         ("grpc.use_local_subchannel_pool", 1),
         ("grpc.enable_retries", 0),
         ("grpc.service_config_disable_resolution", 1),

@@ -43,7 +43,8 @@ class Node:
     def __init__(self, address: str, config: ConnectConfig) -> None:
         self.address = address
         self.target = target_of(address, config)
-        self.resolved = _has_host_name(address)  # the address can come to stand for other IP addresses        self.instance = Instance(self)  # from the last Describe
+        self.resolved = _has_host_name(address)  # the address can come to stand for other IP addresses
+        self.instance = Instance(self)  # from the last Describe
         self.identified = False  # Describe has succeeded, and the connection has not failed since
         self.connected: Callable[[], bool] = lambda: True  # whether that connection is still up, as far as is known
         self.trouble = ""  # the last failure

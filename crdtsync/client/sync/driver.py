@@ -21,6 +21,7 @@ from crdtsync.client.sync.bidi_stream import BidiStream
 from crdtsync.client.sync.cygrpc_stream import CygrpcStream, begin
 from crdtsync.client.sync.sticky_stream import METADATA, StickyStream
 from crdtsync.errors import Closed, CrdtsyncError, Forked
+from crdtsync.portable import patched_by_gevent
 
 T = TypeVar("T")
 
@@ -58,6 +59,10 @@ class SyncDriver:
 
     def __init__(self, caller: Caller) -> None:
         self.caller = caller
+        if patched_by_gevent("threading"):  # otherwise a stream that waits, such as a watch, blocks every greenlet
+            from grpc.experimental.gevent import init_gevent
+
+            init_gevent()
         self._factory = ChannelFactory(caller.config)
         self._retired: list[Any] = []  # channels whose certificates have been replaced
         self._channels: dict[Node, Any] = {}
@@ -103,6 +108,8 @@ class SyncDriver:
     def _unary(self, step: UnaryCall) -> bytes:
         if step.method == "Describe" and self._factory.renewed():
             self._retire()
+        if step.method == "Describe":
+            self._resolve_again(step.node)
         try:
             if step.method == "Apply" and (response := self._lane(step.node).exchange(step)) is not None:
                 return response
@@ -151,9 +158,9 @@ class SyncDriver:
         """Open a stream and return the gRPC call. Raises Closed."""
         try:
             return self._call(node, name, kind)(*arguments, **options)
-        except ValueError:  # the channel was closed concurrently
+        except ValueError:  # the channel was closed concurrently: with the client, or to be replaced
             self.caller.check()
-            raise
+            return self._call(node, name, kind)(*arguments, **options)
 
     def _lane(self, node: Node) -> StickyStream:
         lane = self._lanes.get(node)
@@ -173,7 +180,11 @@ class SyncDriver:
     def _call(self, node: Node, name: str, kind: str) -> Callable[..., Any]:
         call = self._calls.get((node, name))
         if call is None:
-            call = self._calls[node, name] = self._factory.method(self._channel(node), kind, name)
+            channel = self._channel(node)
+            call = self._factory.method(channel, kind, name)
+            with self._lock:
+                if self._channels.get(node) is channel:  # it may have been dropped meanwhile
+                    self._calls[node, name] = call
         return call
 
     def _channel(self, node: Node) -> Any:
@@ -188,6 +199,18 @@ class SyncDriver:
     def channels(self) -> list[Any]:
         """Return all open channels."""
         return [*self._channels.values(), *self._retired]
+
+    def _resolve_again(self, node: Node) -> None:
+        """Drop a channel that cannot connect to a host name. The next call creates another."""
+        with self._lock:
+            if not self._factory.must_resolve(node, self._channels.get(node)):
+                return
+            channel, lane = self._channels.pop(node), self._lanes.pop(node, None)
+            self._calls = {key: call for key, call in self._calls.items() if key[0] is not node}
+        with Interruptible(lambda: [channel]):
+            if lane is not None:
+                lane.close()
+            channel.close()
 
     def _retire(self) -> None:
         """Replace all channels. Calls on the old ones continue."""
