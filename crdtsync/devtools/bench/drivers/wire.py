@@ -83,11 +83,11 @@ def traffic(node: Any, others: list[Any]) -> tuple[int, int]:
 def drained_counters(node: Any) -> dict[str, int]:
     """Return the counters once the send queues are empty. A frame can arrive before its sender has counted it."""
     deadline = time.monotonic() + TIMEOUT
-    while any(link["queued_bytes"] for link in (status := node.status())["links"]):
+    while any(link["queued_bytes"] for link in node.status()["links"]):
         if time.monotonic() > deadline:
             raise EnvironmentFault(f"The writer's send queues did not drain in {TIMEOUT:.0f} seconds.", changed="")
         time.sleep(0.005)
-    return dict(status["counters"])
+    return dict(node.status()["counters"])
 
 
 def per_row(sent: float, rows: int) -> dict[str, float]:
