@@ -185,7 +185,8 @@ def test_http_address_receives_the_webhooks_of_a_hub(tmp_path: Path) -> None:
     with started(tmp_path / "a", "--hub", str(file), "--http", "127.0.0.1:0") as node:
         headers = {"Authorization": "Bearer a-token-of-the-till-0123456789"}
         with client_of(node.addresses["http"]) as api:
-            assert api.post(api.base_url.join("/hooks/till/items"), json={"id": "K", "x": 1}, headers=headers).is_success
+            hook = api.base_url.join("/hooks/till/items")
+            assert api.post(hook, json={"id": "K", "x": 1}, headers=headers).is_success
             until(lambda: api.get("keys/item:K").status_code == 200, PATIENCE)
         assert node.end() == 0 and "Traceback" not in node.stderr
 

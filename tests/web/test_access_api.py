@@ -13,12 +13,14 @@ import pytest
 
 import crdtsync
 from crdtsync import Node
-from crdtsync.access import ACTIONS, guard_of
+from crdtsync.access import ACTIONS, OPERATE_HUB, guard_of
 from crdtsync.access.policy import Rule
 from crdtsync.errors import CertificateError, ConfigError, InsecureAddress
 from crdtsync.web import logins, serve_http
 from crdtsync.web.api import ROUTES
-from crdtsync.web.routing import PUBLIC, SIGNED_IN, Route
+from crdtsync.web.context import Call
+from crdtsync.web.failures import not_found
+from crdtsync.web.routing import PUBLIC, SIGNED_IN, Route, Routes
 from tests.security.support import client_pair, node_pair, settings, write
 from tests.web.serving import client_of, error_of, events, ok, pages, served
 
@@ -117,6 +119,24 @@ def test_every_key_of_a_batch_is_checked_and_writes_are_audited_without_values(s
         ("default/theirs:1", "denied"), ("default/mine:1", "ok"),
     }  # fmt: skip
     assert "s3cret" not in str(secured.audit(limit=1000))
+
+
+def test_other_changes_are_audited_with_their_outcome(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    routes = Routes("hub")
+
+    @routes.post("/flows/{name}", OPERATE_HUB)
+    def hub_try(call: Call, name: str) -> None:
+        if name == "absent":
+            raise not_found("s3cret")
+
+    monkeypatch.setattr("crdtsync.web.app.ROUTES", (*ROUTES, *routes))
+    with served(node) as api:
+        own = Secured(node, api)
+        assert [api.post(f"flows/{name}", headers=own.admin).status_code for name in ("erp", "absent")] == [204, 404]
+        found = [
+            (each["user"], each["target"], each["outcome"], each["detail"]) for each in own.audit(action="hub.try")
+        ]
+    assert found == [("root", "absent", "failed", "NotFound"), ("root", "erp", "ok", "")]
 
 
 def log_in(api: httpx.Client, header: dict[str, str]) -> httpx.Response:
