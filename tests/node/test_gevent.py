@@ -1,0 +1,64 @@
+"""Under gevent, each feature either works or fails with a clear error."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import crdtsync
+
+pytest.importorskip("gevent")
+
+PATCHED = """
+from gevent import monkey; monkey.patch_all()
+import sys, gevent, crdtsync
+
+def watch(db):
+    with db.watch() as changes:
+        gevent.spawn(db.pncounter("n").increment, 1)
+        print(next(changes).value)
+
+def refused(call):
+    try:
+        call()
+    except crdtsync.errors.ConfigError as error:
+        print("gevent" in error.message and "crdtsync start" in error.hint)
+
+refused(lambda: crdtsync.open(sys.argv[1], listen="127.0.0.1:0"))
+with crdtsync.open(sys.argv[1], durability="each") as node:
+    refused(lambda: crdtsync.serve(node))
+    watch(node)
+with crdtsync.connect(sys.argv[2]) as client:
+    watch(client)
+"""
+REAL_THREADS = """
+from gevent import monkey; monkey.patch_all(thread=False, queue={queue})
+import crdtsync
+with crdtsync.open(None, durability="each") as node:
+    node.pncounter("n").increment(1)
+    print(node.pncounter("n").value)
+    crdtsync.serve(node)
+"""
+
+
+def run(script: str, *arguments: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run([sys.executable, "-c", script, *arguments], capture_output=True, text=True, timeout=100)
+
+
+def test_a_local_store_and_the_client_work_and_listening_is_refused(tmp_path: Path) -> None:
+    with crdtsync.open(None) as node, crdtsync.serve(node) as server:
+        done = run(PATCHED, str(tmp_path), server.address)
+    assert (done.stdout.split(), done.stderr) == (["True", "True", "1", "1"], "")
+
+
+def test_patched_queues_need_patched_threads() -> None:
+    assert "Use patch_all(thread=False, queue=False)." in run(REAL_THREADS.format(queue=True)).stderr
+
+
+def test_with_real_threads_a_local_store_works_and_listening_is_refused() -> None:
+    done = run(REAL_THREADS.format(queue=False))
+    assert done.stdout == "1\n"
+    assert "gevent has monkey-patched" in done.stderr
