@@ -1,0 +1,41 @@
+"""Checks the installed package: its kernels, and the optional packages that the settings need."""
+
+from __future__ import annotations
+
+import platform
+from collections.abc import Iterator
+from importlib.util import find_spec
+
+from crdtsync import kernels
+from crdtsync.daemon.settings.service import ServiceSettings
+from crdtsync.doctor.findings import ERROR, OK, WARNING, Finding
+from crdtsync.version import __version__
+
+HTTP_MODULES = ("prometheus_client", "starlette", "uvicorn")
+EXTRAS = {  # extra: (its modules, what it adds)
+    "server": ((*HTTP_MODULES, "grpc_health", "grpc_reflection"), "HTTP, metrics and gRPC health checks"),
+    "tls": (("cryptography",), "`crdtsync tls`"),
+    "zstd": (("zstandard",), "compression between nodes"),
+}
+
+
+def check_installation(service: ServiceSettings | None) -> Iterator[Finding]:
+    """Yield findings about this installation. `service` is None if there are no settings to check it against."""
+    installed = f"crdtsync {__version__} on Python {platform.python_version()}"
+    if kernels.IMPLEMENTATION == "native":
+        yield Finding(OK, "kernels", f"{installed}, with compiled kernels.")
+    else:
+        fix = "Unset CRDTSYNC_KERNELS, or install a C compiler and Python's headers and reinstall crdtsync."
+        yield Finding(WARNING, "kernels", f"{installed} uses the pure Python kernels, which are much slower.", fix)
+    needs_http = [name for name in ("http", "metrics") if service is not None and getattr(service, name)]
+    if needs_http and (missing := _missing(HTTP_MODULES)):
+        message = f"The setting {needs_http[0]} needs {', '.join(missing)}, which cannot be imported."
+        yield Finding(ERROR, "extras", message, "pip install 'crdtsync[server]'")
+    elif absent := [f"crdtsync[{extra}] for {adds}" for extra, (modules, adds) in EXTRAS.items() if _missing(modules)]:
+        yield Finding(OK, "extras", f"Optional, and not installed: {'; '.join(absent)}.")
+    else:
+        yield Finding(OK, "extras", f"The extras {', '.join(EXTRAS)} are installed.")
+
+
+def _missing(modules: tuple[str, ...]) -> list[str]:
+    return [module for module in modules if find_spec(module) is None]
