@@ -1,112 +1,164 @@
-"""CSV.  Finds the delimiter and the header row; cells are text without surrounding spaces, or None if empty."""
+"""CSV.  Finds the delimiter, and splits rows into cells in bounded memory."""
 
 from __future__ import annotations
 
 import csv
 import re
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import islice
-from typing import NamedTuple
 
-from crdtsync.files.table import Layout, Row, folded, name_columns
-from crdtsync.files.text import ROW_MAX, Text, printable
+from crdtsync.files.grid import HEADER_WITHIN, NO_HEADER, Grid, Record, find_header
+from crdtsync.files.table import (
+    COLUMNS_MAX,
+    EVERYTHING,
+    ROW_MAX,
+    Layout,
+    MissingColumn,
+    PartialRow,
+    Reading,
+    Row,
+    Table,
+    UnreadableFile,
+    too_large,
+)
+from crdtsync.files.text import Line, Text, mark_of, printable
 
 DELIMITERS = ",;\t|"
-HEADER_WITHIN = 30  # lines
-COLUMNS_MAX = 16_384
-BAD_QUOTE = 'A quote is not closed, or text follows it. Write a quote inside a quoted cell as "".'
+BAD_QUOTE = 'Invalid CSV: a quote is not closed, or text follows it. Write a quote inside a quoted cell as "".'
+TOO_WIDE = f"The row has more than {COLUMNS_MAX:,} cells. Line breaks may be missing."
 
 
-class Record(NamedTuple):
-    """A row before its cells have names."""
+class CsvTable(Table):
+    """A CSV file."""
 
-    first: int  # line numbers
-    last: int
-    text: str
-    cells: list[str]
-    error: str
-
-
-class CsvTable:
-    """A CSV file.  Rows above the header, blank rows and repetitions of the header are skipped."""
-
-    unit = "line"
+    format, unit, resumable = "csv", "line", True
 
     def __init__(self, text: Text, layout: Layout) -> None:
-        csv.field_size_limit(max(csv.field_size_limit(), ROW_MAX))
-        self._text = text
+        csv.field_size_limit(max(csv.field_size_limit(), layout.row_max))
+        self._text, self._layout, self._spaced = text, layout, True
         declared = re.match(r'"?sep=(.)"?\s', text.start)  # Excel's hint
         delimiters = layout.delimiter or (declared[1] if declared else DELIMITERS)
-        self._delimiter, self._header = self._find_header(delimiters, {folded(name) for name in layout.columns})
-        self._names = name_columns(self._header.cells, layout) if text.start else []
-        self.columns = [name for name in self._names if name] if text.start else None
-        self.total = max(0, text.line_count - self._header.last)
+        head = list(_head(text.lines(layout.row_max)))
+        if head and len(head[0].raw) > ROW_MAX:
+            raise UnreadableFile(f"Line 1: {too_large(ROW_MAX)}")
+        found = [(*find_header(self._records(head, mark), layout), mark) for mark in delimiters]
+        _, header, self._delimiter = max(found, key=lambda each: each[0])
+        if layout.verbatim:  # a space after a delimiter is data, unless the header has them too
+            bare = re.sub('"[^"]*"', "", "".join(line.text for line in head[header.first - 1 : header.last]))
+            self._spaced = bare.count(self._delimiter) == bare.count(f"{self._delimiter} ")
+        self._grid = self._grid_below(header, head) if head else None
+        self.columns = self._grid.columns if self._grid else None
+        self.total = max(0, text.line_count - header.last)
+        self.decimal_point, self.plain = self._delimiter == ",", text.plain
 
-    def _find_header(self, delimiters: str, expected: set[str]) -> tuple[str, Record]:
-        """The first row with the most expected names.  Failing that, the first with several cells."""
-        best, found = (0, False, -HEADER_WITHIN - 1, 0), (delimiters[0], Record(0, 0, "", [], ""))
-        for delimiter in delimiters:
-            for record in self._records(delimiter, HEADER_WITHIN):
-                names = {folded(cell) for cell in record.cells[:COLUMNS_MAX] if cell}
-                score = (len(names & expected), len(names) > 1, -record.first, len(names))
-                if names and not record.error and score > best:
-                    best, found = score, (delimiter, record)
-        return found
+    def _grid_below(self, header: Record, head: list[Line]) -> Grid | None:
+        """None if there is no header yet."""
+        if self._layout.growing and header.unfinished:
+            return None
+        records = list(self._records(head, self._delimiter))
+        try:
+            if header is not NO_HEADER:
+                return Grid(header, self._layout, self._delimiter)
+        except MissingColumn:
+            if not records[0].error:
+                raise
+        if self._layout.growing and records[0].unfinished:
+            return None
+        for record in records:
+            if record.error:
+                raise UnreadableFile(f"Line {record.first}: {record.error}")
+        return None
 
-    def rows(self) -> Iterator[Row]:
-        names, header = self._names, self._header
-        width = max((index + 1 for index, name in enumerate(names) if name), default=0)
-        for first, last, text, cells, error in self._records(self._delimiter):
-            if last <= header.last or (not error and (not any(cells) or cells == header.cells)):
-                continue
-            if not error and (len(cells) < width or any(cells[width:])):
-                extent = f", which ends on line {last}," if last > first else ""
-                error = f"The header has {width} cells, but the row{extent} has {len(cells)}."
-                error += f" Quote cells that contain {self._delimiter!r}." if len(cells) > width else ""
-            if error:
-                yield Row(first, {"text": printable(text)}, error)
-            else:
-                data = {name: cell or None for name, cell in zip(names, cells, strict=False) if name}
-                yield Row(first, data, "", len(text))
+    def rows(self, reading: Reading = EVERYTHING) -> Iterator[Row]:
+        records = self._finished(reading)
+        if self._grid is None:
+            deque(records, 0)
+        else:
+            yield from self._grid.rows(records, reading)
 
-    def _records(self, delimiter: str, lines_max: int | None = None) -> Iterator[Record]:
+    def _finished(self, reading: Reading) -> Iterator[Record]:
+        for record in self._records(self._text.lines(self._layout.row_max, reading.after), self._delimiter):
+            if record.unfinished and reading.on_partial is not None:
+                quoted = record.last > record.first or record.text.endswith("\n")
+                reading.on_partial(PartialRow(record.first, record.last, quoted))
+                return
+            yield record
+
+    def _records(self, source: Iterable[Line], delimiter: str) -> Iterator[Record]:
         """After a quoting error it resumes at the row's second line, so that an open quote costs only one row."""
-        lines = _Lines(islice(self._text.lines(), lines_max))
-        reader = csv.reader(lines, delimiter=delimiter, skipinitialspace=True, strict=True)
+        lines = _Lines(iter(source), delimiter, self._layout.row_max)
+        reader = csv.reader(lines, delimiter=delimiter, skipinitialspace=self._spaced, strict=True)
+        only_cr = False  # whether the row before ended in CR alone; otherwise a last CR is half of CR LF
         while True:
             taken = lines.start_row()
             try:
-                cells, error = [cell.strip() for cell in next(reader)], ""
+                cells, error = next(reader), ""
             except StopIteration:
                 return
             except csv.Error:
-                cells, error = [], BAD_QUOTE
+                cells, error = [], lines.refusal or BAD_QUOTE
+            first, last = taken[0], taken[-1]
+            ends_cr = last.text.endswith("\r")
+            ended = last.text.endswith("\n") or (ends_cr and (only_cr or lines.has_more()))
+            unfinished, only_cr = not lines.refusal and (lines.exhausted or not ended), ends_cr
+            if error:
                 lines.again.extendleft(reversed(taken[1:]))
                 del taken[1:]
-            text = taken[0][1] if len(taken) == 1 else "".join(line for _, line in taken)
-            yield Record(taken[0][0], taken[-1][0], text, cells, self._text.problem(text) or error)
+            text = first.text if len(taken) == 1 else "".join(line.text for line in taken)
+            error, mark = self._text.problem(text) or error, mark_of(taken)
+            shown = printable(text) + "\n" * (unfinished and ended) if error else ""
+            yield Record(first.number, last.number, cells, error, shown, mark.length, mark, unfinished)
+
+    def notes(self) -> list[str]:
+        return self._text.notes() + (self._grid.notes() if self._grid else [])
+
+
+def _head(lines: Iterator[Line]) -> Iterator[Line]:
+    """The lines among which the header is."""
+    for line in islice(lines, HEADER_WITHIN):
+        if line.number > 1 and line.end > ROW_MAX:
+            return
+        yield line
 
 
 class _Lines:
-    """Feeds `csv.reader`, and keeps the lines of the current row."""
+    """Feeds `csv.reader`, keeps the lines of the current row, and refuses a row that is too large or too wide."""
 
-    def __init__(self, lines: Iterator[tuple[int, str]]) -> None:
-        self._lines, self._length = lines, 0
-        self._taken: list[tuple[int, str]] = []
-        self.again: deque[tuple[int, str]] = deque()
+    def __init__(self, lines: Iterator[Line], delimiter: str, limit: int) -> None:
+        self._lines, self._delimiter, self._limit = lines, delimiter, limit
+        mark = re.escape(delimiter)
+        self._too_wide = re.compile(rf'(?:(?: *+"(?:[^"]++|"")*+"?+)?+[^{mark}]*+{mark}){{{COLUMNS_MAX}}}')
+        self.again: deque[Line] = deque()
+        self.start_row()
 
-    def start_row(self) -> list[tuple[int, str]]:
-        self._taken, self._length = [], 0
+    def start_row(self) -> list[Line]:
+        self._taken: list[Line] = []
+        self._length, self._check_at, self.refusal, self.exhausted = 0, COLUMNS_MAX, "", False
         return self._taken
+
+    def has_more(self) -> bool:
+        if not self.again:
+            self.again.extend(islice(self._lines, 1))
+        return bool(self.again)
 
     def __iter__(self) -> _Lines:
         return self
 
     def __next__(self) -> str:
-        line = self.again.popleft() if self.again else next(self._lines)
+        line = self.again.popleft() if self.again else next(self._lines, None)
+        if line is None:
+            self.exhausted = True
+            raise StopIteration
         self._taken.append(line)
-        self._length += len(line[1])
-        if self._length > ROW_MAX:
+        self._length += len(line.raw)
+        if self._length > self._limit:
+            self.refusal = too_large(self._limit)
+        elif len(self._taken) > ROW_MAX:  # each costs far more memory than its bytes
+            self.refusal = BAD_QUOTE
+        elif self._length > self._check_at:
+            self._check_at = 2 * self._length
+            self.refusal = TOO_WIDE if self._too_wide.match("".join(each.text for each in self._taken)) else ""
+        if self.refusal:
             raise csv.Error
-        return line[1]
+        return line.text

@@ -6,48 +6,82 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
-from crdtsync.files.table import Layout, Row, UnreadableFile
-from crdtsync.files.text import Text, printable
+from crdtsync.files.table import (
+    EVERYTHING,
+    FENCE,
+    Layout,
+    PartialRow,
+    Reading,
+    Row,
+    Table,
+    UnreadableFile,
+    folded,
+    too_large,
+)
+from crdtsync.files.text import BREAKS, Text, mark_of, printable
 
 DEPTH_MAX = 64
 
 
-class NdjsonTable:
+class NdjsonTable(Table):
     """An NDJSON file.  Blank lines are skipped."""
 
-    unit = "line"
-    columns: list[str] | None = None
+    format, unit, resumable = "ndjson", "line", True
 
     def __init__(self, text: Text, layout: Layout) -> None:
-        if re.match(r"\[|\{[ \t]*[\r\n]", text.start):
+        if re.match(r'\[|\{[ \t]*[\r\n]+\s*"', text.start):
             raise UnreadableFile(
                 "The file is a JSON array or indented JSON. Write one object on each line: jq -c '.[]' converts an "
                 "array, and jq -c . indented objects."
             )
-        self._text, self._loads, self.total = text, layout.loads, text.line_count
+        self._text, self._layout, self.total, self.plain = text, layout, text.line_count, text.plain
+        if layout.verbatim:
+            text.undecided = False  # programs write JSON as UTF-8, so anything else is damage
 
-    def rows(self) -> Iterator[Row]:
-        for number, line in self._text.lines():
-            error = self._text.problem(line)
-            if not error and line.strip():
-                try:
-                    yield Row(number, self._parse(line), "", len(line))
-                except ValueError as reason:
-                    error = f"The line is not a usable JSON object: {reason}."
-            if error:
-                yield Row(number, {"text": printable(line)}, error)
+    def rows(self, reading: Reading = EVERYTHING) -> Iterator[Row]:
+        limit = self._layout.line_max
+        for line in self._text.lines(limit, reading.after):
+            if len(line.raw) > limit:
+                yield Row(line.number, {"text": printable(line.raw[:2000].decode(errors="replace"))}, too_large(limit))
+                continue
+            text = line.text.removeprefix("\ufeff")  # joined files have several
+            if not text or text.isspace() or text.startswith(FENCE):
+                reading.on_skip("a code fence" if text.startswith(FENCE) else "blank", line.number)
+                continue
+            try:
+                error = self._text.problem(text)
+                data = {} if error else self._parse(text)
+            except ValueError as reason:
+                error = f"The line is not a usable JSON object: {reason}."
+            if error and reading.on_partial is not None and not line.raw.endswith(BREAKS):
+                reading.on_partial(PartialRow(line.number, line.number, False))  # a complete object needs no break
+            else:
+                data = {"text": printable(text)} if error else data
+                yield Row(line.number, data, error, len(line.raw), mark_of([line]))
 
     def _parse(self, line: str) -> dict[str, Any]:
+        if not line[:1000].lstrip().startswith("{") and not line[:1000].isspace():
+            array = ". To convert a JSON array to such lines, use jq -c '.[]'" if line.startswith("[") else ""
+            raise ValueError(
+                "JSON has no comments" if line.startswith(("//", "#")) else f"it must start with {{{array}"
+            )
         try:
-            data = self._loads(line)
-            deep = line.count("{") + line.count("[") > DEPTH_MAX and _deeper(data, DEPTH_MAX)
+            data = self._layout.loads(line)
+            checked = self._layout.verbatim or line.count("{") + line.count("[") <= DEPTH_MAX
+            deep = not checked and _deeper(data, DEPTH_MAX)
         except RecursionError:
             deep = True
         if deep:
             raise ValueError(f"it is nested more than {DEPTH_MAX} levels deep")
         if not isinstance(data, dict):
             raise ValueError("it must start with {")
+        for wanted in self._layout.required:
+            if wanted not in data and (similar := [name for name in data if folded(name) == folded(wanted)]):
+                data[wanted] = data.pop(similar[0])
         return data
+
+    def notes(self) -> list[str]:
+        return self._text.notes()
 
 
 def _deeper(value: Any, levels: int) -> bool:

@@ -2,38 +2,55 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from itertools import islice
 from typing import Any, BinaryIO
 
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from crdtsync.files.table import Layout, Row, UnreadableFile, name_columns
+from crdtsync.files.table import EVERYTHING, Layout, Reading, Row, Table, UnreadableFile, name_columns
 
 BATCH = 2000  # rows
+BATCH_BYTES = 16 << 20
 
 
-class ParquetTable:
-    """A Parquet file."""
+class ParquetTable(Table):
+    """A Parquet file.  The index that pandas adds is left out."""
 
-    unit = "row"
+    format = "parquet"
 
     def __init__(self, file: BinaryIO, layout: Layout) -> None:
         with _reading():
             # With a buffer, pyarrow reads a row group piece by piece.  INT96 is how Spark writes timestamps.
             self._file = pq.ParquetFile(file, buffer_size=1 << 16, pre_buffer=False, coerce_int96_timestamp_unit="us")
-        self.columns: list[str] | None = name_columns(self._file.schema_arrow.names, layout)
-        self.total: int = self._file.metadata.num_rows
+            metadata, stored = self._file.metadata, self._file.schema_arrow.names
+            groups = map(metadata.row_group, range(metadata.num_row_groups))
+            row_bytes = max((_bytes(group) // max(1, group.num_rows) for group in groups), default=0)
+        if row_bytes > BATCH_BYTES + layout.row_max:
+            raise UnreadableFile(
+                f"The rows of the Parquet file unpack to {row_bytes:,} bytes each. Split their values."
+            )
+        self._batch = max(1, min(BATCH, BATCH_BYTES // max(1, row_bytes)))
+        self._kept = [index for index, name in enumerate(stored) if not name.startswith("__index_level_")]
+        self.columns = name_columns([stored[index].strip() for index in self._kept], layout)
+        self.total = metadata.num_rows
 
-    def rows(self) -> Iterator[Row]:
+    def rows(self, reading: Reading = EVERYTHING) -> Iterator[Row]:
         number = 0
         with _reading():
-            for batch in self._file.iter_batches(BATCH, use_threads=False):
-                plain = pa.record_batch([_plain(column) for column in batch.columns], names=self.columns)
+            for batch in self._file.iter_batches(self._batch, use_threads=False):
+                plain = pa.record_batch([_plain(batch.column(index)) for index in self._kept], names=self.columns)
                 yield from _rows(plain, number + 1)
                 number += len(batch)
+
+
+def _bytes(group: Any) -> int:
+    """The unpacked size of a row group.  A list of equal values takes almost no bytes until it is read."""
+    columns = map(group.column, range(group.num_columns))
+    return sum(max(column.total_uncompressed_size, 8 * column.num_values) for column in columns)
 
 
 def _rows(batch: Any, first: int) -> list[Row]:
@@ -74,3 +91,18 @@ def _reading() -> Iterator[None]:
             raise
         reason = str(error).partition("\n")[0].partition(". ")[0].rstrip(".")
         raise UnreadableFile(f"The Parquet file is incomplete or damaged ({reason}). Copy it again.") from None
+
+
+def write_parquet(file: BinaryIO, columns: dict[str, str], rows: Iterable[Sequence[Any]]) -> None:
+    """Write rows.  `columns` gives the name of a pyarrow type for each, or "decimal SCALE"."""
+    schema = pa.schema({
+        name: pa.decimal128(38, int(kind.split()[1])) if kind.startswith("decimal") else pa.type_for_alias(kind)
+        for name, kind in columns.items()
+    })  # fmt: skip
+    rest = iter(rows)
+    with pq.ParquetWriter(file, schema) as writer:
+        while batch := list(islice(rest, 10 * BATCH)):
+            arrays = [
+                pa.array(cells, field.type) for cells, field in zip(zip(*batch, strict=True), schema, strict=True)
+            ]
+            writer.write_batch(pa.record_batch(arrays, schema=schema))

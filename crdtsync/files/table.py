@@ -8,9 +8,14 @@ import unicodedata
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple
 
 from crdtsync.errors import Misuse
+
+ROW_MAX = 1 << 20  # bytes
+COLUMNS_MAX = 16_384  # as in Excel
+FENCE = "```"  # around a table that was copied from Markdown
+TOO_LARGE = "The row is larger than"
 
 
 class UnreadableFile(Misuse, ValueError):
@@ -19,35 +24,98 @@ class UnreadableFile(Misuse, ValueError):
     changed = ""
 
 
+class MissingColumn(UnreadableFile):
+    """A table lacks a required column.  `found` is not in the message: without a header, it is personal data."""
+
+    def __init__(self, missing: Sequence[str], found: Sequence[str]) -> None:
+        super().__init__(f"The file has no column {missing[0]!r}. Add it, or a header row that names it.")
+        self.missing, self.found = missing, found
+
+
 @dataclass(frozen=True)
 class Layout:
-    """What the caller knows about a file."""
+    """What the caller knows about a file, and how it wants it read."""
 
     columns: Sequence[str] = ()  # a column that differs from one of these only in case or spacing gets its name
-    required: Sequence[str] = ()  # those of `columns` without which a file with a header is refused
-    encoding: str = ""  # empty: detect it
-    delimiter: str = ""  # empty: detect it
+    required: Sequence[str] = ()  # the key columns, or others without which a file with a header is refused
+    format: str = ""  # "csv" or "ndjson", for text.  Empty, here and in the next three: detect it
+    encoding: str = ""
+    delimiter: str = ""
+    sheet: str = ""
     loads: Callable[[str], Any] = json.loads  # parses a line of NDJSON, or raises ValueError
+    option: Callable[[str], str] = "`{}`".format  # spells the name of an option for a message
+    row_max: int = ROW_MAX  # bytes in a row of cells
+    line_max: int = ROW_MAX  # bytes in a line of NDJSON
+    verbatim: bool = False  # a program wrote the cells, so their spaces and apostrophes are data
+    allow_nul: bool = False  # otherwise a NUL character is taken for damage
+    shops: bool = True  # whether to join the rows of a shop's product export
+    streaming: bool = False  # do not read the whole file on opening, to check it and count its rows
+    growing: bool = False  # the header may not be complete yet
+
+
+class Mark(NamedTuple):
+    """Where a row of text ends, and how to recognize the file.  Offsets count unpacked bytes."""
+
+    line: int
+    end: int
+    length: int = 0  # of the row
+    crc: int = 0  # CRC-32 of the row
+    start: int | None = 0  # `text.checksum` of the file up to `end`
 
 
 class Row(NamedTuple):
     """One record of a file."""
 
-    number: int  # of its first line, or of the row in Parquet; from 1
+    number: int  # of its first line, or of the row in a sheet or in Parquet; from 1
     data: dict[str, Any]  # with an error: what could be read
     error: str = ""  # never quotes the row, which may hold personal data
     size: int = 0  # roughly, in bytes
+    mark: Mark | None = None  # in text only
 
 
-class Table(Protocol):
-    """An open file."""
+class PartialRow(NamedTuple):
+    """A row at the end of a file that was left out because it may be incomplete."""
 
-    unit: str  # what `Row.number` counts: "line" or "row"
-    columns: list[str] | None  # None: the file has no header
-    total: int  # roughly how many rows it has
+    first: int  # line numbers
+    last: int
+    quoted: bool  # whether it continues past a line break, inside quotes
 
-    def rows(self) -> Iterator[Row]:
-        """All rows from the start, one iteration at a time.  Raises UnreadableFile."""
+
+class Reading(NamedTuple):
+    """The options of one pass over a table."""
+
+    after: Mark | None = None  # start after this row of text
+    on_skip: Callable[[str, int], None] = lambda reason, number: None  # gets the rows that are not records
+    on_partial: Callable[[PartialRow], None] | None = None  # gets an unterminated last row, which is otherwise read
+
+
+EVERYTHING = Reading()
+
+
+class Table:
+    """An open file.  A pipe allows one pass; any other file allows many, also at the same time."""
+
+    format = ""  # "csv", "ndjson", "xlsx" or "parquet"
+    unit = "row"  # what `Row.number` counts: "line" or "row"
+    columns: list[str] | None = None  # None: the file has no header
+    total = 0  # roughly how many rows it has; 0 if `Layout.streaming`
+    resumable = False  # whether `Reading.after` applies
+    plain = False  # whether the offsets in a `Mark` are those of the file on disk
+    decimal_point = True  # whether the format settles that 1.234 is a fraction
+    not_a_number = ""  # a word that the file's source writes in a numeric column in place of an empty cell
+    key_advice = ""  # what to do about a row without a key
+
+    def rows(self, reading: Reading = EVERYTHING) -> Iterator[Row]:
+        """The rows in order.  Raises UnreadableFile."""
+        raise NotImplementedError
+
+    def notes(self) -> list[str]:
+        """What the reader has assumed or left out so far, as sentences."""
+        return []
+
+
+def too_large(limit: int) -> str:
+    return f"{TOO_LARGE} {limit:,} bytes. A quote may be open, or line breaks are missing."
 
 
 def folded(name: str) -> str:
@@ -57,11 +125,12 @@ def folded(name: str) -> str:
 
 def name_columns(header: Sequence[str], layout: Layout) -> list[str]:
     """The names in a header, spelled as the layout has them.  Raises UnreadableFile."""
-    names = [name.strip() for name in header]
-    absent = {folded(name): name for name in layout.columns if name not in names}
-    names = [name if name in layout.columns else absent.get(folded(name), name) for name in names]
-    if missing := [name for name in layout.required if name not in names]:
-        raise UnreadableFile(f"The file has no column {missing[0]!r}. Add it, or a header row that names it.")
+    absent = {folded(name): name for name in layout.columns if name not in header}
+    names = [name if name in layout.columns else absent.get(folded(name), name) for name in header]
     if repeated := [name for name, count in Counter(names).items() if name and count > 1]:
-        raise UnreadableFile(f"The file has two columns named {repeated[0][:80]!r}. Rename one.")
+        raise UnreadableFile(
+            f"The file has two columns named {repeated[0][:80]!r}. The first row must name each column once."
+        )
+    if missing := [name for name in layout.required if name not in names]:
+        raise MissingColumn(missing, names)
     return names

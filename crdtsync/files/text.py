@@ -1,22 +1,22 @@
-"""The lines of a text file: unpacked, decoded and bounded in length."""
+"""The lines of a text file: unpacked, decoded, bounded in length, and with the offsets at which a reader can resume.
+
+Offsets count the bytes of the file itself if it is plain UTF-8 or windows-1252, and otherwise those of its UTF-8 form.
+"""
 
 from __future__ import annotations
 
 import codecs
-import gzip
-import io
 import re
 import zlib
-from collections.abc import Iterator
-from contextlib import contextmanager
-from typing import Any, BinaryIO
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
+from typing import NamedTuple
 
-from crdtsync.files.table import UnreadableFile
+from crdtsync.files.stream import GZIP, Stream, gunzip, head_of
+from crdtsync.files.table import Layout, Mark, UnreadableFile
 
-ROW_MAX = 1 << 20  # characters
-CHUNK = 1 << 20
-TOO_LONG = f"The row has more than {ROW_MAX:,} characters. A quote may be open, or line breaks are missing."
-
+CHECKED_BYTES = 2**26  # length of the checksummed prefix; every resumed run rereads it, in about 0.1 s
+BREAKS = (b"\n", b"\r")
 BOMS = {
     (codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE): "utf-32",
     (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE): "utf-16",
@@ -29,86 +29,163 @@ codecs.register_error(MARK_INVALID, lambda error: (INVALID * (error.end - error.
 VALID_NON_ASCII = re.compile(f"[^\\x00-\\x7f{INVALID}]")
 
 
+class Line(NamedTuple):
+    """A line with its line break.  One that is too long is cut off and has no text."""
+
+    number: int
+    text: str
+    raw: bytes | bytearray
+    end: int
+    start: int  # `checksum` up to `end`
+
+
 class Text:
-    """A text file, which may be gzipped.  Opening reads all of it, so a truncated archive yields no rows at all."""
+    """A text file, which may be gzipped.  Unless it is streamed, a truncated archive yields no rows at all."""
 
-    def __init__(self, file: BinaryIO, encoding: str = "") -> None:
-        self._file = file
-        file.seek(0)
-        self._gzipped = file.read(2) == b"\x1f\x8b"
-        with self._bytes() as stream:
-            head = stream.read(4096)
+    def __init__(self, stream: Stream, layout: Layout) -> None:
+        self._stream, self._layout = stream, layout
+        self._gzipped = head_of(stream.chunks(), 2) == GZIP
+        head = head_of(self._unpacked(), 256)
         marked = next((name for marks, name in BOMS.items() if head.startswith(marks)), "")
-        known = marked or encoding or _utf16_without_bom(head)
-        self.encoding = known or "utf-8"
-        self.line_count = 0
-        self.start = ""  # the first characters that are not white space
-        self._survey(guess=not known)
+        known = marked or layout.encoding or _utf16_without_bom(head)
+        self.encoding = codecs.lookup(known or "utf-8").name
+        self.undecided = not known  # UTF-8 until a line is not; then it may be windows-1252
+        self._recoded = self.encoding != "utf-8"
+        self.plain = not (self._gzipped or self._recoded)  # offsets are those of the file
+        self.start = head_of(self._chunks(), 256).decode(errors="replace").lstrip("\ufeff \t\r\n")
+        if "\0" in re.split("[\r\n]", self.start)[0]:
+            raise UnreadableFile("The file is not text. Use CSV, NDJSON, xlsx or Parquet.")
+        self.line_count = 0 if layout.streaming else self._survey(self._chunks())
 
-    def _survey(self, *, guess: bool) -> None:
-        """Count the lines.  A file with invalid UTF-8 and no valid multi-byte character is windows-1252."""
-        invalid = valid = other_script = False
-        last = "\n"
-        with self._text() as stream:
-            while chunk := stream.read(CHUNK):
-                self.start = self.start or chunk.lstrip("\ufeff \t\r\n")[:200]
-                self.line_count += chunk.count("\n") or chunk.count("\r")
-                last = chunk[-1]
-                if guess and not valid and not chunk.isascii():
-                    valid = bool(VALID_NON_ASCII.search(chunk))
-                    invalid |= INVALID in chunk
-                    other_script |= INVALID * 4 in chunk  # Western words do not have four accents in a row
-        self.line_count += last not in "\r\n"
-        if "\0" in self.start.partition("\n")[0]:
-            raise UnreadableFile("The file is not text. Use CSV, NDJSON or Parquet.")
-        if invalid and not valid:
+    def _unpacked(self) -> Iterator[bytes]:
+        return gunzip(self._stream.chunks()) if self._gzipped else self._stream.chunks()
+
+    def _chunks(self) -> Iterator[bytes]:
+        if not self._recoded:
+            yield from self._unpacked()
+            return
+        try:
+            for text in codecs.iterdecode(self._unpacked(), self.encoding, MARK_INVALID):
+                yield text.encode(errors="surrogatepass")
+        except UnicodeError as error:  # "utf-16" without a BOM
+            option = self._layout.option("encoding")
+            raise UnreadableFile(f"The file is not {self.encoding}: {error}. Correct {option}.") from None
+
+    def _survey(self, chunks: Iterable[bytes]) -> int:
+        """Count the lines.  Text with invalid UTF-8 and no valid multi-byte character is windows-1252."""
+        invalid = other_script = False
+        count, last = 0, "\n"
+        for text in codecs.iterdecode(chunks, "utf-8", MARK_INVALID):
+            count, last = count + (text.count("\n") or text.count("\r")), text[-1]
+            if self.undecided and not text.isascii():
+                self.undecided = not VALID_NON_ASCII.search(text)
+                invalid |= INVALID in text
+                other_script |= INVALID * 4 in text  # Western words do not have four accents in a row
+        if self.undecided and invalid:
             if other_script:
-                raise UnreadableFile("The file is neither UTF-8 nor windows-1252. Save it as UTF-8, or set `encoding`.")
-            self.encoding = "windows-1252"
+                option = self._layout.option("encoding")
+                raise UnreadableFile(f"The file is neither UTF-8 nor windows-1252. Save it as UTF-8, or set {option}.")
+            self.encoding, self.undecided = "windows-1252", False
+        return count + (last not in "\r\n")
 
-    def lines(self) -> Iterator[tuple[int, str]]:
-        """(number, line with its line break).  Of a longer line than ROW_MAX, only ROW_MAX + 1 characters."""
-        with self._text() as stream:
-            number = 0
-            while line := stream.readline(ROW_MAX + 1):
-                number += 1
-                rest = line
-                while len(rest) > ROW_MAX and rest[-1] not in "\r\n":
-                    rest = stream.readline(ROW_MAX + 1)
-                yield number, line if len(line) > ROW_MAX else line.lstrip("\ufeff")  # joined files have several BOMs
+    def lines(self, limit: int, after: Mark | None = None) -> Iterator[Line]:
+        """The lines after a mark, each cut off beyond `limit` bytes.  Raises UnreadableFile."""
+        number, end, start, raws = self._resume(after, limit) if after else (0, 0, 0, _split(self._chunks(), limit))
+        for raw in raws:
+            number, end, start = number + 1, end + len(raw), checksum(raw, end, start)
+            text = "" if len(raw) > limit else raw.decode() if raw.isascii() else self._decode(raw)
+            yield Line(number, text.removeprefix("\ufeff") if number == 1 else text, raw, end, start)
+
+    def _decode(self, raw: bytes | bytearray) -> str:
+        if self.undecided:
+            valid = INVALID not in raw.decode("utf-8", MARK_INVALID)
+            self._survey(self._chunks() if self._stream.seekable and not valid else [bytes(raw)])
+        return raw.decode("utf-8" if self._recoded else self.encoding, MARK_INVALID)
+
+    def _resume(self, mark: Mark, limit: int) -> tuple[int, int, int, Iterator[bytes | bytearray]]:
+        """Check that the file is the one that `mark` came from.  Returns line number, offset, checksum and the rest."""
+        row, offset, start, crc = mark.end - mark.length, 0, 0, 0
+        chunks, part, rest = self._chunks(), b"", b""
+        while offset < mark.end:
+            if CHECKED_BYTES <= offset < row and self.plain and self._stream.seekable:
+                offset, chunks = row, self._stream.chunks(row)
+            if not (chunk := next(chunks, b"")):
+                break
+            part, rest = chunk[: mark.end - offset], chunk[mark.end - offset :]
+            start, crc = checksum(part, offset, start), zlib.crc32(part[max(0, row - offset) :], crc)
+            offset += len(part)
+        if offset < mark.end or crc != mark.crc or mark.start not in (None, start):
+            raise UnreadableFile(
+                f"The file is not the one whose first {mark.line:,} lines have been imported.",
+                hint=f"Pass the original file, or use another {self._layout.option('resume')} file to start again.",
+            )
+        raws = _split(chain([rest], chunks), limit)
+        if not part.endswith(b"\n") and (ending := next(raws, b"")):
+            if not ending.strip(b"\r\n"):
+                return mark.line, offset + len(ending), checksum(ending, offset, start), raws
+            if not part.endswith(b"\r"):
+                raise UnreadableFile(
+                    f"Line {mark.line:,} has grown since it was imported: an incomplete line was imported as complete.",
+                    hint="Correct the data that it wrote, and import the lines after it from a separate file.",
+                )
+            raws = chain([ending], raws)
+        return mark.line, offset, start, raws
 
     def problem(self, row: str) -> str:
         """Why the text of a row cannot be used, or an empty string."""
-        if len(row) > ROW_MAX:
-            return TOO_LONG
-        if INVALID in row:
-            return f"The row is not valid {self.encoding}. Save the file as UTF-8, or set `encoding`."
-        return "The row has a NUL character. The file may be damaged." if "\0" in row else ""
+        if (at := row.find(INVALID)) >= 0:
+            return (
+                f"Not {self.encoding.upper()}: byte {len(row[:at].encode())} of the row. "
+                f"Save the file as UTF-8, or set {self._layout.option('encoding')}."
+            )
+        if not self._layout.allow_nul and "\0" in row:
+            return "The row has a NUL character. The file may be damaged."
+        return ""
 
-    @contextmanager
-    def _bytes(self) -> Iterator[Any]:
-        self._file.seek(0)
-        try:
-            yield gzip.GzipFile(fileobj=self._file, mode="rb") if self._gzipped else self._file
-        except (EOFError, zlib.error, gzip.BadGzipFile):
-            raise UnreadableFile("The gzip file is incomplete or damaged. Copy it again.") from None
+    def notes(self) -> list[str]:
+        if self.encoding != "windows-1252":
+            return []
+        return [f"Read as windows-1252. If accents look wrong, set {self._layout.option('encoding')}."]
 
-    @contextmanager
-    def _text(self) -> Iterator[io.TextIOWrapper]:
-        with self._bytes() as raw:
-            stream = io.TextIOWrapper(raw, self.encoding, MARK_INVALID, newline="")
-            try:
-                yield stream
-            except UnicodeError as error:  # "utf-16" without a BOM
-                raise UnreadableFile(f"The file is not {self.encoding}: {error}. Correct `encoding`.") from None
-            finally:
-                if not stream.closed:
-                    stream.detach()  # or it would close the caller's file
+
+def checksum(data: bytes | bytearray, at: int, before: int = 0) -> int:
+    """Update the CRC-32 of a file's first CHECKED_BYTES.  `data` starts at offset `at`; `before` is the CRC so far."""
+    return zlib.crc32(memoryview(data)[: CHECKED_BYTES - at], before) if at < CHECKED_BYTES else before
+
+
+def mark_of(lines: Sequence[Line]) -> Mark:
+    """The mark of a row that consists of these lines."""
+    length = crc = 0
+    for line in lines:
+        length, crc = length + len(line.raw), zlib.crc32(line.raw, crc)
+    return Mark(line.number, line.end, length, crc, line.start)
 
 
 def printable(text: str) -> str:
     """The start of a bad row, fit to be stored and shown."""
     return text[:2000].rstrip("\r\n").replace(INVALID, "\ufffd").replace("\0", "\ufffd")
+
+
+def _split(chunks: Iterable[bytes], limit: int) -> Iterator[bytes | bytearray]:
+    """Split at LF, CR LF and CR.  Of a line longer than `limit`, only the start is held and yielded."""
+    held, skipping, carried = bytearray(), False, b""
+    for chunk in chunks:
+        chunk = carried + chunk
+        chunk, carried = (chunk[:-1], b"\r") if chunk.endswith(b"\r") else (chunk, b"")  # its LF may follow
+        for piece in chunk.splitlines(keepends=True):
+            ended = piece.endswith(BREAKS)
+            if skipping:
+                skipping = not ended
+            elif ended and not held:
+                yield piece
+            else:
+                held += piece
+                if ended or len(held) > limit:
+                    yield held
+                    held, skipping = bytearray(), not ended
+    held += carried
+    if held and not skipping:
+        yield held
 
 
 def _utf16_without_bom(head: bytes) -> str:

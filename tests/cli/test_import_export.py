@@ -26,25 +26,16 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 import crdtsync
-from crdtsync.cli.commands.import_ import OPEN_LINES_MAX
+from crdtsync.cli.commands.import_ import OPEN_LINES_MAX, lines_of
 from crdtsync.client.objects import Object
 from crdtsync.errors import FileInUse, FileThere, InvalidValue
-from crdtsync.files.dump import formats as rows
-from crdtsync.files.dump import importer
+from crdtsync.files import text as text_module
 from crdtsync.files.dump.checkpoint import ExportPosition, ImportPosition, exclusive_use, save
 from crdtsync.files.dump.export_file import partial_of, resume_export, write_export
-from crdtsync.files.dump.formats import (
-    Line,
-    Source,
-    Wide,
-    check_head,
-    from_cell,
-    from_ndjson,
-    to_cell,
-    to_csv,
-    to_ndjson,
-)
+from crdtsync.files.dump.formats import Line, from_cell, from_ndjson, to_cell, to_csv, to_ndjson
 from crdtsync.files.dump.importer import BATCH_BYTES, BATCH_OBJECTS, Importer, batches, pieces
+from crdtsync.files.dump.source import Options, Source
+from crdtsync.files.table import Mark
 from tests.cli.conftest import Run
 from tests.cli.running import PATIENCE, Process, command, environment
 
@@ -55,6 +46,8 @@ VALUES: list[Any] = [
     timedelta(days=-1, microseconds=1), {1, 2}, frozenset({3, (4,)}),
 ]  # fmt: skip
 KEYS = ["plain", 'quo"ted', '"begins', "com,ma", "new\nline", "\r", "é", "=cmd()", " space ", "12", "/", "\x01"]
+KEYS += ["007", "-1", "\ufeffmark", "_x0041_", "'=x"]
+VALUES += [*KEYS, "TRUE", "1/2", "\0", "@a", "\t=1", "[" * 5000]
 
 
 def fill(bucket: Any, nested: bool) -> None:
@@ -80,11 +73,15 @@ def fill(bucket: Any, nested: bool) -> None:
         product.map("more").map("and more").flag("deep").enable()
 
 
+def source_of(data: bytes, **options: Any) -> Source:
+    return Source(io.BytesIO(data), "f", Options(**options))
+
+
 def objects(bucket: Any) -> list[tuple[str, str, str]]:
     return [(item.key, item.type, repr(item.value)) for item in bucket.items()]
 
 
-@pytest.mark.parametrize("form", ["ndjson", "csv"])
+@pytest.mark.parametrize("form", ["ndjson", "csv", "tsv", "csv.gz", "xlsx", "parquet"])
 def test_export_and_import_round_trip_exactly(run: Run, served: Process, tmp_path: Path, form: str) -> None:
     source, copy = os.environ["CRDTSYNC_BUCKET"], os.environ["CRDTSYNC_BUCKET"] + "-copy"
     with crdtsync.connect(served.addresses["clients"]) as client:
@@ -95,7 +92,7 @@ def test_export_and_import_round_trip_exactly(run: Run, served: Process, tmp_pat
         assert run("import", str(first), "--bucket", copy).code == 0
         assert objects(client.bucket(copy)) == objects(client.bucket(source))
         assert run("export", "--to", str(second), "--bucket", copy).code == 0
-        assert second.read_bytes() == first.read_bytes()
+        assert second.read_bytes() == first.read_bytes() or form == "xlsx"  # a workbook records when it was saved
 
 
 def test_field_with_two_types_exports_both_and_imports_one(run: Run, tmp_path: Path) -> None:
@@ -209,7 +206,6 @@ def test_invalid_utf8_is_rejected(run: Run, tmp_path: Path) -> None:
         ("key,value\n", "no column type"),
         ("key,type,value\nk,flag\n", "line 2: The row has 2 cells; the first row has 3"),
         ('key,type,value\nk,lwwregister,"a" b\n', "line 2: Invalid CSV"),
-        ("key,type,value\rk,flag,true\r", "Lines must end in LF or CR LF"),
         ("key,type,value\nk,gcounter,x\n", "line 2: The value of a gcounter"),
         ("key,type,value\nk,mvregister,x\nk,mvregister,y\n", "Lines 2 and 3 set the same mvregister"),
     ],
@@ -226,12 +222,12 @@ def test_invalid_csv_is_rejected(run: Run, tmp_path: Path, text: str, message: s
         "key;type;value\nk;flag;TRUE\n;;\nl;lwwregister;1,5\n",
         "key\ttype\tvalue\nk\tflag\ttrue\nl\tlwwregister\t1,5\n",
         'key, type, value\nk, flag, FALSE\n  \nl, lwwregister, "1,5"\n',
+        ' Key,TYPE ,Value\rk,Flag,True\rl,lwwregister,"1,5"\r',
         '"key","a;b",type,value\nk,,flag,true\nl,,lwwregister,"1,5"\n',
     ],
 )
 def test_common_csv_dialects_are_accepted(text: str) -> None:
-    source = Source(io.BytesIO(text.encode()), "f")
-    first, second = [line.object for line in source.csv(source.head(), None)]
+    first, second = [line.object for line in source_of(text.encode()).lines()]
     assert (first.key, first.value) == ("k", "FALSE" not in text) and second == Object("l", (), "lwwregister", "1,5")
 
 
@@ -248,7 +244,6 @@ def test_key_column_imports_each_row_as_a_map(run: Run, tmp_path: Path) -> None:
     assert run("import", str(tmp_path / "products.csv"), "--key-column", "nope").code == 5
     (tmp_path / "products.tsv").write_text("sku\tprice\n\t1\n")
     assert "line 2: The row has no key" in run("import", str(tmp_path / "products.tsv"), *wide[2:]).err
-    assert run("import", "-", "--key-column", "sku").code == 2
 
 
 @pytest.mark.parametrize(
@@ -387,28 +382,18 @@ class UnseekableFile(io.BytesIO):
 def test_resume_checks_the_start_and_end_of_the_imported_data(
     monkeypatch: pytest.MonkeyPatch, checked: int, kind: type[io.BytesIO]
 ) -> None:
-    for module in (importer, rows):
-        monkeypatch.setattr(module, "CHECKED_BYTES", checked)
+    monkeypatch.setattr(text_module, "CHECKED_BYTES", checked)
+    monkeypatch.setattr("crdtsync.files.stream.CHUNK", 7)
     head, row = b"key,type,value\n", b"k,gcounter,1\n"
     text = head + 5 * row
-
-    def again(data: bytes) -> tuple[int, int]:
-        file = kind(data)
-        source = Source(file, "f")
-        source.head()
-        found = importer.skip(file, position, source.end, source.start)
-        assert file.tell() == position.end
-        return found
-
-    source = Source(io.BytesIO(text), "f")
-    for line in source.csv(source.head(), None):
-        done = {"line": line.number, "end": line.end, "length": line.length, "crc": line.crc, "start": line.start}
-        position = ImportPosition(id="i", node="n", bucket="b", batch_objects=1, batch_bytes=1, **done)
-        assert again(text) == (line.end, line.start)
-        for at in range(len(head), len(text)):
-            seen = at < min(checked, line.end) or line.end - line.length <= at < line.end
-            with pytest.raises(InvalidValue) if seen else nullcontext():
-                again(text[:at] + b"x" + text[at + 1 :])
+    lines = list(source_of(text).lines())
+    for done, line in enumerate(lines, 1):
+        mark = Mark(*line[1:])
+        assert list(Source(kind(text), "f", Options()).lines(mark)) == lines[done:]
+        for at in range(len(head), line.end):
+            seen = at < checked or at >= line.end - line.length
+            with pytest.raises(InvalidValue, match="not the one") if seen else nullcontext():
+                list(Source(kind(text[:at] + b"x" + text[at + 1 :]), "f", Options()).lines(mark))
 
 
 def test_concurrent_runs_cannot_share_a_position_file(run: Run, tmp_path: Path) -> None:
@@ -633,21 +618,10 @@ def test_unterminated_object_is_rejected_without_buffering_it(run: Run, tmp_path
     assert run("keys").out in ("a\n", "")  # as with any invalid line
     assert run("import", str(file), "--line-bytes-max", "0").code == 2
     assert run("import", str(file), "--dry-run", "--line-bytes-max", "1000").code == 5
-    read = ReadSizeRecorder(file.read_bytes())
-    source = Source(read, "f", line_bytes_max=1000)
-    with pytest.raises(InvalidValue, match="line_bytes_max"):
-        list(source.csv(source.head(), None) if head else source.ndjson())
-    assert read.largest <= 1001
-
-
-class ReadSizeRecorder(io.BytesIO):
-    """A file that records the largest size passed to `readline`."""
-
-    largest = 0
-
-    def readline(self, size: int | None = -1, /) -> bytes:
-        self.largest = max(self.largest, 2**62 if size is None or size < 0 else size)
-        return super().readline(size)
+    endless_pipe = UnseekableFile((head + good + endless * 5000).encode())
+    with pytest.raises(InvalidValue, match="larger than 1,000 bytes"):
+        list(Source(endless_pipe, "f", Options(row_max=1000, line_max=1000)).lines())
+    assert endless_pipe.tell() <= 2 * 2**20 < len(endless_pipe.getvalue())
 
 
 # ---- unit tests
@@ -678,8 +652,7 @@ def test_batch_boundaries_do_not_depend_on_the_resume_point(sizes: Any, objects:
 def test_a_cell_may_be_as_large_as_a_value() -> None:
     for value in ("x" * 2**20, b"\0" * 2**20):
         text = to_csv(Object("k", (), "lwwregister", value))
-        source = Source(io.BytesIO(b"key,field,type,value\r\n" + text.encode()), "f")
-        (line,) = source.csv(source.head(), None)
+        (line,) = source_of(b"key,field,type,value\r\n" + text.encode()).lines()
         assert line.object.value == value
 
 
@@ -709,9 +682,9 @@ def test_import_interrupted_at_any_line_applies_nothing_twice() -> None:
             saved = [ImportPosition(id="i", node=node.name, bucket="default", batch_objects=2, batch_bytes=2**20)]
 
             def go(node: Any = node, saved: Any = saved) -> None:
-                source = Source(io.BytesIO(text[saved[-1].end :]), "f", saved[-1].line, saved[-1].end)
+                lines = lines_of(source_of(text), saved[-1])
                 keep = lambda position: saved.append(replace(position))  # noqa: E731
-                Importer(node, replace(saved[-1]), keep, lambda *_: None).run(source.ndjson())
+                Importer(node, replace(saved[-1]), keep, lambda *_: None).run(lines)
 
             before = sys.gettrace()
             sys.settrace(InterruptTracer(number))
@@ -733,8 +706,7 @@ def test_lines_appended_after_an_unconfirmed_batch_are_imported() -> None:
         with crdtsync.open(None) as node:
             saved = [ImportPosition(id="i", node=node.name, bucket="default", batch_objects=5, batch_bytes=2**20)]
             for end in (first, last):
-                start = saved[-1].end
-                lines = Source(io.BytesIO(text[start:end]), "f", saved[-1].line, start).ndjson()
+                lines = lines_of(source_of(text[:end]), saved[-1])
                 Importer(node, saved[-1], lambda position: saved.append(replace(position)), lambda *_: None).run(lines)  # noqa: B023
                 if end == first:
                     saved.pop()  # simulates a kill after the last batch was written but before its position was saved
@@ -752,10 +724,7 @@ def test_large_set_is_written_in_chunks() -> None:
 def test_lines_record_their_number_and_end_offset() -> None:
     one = Object("a", (), "lwwregister", "x\r\ny")
     raw = ("key,field,type,value\r\n" + to_csv(one) + to_csv(one)).encode()
-    source = Source(io.BytesIO(raw), "f")
-    lines = list(source.csv(source.head(), None))
+    lines = list(source_of(raw).lines())
     assert [line.object for line in lines] == [one, one]
     assert [(line.number, line.end) for line in lines] == [(3, (len(raw) + 22) // 2), (5, len(raw))]
     assert from_ndjson(to_ndjson(one)) == one
-    with pytest.raises(InvalidValue, match="no column sku"):
-        check_head(["key"], Wide("sku", "", False))

@@ -7,11 +7,11 @@ from datetime import UTC, datetime
 from decimal import Decimal
 
 import pyarrow as pa
-import pyarrow.parquet as pq
 import pytest
 
 from crdtsync.files import Layout, UnreadableFile, open_table
-from crdtsync.files.text import ROW_MAX
+from crdtsync.files.table import ROW_MAX
+from tests.files.samples import SHOPIFY, parquet, workbook
 
 CLEAN = 'sku,name,list_price\n007,Café,1.10\nB-2,"Bolt; 5"", long",\n'
 EXPECTED = [
@@ -29,12 +29,6 @@ def table(content, name="a.csv", **layout):
 def outcome(content, name="a.csv", **layout):
     """(number, key or error) of each row."""
     return [(row.number, row.error or row.data["sku"]) for row in table(content, name, **layout).rows()]
-
-
-def parquet(columns, **options):
-    out = io.BytesIO()
-    pq.write_table(pa.table(columns), out, **options)
-    return out.getvalue()
 
 
 def delimited(mark):
@@ -58,6 +52,11 @@ SAVED = {
     "header spelling": CLEAN.replace("sku,name,list_price", " SKU,Name ,List Price"),
     "empty columns": CLEAN.replace("\n", ",,\n"),
     "index column": ",sku,name,list_price\n" + "".join(f"0,{line}\n" for line in CLEAN.splitlines()[1:]),
+    "code fence": f"```csv\n{CLEAN}```\n",
+    "totals": CLEAN + "Total,,1.10\n",
+    "workbook": workbook(
+        {"A2": "000", "C2": "#,##0.00"}, A=[["SKU", "name", "List Price"], [7, "Café ", 1.1], ["B-2", 'Bolt; 5", long']]
+    ),
     "joined files": CLEAN.replace("B-2", "\ufeffsku,name,list_price\nB-2"),
 }
 
@@ -83,13 +82,13 @@ def test_an_exact_name_wins_over_a_similar_one():
 @pytest.mark.parametrize(
     ("bad", "message"),
     [
-        (b"B", "has 2 cells, but the row has 1"),
+        (b"B", "The row has 1 cell; the first row has 2"),
         (b"B,x,y", "Quote cells"),
         (b'B,"open', "quote is not closed"),
         (b'B,"x"y', "quote is not closed"),
-        (b"B,\xff", "not valid utf-8"),
+        (b"B,\xff", "Not UTF-8: byte 2"),
         (b"B,\0\0", "NUL"),
-        pytest.param(b"," * (3 * ROW_MAX), "more than 1,048,576 characters", id="long"),
+        pytest.param(b"," * (3 * ROW_MAX), "larger than 1,048,576 bytes", id="long"),
     ],
 )
 def test_a_bad_row_costs_only_itself(bad, message):
@@ -131,7 +130,9 @@ def test_another_script_needs_its_encoding():
         ("a.csv.gz", gzip.compress(CLEAN.encode() * 99)[:-9], "incomplete or damaged"),
         ("a.parquet", parquet({"sku": ["A"]})[:-9], "incomplete or damaged"),
         ("a.parquet", parquet({"id": ["A"]}), "no column 'sku'"),
-        ("a.xlsx", b"PK\x03\x04", "Save the table as CSV"),
+        ("a.xlsx", b"PK\x03\x04", "incomplete or damaged"),
+        ("a.xls", b"\xd0\xcf\x11\xe0", "Save it as xlsx"),
+        ("a.xlsx", workbook(A=[["sku", "name"], ["A", "=1+1"]]), "cell B2 has no stored result"),
         ("a.db", b"SQLite format 3\0", "not text"),
         ("a.json", b'[{"sku": "A"}]', "jq -c"),
         ("a.json", b'{\n  "sku": "A"\n}', "jq -c"),
@@ -173,3 +174,28 @@ def test_parquet_keeps_types():
 def test_a_parquet_row_that_python_cannot_hold_costs_only_itself():
     rows = outcome(parquet({"sku": ["A", "B", "C"], "day": pa.array([0, 2**30, 0], pa.date32())}))
     assert rows == [(1, "A"), (2, "The row has invalid text, or a date outside the years 1 to 9999."), (3, "C")]
+
+
+def test_a_row_named_total_is_kept_unless_it_ends_the_table():
+    assert outcome("sku,name,list_price\nTotal,,1\nTOTAL,Oil,\n") == [(2, "Total"), (3, "TOTAL")]
+    assert outcome("name,sku,list_price\nTotal,12,\n") == [(2, "12")]
+
+
+@pytest.mark.parametrize(
+    "header", ["", "URL handle,Title,Option1 name,Option1 value,SKU,Price,Product image URL,Image position"]
+)
+def test_a_shopify_export_has_a_row_for_each_product_or_variant(header):
+    header = header or SHOPIFY.partition("\n")[0]
+    handle, _, _, option, sku, price, image, position = header.split(",")
+
+    def rows(key):
+        text = header + SHOPIFY[SHOPIFY.index("\n") :]
+        return [row.data for row in table(text, columns=[key], required=[key]).rows()]
+
+    shirt, mug = rows(handle)
+    assert shirt["variants"] == [{option: "S", sku: "001", price: "10.00"}, {option: "M", sku: "002", price: "12.00"}]
+    assert shirt["images"] == [{image: "front.jpg", position: "1"}, {image: "back.jpg", position: "2"}]
+    assert (shirt["Title"], shirt[price], mug[price]) == ("Shirt", None, "5.00")
+    assert [(row[sku], row["Title"], row[price]) for row in rows(sku)] == [
+        ("001", "Shirt", "10.00"), ("002", "Shirt", "12.00"), ("M-1", "Mug", "5.00"),
+    ]  # fmt: skip

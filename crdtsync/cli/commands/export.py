@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import sys
 from contextlib import ExitStack
 from pathlib import Path
@@ -14,14 +15,21 @@ from crdtsync.cli.options import FilePath, Remote, after_option, bucket_option, 
 from crdtsync.cli.output import say
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from crdtsync.client.objects import Object
     from crdtsync.files.dump.checkpoint import ExportPosition
+
+FORMATS = ("ndjson", "csv", "tsv", "xlsx", "parquet")
+BINARY = ("xlsx", "parquet")
+UNSUPPORTED = ("xls", "xlsm", "xlsb", "ods")
 
 
 class FileFormat(click.Choice):  # type: ignore[type-arg]  # older releases of click are not generic here
     """The file format. Its error mentions --to, because in many other tools `-o` names the output file."""
 
     def __init__(self) -> None:
-        super().__init__(("ndjson", "csv"))
+        super().__init__(FORMATS)
 
     def get_invalid_choice_message(self, value: Any, ctx: click.Context | None) -> str:
         return f"{super().get_invalid_choice_message(value, ctx)} To name the output file, use --to FILE."
@@ -32,7 +40,10 @@ class FileFormat(click.Choice):  # type: ignore[type-arg]  # older releases of c
 @click.option("--to", type=click.Path(dir_okay=False, allow_dash=True, path_type=Path), default="-", metavar="FILE",
               help="Output file. It must not exist yet.  [default: standard output]")  # fmt: skip
 @click.option("--format", "--output", "-o", "form", type=FileFormat(),
-              help="File format.  [default: csv if FILE ends in .csv, otherwise ndjson]")  # fmt: skip
+              help="File format.  [default: that of FILE's extension, otherwise ndjson]")  # fmt: skip
+@click.option("--key-column", metavar="NAME",
+              help="Write each map as one row: column NAME is the key, the other columns are fields.")  # fmt: skip
+@click.option("--key-prefix", metavar="TEXT", default="", help="Remove this prefix from the keys in --key-column.")
 @click.option("--resume", type=FilePath(), metavar="POSITION",
               help="Save progress in this file, and resume from it if it exists.")  # fmt: skip
 @click.option("--force", is_flag=True, help="Overwrite FILE if it exists.")
@@ -40,14 +51,15 @@ class FileFormat(click.Choice):  # type: ignore[type-arg]  # older releases of c
 @after_option
 @connection_options
 def command(
-    remote: Remote, prefix: str, to: Path, form: str | None, resume: Path | None, force: bool, bucket: str,
-    after: str | None,
+    remote: Remote, prefix: str, to: Path, form: str | None, key_column: str | None, key_prefix: str,
+    resume: Path | None, force: bool, bucket: str, after: str | None,
 ) -> None:  # fmt: skip
-    """Export objects to an NDJSON or CSV file.
+    """Export objects to an NDJSON, CSV, xlsx or Parquet file.
 
     Writes the objects whose key starts with PREFIX, in key order, one per line. A map is written field by field. NDJSON
-    preserves every type and value exactly; CSV cannot represent nested maps. Each object is read consistently, but
-    writes made during the export may or may not be included. docs/reference/data-format.md describes both formats.
+    preserves every type and value exactly; the others cannot represent nested maps. Each object is read consistently,
+    but writes made during the export may or may not be included. A FILE that ends in .gz is compressed.
+    docs/reference/data-format.md describes the formats.
 
     FILE appears only when the export is complete; until then the output is in a temporary file next to it. With
     --resume that file is FILE.partial, and rerunning an interrupted export with the same arguments continues it.
@@ -55,12 +67,17 @@ def command(
     from crdtsync.cli.progress import Progress
     from crdtsync.files.dump.checkpoint import ExportPosition, exclusive_use, load, save
     from crdtsync.files.dump.export_file import is_stream, partial_of, resume_export, write_export
-    from crdtsync.files.dump.exporter import export
+    from crdtsync.files.dump.exporter import all_objects, export
 
     streaming = str(to) == "-" or (force and is_stream(to))
     if resume is not None and streaming:
         raise click.UsageError("--resume needs --to FILE.")
-    kind = form or ("csv" if to.suffix.lower() == ".csv" else "ndjson")
+    kind, prefix = format_of(to, form), prefix or key_prefix
+    at_once = key_column is not None or kind.startswith(BINARY)
+    if resume is not None and at_once:
+        raise click.UsageError("--resume needs NDJSON or CSV, without --key-column.")
+    if key_prefix and key_column is None:
+        raise click.UsageError("--key-prefix needs --key-column.")
     with ExitStack() as stack:
         if resume is not None:
             stack.enter_context(exclusive_use(resume))
@@ -76,7 +93,9 @@ def command(
         save_position = None if resume is None else (lambda at: save(resume, at))
 
         def write(file: BinaryIO) -> None:
-            if beside := export(within, file, position, save_position, progress.update):
+            if at_once:
+                write_table(file, kind, all_objects(within, prefix, progress.update), key_column, key_prefix)
+            elif beside := export(within, file, position, save_position, progress.update):
                 say(f'Objects marked "beside" (their field also holds another type; import skips them): {beside:,}.')
 
         if str(to) == "-":
@@ -90,6 +109,36 @@ def command(
             resume_export(to, force, position, saved is not None, save_position, write)
         if resume is not None:
             resume.unlink(missing_ok=True)
+
+
+def format_of(to: Path, form: str | None) -> str:
+    """Return the format, followed by ".gz" if the file is to be compressed."""
+    name = to.name.lower()
+    extension = Path(name.removesuffix(".gz")).suffix[1:]
+    if form is None and extension in UNSUPPORTED:
+        raise click.UsageError(f"Cannot write .{extension} files. Use .xlsx or .csv, or pass --format.")
+    kind = form or (extension if extension in FORMATS else "ndjson")
+    if name.endswith(".gz") and kind in BINARY:
+        raise click.UsageError(f"{kind} is already compressed. Remove .gz from the name.")
+    return f"{kind}.gz" if name.endswith(".gz") else kind
+
+
+def write_table(file: BinaryIO, kind: str, objects: Iterable[Object], key_column: str | None, key_prefix: str) -> None:
+    """Write an export that cannot be resumed, and say how to import it again."""
+    from crdtsync.files.dump.exporter import packed
+    from crdtsync.files.dump.table_export import WideExport, write_objects
+
+    if key_column is None:
+        write_objects(file, kind, objects)
+        return
+    table, plain = WideExport(key_column, key_prefix), kind.removesuffix(".gz")
+    with packed(file, kind) as out:
+        table.write(out, plain, objects)
+    if table.deadlines:
+        say(f"Deadlines left out, because a table with one row per key cannot hold them: {table.deadlines:,}.")
+    if types := table.types(plain):
+        flags = " ".join(f"--type {shlex.quote(f'{name}={each}')}" for name, each in types.items())
+        say(f"To import it with the same types, pass: {flags}")
 
 
 def check(position: ExportPosition, wanted: tuple[str, str, str], to: Path, may_exist: bool) -> None:

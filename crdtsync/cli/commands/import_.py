@@ -2,55 +2,99 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO, NamedTuple
+from typing import TYPE_CHECKING, Any, BinaryIO
 from uuid import uuid4
 
 import click
 
 from crdtsync.cli.options import FilePath, Integer, Remote, bucket_option, connection_options
 from crdtsync.cli.output import say
-from crdtsync.errors import CrdtsyncError, InvalidValue
+from crdtsync.errors import CrdtsyncError, InvalidValue, Misuse
 
 if TYPE_CHECKING:
     from crdtsync.files.dump.checkpoint import ImportPosition
-    from crdtsync.files.dump.formats import Line, PartialRow, Wide
+    from crdtsync.files.dump.formats import Line
+    from crdtsync.files.dump.source import Options, Source
+    from crdtsync.files.table import PartialRow
 
-FORMATS = ("ndjson", "csv")
+FORMATS = ("ndjson", "csv", "tsv", "xlsx", "parquet")
 OPEN_LINES_MAX = 1000  # an unclosed quote at the end of a growing file that spans more lines is taken for a stray one
+
+
+def parse_types(ctx: click.Context, param: click.Parameter, given: tuple[str, ...]) -> dict[str, str]:
+    from crdtsync.files.dump.columns import ALIASES, COLUMN_TYPES
+
+    types = {}
+    for each in given:
+        column, _, kind = each.rpartition("=")
+        types[column] = ALIASES.get(kind, kind)
+        if not column or types[column] not in COLUMN_TYPES:
+            raise click.BadParameter(f"{each!r} is not COLUMN=TYPE. The types are {', '.join(COLUMN_TYPES)}.")
+    return types
+
+
+def parse_encoding(ctx: click.Context, param: click.Parameter, name: str) -> str:
+    try:
+        "".encode(name or "utf-8")
+    except (LookupError, UnicodeError):
+        raise click.BadParameter(f"{name!r} is unknown. Use a name such as windows-1251.") from None
+    return name
+
+
+def parse_delimiter(ctx: click.Context, param: click.Parameter, text: str) -> str:
+    mark = "\t" if text in ("tab", "\\t") else text
+    if len(mark) > 1 or mark in ('"', "\r", "\n", " "):
+        raise click.BadParameter("Use one character other than a quote or a space, or the word tab.")
+    return mark
 
 
 @click.command("import")
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True, path_type=Path), metavar="FILE")
-@click.option("--format", "form", type=click.Choice(FORMATS),
-              help="File format.  [default: csv if FILE ends in .csv or .tsv, otherwise ndjson]")  # fmt: skip
+@click.option("--format", type=click.Choice(FORMATS), help="File format.  [default: detected]")
+@click.option("--key-column", metavar="NAME",
+              help="Import each row as a map: column NAME is the key, the other columns are fields.")  # fmt: skip
+@click.option("--key-prefix", default="", metavar="TEXT", help="Prefix for the keys from --key-column.")
+@click.option("--type", "types", multiple=True, metavar="COLUMN=TYPE", callback=parse_types,
+              help="The type of a column: text, integer, float, decimal, boolean, date, datetime, list, json, "
+              "pncounter, gcounter, flag, orset or gset. Repeatable.")  # fmt: skip
+@click.option("--json", "as_json", is_flag=True, help="With --key-column, parse cells that are valid JSON.")
+@click.option("--duplicates", type=click.Choice(("error", "first", "last", "merge")), default="error",
+              help="For rows with the same key: stop, use one of them, or apply all in order.")  # fmt: skip
+@click.option("--skip-keyless", is_flag=True, help="Skip rows whose --key-column is empty.")
+@click.option("--encoding", default="", metavar="NAME", callback=parse_encoding,
+              help="Text encoding.  [default: UTF-8, UTF-16, UTF-32 or windows-1252, detected]")  # fmt: skip
+@click.option("--delimiter", default="", metavar="CHARACTER", callback=parse_delimiter,
+              help="What separates the cells of CSV.  [default: detected]")  # fmt: skip
+@click.option("--sheet", default="", metavar="NAME", help="The sheet of a workbook.  [default: the one that fits]")
+@click.option("--decimal-mark", type=click.Choice((".", ",")), help="Settles numbers such as 1,200.")
+@click.option("--date-order", type=click.Choice(("dmy", "mdy")), help="Settles dates such as 01/02/2026.")
 @click.option("--resume", type=FilePath(), metavar="POSITION",
               help="Save progress in this file, and resume from it if it exists.")  # fmt: skip
 @click.option("--growing/--finished", default=None,
               help="Whether FILE is still being written. If so, an unterminated last row is left for the next run.",
               )  # fmt: skip
-@click.option("--key-column", metavar="NAME",
-              help="Import each CSV row as a map: column NAME is the key, the other columns are fields.")  # fmt: skip
-@click.option("--key-prefix", default="", metavar="TEXT", help="Prefix for the keys from --key-column.")
-@click.option("--json", "as_json", is_flag=True, help="With --key-column, parse cells that are valid JSON.")
 @click.option("--line-bytes-max", type=Integer(1, 2**32), metavar="BYTES", show_default=False,
-              help="Maximum size of one object in FILE.  [default: 268435456]")  # fmt: skip
+              help="Maximum size of one row in FILE.  [default: 32 MiB, or 256 MiB for a set in NDJSON]")  # fmt: skip
 @click.option("--dry-run", is_flag=True, help="Validate the entire file and write nothing.")
 @bucket_option
 @connection_options
 def command(
-    remote: Remote, file: Path, form: str | None, resume: Path | None, growing: bool | None, key_column: str | None,
-    key_prefix: str, as_json: bool, line_bytes_max: int | None, dry_run: bool, bucket: str,
+    remote: Remote, file: Path, resume: Path | None, growing: bool | None, line_bytes_max: int | None, dry_run: bool,
+    bucket: str, **reading: Any,
 ) -> None:  # fmt: skip
-    """Import objects from an NDJSON or CSV file.
+    """Import objects from an NDJSON, CSV, xlsx or Parquet file.
 
-    FILE has the format that `crdtsync export` writes; - reads standard input. Counters are incremented by the values in
-    the file, elements are added to sets, registers and flags are set, and ledgers get the movements that they lack.
-    Other data is unchanged. docs/reference/data-format.md describes both formats.
+    FILE has the layout that `crdtsync export` writes or, with --key-column, is any table with one row per key. It may
+    be gzipped; - reads standard input. Counters are incremented by the values in the file, elements are added to sets,
+    registers and flags are set, and ledgers get the movements that they lack. Other data is unchanged.
+    docs/guide/import-export.md has examples.
 
     With --resume, rerunning an interrupted import with the same arguments continues exactly where it stopped: no line
     is skipped or applied twice. Every run must use the same node. Lines appended to FILE in the meantime are imported
@@ -58,32 +102,39 @@ def command(
     an error unless you pass --growing.
     """
     from crdtsync.files.dump.checkpoint import exclusive_use
-    from crdtsync.files.dump.formats import LINE_BYTES_MAX, Wide
+    from crdtsync.files.dump.importer import check
+    from crdtsync.files.dump.source import Options, open_source
 
-    kind = form or ("csv" if file.suffix.lower() in (".csv", ".tsv") else "ndjson")
-    if key_column is not None and kind != "csv":
-        raise click.UsageError("--key-column only applies to CSV.")
-    wide = None if key_column is None else Wide(key_column, key_prefix, as_json)
-    left: list[PartialRow] = []
-    skipped: list[int] = []
-    hold_back = growing or (growing is None and resume is not None)
-    limit = line_bytes_max or LINE_BYTES_MAX
-    input_file = InputFile(file, kind, wide, limit, skipped.append, left.append if hold_back else None)
+    hold_back = growing or (growing is None and resume is not None and reading["duplicates"] != "last")
+    options = Options(**{name: value for name, value in reading.items() if value is not None}, hold_back=hold_back)
+    if line_bytes_max:
+        options = replace(options, row_max=line_bytes_max, line_max=line_bytes_max)
+    if options.key_column is None and (options.types or options.skip_keyless or options.duplicates != "error"):
+        raise click.UsageError("--type, --duplicates and --skip-keyless need --key-column.")
     with ExitStack() as stack:
         stack.enter_context(errors_with_file_name(file))
-        source = sys.stdin.buffer if str(file) == "-" else stack.enter_context(file.open("rb"))
+        stream = sys.stdin.buffer if str(file) == "-" else stack.enter_context(file.open("rb"))
+        if options.duplicates == "last" and not stream.seekable():
+            raise click.UsageError("--duplicates last reads FILE twice, so it cannot be a pipe.")
+        if resume is not None and not dry_run:
+            stack.enter_context(exclusive_use(resume))
+        source = stack.enter_context(open_source(stream, str(file), options))
+        if not source.appendable and (growing or (resume is not None and not stream.seekable())):
+            raise click.UsageError(
+                "xlsx, Parquet, a Shopify export and --duplicates last need the complete file. They do not work with "
+                "--growing, or with --resume from a pipe."
+            )
         if dry_run:
-            from crdtsync.files.dump.importer import check
-
-            count = check(input_file.lines(source))
-            say(f"{count:,} objects are valid; nothing was written.")
+            source.check()
+            say(f"{check(lines_of(source)):,} objects are valid; nothing was written.")
         else:
-            if resume is not None:
-                stack.enter_context(exclusive_use(resume))
-            run_import(remote, source, input_file, resume, bucket)
-        if skipped:
-            say(f"Skipped because their field holds another type: {len(skipped):,}, the first on line {skipped[0]:,}.")
-        for row in left:
+            run_import(remote, stream, source, resume, bucket, reading_of(stream, source, options) if resume else "")
+        for line in (
+            *source.summary.lines(source.table.unit, "valid" if dry_run else "written"),
+            *source.table.notes(),
+        ):
+            say(line)
+        for row in source.summary.partial:
             report_partial_row(file, row, growing)
 
 
@@ -119,7 +170,9 @@ def errors_with_file_name(file: Path) -> Iterator[None]:
         raise
 
 
-def run_import(remote: Remote, source: BinaryIO, input_file: InputFile, resume: Path | None, bucket: str) -> None:
+def run_import(
+    remote: Remote, stream: BinaryIO, source: Source, resume: Path | None, bucket: str, reading: str
+) -> None:  # fmt: skip
     """Import `source`, starting at the saved position if there is one."""
     from crdtsync.cli.progress import Progress
     from crdtsync.client.sync.connection import connection_of
@@ -127,65 +180,59 @@ def run_import(remote: Remote, source: BinaryIO, input_file: InputFile, resume: 
     from crdtsync.files.dump.importer import Importer
 
     with remote.one_client() as client:
-        position = start_position(resume, client.name, bucket, connection_of(client).batch_bytes_max)
+        position = start_position(resume, client.name, bucket, connection_of(client).batch_bytes_max, reading)
+        source.check(position.mark)
         if resume is not None:
             save(resume, position)
             if position.line:
-                say(f"Resuming after line {position.line:,}, as recorded in {resume}.")
-        total = os.fstat(source.fileno()).st_size if source.seekable() else None
+                say(f"Resuming after {source.table.unit} {position.line:,}, as recorded in {resume}.")
+        total = os.fstat(stream.fileno()).st_size if stream.seekable() and source.table.plain else None
         with Progress("Importing", "Imported", total, position.end) as progress:
             save_position = (lambda at: save(resume, at)) if resume is not None else (lambda at: None)
-            importer = Importer(client, position, save_position, progress.update)
-            importer.run(input_file.lines(source, position))
+            Importer(client, position, save_position, progress.update).run(lines_of(source, position))
 
 
-def start_position(resume: Path | None, node: str, bucket: str, batch_bytes_max: int) -> ImportPosition:
+def reading_of(stream: BinaryIO, source: Source, options: Options) -> str:
+    """A digest of what decides which objects a batch holds. A batch that was resent with others would lose them."""
+    if options.key_column is None and source.appendable:
+        return ""
+    policy = options.duplicates if options.duplicates in ("last", "merge") else ""
+    digest = hashlib.sha256(repr((options.key_column, sorted(options.types), options.sheet, policy)).encode())
+    if not source.appendable:
+        stream.seek(0)
+        while block := stream.read(2**20):
+            digest.update(block)
+    return digest.hexdigest()[:32]
+
+
+def start_position(resume: Path | None, node: str, bucket: str, batch_bytes_max: int, reading: str) -> ImportPosition:
     """Return the saved position or a new one. Raises InvalidValue, or Misuse if it belongs to another import."""
-    from crdtsync.errors import Misuse
     from crdtsync.files.dump.checkpoint import ImportPosition, load
     from crdtsync.files.dump.importer import BATCH_BYTES, BATCH_OBJECTS
 
-    position = load(resume, ImportPosition) if resume is not None else None
+    position, new_id = load(resume, ImportPosition) if resume is not None else None, f"import-{uuid4().hex}"
     if position is None:
-        bounds = {"batch_objects": BATCH_OBJECTS, "batch_bytes": min(BATCH_BYTES, batch_bytes_max // 4)}
-        return ImportPosition(id=f"import-{uuid4().hex}", node=node, bucket=bucket, **bounds)
+        batch_bytes = min(BATCH_BYTES, batch_bytes_max // 4)
+        return ImportPosition(new_id, node, bucket, BATCH_OBJECTS, batch_bytes, reading=reading)
     if (position.node, position.bucket) != (node, bucket):
         raise Misuse(
             f"{resume} belongs to an import into bucket {position.bucket} of node {position.node}, "
             f"not bucket {bucket} of {node}.",
             hint="Only the original node knows which batches it has applied. Select it with --node.",
         )
+    if reading and not position.reading:  # from release 0.1.0, whose tables had only registers: a repeat is harmless
+        position.id, position.ahead, position.reading = new_id, 0, reading
+    if position.reading != reading:
+        raise InvalidValue(
+            f"{resume} belongs to an import of another file, or with other options.",
+            hint="Pass the original file and options, or use another --resume file to start again.",
+        )
     return position
 
 
-class InputFile(NamedTuple):
-    """The file to import and the options for parsing it."""
+def lines_of(source: Source, position: ImportPosition | None = None) -> Iterator[Line]:
+    """Return the objects after `position`. Raises InvalidValue."""
+    from crdtsync.files.dump.importer import reject_misplaced_deadlines, reject_repeated_mvregister
 
-    file: Path
-    kind: str
-    wide: Wide | None
-    line_bytes_max: int
-    skipped: Callable[[int], None]  # called with the line number of each object that is marked "beside"
-    left: Callable[[PartialRow], None] | None  # called with a last row that may be incomplete
-
-    def lines(self, source: BinaryIO, position: ImportPosition | None = None) -> Iterator[Line]:
-        """Return the file's objects after `position`. Raises InvalidValue."""
-        from crdtsync.files.dump.formats import Source, check_head
-        from crdtsync.files.dump.importer import (
-            reject_misplaced_deadlines,
-            reject_repeated_mvregister,
-            skip,
-            skip_type_conflicts,
-        )
-
-        lines = Source(source, str(self.file), line_bytes_max=self.line_bytes_max, left=self.left)
-        head: list[str] = []
-        if self.kind == "csv":
-            head = lines.head()
-            if head:
-                check_head(head, self.wide)
-        if position is not None and position.end:
-            lines.resume_at(position.line, *skip(source, position, lines.end, lines.start))
-        found = lines.csv(head, self.wide) if self.kind == "csv" else lines.ndjson()
-        found = reject_misplaced_deadlines(found, resumed=position is not None and position.end > 0)
-        return reject_repeated_mvregister(skip_type_conflicts(found, self.skipped))
+    after = position.mark if position else None
+    return reject_repeated_mvregister(reject_misplaced_deadlines(source.lines(after), resumed=after is not None))

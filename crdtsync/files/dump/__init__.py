@@ -1,6 +1,7 @@
-"""Import and export of objects as NDJSON or CSV, as specified in docs/reference/data-format.md.
+"""Import and export of objects, as specified in docs/reference/data-format.md.
 
-`formats` encodes and parses lines. `exporter` writes them, using `contents` to read objects and `export_file` to create
-the file atomically. `importer` applies them in idempotent batches. `checkpoint` stores the position from which an
-interrupted run resumes.
+`formats` encodes and decodes objects. `exporter` writes them line by line and `table_export` in one piece, using
+`contents` to read objects and `export_file` to create the file atomically. `source` gets objects from the rows that
+`crdtsync.files` reads, with `columns` for their types, and `importer` applies them in idempotent batches. `checkpoint`
+stores the position from which an interrupted run resumes.
 """

@@ -12,6 +12,7 @@ from typing import TypeVar
 import msgspec
 
 from crdtsync.errors import FileInUse, InvalidValue
+from crdtsync.files.table import Mark
 from crdtsync.storage.util.atomic_file import check_folder
 
 P = TypeVar("P", bound=msgspec.Struct)
@@ -32,6 +33,12 @@ class ImportPosition(msgspec.Struct, forbid_unknown_fields=True):
     crc: int = 0  # CRC-32 of that row, to recognize the file
     start: int | None = None  # `checksum` of the completed part; None in files from older versions
     ahead: int = 0  # end offset of a final, short batch that may already have been written
+    reading: str = ""  # a digest of what else decides the batches of a table; see `import_.reading_of`
+
+    @property
+    def mark(self) -> Mark | None:
+        """The last completed row."""
+        return Mark(self.line, self.end, self.length, self.crc, self.start) if self.end else None
 
 
 class ExportPosition(msgspec.Struct, forbid_unknown_fields=True):

@@ -9,18 +9,17 @@ from __future__ import annotations
 
 import contextlib
 import time
-import zlib
 from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING, Any, BinaryIO
+from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
 from crdtsync.client import raw_writes
-from crdtsync.client.objects import DEADLINE, SETS, Object, handle, has_dump
+from crdtsync.client.objects import DEADLINE, Object, handle, has_dump
 from crdtsync.errors import CounterOverflow, CrdtsyncError, InvalidValue, Misuse, NegativeStep
 from crdtsync.files.dump.checkpoint import ImportPosition
-from crdtsync.files.dump.formats import CHECKED_BYTES, Line, checksum
+from crdtsync.files.dump.formats import DIVISIBLE, Line
 
 if TYPE_CHECKING:
     from crdtsync.client import Client
@@ -148,7 +147,7 @@ def weight_of(line: Line) -> int:
 
 def _divisible(one: Object) -> bool:
     """Return whether the value is a list with one row per item, which can be split across batches."""
-    return one.type in SETS or has_dump(one.type)
+    return one.type in DIVISIBLE
 
 
 def row_bytes(one: Object) -> int:
@@ -242,18 +241,6 @@ _PUT: dict[str, Callable[[Any, Any], None]] = {
 }
 
 
-def skip_type_conflicts(lines: Iterable[Line], on_skip: Callable[[int], None]) -> Iterator[Line]:
-    """Skip objects that share a field with another type, since a single writer cannot create that state.
-
-    `on_skip` receives the number of each skipped line.
-    """
-    for line in lines:
-        if line.object.beside:
-            on_skip(line.number)
-        else:
-            yield line
-
-
 def reject_repeated_mvregister(lines: Iterable[Line]) -> Iterator[Line]:
     """Raise InvalidValue if consecutive lines set the same MV-Register: the second would overwrite the first."""
     before: Line | None = None
@@ -283,39 +270,3 @@ def reject_misplaced_deadlines(lines: Iterable[Line], resumed: bool) -> Iterator
                 )
         yield line
         before = one
-
-
-# ---- the file
-
-
-def skip(file: BinaryIO, position: ImportPosition, read: int, start: int) -> tuple[int, int]:
-    """Advance `file` to `position`, and return the new offset and checksum.
-
-    `read` bytes with the checksum `start` have already been consumed. Raises InvalidValue if this is a different file,
-    or if the last imported line has grown since.
-    """
-    at = position.end - position.length
-    if file.seekable():
-        file.seek(0)
-        read = start = 0
-    while read < at and (block := file.read(min(at - read, 2**20))):
-        start = checksum(block, read, start)
-        read += len(block)
-        if read >= CHECKED_BYTES and file.seekable():
-            read = file.seek(at)
-    last = file.read(position.length)
-    start = checksum(last, at, start)
-    if zlib.crc32(last) != position.crc or position.start not in (None, start):
-        raise InvalidValue(
-            f"The file is not the one whose first {position.line:,} lines have been imported.",
-            hint="Pass the original file, or use another --resume file to start from the beginning.",
-        )
-    if last.endswith(b"\n"):
-        return position.end, start
-    rest = file.readline(3)  # a line break, if anything
-    if rest.strip(b"\r\n"):
-        raise InvalidValue(
-            f"Line {position.line:,} has grown since it was imported: an incomplete line was imported as complete.",
-            hint="Correct the data that it wrote, and import the lines after it from a separate file.",
-        )
-    return position.end + len(rest), checksum(rest, position.end, start)

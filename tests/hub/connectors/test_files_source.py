@@ -14,6 +14,7 @@ from crdtsync.hub import codec, config
 from crdtsync.hub.config_checks import new_connector
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.files import source
+from tests.files.samples import SHOPIFY, workbook
 
 HUB = """
 [entities.product.fields]
@@ -201,7 +202,7 @@ def test_errors_name_the_file_and_line_and_the_rest_goes_on(tmp_path):
     events = drop.poll()
     assert keys(events) == [
         "a.csv.gz: The gzip file is incomplete or damaged. Copy it again.",
-        "caf\ufffd.csv, line 2: The header has 2 cells, but the row has 1.",
+        "caf\ufffd.csv, line 2: The row has 1 cell; the first row has 2.",
         "caf\ufffd.csv, line 3: The row has no value for `sku`.",
         "B",
     ]
@@ -248,6 +249,27 @@ def test_the_decimal_mark_applies_to_numeric_fields_only(tmp_path):
         ("x", None),
     ]
     assert "line 5: `preis` is not a number" in bad.error
+
+
+def test_numbers_are_read_as_their_file_writes_them(tmp_path):
+    drop = Drop(tmp_path)
+    drop.put("a.csv", "sku;price\nA;1.200\nB;0,5\n", at=1)
+    drop.put("b.xlsx", workbook(Notes=[["x"]], Prices=[["SKU", "Price"], [7, 1.234]]), at=2)
+    drop.put("c.csv", "sku;price\nA;1.200\n", at=3)
+    *good, unclear = drop.poll()
+    assert [event.data["price"] for event in good] == ["1200", "0.5", "1.234"]
+    assert type(good[2].data["sku"]) is str
+    assert "line 2: `price` is ambiguous" in unclear.error and "`decimal_mark`" in unclear.error
+
+
+def test_the_variants_of_a_shopify_export_get_the_columns_of_their_product(tmp_path):
+    drop = Drop(tmp_path)
+    drop.put("a.csv", SHOPIFY.replace("Variant SKU", "SKU"))
+    assert [(e.data["sku"], e.data["title"]) for e in drop.poll()] == [
+        ("001", "Shirt"),
+        ("002", "Shirt"),
+        ("M-1", "Mug"),
+    ]
 
 
 def test_check(tmp_path):

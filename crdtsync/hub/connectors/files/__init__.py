@@ -1,4 +1,4 @@
-"""The files connector: CSV, NDJSON and Parquet in, Parquet out.  See docs/reference/connectors/files.md."""
+"""The files connector: CSV, NDJSON, xlsx and Parquet in, Parquet out.  See docs/reference/connectors/files.md."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from crdtsync.errors import ExtraMissing
 from crdtsync.hub.connector import Connector, Page, Problem, Result, Unavailable, Write
 from crdtsync.hub.connectors.files import options
 from crdtsync.hub.connectors.files.sink import Sink
@@ -84,6 +85,8 @@ class Files(Connector):
         except OSError as error:
             reason = os.strerror(error.errno) if error.errno else error
             raise Unavailable(f"Cannot use {error.filename or self.root}: {reason}.") from error
+        except ExtraMissing as error:
+            raise Unavailable(f"{error.message} {error.hint}") from error
         except sqlite3.OperationalError as error:
             raise Unavailable(f"Cannot write a temporary file: {error}. Free space, or set TMPDIR.") from error
 

@@ -10,7 +10,7 @@ from crdtsync.hub.connectors.files.columns import is_type
 from crdtsync.hub.spec import Table
 from crdtsync.hub.units import Seconds
 
-INBOUND = ("encoding", "delimiter", "decimal_mark", "duplicates", "deleted_column")
+INBOUND = ("encoding", "delimiter", "sheet", "decimal_mark", "date_order", "duplicates", "deleted_column")
 OUTBOUND = ("mode", "columns", "parts_max")
 
 
@@ -27,7 +27,9 @@ class Options(Table, kw_only=True):
 
     encoding: str = ""
     delimiter: str = ""
+    sheet: str = ""
     decimal_mark: Literal["", ".", ","] = ""
+    date_order: Literal["", "dmy", "mdy"] = ""
     duplicates: Literal["error", "first", "last"] = "error"
     deleted_column: str = ""
 

@@ -2,24 +2,23 @@
 
 from __future__ import annotations
 
-import hashlib
-import re
-import sqlite3
+import logging
 from collections.abc import Generator, Iterable
 from contextlib import closing
 from typing import Any
 
 import jmespath
 
-from crdtsync.files import Layout, Row, Table
+from crdtsync.files import Layout, Reading, Row, Table
+from crdtsync.files.grid import TOTALS
+from crdtsync.files.keys import KeyIndex
+from crdtsync.files.notation import Ambiguous, Notation
 from crdtsync.hub import expressions, jsontext
 from crdtsync.hub.spec import Flow
 
+log = logging.getLogger("crdtsync.hub.files")
+
 TRUE, FALSE = {"true", "1", "yes", "y", "x"}, {"false", "0", "no", "n", "", "none"}
-NUMBERS = {
-    mark: re.compile(rf"([+-]?(?:\d+|[1-9]\d{{0,2}}(?:[{groups}' \xa0\u202f\u2019]\d{{3}})+))(?:[{mark}](\d+))?")
-    for mark, groups in (".,", ",.")
-}
 
 
 class RowRules:
@@ -41,6 +40,8 @@ class RowRules:
         self._numeric = (
             _columns(path for field, path in sources.items() if field in numeric) if flow.map else [*numeric]
         )
+        dates = {name for name, field in flow.fields.items() if field.type in ("date", "datetime")}
+        self._dates = _columns(path for field, path in sources.items() if field in dates) if flow.map else [*dates]
         used = [*flow.key_paths, *sources.values(), "" if expressions.FUNCTION.fullmatch(flow.where) else flow.where]
         if movements:
             used += [movements.document, movements.lines, movements.id, movements.amount, movements.at]
@@ -51,48 +52,57 @@ class RowRules:
             required=[] if flow.transform else _columns(self._paths),
             encoding=options.encoding,
             delimiter=options.delimiter,
+            sheet=options.sheet,
             loads=jsontext.loads,
         )
 
-    def apply(self, table: Table) -> Generator[tuple[Row, bool], None, None]:
-        """(row, whether it is a deletion).  The keys go to a temporary database, since they may not fit in memory."""
-        policy = self._options.duplicates
-        with closing(sqlite3.connect("")) as seen:
-            seen.execute("PRAGMA cache_size = -32768")  # KiB: about a million keys
-            seen.execute("CREATE TABLE keys (key PRIMARY KEY, number) WITHOUT ROWID")
-            if policy == "last":
-                keyed = ((self._identity(row)[0], row.number) for row in table.rows())
-                seen.executemany("REPLACE INTO keys VALUES (?, ?)", (entry for entry in keyed if entry[0]))
-            for row in table.rows():
-                key, error = self._identity(row)
-                if key and not seen.execute("INSERT OR IGNORE INTO keys VALUES (?, ?)", (key, row.number)).rowcount:
-                    (winner,) = seen.execute("SELECT number FROM keys WHERE key = ?", (key,)).fetchone()
-                    if winner != row.number and policy != "error":
-                        continue
-                    if winner != row.number:
-                        error = (
-                            f"The row has the same `{'`, `'.join(self._paths)}` as {table.unit} {winner}, which is "
-                            'used. Remove one, or set duplicates = "first" or "last".'
-                        )
-                yield (row._replace(error=error), False) if error else self._finished(row)
+    def apply(self, table: Table, label: str) -> Generator[tuple[Row, bool], None, None]:
+        """(row, whether it is a deletion).  `label` names the file in the log."""
 
-    def _identity(self, row: Row) -> tuple[bytes, str]:
-        """(a hash of the key, or nothing if the row does not compete with others; an error)."""
+        def on_skip(reason: str, number: int) -> None:
+            if reason == TOTALS:
+                log.warning("%s, %s %d is %s, and is skipped.", label, table.unit, number, reason)
+
+        options, policy = self._options, self._options.duplicates
+        notation = Notation(
+            table, self.layout.option, options.decimal_mark, options.date_order, self._numeric, self._dates
+        )
+        with closing(KeyIndex()) as keys:
+            for row in table.rows() if policy == "last" else ():
+                keys.take(self._identity(row)[0], row.number)
+            for row in table.rows(Reading(on_skip=on_skip)):
+                key, error = self._identity(row)
+                if key and (winner := keys.claim(key, row.number)[0]) != row.number:
+                    if policy != "error":
+                        continue
+                    error = (
+                        f"The row has the same `{'`, `'.join(self._paths)}` as {table.unit} {winner}, which is "
+                        'used. Remove one, or set duplicates = "first" or "last".'
+                    )
+                elif error and not row.error and table.key_advice:
+                    error += f" {table.key_advice}"
+                if table.not_a_number:
+                    row.data.update({name: None for name in self._numeric if row.data.get(name) == table.not_a_number})
+                done, deleted = (row._replace(error=error), False) if error else self._finished(row, notation)
+                yield done._replace(data=_plain(done.data)) if table.format == "xlsx" else done, deleted
+
+    def _identity(self, row: Row) -> tuple[str, str]:
+        """(the key, or nothing if the row does not compete with others; an error)."""
         if row.error:
-            return b"", row.error
+            return "", row.error
         try:
             if self._where is not None and not self._where(row.data):
-                return b"", ""
+                return "", ""
             values = [get(row.data) for get in self._getters]
         except Exception:  # the hub evaluates the same expressions, and reports their failure
-            return b"", ""
+            return "", ""
         for path, value in zip(self._paths, values, strict=True):
             if value is None or value is expressions.MISSING or value == "":
-                return b"", "" if self._transformed else f"The row has no value for `{path}`."
+                return "", "" if self._transformed else f"The row has no value for `{path}`."
         texts = [str(value).removesuffix(".0") if type(value) is float else str(value) for value in values]
-        return hashlib.blake2b(repr(texts).encode(), digest_size=16).digest(), ""
+        return repr(texts), ""
 
-    def _finished(self, row: Row) -> tuple[Row, bool]:
+    def _finished(self, row: Row, notation: Notation) -> tuple[Row, bool]:
         data, options, deleted = row.data, self._options, False
         if column := options.deleted_column:
             flag = str(data.get(column)).lower()
@@ -100,16 +110,29 @@ class RowRules:
                 return row._replace(error=f"`{column}` must be true, false, 1, 0, yes, no or empty."), False
             data.pop(column, None)
             deleted = flag in TRUE
-        if mark := options.decimal_mark:
-            numbers = {
-                name: NUMBERS[mark].fullmatch(data[name]) for name in self._numeric if type(data.get(name)) is str
-            }
-            if wrong := [name for name, match in numbers.items() if not match]:
-                return row._replace(error=f"`{wrong[0]}` is not a number with the decimal mark {mark!r}."), False
-            for name, match in numbers.items():
-                if match:
-                    data[name] = re.sub(r"[^\d+-]", "", match[1]) + (f".{match[2]}" if match[2] else "")
+        for names, read, given in (
+            (self._numeric, notation.number, options.decimal_mark),
+            (self._dates, lambda text: _iso(text, notation), options.date_order),
+        ):
+            for name in names if given or not self._transformed else ():  # a transform may expect the raw text
+                try:
+                    if isinstance(data.get(name), str) and data[name]:
+                        data[name] = read(data[name])
+                except ValueError as error:
+                    if given or isinstance(error, Ambiguous):  # otherwise the hub reports it, or `map` has a use for it
+                        return row._replace(error=f"`{name}` is {error}."), False
         return row, deleted
+
+
+def _iso(text: str, notation: Notation) -> str:
+    return text if text[4:5] == "-" and text[7:8] == "-" else notation.moment(text).isoformat()
+
+
+def _plain(value: Any) -> Any:
+    """Without the class that marks the numeric cells of a sheet, which the store does not hold."""
+    if isinstance(value, dict):
+        return {name: _plain(item) for name, item in value.items()}
+    return list(map(_plain, value)) if isinstance(value, list) else value and str(value)
 
 
 def _columns(paths: Iterable[str]) -> list[str]:

@@ -130,7 +130,7 @@ class Source:
             return 0
         try:
             with (self._root / file.name).open("rb") as stream:
-                self_checking = stream.read(4).startswith((b"PAR1", b"\x1f\x8b"))
+                self_checking = stream.read(4).startswith((b"PAR1", b"PK\x03\x04", b"\x1f\x8b"))
                 stream.seek(max(0, stream.seek(0, os.SEEK_END) - 4))
                 ended = self_checking or stream.read().rstrip(b"\0").endswith((b"\n", b"\r"))
         except (FileNotFoundError, PermissionError):
@@ -160,7 +160,7 @@ class Source:
         events: list[Event] = []
         try:
             table = open_table(stream, file.name, self._rules.layout)
-            with closing(self._rules.apply(table)) as rows:
+            with closing(self._rules.apply(table, file.label)) as rows:
                 size = 0
                 for row, deleted in islice(rows, count, None):
                     events.append(self._event(file, row, table.unit, deleted))
