@@ -43,7 +43,7 @@ from crdtsync.errors import (
     ValueTooLarge,
 )
 from crdtsync.files.dump import checkpoint
-from crdtsync.files.dump.formats import Source, Wide, check_head
+from crdtsync.files.dump.source import Options, open_source
 from crdtsync.rows import jsonform
 from crdtsync.security.identity import Identity, identity_of, parse_uri
 from crdtsync.security.inspection import inspect
@@ -115,19 +115,16 @@ def backups() -> list[bytes]:
 
 def ndjson(data: bytes) -> None:
     """Parse an NDJSON import file."""
-    with allowed(InvalidValue):
-        for line in Source(io.BytesIO(data), "it").ndjson():
+    with allowed(InvalidValue), open_source(io.BytesIO(data), "it.ndjson", Options()) as source:
+        for line in source.lines():
             jsonform.dumps(line.object.value)
 
 
 def csv(data: bytes) -> None:
     """Parse a CSV import file, both in the export layout and as a wide table with one row per key."""
-    for wide in (None, Wide("key", "p:", True)):
-        with allowed(InvalidValue):
-            source = Source(io.BytesIO(data), "it")
-            head = source.head()
-            check_head(head, wide)
-            for line in source.csv(head, wide):
+    for options in (Options(), Options(key_column="key", key_prefix="p:", as_json=True)):
+        with allowed(InvalidValue), open_source(io.BytesIO(data), "it.csv", options) as source:
+            for line in source.lines():
                 jsonform.dumps(line.object.value)
 
 
