@@ -12,17 +12,19 @@ unknown name and `Rejected` for a request that cannot be carried out.  Only `che
 
 from __future__ import annotations
 
-from crdtsync.errors import CrdtsyncError
+from importlib import import_module
+from typing import TYPE_CHECKING, Any
+
+from crdtsync.hub.operations.errors import NotFound, Rejected
+
+if TYPE_CHECKING:
+    from crdtsync.hub.operations import actions, activity, description, letters, report, status, views, why
+
+__all__ = ["NotFound", "Rejected", "actions", "activity", "description", "letters", "report", "status", "views", "why"]
 
 
-class NotFound(CrdtsyncError, LookupError):
-    """There is no such hub, flow, record, conflict or dead letter."""
-
-    changed = ""
-
-
-class Rejected(CrdtsyncError, ValueError):
-    """The request cannot be carried out as it was made."""
-
-    changed = ""
-    exit_code = 2
+def __getattr__(name: str) -> Any:
+    """Load a module on first use, because this package must import without the `hub` extra."""
+    if name not in __all__:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return import_module(f"{__name__}.{name}")

@@ -10,8 +10,9 @@ from crdtsync.hub.dead_letters import delivery_id
 from crdtsync.hub.link import Link
 from crdtsync.hub.mapping import Fields
 from crdtsync.hub.merged import Merged
-from crdtsync.hub.operations import NotFound, Rejected, views
+from crdtsync.hub.operations import views
 from crdtsync.hub.operations.description import FlowInfo, check_key, describe
+from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.reading import backlog, chunks, is_key, record_keys, wait_until
 from crdtsync.hub.operations.status import backfill_key, backfill_progress, heartbeats, runner_of
 from crdtsync.hub.pii import Cipher

@@ -8,7 +8,7 @@ import msgspec
 
 from crdtsync.hub import state
 from crdtsync.hub.mapping import Fields, Mapper
-from crdtsync.hub.operations import NotFound, Rejected
+from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.pii import Cipher
 from crdtsync.hub.spec import Entity, Field, Flow
 from crdtsync.hub.state import State
@@ -61,10 +61,15 @@ class Description(msgspec.Struct):
         return Mapper(bare, Fields(self.entities[flow.entity], None))
 
 
+def find_all(node: Any, bucket: str | None = None) -> list[State]:
+    """The state of every hub that has run in the node's cluster, or in one bucket."""
+    names = [name for name in node.buckets() if not name.startswith("~hub")] if bucket is None else [bucket]
+    return [store for name in names if (store := State(node, name)).check_format()]
+
+
 def find(node: Any, bucket: str | None = None) -> State:
     """The state of the hub in a bucket, or of the only hub that has run in the node's cluster."""
-    names = [name for name in node.buckets() if not name.startswith("~hub")] if bucket is None else [bucket]
-    found = [store for name in names if (store := State(node, name)).check_format()]
+    found = find_all(node, bucket)
     if not found:
         place = "on this node or its cluster" if bucket is None else f"in the bucket {bucket!r}"
         raise NotFound(f"No hub has run {place}.", hint="Start one with: crdtsync start DIR --hub FILE")

@@ -19,10 +19,10 @@ from crdtsync.hub.config_checks import new_connector
 from crdtsync.hub.connector import Connector, Event, Unavailable
 from crdtsync.hub.link import Link
 from crdtsync.hub.merged import Merged
-from crdtsync.hub.operations import NotFound, Rejected
 from crdtsync.hub.operations.actions import deliver_again
 from crdtsync.hub.operations.comparing import same
 from crdtsync.hub.operations.description import check_key, describe
+from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.reading import chunks, record_keys, shown
 from crdtsync.hub.operations.sides import Difference, Side, side_of
 from crdtsync.hub.pii import Cipher

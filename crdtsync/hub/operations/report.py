@@ -5,7 +5,8 @@ from __future__ import annotations
 from datetime import UTC, date, datetime, time, timedelta
 from typing import Any
 
-from crdtsync.hub import metrics, state
+from crdtsync.hub import metrics
+from crdtsync.hub.operations.status import queue_sizes
 from crdtsync.hub.state import State
 from crdtsync.hub.stats import Totals
 
@@ -28,8 +29,7 @@ def report(store: State, day: date | None = None, days: int = 7) -> Row:
         **trend[-1],
         "flows": list(metrics.by_flow(totals[day])),
         "conflicts_by_kind": [{"entity": entity, "kind": kind, "count": n} for (entity, kind), n in conflicts],
-        "open_conflicts": sum(1 for _ in store.bucket.keys(state.OPEN_CONFLICTS)),
-        "dead_letters": sum(1 for _ in store.bucket.keys(state.DEAD_LETTERS)),
+        **queue_sizes(store),
         "trend": trend,
     }
 

@@ -49,6 +49,12 @@ def backfill_progress(store: State, flow: str, direction: str) -> Row | None:
     return {name: row[name] for name in ("id", "state", "done", "total")} | {"started": instant(row["started"])}
 
 
+def queue_sizes(store: State) -> Row:
+    """The numbers of open conflicts and of dead letters, without reading them."""
+    prefixes = {"open_conflicts": state.OPEN_CONFLICTS, "dead_letters": state.DEAD_LETTERS}
+    return {name: sum(1 for _ in store.bucket.keys(prefix)) for name, prefix in prefixes.items()}
+
+
 def status(store: State) -> Row:
     """Nodes, systems, flows (one row for each direction), conflicts and dead letters.
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import zlib
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -12,8 +13,8 @@ from crdtsync.hub.event_log import END_OF_TIME, EventLog
 from crdtsync.hub.link import Link
 from crdtsync.hub.mapping import Mapper
 from crdtsync.hub.merged import Merged
-from crdtsync.hub.operations import NotFound
 from crdtsync.hub.operations.description import Description, FlowInfo, describe
+from crdtsync.hub.operations.errors import NotFound
 from crdtsync.hub.operations.reading import chunks, instant, is_key, record_keys, shown
 from crdtsync.hub.pii import MASK, is_sealed
 from crdtsync.hub.state import State
@@ -26,13 +27,15 @@ def _matches(row: Row, **wanted: str) -> bool:
 
 
 def source_events(
-    store: State, *, system: str = "", status: str = "", record: str = "", correlation: str = "", since: float = 0
-) -> Iterator[Row]:
+    store: State, *, system: str = "", status: str = "", record: str = "", correlation: str = "", since: float = 0,
+    until: float = math.inf,
+) -> Iterator[Row]:  # fmt: skip
     """Received events, newest first.  `record` is `entity:key`, or a key of any entity."""
     for key, source, received, entries in EventLog(store).pages():
-        if END_OF_TIME - int(key.removeprefix(state.EVENTS)[:13], 16) < since * 1e6:
+        logged = (END_OF_TIME - int(key.removeprefix(state.EVENTS)[:13], 16)) / 1e6
+        if logged < since:
             return
-        for entry in reversed(entries) if system in ("", source) else ():
+        for entry in reversed(entries) if system in ("", source) and logged <= until else ():
             if status not in ("", entry.status) or correlation not in ("", entry.correlation):
                 continue
             if record and not any(record in (name, name.partition(":")[2]) for name in entry.records):

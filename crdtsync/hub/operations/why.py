@@ -9,8 +9,9 @@ from crdtsync.hub.edits import ACCUMULATING, EXISTS
 from crdtsync.hub.link import Link
 from crdtsync.hub.merge import candidates_of
 from crdtsync.hub.merged import Merged
-from crdtsync.hub.operations import NotFound, Rejected, views
+from crdtsync.hub.operations import views
 from crdtsync.hub.operations.description import Description, describe
+from crdtsync.hub.operations.errors import NotFound, Rejected
 from crdtsync.hub.operations.reading import instant, is_key, shown
 from crdtsync.hub.policies import RESOLUTION, Candidate
 from crdtsync.hub.spec import STORE, Field

@@ -1,7 +1,271 @@
-"""The hub's views and actions."""
+"""The hub's views and actions. Its state is in the store, so they work on any node, also one that runs no hub."""
 
 from __future__ import annotations
 
+import time
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from datetime import date, datetime
+from itertools import islice
+from typing import TYPE_CHECKING, Annotated, Any, Literal
+
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+from crdtsync.access import OPERATE_HUB, VIEW_HUB
+from crdtsync.errors import NotOffered
+from crdtsync.hub import operations
+from crdtsync.web.context import Call
+from crdtsync.web.failures import HttpError, bad_request, not_found
 from crdtsync.web.routing import Routes
 
+if TYPE_CHECKING:
+    from crdtsync.hub.state import State
+
+Row = dict[str, Any]
+Bucket = Annotated[str, Meta(description="The hub's bucket. Needed only if the cluster has several hubs.")]
+Cursor = Annotated[str, Meta(pattern=r"^(\d{1,9}(-\d{1,16})?)?$", description="The `cursor` of the previous page.")]
+Limit = Annotated[int, Meta(ge=1, le=1000)]
+Since = Annotated[datetime, Meta(tz=True)] | None
+Wait = Annotated[float, Meta(ge=0, le=30, description="Seconds to wait for the hub to act.")]
+
 routes = Routes("hub")
+
+
+class Page(Struct):
+    """Rows of a view. `cursor` is null on the last page."""
+
+    items: list[Row]
+    cursor: str | None
+
+
+class Resolution(Struct, forbid_unknown_fields=True):
+    """A reason and one of: the `side` (a system) that is right, a JSON `value`, or a value as `text` that was typed."""
+
+    reason: Annotated[str, Meta(min_length=1, max_length=2000)]
+    side: str = ""
+    value: Any = UNSET
+    text: str | UnsetType = UNSET
+
+
+class Selection(Struct, forbid_unknown_fields=True):
+    """Dead letters. Nothing is done if one of them is unknown."""
+
+    ids: Annotated[list[str], Meta(min_length=1, max_length=1000)]
+
+
+class Erasure(Struct, forbid_unknown_fields=True):
+    """A record to erase. With `unknown`, a key that the hub has never had is blocked too."""
+
+    key: str
+    unknown: bool = False
+
+
+@contextmanager
+def _hub(call: Call, bucket: str) -> Iterator[State]:
+    """Yield the hub's state, and turn the errors of operations into HTTP errors."""
+    try:
+        if bucket and bucket not in call.node.buckets():
+            raise not_found(f"There is no bucket {bucket!r}.")
+        yield operations.description.find(call.node, bucket or None)
+    except operations.NotFound as error:
+        raise not_found(error.message, error.hint) from None
+    except operations.Rejected as error:
+        raise HttpError(409, "Rejected", error.message, error.hint) from None
+    except ModuleNotFoundError as error:
+        hint = "Install the extra on this node: pip install 'crdtsync[hub]'"
+        raise NotOffered(f"The hub's API needs the module {error.name}.", hint=hint) from None
+
+
+def _page(rows: Iterable[Row], cursor: str, limit: int, suffix: str = "") -> Page:
+    start = int(cursor.partition("-")[0] or 0)
+    found = list(islice(rows, start, start + limit + 1))
+    return Page(found[:limit], f"{start + limit}{suffix}" if len(found) > limit else None)
+
+
+def _seconds(since: datetime | None) -> float:
+    return since.timestamp() if since else 0
+
+
+@routes.get("/hub", VIEW_HUB)
+def hub_list(call: Call) -> dict[str, list[Row]]:
+    """List the cluster's hubs, each with its bucket and its numbers of open conflicts and dead letters."""
+    try:
+        stores = operations.description.find_all(call.node)
+    except ModuleNotFoundError:  # without the extra, this node can show no hub
+        stores = []
+    return {"hubs": [{"bucket": store.name, **operations.status.queue_sizes(store)} for store in stores]}
+
+
+@routes.get("/hub/status", VIEW_HUB)
+def hub_status(call: Call, bucket: Bucket = "") -> Row:
+    """Get the hub's health, with its nodes, systems and flows."""
+    with _hub(call, bucket) as store:
+        return operations.status.status(store)
+
+
+@routes.get("/hub/flows", VIEW_HUB)
+def hub_flows(call: Call, cursor: Cursor = "", limit: Limit = 100, bucket: Bucket = "") -> Page:
+    """List the state, lag, freshness and backfill of each flow and direction."""
+    with _hub(call, bucket) as store:
+        return _page(operations.status.status(store)["flows"], cursor, limit)
+
+
+@routes.post("/hub/flows/{name}/pause", OPERATE_HUB)
+def hub_pause(call: Call, name: str, bucket: Bucket = "") -> dict[str, list[str]]:
+    """Pause a flow, or all flows of a system. Returns the flows that are held up."""
+    with _hub(call, bucket) as store:
+        return {"flows": operations.actions.pause(store, name, by=call.who)}
+
+
+@routes.post("/hub/flows/{name}/resume", OPERATE_HUB)
+def hub_resume(call: Call, name: str, bucket: Bucket = "") -> dict[str, list[str]]:
+    """Resume a flow, or all flows of a system. Returns the flows that were paused."""
+    with _hub(call, bucket) as store:
+        return {"flows": operations.actions.resume(store, name)}
+
+
+@routes.post("/hub/flows/{name}/backfill", OPERATE_HUB)
+def hub_backfill(call: Call, name: str, direction: Literal["", "in", "out"] = "", bucket: Bucket = "") -> Page:
+    """Start reading (`in`) or delivering (`out`) all records of a flow or a system again."""
+    with _hub(call, bucket) as store:
+        return Page(operations.actions.backfill(store, name, direction), None)
+
+
+@routes.get("/hub/conflicts", VIEW_HUB)
+def hub_conflicts(
+    call: Call, status: Literal["", "open", "resolved", "merged", "lapsed"] = "", entity: str = "", key: str = "",
+    system: str = "", since: Since = None, cursor: Cursor = "", limit: Limit = 100, bucket: Bucket = "",
+) -> Page:  # fmt: skip
+    """List the open conflicts by priority and deadline, then the closed ones, newest first."""
+    with _hub(call, bucket) as store:
+        log = operations.views.conflict_log
+        rows = log(store, status=status, entity=entity, key=key, system=system, since=_seconds(since))
+        return _page(rows, cursor, limit)
+
+
+@routes.get("/hub/conflicts/{id}", VIEW_HUB)
+def hub_conflict(call: Call, id: str, bucket: Bucket = "") -> Row:
+    """Get a conflict, with each system's value."""
+    with _hub(call, bucket) as store:
+        return operations.views.conflict(store, id)
+
+
+@routes.post("/hub/conflicts/{id}/resolve", OPERATE_HUB)
+def hub_resolve(call: Call, id: str, body: Resolution, wait: Wait = 10, bucket: Bucket = "") -> Row:
+    """Resolve a conflict in the caller's name. It is returned as still open if the hub has not acted in time.
+
+    A new value for a personal field is accepted only by a node that runs the hub, whose key encrypts it.
+    """
+    if [bool(body.side), body.value is not UNSET, body.text is not UNSET].count(True) != 1:
+        raise bad_request("A resolution needs exactly one of side, value and text.")
+    with _hub(call, bucket) as store:
+        actions, own = operations.actions, call.context.hub
+        value = actions.NO_VALUE if body.value is UNSET else body.value
+        if body.text is not UNSET:
+            value = actions.value_from_text(store, id, body.text)
+        cipher = own.pipeline.cipher if own and own.config.hub.bucket == store.name else None
+        return actions.resolve(
+            store, id, by=call.who, reason=body.reason, value=value, side=body.side, cipher=cipher, wait=wait
+        )
+
+
+@routes.get("/hub/dead-letters", VIEW_HUB)
+def hub_dead_letters(
+    call: Call, kind: Literal["", "event", "delivery"] = "", system: str = "", flow: str = "", entity: str = "",
+    key: str = "", since: Since = None, cursor: Cursor = "", limit: Limit = 100, bucket: Bucket = "",
+) -> Page:  # fmt: skip
+    """List quarantined events and failed deliveries, oldest first."""
+    with _hub(call, bucket) as store:
+        letters = operations.views.dead_letters
+        rows = letters(store, kind=kind, system=system, flow=flow, entity=entity, key=key, since=_seconds(since))
+        return _page(rows, cursor, limit)
+
+
+@routes.get("/hub/dead-letters/{id}", VIEW_HUB)
+def hub_dead_letter(call: Call, id: str, bucket: Bucket = "") -> Row:
+    """Get a dead letter, with its payload."""
+    with _hub(call, bucket) as store:
+        return operations.views.dead_letter(store, id)
+
+
+@routes.post("/hub/dead-letters/replay", OPERATE_HUB)
+def hub_replay(call: Call, body: Selection, wait: Wait = 10, bucket: Bucket = "") -> Page:
+    """Try dead letters again. Each comes back as replayed, failed, queued or skipped."""
+    call.note(ids=body.ids, letters=len(body.ids))
+    with _hub(call, bucket) as store:
+        return Page(operations.letters.replay(store, body.ids, wait=wait), None)
+
+
+@routes.post("/hub/dead-letters/drop", OPERATE_HUB)
+def hub_drop(call: Call, body: Selection, bucket: Bucket = "") -> dict[str, int]:
+    """Delete dead letters for good."""
+    call.note(ids=body.ids, letters=len(body.ids))
+    with _hub(call, bucket) as store:
+        return {"dropped": operations.letters.drop(store, body.ids)}
+
+
+@routes.get("/hub/events", VIEW_HUB)
+def hub_events(
+    call: Call, correlation: str = "", record: str = "", system: str = "", status: str = "", since: Since = None,
+    cursor: Cursor = "", limit: Limit = 100, bucket: Bucket = "",
+) -> Page:  # fmt: skip
+    """List received events, newest first. `record` is `entity:key`, or a key of any entity."""
+    until = int(cursor.partition("-")[2] or time.time() * 1e6)  # so that new events do not shift the later pages
+    with _hub(call, bucket) as store:
+        rows = operations.views.source_events(
+            store, correlation=correlation, record=record, system=system, status=status, since=_seconds(since),
+            until=until / 1e6,
+        )  # fmt: skip
+        return _page(rows, cursor, limit, f"-{until}")
+
+
+@routes.get("/hub/sync-state", VIEW_HUB)
+def hub_sync_state(
+    call: Call, entity: str = "", key: str = "", system: str = "", status: str = "", cursor: Cursor = "",
+    limit: Limit = 100, bucket: Bucket = "",
+) -> Page:  # fmt: skip
+    """List the version, last sync and status of each record in each system."""
+    with _hub(call, bucket) as store:
+        rows = operations.views.sync_state(store, entity=entity, key=key, system=system, status=status)
+        return _page(rows, cursor, limit)
+
+
+@routes.get("/hub/why/{record:path}", VIEW_HUB)
+def hub_why(call: Call, record: str, bucket: Bucket = "") -> Row:
+    """Explain where each field of the record `entity:key` got its value, and which values lost."""
+    with _hub(call, bucket) as store:
+        return operations.why.why(store, record)
+
+
+@routes.post("/hub/entities/{entity}/forget", OPERATE_HUB)
+def hub_forget(call: Call, entity: str, body: Erasure, wait: Wait = 10, bucket: Bucket = "") -> Page:
+    """Erase a record in the store, the logs and every target, for good. Returns the status of each place."""
+    with _hub(call, bucket) as store:
+        return Page(operations.actions.forget(store, entity, body.key, unknown=body.unknown, wait=wait), None)
+
+
+@routes.get("/hub/metrics", VIEW_HUB)
+def hub_metrics(
+    call: Call, system: str = "", flow: str = "", since: Since = None, cursor: Cursor = "", limit: Limit = 100,
+    bucket: Bucket = "",
+) -> Page:  # fmt: skip
+    """List counts and latencies for each minute, flow and direction, newest first."""
+    with _hub(call, bucket) as store:
+        rows = operations.views.sync_metrics(store, system=system, flow=flow, since=_seconds(since))
+        return _page(rows, cursor, limit)
+
+
+@routes.get("/hub/activity", VIEW_HUB)
+def hub_activity(call: Call, minutes: Annotated[int, Meta(ge=1, le=1440)] = 30, bucket: Bucket = "") -> Row:
+    """Get the current throughput and latency of each flow, and the totals of the last minutes."""
+    with _hub(call, bucket) as store:
+        return operations.activity.activity(store, minutes)
+
+
+@routes.get("/hub/report", VIEW_HUB)
+def hub_report(
+    call: Call, day: date | None = None, days: Annotated[int, Meta(ge=1, le=90)] = 7, bucket: Bucket = ""
+) -> Row:
+    """Get the report of a day in UTC, today by default, with the trend of the `days` that end with it."""
+    with _hub(call, bucket) as store:
+        return operations.report.report(store, day, days)

@@ -1,0 +1,165 @@
+"""The hub's routes of the JSON API."""
+
+import subprocess
+import sys
+from decimal import Decimal
+
+import pytest
+
+from crdtsync.hub.operations import views
+from crdtsync.testing import Cluster
+from tests.web.hub_world import first, hub_world, token_for, until
+from tests.web.serving import served
+
+
+@pytest.fixture
+def world(node, tmp_path):
+    with hub_world(node, tmp_path) as world:
+        yield world
+
+
+@pytest.fixture
+def api(world):
+    with served(world.node, hub=world.hub) as client:
+        yield client
+
+
+def ok(response):
+    assert response.status_code == 200, response.text
+    return response.json()
+
+
+def items(api, path, **query):
+    return ok(api.get(f"hub/{path}", params=query))["items"]
+
+
+def test_without_a_hub_the_list_is_empty_and_views_say_how_to_start_one(node):
+    with served(node) as api:
+        assert ok(api.get("hub")) == {"hubs": []}
+        response = api.get("hub/status")
+        assert (response.status_code, "--hub" in response.json()["error"]["hint"]) == (404, True)
+
+
+def test_without_the_extra_the_routes_load_and_name_it():
+    program = """
+import sys; sys.modules["msgpack"] = None
+import crdtsync
+from tests.web.serving import served
+with crdtsync.open(None) as node, served(node) as api:
+    print(api.get("hub").json(), api.get("hub/status").json()["error"]["hint"])
+"""
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
+    assert "{'hubs': []}" in done.stdout and "crdtsync[hub]" in done.stdout, done.stderr
+
+
+def test_the_views(world, api):
+    conflict, letter = world.conflict("B/1 ?"), world.quarantined("E")
+    assert ok(api.get("hub"))["hubs"] == [{"bucket": "shop", "open_conflicts": 1, "dead_letters": 1}]
+    assert ok(api.get("hub/status"))["conflicts_by_entity"] == {"product": 1, "customer": 0}
+    assert ("cache.product", "out") in [(row["name"], row["direction"]) for row in items(api, "flows")]
+    assert items(api, "conflicts", status="open") == [conflict] == [ok(api.get(f"hub/conflicts/{conflict['id']}"))]
+    assert items(api, "dead-letters", kind="event") == [letter] == [ok(api.get(f"hub/dead-letters/{letter['id']}"))]
+    assert not items(api, "dead-letters", kind="delivery") + items(api, "conflicts", since="2999-01-01T00:00:00Z")
+    assert {row["system"] for row in items(api, "sync-state", key="A")} == {"erp", "shop", "cache"}
+    assert ok(api.get("hub/why/product:B%2F1%20%3F"))["fields"][1]["conflict"] == conflict["id"]
+    until(lambda: items(api, "events", correlation=conflict["correlation"]))
+    assert items(api, "events", correlation=conflict["correlation"])[0]["records"] == ["product:B/1 ?"]
+    until(lambda: sum(row["errors"] for row in items(api, "metrics", system="erp")) == 1)
+    assert sum(day["errors"] for day in ok(api.get("hub/report"))["trend"]) == 1
+    assert ok(api.get("hub/report", params={"day": "2001-01-01"}))["read"] == 0
+    activity = ok(api.get("hub/activity", params={"minutes": 10}))
+    assert (len(activity["minutes"]), sum(row["errors"] for row in activity["minutes"])) == (10, 1)
+    assert all(sum(row["by_minute"].values()) == row["count"] for row in activity["flows"])
+
+
+def test_new_events_do_not_shift_the_next_page(world, api):
+    def add(keys):
+        for key in keys:
+            world.systems["forms"].put(key, age=1)
+        first(lambda: views.source_events(world.store, record=keys[-1]))
+
+    add("12345")
+    records, cursor = [], ""
+    for newer in "678":
+        page = ok(api.get("hub/events", params={"system": "forms", "limit": 2, "cursor": cursor}))
+        records, cursor = records + [row["records"][0] for row in page["items"]], page["cursor"]
+        add(newer)
+    assert (records, cursor) == ([f"customer:{key}" for key in "54321"], None)
+
+
+def test_bad_requests_change_nothing(world, api):
+    resolve = f"conflicts/{world.conflict('B')['id']}/resolve"
+    for path, status in {
+        "events?limit=1001": 400, "events?cursor=-1": 400, "events?since=yesterday": 400, "conflicts?status=x": 400,
+        "report?days=0": 400, "status?bucket=other": 404, "conflicts/none": 404, "why/product:Z": 404,
+        "sync-state?entity=none": 404, "report?day=0001-01-01": 200, "report?day=9999-12-31": 200,
+    }.items():  # fmt: skip
+        assert api.get(f"hub/{path}").status_code == status, path
+    for path, body, status in [
+        (resolve, {"side": "erp"}, 400),
+        (resolve, {"reason": "r"}, 400),
+        (resolve, {"reason": "r", "side": "erp", "value": 1}, 400),
+        (resolve, {"reason": "r", "side": "erp", "by": "someone else"}, 400),
+        (resolve, {"reason": "r", "side": "cache"}, 409),
+        (resolve, {"reason": "r", "text": "cheap"}, 409),
+        ("dead-letters/drop", {"ids": []}, 400),
+        ("dead-letters/replay", {"ids": ["none"]}, 404),
+        ("flows/none/pause", None, 404),
+        ("flows/cache/backfill?direction=in", None, 409),
+    ]:
+        assert api.post(f"hub/{path}", json=body).status_code == status, (path, body)
+    assert len(items(api, "conflicts", status="open")) == 1
+    assert "other" not in world.node.buckets()
+
+
+def test_actions_need_the_permission_and_are_audited_in_the_callers_name(world, api):
+    conflict, event, delivery = world.conflict("B"), world.quarantined("E"), world.refused("R")
+    viewer, dana = token_for(world.node, "vic", "hub-viewer"), token_for(world.node, "dana", "hub-operator", "auditor")
+
+    def act(path, body=None):
+        assert api.post(f"hub/{path}", json=body, headers={"Authorization": f"Bearer {viewer}"}).status_code == 403
+        return ok(api.post(f"hub/{path}", json=body))
+
+    api.headers["Authorization"] = f"Bearer {dana}"
+    done = act(f"conflicts/{conflict['id']}/resolve?wait=30", {"text": "12.50", "reason": "A private remark"})
+    assert (done["status"], done["by"], done["value"]) == ("resolved", "dana", "12.50")
+    until(lambda: world.systems["shop"].get("B", "price") == Decimal("12.5"))
+    assert act("dead-letters/replay?wait=30", {"ids": [delivery["id"]]})["items"][0]["status"] == "replayed"
+    assert act("dead-letters/drop", {"ids": [event["id"]]}) == {"dropped": 1}
+    assert act("flows/cache.product/pause") == act("flows/cache/resume") == {"flows": ["cache.product"]}
+    assert act("flows/cache.product/backfill")["items"][0]["direction"] == "out"
+    assert act("entities/product/forget?wait=30", {"key": "A"})["items"][0]["status"] == "erased"
+    until(lambda: "hub.forget" in api.get("audit").text)
+    log = api.get("audit", params={"user": "dana", "action": "hub."})
+    assert [(row["action"], row["target"]) for row in reversed(ok(log)["records"])] == [
+        ("hub.resolve", conflict["id"]), ("hub.replay", delivery["id"]), ("hub.drop", event["id"]),
+        ("hub.pause", "cache.product"), ("hub.resume", "cache"), ("hub.backfill", "cache.product"),
+        ("hub.forget", "product"),
+    ]  # fmt: skip
+    assert "private" not in log.text and '"12.50"' not in log.text
+
+
+def test_personal_data_is_masked_and_a_new_value_is_encrypted(world, api):
+    world.systems["crm"].put("7", email="ada@example.org")
+    first(lambda: views.sync_state(world.store, key="7"))
+    world.systems["forms"].put("7", email="lovelace@example.org")
+    world.systems["crm"].put("8", email="bad@example.org", age="old")
+    conflict = first(lambda: views.conflict_log(world.store, status="open"))
+    first(lambda: views.dead_letters(world.store))
+    resolve, body = f"hub/conflicts/{conflict['id']}/resolve?wait=30", {"value": "new@example.org", "reason": "Called"}
+    with served(world.node) as without_key:
+        assert "personal data" in without_key.post(resolve, json=body).json()["error"]["message"]
+    assert ok(api.post(resolve, json=body))["value"] == "***"
+    until(lambda: world.systems["crm"].get("7", "email") == "new@example.org")
+    for path in ("conflicts", "dead-letters", "events", "sync-state", "why/customer:7"):
+        text = str(ok(api.get(f"hub/{path}")))
+        assert "customer" in text and "example.org" not in text and "pii:" not in text
+
+
+def test_a_node_that_runs_no_hub_resolves_a_conflict(tmp_path):
+    with Cluster(2) as cluster, hub_world(cluster[0], tmp_path) as world, served(cluster[1]) as api:
+        conflict = world.conflict("B")
+        path = f"hub/conflicts/{conflict['id']}"
+        until(lambda: api.get(path).status_code == 200)
+        assert ok(api.post(f"{path}/resolve?wait=30", json={"side": "erp", "reason": "Right"}))["status"] == "resolved"
+        until(lambda: world.systems["shop"].get("B", "price") == 99)
