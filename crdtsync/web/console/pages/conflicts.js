@@ -1,0 +1,93 @@
+// The queue and the log of conflicts, and the page on which a person resolves one.
+
+import { get, post } from "../api.js";
+import { h } from "../dom.js";
+import { href, leave } from "../router.js";
+import {
+  action, ago, back, badge, card, correlationLink, empty, facts, heading, notice, pager, recordLink, table, tabs, toast, value,
+} from "../ui.js";
+
+const CAUSES = {
+  manual: "Several systems edited this field at the same time, and its policy leaves the decision to a person.",
+  review: "A change is larger than this field's limit for review.",
+  error: "The field's merge policy raised an error.",
+  negative: "The level is below its minimum. Count it, and enter the result.",
+  concurrent: "Several systems edited this field at the same time, and its policy decided.",
+};
+
+export async function conflicts({ id, query: { status = "open", cursor, bucket } }) {
+  if (id) return detail(await get(`hub/conflicts/${encodeURIComponent(id)}`, { bucket }), bucket);
+  const { items, cursor: next } = await get("hub/conflicts", { status: status === "all" ? "" : status, cursor, bucket });
+  const open = status === "open";
+  const columns = [
+    ["Record", (row) => h("a.mono", { href: href("conflicts", row.id, { bucket }) }, `${row.entity}:${row.key}`)],
+    ["Field", (row) => row.field],
+    ["Values", (row) => h("div.chips", row.sides.map((side) => h("span.chip", h("span.muted", side.system === "hub" ? "before" : side.system), value(side.value))))],
+    ["Kind", (row) => badge(row.kind, "")],
+    open ? ["Opened", (row) => ago(row.time)] : ["Status", (row) => badge(row.status)],
+    open ? ["Deadline", deadline] : ["Decided by", (row) => row.by || (row.winner && `policy ${row.policy}`)],
+  ];
+  const nothing = open ? empty("good", "No open conflicts", "Nothing is waiting for a decision.") : empty("conflicts", "No such conflicts");
+  return [
+    heading("Conflicts", "Edits that need a decision, by priority and deadline.",
+      tabs("status", { "": "Open", resolved: "Resolved", merged: "Merged by policy", all: "All" })),
+    card("", items.length ? table(columns, items, (row) => row.id) : nothing),
+    pager(next),
+  ];
+}
+
+function deadline(row) {
+  return row.deadline && [ago(row.deadline), new Date(row.deadline) < Date.now() && [" ", badge("overdue")]];
+}
+
+function detail(row, bucket) {
+  const open = row.status === "open";
+  return [
+    back("Conflicts", href("conflicts", "", { bucket })),
+    heading(`${row.field} of ${row.entity}:${row.key}`, CAUSES[row.kind], badge(row.status)),
+    open && row.reason && notice("warn", row.reason),
+    open ? card("Choose the value to keep", form(row, bucket)) : card("Values", h("div.padded", h("div.sides", row.sides.map((side) =>
+      h("div.side-value", { class: JSON.stringify(side.value) === JSON.stringify(row.value) && "chosen" }, sideBody(side)))))),
+    card("Details", facts({
+      Record: recordLink(`${row.entity}:${row.key}`, bucket),
+      [open ? "Value until resolved" : "Result"]: value(row.value),
+      "Resolved by": row.by,
+      Reason: !open && row.reason,
+      Policy: row.policy,
+      Priority: String(row.priority),
+      Opened: ago(row.time),
+      [open ? "Deadline" : "Closed"]: open ? deadline(row) : ago(row.closed),
+      "Correlation id": correlationLink(row.correlation, bucket),
+      "Conflict id": h("span.mono", row.id),
+    })),
+  ];
+}
+
+function sideBody(side, control) {
+  const edited = side.system === "hub" ? "the value before the change" : side.time ? ["edited ", ago(side.time)] : "found by a backfill";
+  return [h("span.source", control, side.system), value(side.value), h("span.muted", edited)];
+}
+
+function form(row, bucket) {
+  const sides = row.kind === "negative" ? [] : row.sides;
+  const radio = (side) => h("input", { type: "radio", name: "side", value: side, required: true, checked: !sides.length });
+  const chooseOwn = (event) => ([...event.target.form.querySelectorAll("[name=side]")].at(-1).checked = true);
+  const onsubmit = action(async (element) => {
+    const { side, text, reason } = Object.fromEntries(new FormData(element));
+    if (!side && !text) throw new Error("Enter the value to keep.");
+    const outcome = await post(`hub/conflicts/${row.id}/resolve`, { reason, ...(side ? { side } : { text }) }, { bucket });
+    if (outcome.status === "open") return toast("warn", "The decision is stored. The hub has not applied it yet.");
+    toast("good", `Resolved ${row.field} of ${row.entity}:${row.key}.`);
+    leave(row.id);
+  });
+  // The key changes with the values, which clears a choice that was made before one of them changed.
+  return h("form.padded", { onsubmit },
+    h("div.sides", { role: "radiogroup", "aria-label": "Value to keep", "data-key": JSON.stringify(sides) },
+      sides.map((side) => h("label.side-value", sideBody(side, radio(side.system)))),
+      h("label.side-value", h("span.source", radio(""), sides.length ? "Another value" : "Counted level"),
+        h("input", { name: "text", "aria-label": "Value", autocomplete: "off", oninput: chooseOwn }))),
+    h("div.filters",
+      h("label.field", h("span.label", "Reason"),
+        h("input", { name: "reason", required: true, maxlength: 2000, placeholder: "Why this value is right", autocomplete: "off" })),
+      h("button.primary", "Resolve")));
+}

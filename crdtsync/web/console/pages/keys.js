@@ -1,0 +1,99 @@
+// The key browser. For a record of the hub it explains why each field has its value.
+
+import { get, optional } from "../api.js";
+import { h } from "../dom.js";
+import { duration } from "../format.js";
+import { href } from "../router.js";
+import {
+  ago, back, badge, card, correlationLink, empty, facts, field, filters, heading, json, pager, select, table, value,
+} from "../ui.js";
+
+const PAGE = 50;
+const PREVIEW_FIELDS = 5;
+const PREVIEW_CHARACTERS = 120;
+const TAGS = ["$decimal", "$datetime", "$date", "$time", "$uuid", "$set"];
+const INTERNAL = "~";
+const SEALED = "pii:1:"; // how the hub's encrypted personal data starts
+
+export async function keys({ id, query, hub }) {
+  const { buckets } = await get("buckets");
+  const names = buckets.filter((name) => !name.startsWith(INTERNAL));
+  const bucket = query.bucket || hub?.bucket || (names.includes("default") ? "default" : names[0]) || "default";
+  return id ? detail(id, bucket, hub?.bucket === bucket) : list(query, bucket, names);
+}
+
+async function list({ prefix = "", cursor }, bucket, names) {
+  const found = await get("objects", { bucket, prefix, cursor, limit: PAGE });
+  const rows = found.objects.filter((row) => prefix || !row.key.startsWith(`${INTERNAL}hub/`));
+  const columns = [
+    ["Key", (row) => h("a.mono", { href: href("keys", row.key, { bucket }) }, row.key)],
+    ["Type", (row) => badge(row.type, "")],
+    ["Value", preview, "wider"],
+  ];
+  const hidden = rows.length < found.objects.length;
+  const nothing = prefix ? empty("search", "No key starts with this prefix") : empty("keys", "This bucket has no keys");
+  return [
+    heading("Keys", "The data on this node, updated live."),
+    filters(field("prefix", "Key prefix"), select("bucket", "Bucket", [...new Set([...names, bucket])], bucket)),
+    card("", rows.length ? table(columns, rows, (row) => `${row.type}/${row.key}`) : nothing),
+    hidden && h("p.muted", "The hub's own keys, which start with ~hub/, are not listed. Search by prefix for them, or for keys that sort after them."),
+    pager(hidden ? null : found.cursor),
+  ];
+}
+
+/** For a preview: personal data masked, and a value such as {"$decimal": "1.50"} without its tag. */
+function plain(content) {
+  if (typeof content === "string" && content.startsWith(SEALED)) return "***";
+  return TAGS.map((tag) => content?.[tag]).find((inner) => inner != null) ?? content;
+}
+
+function preview(row) {
+  const short = (content) => {
+    const text = JSON.stringify(plain(content));
+    return text.length > PREVIEW_CHARACTERS ? h("bdi.value.literal", `${text.slice(0, PREVIEW_CHARACTERS)}…`) : value(plain(content));
+  };
+  if (row.omitted) return h("span.muted", "too large to show");
+  if (row.type !== "map") return short(row.value);
+  const fields = Object.entries(row.value);
+  return h("div.chips",
+    fields.slice(0, PREVIEW_FIELDS).map(([name, content]) => h("span.chip", h("span.muted", name), short(content))),
+    fields.length > PREVIEW_FIELDS && h("span.muted", `and ${fields.length - PREVIEW_FIELDS} more`));
+}
+
+async function detail(key, bucket, inHub) {
+  const why = inHub && key.includes(":") && (await optional(get(`hub/why/${encodeURIComponent(key)}`, { bucket })));
+  const top = back("Keys", href("keys", "", { bucket }));
+  if (why && `${why.entity}:${why.key}` === key) return [top, record(key, why, bucket)];
+  const object = await get(`keys/${encodeURIComponent(key)}`, { bucket });
+  return [
+    top,
+    heading(key, [`In the bucket ${bucket}, updated live.`, object.ttl != null && ` It expires in ${duration(object.ttl)}.`]),
+    Object.entries({ [object.type]: object.value, ...object.others }).map(([type, content]) => card(type, json(content))),
+  ];
+}
+
+function record(key, why, bucket) {
+  const systems = [
+    ["System", (row) => row.system],
+    ["Flow", (row) => h("span.mono", row.flow)],
+    ["Status", (row) => badge(row.status)],
+    ["Version", (row) => row.version != null && h("span.mono", typeof row.version === "string" ? row.version : JSON.stringify(row.version))],
+    ["Last sync", (row) => ago(row.last_sync)],
+  ];
+  return [
+    heading(key, "A record of the hub, updated live.",
+      why.state !== "exists" && badge(why.state, "warn"), h("a.button", { href: href("events", "", { record: key, bucket }) }, "Its events")),
+    why.fields.length > 0 && card("Why each field has its value", why.fields.map((each) => explanation(each, bucket))),
+    card("Systems", table(systems, why.systems, (row) => row.flow)),
+    card("Last change", facts({ Changed: ago(why.changed, "by a backfill"), "Correlation id": correlationLink(why.correlation, bucket) })),
+  ];
+}
+
+function explanation(row, bucket) {
+  const edit = ({ source, outcome, time, value: content }) =>
+    h("div.edit", { class: outcome }, badge(outcome), h("strong", source), value(content), h("span.muted", ago(time, "backfill")));
+  return h("div.why", { "data-key": row.field },
+    h("div", h("span.label", row.field), h("span.result", value(row.value)), h("p.muted", "Policy ", h("code", row.policy))),
+    h("div", row.source && edit({ ...row, outcome: "current" }), row.others.map(edit),
+      row.note && h("p.muted", row.note, row.conflict && [" ", h("a", { href: href("conflicts", row.conflict, { bucket }) }, "Resolve it")])));
+}

@@ -1,0 +1,94 @@
+// The overview's map: the hub's systems, this node, and the other members, joined by wires.
+
+import { h } from "../dom.js";
+import { count, duration, number, perSecond, sum } from "../format.js";
+import { icon } from "../icons.js";
+import { href } from "../router.js";
+import { badge, toneOf } from "../ui.js";
+
+const PEERS_MAX = 6;
+const SEVERITY = ["bad", "warn", "good", ""];
+
+export function flowState(flow) {
+  return flow.state === "open" ? ["breaker open", "bad"] : [flow.state, toneOf(flow.state)];
+}
+
+function bySeverity(a, b) {
+  return SEVERITY.indexOf(a.tone) - SEVERITY.indexOf(b.tone);
+}
+
+/** A system's inbound flows share one inbox, which counts once. */
+export function backlog(system, flows) {
+  return system.inbox + sum(flows.filter((flow) => flow.system === system.name && flow.direction === "out").map((flow) => flow.lag));
+}
+
+function systemBox(system, flows, bucket, here) {
+  const own = flows.filter((flow) => flow.system === system.name);
+  const states = own.map(flowState).map(([state, tone]) => ({ state, tone })).sort(bySeverity);
+  const rate = (direction) => sum(own.filter((flow) => flow.direction === direction).map((flow) => flow.rate));
+  const type = system.type.split(":").at(-1);
+  return {
+    state: "idle", tone: "", ...states[0],
+    name: system.name, detail: system.node === here ? type : system.node ? `${type} on ${system.node}` : "no node runs it",
+    symbol: ["shopify", "woocommerce"].includes(type) ? "shop" : "system",
+    target: href("events", "", { system: system.name, bucket }),
+    figures: { in: perSecond(rate("in")), out: perSecond(rate("out")), lag: number(backlog(system, flows)) },
+    wires: ["in", "out"].filter((way) => own.some((flow) => flow.direction === way))
+      .map((way) => ({ moving: rate(way) > 0, reverse: way === "out" })),
+  };
+}
+
+function peerBox(member, writing) {
+  const { name, condition, peer } = member;
+  const delay = condition === "down" ? { silent: duration(member.silence) } : condition === "lagging" && { for: duration(peer.lag_seconds) };
+  return {
+    name, state: condition, tone: toneOf(condition), detail: member.address ?? "", symbol: "node", target: href("members"),
+    figures: { lag: number(member.lag), ...delay },
+    wires: [false, true].map((reverse) => ({ moving: writing && condition === "up", reverse })),
+  };
+}
+
+function figures(entries) {
+  return h("span.figures", Object.entries(entries).map(([label, text]) => h("span", `${label} `, h("b", text))));
+}
+
+function box(each) {
+  return h("a.box", { class: each.tone, href: each.target, "data-key": each.name },
+    icon(each.symbol), h("span.name", h("strong", each.name), h("span.muted", each.detail)), badge(each.state, each.tone),
+    figures(each.figures));
+}
+
+/** Wires between a column of boxes and the centre. Every row is 100 units high. */
+function wires(boxes, side) {
+  const height = 100 * boxes.length;
+  const paths = boxes.flatMap((each, row) => each.wires.map(({ moving, reverse }, index) => {
+    const shift = 10 * index - 5 * (each.wires.length - 1);
+    const outer = 100 * row + 50 + shift;
+    const inner = height / 2 + (row - (boxes.length - 1) / 2) * Math.min(28, 130 / boxes.length) + shift;
+    const [from, to] = side === "left" ? [outer, inner] : [inner, outer];
+    const d = `M0,${from}C50,${from} 50,${to} 100,${to}`;
+    return [h("path.wire", { d, class: each.tone }), moving && h("path.pulse", { d, class: reverse && "reverse" })];
+  }));
+  return h("svg.wires", { viewBox: `0 0 100 ${height}`, preserveAspectRatio: "none", "aria-hidden": "true" }, paths);
+}
+
+function centre(status, hub, rate) {
+  const merging = hub?.nodes.find((node) => node.merges)?.name;
+  const role = !hub ? "" : merging === status.node ? " · runs the hub" : merging ? ` · hub on ${merging}` : " · no hub is running";
+  return h("a.centre", { href: href("members") },
+    h("img", { src: "console/logo.svg", alt: "" }), h("strong", status.node), h("span.muted", `this node${role}`),
+    figures({ events: perSecond(rate), up: duration(status.up_seconds) }));
+}
+
+export function map({ status, members, hub, flows, eventRate, bucket }) {
+  const systems = hub?.systems.map((system) => systemBox(system, flows, bucket, status.node)) ?? [];
+  const all = members.filter((member) => !member.self).map((member) => peerBox(member, eventRate > 0)).sort(bySeverity);
+  const peers = all.slice(0, PEERS_MAX);
+  return [
+    h("div.map",
+      systems.length > 0 && h("div.side", { "data-key": "systems" }, h("div.boxes", systems.map(box)), wires(systems, "left")),
+      centre(status, hub, eventRate),
+      peers.length > 0 && h("div.side", { "data-key": "peers" }, wires(peers, "right"), h("div.boxes", peers.map(box)))),
+    all.length > peers.length && h("p.more", h("a", { href: href("members") }, `${count(all.length - peers.length, "more member")}`)),
+  ];
+}

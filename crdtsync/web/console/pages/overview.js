@@ -1,0 +1,126 @@
+// The overview: health, key figures, the map, and the hub's flows with their controls.
+
+import { get, post } from "../api.js";
+import { bars, legend, sparkline } from "../charts.js";
+import * as cluster from "../cluster.js";
+import { h } from "../dom.js";
+import { bytes, count, duration, milliseconds, number, perSecond, sum } from "../format.js";
+import { Rates } from "../rates.js";
+import { href } from "../router.js";
+import { action, badge, card, confirm, heading, notice, table, tile, toast } from "../ui.js";
+import { backlog, flowState, map } from "./map.js";
+
+const FINDINGS_MAX = 6;
+const rates = new Rates();
+
+export async function overview({ query: { bucket }, hub: known }) {
+  const [status, hub, activity] = await Promise.all([
+    get("status"), known && get("hub/status", { bucket }), known && get("hub/activity", { bucket }),
+  ]);
+  const measured = new Map(activity?.flows.map((row) => [`${row.direction}/${row.flow}`, row]));
+  rates.add({
+    events: Object.fromEntries(Object.entries(status.buckets).map(([name, each]) => [name, each.events])),
+    ...Object.fromEntries([...measured].map(([id, row]) => [id, row.by_minute])),
+  });
+  const flows = hub?.flows.map((flow) => {
+    const id = `${flow.direction}/${flow.name}`;
+    return { ...flow, id, rate: rates.of(id) ?? measured.get(id)?.per_second ?? 0, p95: measured.get(id)?.p95_ms };
+  });
+  const members = cluster.members(status).filter((member) => member.self || ["member", "joining"].includes(member.state));
+  const view = { status, members, hub, activity, flows, bucket, eventRate: rates.of("events") };
+  const { problems, warnings } = cluster.findings(status);
+  problems.push(...(hub?.problems ?? []));
+  warnings.push(...(hub?.warnings.filter((text) => !text.startsWith("Dead letters")) ?? []));
+  return [
+    heading("Overview", [count(members.length, "node"), hub && ` and ${count(hub.systems.length, "system")}`],
+      hub && queueLinks(hub, bucket),
+      problems.length ? badge("Degraded", "bad") : warnings.length ? badge("Needs attention", "warn") : badge("Healthy", "good")),
+    list("bad", problems),
+    list("warn", warnings),
+    h("div.tiles", { "data-key": "tiles" }, hub ? hubTiles(view) : storeTiles(view), lagTile(view)),
+    card(hub ? "Systems and nodes" : "Nodes", map(view), h("span.muted", `as seen from ${status.node}`)),
+    hub && card("Flows", flowTable(view)),
+    hub && card("Last 30 minutes", bars(activity.minutes, (row) => row.minute.slice(11, 16)), legend()),
+  ];
+}
+
+function queueLinks(hub, bucket) {
+  return [["conflicts", hub.open_conflicts, "open conflict"], ["dead-letters", hub.dead_letters, "dead letter"]].map(
+    ([page, total, noun]) => total > 0 && h("a.button", { href: href(page, "", { bucket }) }, count(total, noun)));
+}
+
+function list(tone, texts) {
+  const more = texts.length - FINDINGS_MAX;
+  return texts.length > 0 &&
+    notice(tone, texts.slice(0, FINDINGS_MAX).map((text) => h("p", text)), more > 0 && h("p", `And ${more} more.`));
+}
+
+function tracked(label, figure, format, detail, tone) {
+  return tile(label, format(figure), detail, { tone, chart: sparkline(rates.track(label, figure)) });
+}
+
+function hubTiles({ flows, activity: { recent } }) {
+  const [read, written] = ["in", "out"].map((way) => sum(flows.filter((flow) => flow.direction === way).map((flow) => flow.rate)));
+  const stalest = flows.filter((flow) => flow.freshness != null).sort((a, b) => b.freshness - a.freshness)[0];
+  return [
+    tracked("Throughput", read + written, perSecond, `${number(read)} read, ${number(written)} written`),
+    tracked("Latency, p95", recent.p95_ms, milliseconds,
+      recent.p50_ms == null ? "no recent deliveries" : `source to target; median ${milliseconds(recent.p50_ms)}`,
+      recent.p95_ms > 1000 && "warn"),
+    tracked("Freshness", stalest?.freshness, duration, stalest ? `stalest: ${stalest.system} (${stalest.direction})` : "no flow runs"),
+  ];
+}
+
+function storeTiles({ status: { storage }, members, eventRate }) {
+  const down = members.filter((member) => member.condition === "down").length;
+  return [
+    tracked("Throughput", eventRate, perSecond, "events written or received"),
+    tracked("Nodes up", members.length - down, (up) => `${up} of ${members.length}`, down ? `${down} unreachable` : "all reachable", down && "bad"),
+    tracked("Rows", storage.rows, number, `checkpointed; ${bytes(storage.table_bytes)} on disk`),
+  ];
+}
+
+function lagTile({ members, hub, flows }) {
+  const nodes = Math.max(...members.map((member) => member.lag ?? 0));
+  const queued = sum(hub?.systems.map((system) => backlog(system, flows)) ?? []);
+  const stuck = members.some((member) => member.lag && member.condition !== "up");
+  const detail = flows ? `${number(queued)} in flows, ${number(nodes)} to nodes` : "events that the slowest node lacks";
+  return tracked("Lag", nodes + queued, number, detail, stuck && "warn");
+}
+
+function flowTable({ flows, bucket }) {
+  const state = (flow) => [
+    badge(...flowState(flow)), flow.dry_run && badge("dry run"),
+    flow.backfill?.state === "running" && badge(`backfill: ${number(flow.backfill.done)}`, "warn"),
+    flow.error && h("p.error", flow.error),
+  ];
+  const letters = (flow) =>
+    flow.dead_letters ? h("a", { href: href("dead-letters", "", { flow: flow.name, bucket }) }, number(flow.dead_letters)) : "0";
+  return table([
+    ["Flow", (flow) => h("span.mono", flow.name)],
+    ["Direction", (flow) => flow.direction],
+    ["State", state],
+    ["Rate", (flow) => perSecond(flow.rate), "number"],
+    ["p95", (flow) => milliseconds(flow.p95), "number"],
+    ["Freshness", (flow) => duration(flow.freshness), "number"],
+    ["Lag", (flow) => number(flow.lag), "number"],
+    ["Dead letters", letters, "number"],
+    ["Actions", (flow) => controls(flow, bucket), "actions"],
+  ], flows, (flow) => flow.id);
+}
+
+function controls({ name, direction, state }, bucket) {
+  const send = (verb, query) => post(`hub/flows/${encodeURIComponent(name)}/${verb}`, null, { ...query, bucket });
+  const [verb, label] = state === "paused" ? ["resume", "Resume"] : ["pause", "Pause"];
+  const toggle = action(async () => toast("good", `${label}d ${(await send(verb)).flows.join(", ") || name}.`));
+  const backfill = action(async () => {
+    const effect = direction === "in" ? "reads every record from the system" : "writes every record to the system";
+    if (!(await confirm(`Backfill ${name}?`, `The hub ${effect} again.`, "Backfill"))) return;
+    await send("backfill", { direction });
+    toast("good", `The backfill of ${name} is queued.`);
+  });
+  return [
+    h("button.small", { onclick: toggle, "aria-label": `${label} ${name} (${direction})` }, label),
+    h("button.small", { onclick: backfill, "aria-label": `Backfill ${name} (${direction})` }, "Backfill"),
+  ];
+}

@@ -1,0 +1,29 @@
+// The navigation, the theme switch and the logout.
+
+import { request } from "./api.js";
+import { h } from "./dom.js";
+import { number } from "./format.js";
+import { icon } from "./icons.js";
+import { href } from "./router.js";
+import { toggleTheme } from "./theme.js";
+import { action, badge, brand } from "./ui.js";
+
+export function sidebar(pages, { page, user, hubs, hub }) {
+  const bucket = hubs.length > 1 ? hub?.bucket : "";
+  const shown = Object.entries(pages).filter(([name, each]) => !each.hub || hub || name === page);
+  const link = ([name, { title, symbol, queue }]) =>
+    h("a.item", { href: href(name, "", { bucket }), "aria-current": name === page && "page", "data-key": name },
+      icon(symbol), title, hub?.[queue] > 0 && badge(number(hub[queue]), "count"));
+  const hubLink = (each) =>
+    h("a.item", { href: href(page, "", { bucket: each.bucket }), "aria-current": each === hub && "true" }, icon("system"), `Hub: ${each.bucket}`);
+  return [
+    h("button.skip", { onclick: () => document.getElementById("main").focus() }, "Skip to content"),
+    brand(),
+    h("nav", { "aria-label": "Console" }, shown.map(link)),
+    hubs.length > 1 && h("nav", { "aria-label": "Hubs" }, hubs.map(hubLink)),
+    h("footer",
+      h("p.muted", user.access_control ? ["Logged in as ", h("strong", user.name)] : "Access control is off"),
+      h("button.item", { onclick: toggleTheme }, icon("theme"), "Theme"),
+      user.access_control && h("button.item", { onclick: action(() => request("DELETE", "session")) }, icon("logout"), "Log out")),
+  ];
+}

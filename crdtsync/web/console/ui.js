@@ -1,0 +1,160 @@
+// The parts that pages are made of.
+
+import { h } from "./dom.js";
+import { NONE, relative, timestamp } from "./format.js";
+import { icon } from "./icons.js";
+import { current, go, href, refresh, withQuery } from "./router.js";
+
+const TONES = {
+  good: "running streaming synced applied replayed resolved up member active agrees allowed ok exists current",
+  warn: "paused waiting waits pending behind open conflict lagging joining differs suspect queued",
+  bad: "retrying fallback stopped silent quarantined dead_letter failed down denied error overdue",
+};
+
+export function toneOf(state) {
+  return Object.keys(TONES).find((tone) => TONES[tone].split(" ").includes(state)) ?? "";
+}
+
+export function badge(state, tone = toneOf(state)) {
+  return h("span.badge", { class: tone }, state.replaceAll("_", " "));
+}
+
+export function heading(title, subtitle, ...tools) {
+  return h("div.heading", { "data-key": "heading" },
+    h("div", h("h1", title), h("p.muted", subtitle)),
+    h("div.tools", tools));
+}
+
+export function back(label, target) {
+  return h("a.back", { href: target }, `← ${label}`);
+}
+
+export function card(title, body, aside) {
+  return h("section.card", { "data-key": title }, title && h("header", h("h2", title), aside), body);
+}
+
+export function notice(tone, ...children) {
+  return h("div.notice", { class: tone, "data-key": `notice-${tone}` }, icon(tone), h("div", children));
+}
+
+export function empty(symbol, title, ...advice) {
+  return h("div.empty", icon(symbol), h("h2", title), advice.map((each) => h("p.muted", each)));
+}
+
+export function tile(label, value, detail, { tone, chart } = {}) {
+  return h("div.tile", { class: tone }, h("span.label", label), h("strong", value), h("span.muted", detail), chart);
+}
+
+/** Each column is [title, row => cell, class]. `key` identifies a row over refreshes. */
+export function table(columns, rows, key) {
+  const head = columns.map(([title, , kind]) => h("th", { scope: "col", class: kind }, title));
+  const line = (row) =>
+    h("tr", { "data-key": key?.(row) }, columns.map(([, cell, kind]) => h("td", { class: kind }, cell(row))));
+  return h("div.scroll", h("table", h("thead", h("tr", head)), h("tbody", rows.map(line))));
+}
+
+/** A list of terms and their values, without those that have none. */
+export function facts(entries) {
+  const given = Object.entries(entries).filter(([, content]) => content);
+  return h("dl.facts", given.map(([term, content]) => h("div", h("dt", term), h("dd", content))));
+}
+
+export function ago(instant, otherwise = NONE) {
+  return instant ? h("time", { title: `${timestamp(instant)} UTC` }, relative(instant)) : h("span.muted", otherwise);
+}
+
+/** A stored value. Text has no quotes, so other types are set apart by their style. */
+export function value(content) {
+  const plain = typeof content === "string" && content.trim();
+  return plain ? h("bdi.value", content) : h("bdi.value.literal", JSON.stringify(content ?? null));
+}
+
+export function json(content) {
+  return h("pre", JSON.stringify(content, null, 2));
+}
+
+export function recordLink(name, bucket) {
+  return h("a.mono", { href: href("keys", name, { bucket }) }, name);
+}
+
+export function correlationLink(id, bucket) {
+  return id && h("a.mono", { href: href("events", "", { correlation: id, bucket }), title: id }, id);
+}
+
+/** Links that set one query parameter. `choices` maps its values to labels. */
+export function tabs(name, choices) {
+  const chosen = current().query[name] ?? "";
+  return h("nav.tabs", { "aria-label": name }, Object.entries(choices).map(([choice, label]) =>
+    h("a", { href: withQuery({ [name]: choice }), "aria-current": choice === chosen && "true" }, label)));
+}
+
+export function field(name, label, attributes = {}) {
+  return h("label.field", h("span.label", label),
+    h("input", { name, value: current().query[name], autocomplete: "off", spellcheck: "false", ...attributes }));
+}
+
+export function select(name, label, choices, chosen = current().query[name]) {
+  const options = choices.map((choice) => h("option", { value: choice, selected: choice === chosen }, choice || "any"));
+  return h("label.field.short", h("span.label", label),
+    h("select", { name, onchange: (event) => event.target.form.requestSubmit() }, options));
+}
+
+/** A form whose fields become query parameters. */
+export function filters(...fields) {
+  const onsubmit = (event) => {
+    event.preventDefault();
+    go(withQuery(Object.fromEntries(new FormData(event.target))));
+  };
+  return h("form.filters", { role: "search", onsubmit }, fields, h("button", icon("search"), "Search"));
+}
+
+export function pager(next) {
+  const first = current().query.cursor && h("a.button", { href: withQuery({}) }, "First page");
+  return (first || next) && h("nav.pager", { "aria-label": "Pages" },
+    first, next && h("a.button", { href: withQuery({ cursor: next }), "data-key": "next" }, "Next page"));
+}
+
+export function toast(tone, text) {
+  const element = h("div.toast", notice(tone, text));
+  document.getElementById("toasts").append(element);
+  setTimeout(() => element.remove(), tone === "good" ? 5000 : 12000);
+}
+
+const running = new WeakSet();
+
+/** An event handler that runs `work` once at a time, reports its failure, and then refreshes the page. */
+export function action(work) {
+  return async (event) => {
+    const element = event.currentTarget;
+    event.preventDefault();
+    if (running.has(element)) return;
+    running.add(element);
+    document.body.classList.add("busy");
+    try {
+      await work(element);
+    } catch (error) {
+      toast("bad", error.status === 403 ? `Not allowed. ${error.message}` : error.message);
+    } finally {
+      running.delete(element);
+      document.body.classList.remove("busy");
+      refresh();
+    }
+  };
+}
+
+/** Resolves to whether the user agreed. */
+export function confirm(title, text, verb) {
+  const close = (answer) => () => dialog.close(answer);
+  const dialog = h("dialog", { "aria-label": title }, h("h2", title), h("p.muted", text),
+    h("div.tools", h("button", { onclick: close("") }, "Cancel"), h("button.primary", { onclick: close("yes") }, verb)));
+  document.body.append(dialog);
+  dialog.showModal();
+  return new Promise((resolve) => dialog.addEventListener("close", () => {
+    dialog.remove();
+    resolve(dialog.returnValue === "yes");
+  }));
+}
+
+export function brand() {
+  return h("span.brand", h("img", { src: "console/logo.svg", alt: "" }), "crdtsync");
+}

@@ -1,0 +1,249 @@
+"""The console in Chromium, against a real node and hub."""
+
+import http.server
+import threading
+from decimal import Decimal
+
+import pytest
+
+import crdtsync
+from crdtsync.access import guard_of
+from crdtsync.access.policy import Rule
+from crdtsync.hub.operations import views
+from crdtsync.testing import Cluster
+from crdtsync.web.server import serve_http
+from tests.hub.servers import absent, program
+from tests.web.hub_world import first, hub_world, token_for, until
+
+FLAGS = [
+    "--no-sandbox", "--disable-gpu", "--disable-background-networking", "--disable-component-update", "--disable-sync",
+    "--no-first-run", "--disable-quic", "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+]  # fmt: skip
+HOSTILE = "<img src=x onerror=alert(1)></td>\"'#?/%2F&<script>alert(2)</script>"
+
+
+@pytest.fixture(scope="module")
+def browser():
+    chromium = program("chromium", advice="apt-get install chromium")
+    try:
+        from playwright.sync_api import sync_playwright
+    except ModuleNotFoundError:
+        absent("playwright is not installed (pip install playwright)")
+    with sync_playwright() as playwright, playwright.chromium.launch(executable_path=chromium, args=FLAGS) as browser:
+        yield browser
+
+
+@pytest.fixture(scope="module")
+def world(tmp_path_factory):
+    with crdtsync.open(None, name="berlin") as node, hub_world(node, tmp_path_factory.mktemp("hub")) as world:
+        yield world
+
+
+@pytest.fixture(scope="module")
+def url(world):
+    with serve_http(world.node, "127.0.0.1:0", hub=world.hub) as server:
+        yield server.url
+
+
+class Tab:
+    """A browser tab that collects errors: exceptions, failed requests, violations of the CSP, and alerts."""
+
+    def __init__(self, page):
+        self.page, self.errors = page, []
+        page.set_default_timeout(60_000)
+        page.on("console", lambda message: message.type == "error" and self.errors.append(message.text))
+        page.on("pageerror", lambda error: self.errors.append(str(error)))
+        page.on("dialog", lambda dialog: (self.errors.append(dialog.message), dialog.dismiss()))
+
+    def see(self, *texts, within="main"):
+        for text in texts:
+            self.page.locator(within).filter(has_text=text).first.wait_for()
+
+    def click(self, name, role="link", within="body"):
+        self.page.locator(within).get_by_role(role, name=name).first.click()
+
+    def log_in(self, url, token):
+        self.page.goto(url)
+        self.page.get_by_label("Access token").wait_for()
+        self.page.keyboard.insert_text(token)
+        self.page.keyboard.press("Enter")
+        self.see("Logged in as", within="#sidebar")
+
+    def tab_to(self, selector):
+        for _ in range(40):
+            self.page.keyboard.press("Tab")
+            if self.page.locator(f"{selector}:focus-visible").count():
+                return
+        raise AssertionError(f"the Tab key does not reach {selector}")
+
+    def expect_errors(self, status):
+        assert self.errors and all(str(status) in error for error in self.errors), self.errors
+        self.errors.clear()
+
+
+@pytest.fixture
+def tab(browser, world, url):
+    guard_of(world.node).registry.set_enabled(False)
+    with browser.new_context(reduced_motion="reduce") as context:
+        tab = Tab(context.new_page())
+        yield tab
+        assert not tab.errors
+
+
+def test_every_page_shows_real_data_and_fits_a_narrow_window(tab, world, url):
+    conflict, letter = world.conflict("B"), world.quarantined("E")
+    first(lambda: views.source_events(world.store, correlation=conflict["correlation"]))
+    until(lambda: any(views.sync_metrics(world.store)))
+    tab.page.set_viewport_size({"width": 390, "height": 800})
+    for place, texts in {
+        "overview": ("berlin", "runs the hub", "cache.product"),
+        "conflicts": ("product:B", "99"),
+        f"conflicts/{conflict['id']}": ("price of product:B", "10.00", "99"),
+        "dead-letters": (letter["reason"],),
+        f"dead-letters/{letter['id']}": ('"price": "n/a"',),
+        f"events?correlation={conflict['correlation']}": ("product:B",),
+        "events?correlation=none": ("No event matches",),
+        "keys": ("product:A", "Kettle"),
+        "keys/product:B": ("rank: erp > shop", "waits", "Resolve it"),
+        "members": ("berlin", "Garbage collection", "shop"),
+        "report": ("Success rate",),
+        "audit": ("Audit log",),
+        "constructor": ("There is no such page",),
+    }.items():
+        tab.page.goto(f"{url}/#/{place}")
+        tab.see(*texts)
+        assert tab.page.locator("html").evaluate("page => page.scrollWidth") <= 390, place
+    tab.page.goto(f"{url}/#/conflicts/none")
+    tab.see("There is no conflict")
+    tab.expect_errors(404)
+
+
+def test_a_conflict_is_resolved_by_keyboard_and_appears_in_the_audit_log(tab, world, url):
+    conflict, keyboard = world.conflict("K"), tab.page.keyboard
+    tab.log_in(f"{url}/#/conflicts", token_for(world.node, "dana", "hub-operator", "auditor"))
+    tab.see("product:K")
+    tab.tab_to(f"a[href$='{conflict['id']}']")
+    keyboard.press("Enter")
+    tab.see("Choose the value to keep")
+    tab.tab_to("[value=hub]")
+    keyboard.press("ArrowRight")
+    tab.tab_to("[name=reason]")
+    keyboard.type("The new ")
+    world.quarantined("K2")  # a refresh must keep the choice, the focus and the text
+    tab.page.evaluate("dispatchEvent(new Event('refresh'))")
+    tab.see(str(len(list(views.dead_letters(world.store)))), within="[data-key=dead-letters] .count")
+    keyboard.type("price list\n")
+    until(lambda: world.systems["shop"].get("K", "price") == Decimal(99))
+    resolved = views.conflict(world.store, conflict["id"])
+    assert (resolved["by"], resolved["reason"]) == ("dana", "The new price list")
+    tab.page.locator("#toasts .toast").wait_for()
+    tab.click("Audit log")
+    tab.see("dana", "hub.resolve", within=f"tr:has-text('{conflict['id']}')")
+
+
+@pytest.mark.long
+def test_a_dead_letter_is_replayed_and_a_flow_is_paused(tab, world, url):
+    tab.page.goto(f"{url}/#/dead-letters/{world.refused('R')['id']}")
+    tab.click("Replay", "button")
+    until(lambda: world.systems["cache"].get("R", "title") == "Teapot")
+    tab.page.goto(f"{url}/#/dead-letters/{world.quarantined('D')['id']}")
+    tab.see("Quarantined event")
+    tab.click("Drop", "button")
+    tab.click("Drop", "button", within="dialog")
+    until(lambda: not any(views.dead_letters(world.store, key="D")))
+    tab.see("Dead letters", within="h1")
+    tab.click("Overview")
+    tab.click("Pause cache.product", "button")
+    tab.see("paused", within=".box.warn[data-key=cache]")
+    tab.click("Resume cache.product", "button")
+    tab.see("running", within=".box.good[data-key=cache]")
+
+
+def test_hostile_text_stays_text(tab, world, url):
+    world.conflict(HOSTILE, name=HOSTILE)
+    letter = world.refused("H", reason=HOSTILE)
+    world.node.bucket("shop").map(HOSTILE).lwwregister(HOSTILE).set(HOSTILE)
+    first(lambda: views.source_events(world.store, record=f"product:{HOSTILE}"))
+
+    def check(title):
+        tab.see(title, within="h1")
+        tab.see(HOSTILE)
+        assert not tab.page.locator("main img, main script").count()
+
+    for place, title in {
+        f"dead-letters/{letter['id']}": "Failed delivery", "events": "Events", "keys": "Keys", "conflicts": "Conflicts",
+    }.items():  # fmt: skip
+        tab.page.goto(f"{url}/#/{place}")
+        check(title)
+    tab.click(HOSTILE)
+    check(f"price of product:{HOSTILE}")
+    tab.click(HOSTILE)
+    tab.see("Why each field has its value")
+    check(f"product:{HOSTILE}")
+
+
+def test_a_reader_sees_only_their_keys_and_is_told_why(tab, world, url):
+    registry, bucket = guard_of(world.node).registry, world.node.bucket("shop")
+    bucket.lwwregister("salary:dana").set(1)
+    registry.allow("catalog", [Rule("read", "", "product:")])
+    tab.log_in(url, token_for(world.node, "alice", "catalog"))
+    tab.see("product:A")
+    assert "salary" not in tab.page.inner_text("main")
+    tab.click("product:A")
+    tab.see("Kettle")
+    world.systems["erp"].put("A", name="Red kettle")
+    tab.see("Red kettle")
+    tab.click("Members")
+    tab.see("alice lacks the permission cluster.view")
+    tab.page.goto(f"{url}/#/keys/salary:dana")
+    tab.see("may not read 'salary:dana'")
+    tab.expect_errors(403)
+    tab.click("Log out", "button")
+    tab.page.get_by_label("Access token").fill("wrong")
+    tab.click("Log in", "button")
+    tab.see("unknown or revoked", within="#toasts")
+    tab.expect_errors(401)
+
+
+class EmptyPage(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_response(200)
+        self.send_header("Content-Type", "text/html")
+        self.end_headers()
+
+    def log_message(self, *_):
+        pass
+
+
+def test_a_request_from_another_origin_is_refused(tab, world, url):
+    tab.log_in(url, token_for(world.node, "root", "admin"))  # another port of this host gets the cookie too
+    pause = f"{url}/api/v1/hub/flows/crm/pause"
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), EmptyPage) as other:
+        threading.Thread(target=other.serve_forever, args=(0.02,), daemon=True).start()
+        tab.page.goto(f"http://127.0.0.1:{other.server_port}/")
+        other.shutdown()
+    tab.page.set_content(f"<form method=post action='{pause}'><button>Send</button></form>")
+    with tab.page.expect_response(pause) as answer:
+        tab.click("Send", "button")
+    assert answer.value.status == 403
+    tab.see("Requests from other sites are refused", within="body")
+    assert not list(world.store.bucket.keys("~hub/paused/crm"))
+    tab.errors.clear()
+
+
+@pytest.mark.long
+def test_a_cluster_without_a_hub_shows_a_node_that_is_cut_off(tab):
+    with Cluster(3) as cluster, serve_http(cluster[0], "127.0.0.1:0") as server:
+        name = cluster[2].name
+        tab.page.goto(server.url)
+        tab.see("3 of 3")
+        cluster.partition(cluster[:2], cluster[2:])
+        cluster[0].lwwregister("gone").set(1)
+        cluster[0].lwwregister("gone").clear()
+        tab.see("down", within=f".box.bad[data-key='{name}']")
+        tab.see(f"{name} has been unreachable")
+        tab.click("Members")
+        tab.see(f"Garbage collection is blocked until {name} returns")
+        tab.page.goto(f"{server.url}/#/conflicts")
+        tab.see("No hub has run")
+        tab.page.close()
