@@ -57,12 +57,17 @@ def command(context: click.Context, rows: int | None, keep: Path | None) -> int:
     metavar="DIR",
     help="Keep the hub file, the log and the data in DIR, which must be new or empty.",
 )
-def shop(lines: int | None, products: int | None, full: bool, postgres: str | None, keep: Path | None) -> int:
+@click.option("--stay", is_flag=True, help="Then go on selling until ^C, with conflicts and dead letters to look at.")
+def shop(
+    lines: int | None, products: int | None, full: bool, postgres: str | None, keep: Path | None, stay: bool
+) -> int:
     """Keep an ERP, two web shops and two tills in sync while things fail.
 
     Published grocery sales are replayed through stand-ins for Shopify and WooCommerce and two tills. The hub is
     killed, a till goes offline, a shop is down, webhooks are lost, and prices are edited in three places at once.
     At the end each system is compared with values computed from the file. Exit status 1 on any difference.
+
+    The demo prints the address of the hub's web console.
     """
     if full and (lines or products):
         raise click.UsageError("--full cannot be combined with --lines or --products.")
@@ -74,5 +79,5 @@ def shop(lines: int | None, products: int | None, full: bool, postgres: str | No
         raise EnvironmentFault(f"The shop demo needs the module {error.name}.", hint=hint, changed="") from None
 
     if full:
-        return run(None, None, postgres, keep)
-    return run(lines or SHOP_LINES, products or SHOP_PRODUCTS, postgres, keep)
+        return run(None, None, postgres, keep, stay)
+    return run(lines or SHOP_LINES, products or SHOP_PRODUCTS, postgres, keep, stay)

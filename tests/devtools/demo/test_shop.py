@@ -1,6 +1,8 @@
 """`crdtsync demo shop`: its expected values, its verdict, and complete runs."""
 
 import io
+import re
+import signal
 import subprocess
 import sys
 from collections import Counter
@@ -16,6 +18,8 @@ from crdtsync.devtools.demo.shop.report import print_report
 from crdtsync.errors import EnvironmentFault
 from tests.hub.servers import absent
 from tests.hub.servers.postgres import execute, postgres_dsn, postgres_server  # noqa: F401
+from tests.system.integration.waiting import until
+from tests.web.serving import client_of
 
 
 @pytest.fixture
@@ -81,9 +85,39 @@ def test_a_directory_in_use_is_refused(data, tmp_path, capsys):
 @pytest.mark.timeout(240)
 def test_a_small_slice(data, tmp_path):
     output = demo("--lines", 200, "--products", 40, "--keep", tmp_path / "kept", cwd=tmp_path)
-    for words in ("Invented", "Stand-ins", "SIGKILL", "offline", "is down", "bad event", "three places"):
+    for words in (
+        "Invented",
+        "Stand-ins",
+        "SIGKILL",
+        "offline",
+        "is down",
+        "bad event",
+        "three places",
+        "console: http://",
+    ):
         assert words in output
     assert (tmp_path / "kept" / "hub.toml").exists()
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_stay_leaves_work_and_traffic_until_interrupted(data, tmp_path):
+    command = [sys.executable, "-m", "crdtsync", "demo", "shop", "--lines", "100", "--products", "20", "--stay"]
+    with subprocess.Popen(command, cwd=tmp_path, env=environment(), stdout=subprocess.PIPE, text=True) as process:
+        try:
+            url = next(found[1] for line in process.stdout if (found := re.match(r"Console: (\S+)/", line)))
+            with client_of(url) as api:
+                kinds = [row["kind"] for row in api.get("hub/conflicts?status=open").json()["items"]]
+                assert kinds == ["review", "manual", "manual"]
+                ids = [row["id"] for row in api.get("hub/dead-letters").json()["items"]]
+                outcomes = api.post("hub/dead-letters/replay?wait=30", json={"ids": ids}).json()["items"]
+                assert [row["status"] for row in outcomes] == ["failed", "replayed"]
+                stock = api.get("objects?prefix=product:1").json()
+                until(lambda: api.get("objects?prefix=product:1").json() != stock, 60)
+        finally:
+            process.send_signal(signal.SIGINT)
+            process.communicate()
+    assert process.returncode == 0
 
 
 @pytest.mark.long

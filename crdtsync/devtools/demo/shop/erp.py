@@ -42,6 +42,13 @@ class Erp:
             statement = f"UPDATE {self.table} SET list_price = {self.mark} WHERE sku = {self.mark}"
             self.db.cursor().execute(statement, (str(price), sku))
 
+    def require_unique_names(self, prefix: str, required: bool) -> None:
+        """Add or lift a rule that products whose SKU starts with `prefix` have different names."""
+        index = f"{self.table}_unique_name"
+        rule = f"CREATE UNIQUE INDEX {index} ON {self.table} (name) WHERE sku LIKE '{prefix}%'"
+        with self.db:
+            self.db.cursor().execute(rule if required else f"DROP INDEX {index}")
+
     def products(self) -> dict[str, Product]:
         with self.db:
             cursor = self.db.cursor()

@@ -20,8 +20,8 @@ HUB_FILE = """\
 listen = "{listen}"
 
 [entities.product.fields]
-title = "lww"
-price = {{ merge = "rank", order = ["erp", "shopify", "woo"], type = "decimal" }}
+title = "manual"
+price = {{ merge = "rank", order = ["erp", "shopify", "woo"], type = "decimal", review_above = 50, priority = 1 }}
 stock = {{ merge = "ledger", min = 0 }}
 
 {systems}
@@ -57,7 +57,7 @@ class HubProcess:
 
     def __init__(self, folder: Path, systems: Mapping[str, Mapping[str, Any]], table: str) -> None:
         self.folder, self.log = folder, folder / "hub.log"
-        self.peers, self.webhooks, self.programs = _free_addresses(3)
+        self.peers, self.webhooks, self.programs, self.http = _free_addresses(4)
         self.process: subprocess.Popen[bytes] | None = None
         self.environment = {  # settings meant for another node, such as CRDTSYNC_JOIN, must not reach this one
             name: value for name, value in environment().items() if not name.startswith("CRDTSYNC_") or name in KEPT
@@ -73,10 +73,10 @@ class HubProcess:
 
     def start(self) -> None:
         """Returns once it receives webhooks.  Raises EnvironmentFault."""
-        flags = ["--name", "hub", "--listen", self.peers, "--serve", self.programs, "--hub", "hub.toml"]
+        flags = ["--name", "hub", "--listen", self.peers, "--serve", self.programs, "--http", self.http]
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
-                [sys.executable, "-m", "crdtsync", "start", "hub", *flags],
+                [sys.executable, "-m", "crdtsync", "start", "hub", "--hub", "hub.toml", *flags],
                 cwd=self.folder,
                 env=self.environment,
                 stdin=subprocess.DEVNULL,

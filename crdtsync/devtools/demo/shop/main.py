@@ -16,6 +16,7 @@ from crdtsync.devtools.demo.network import ProxyNetwork
 from crdtsync.devtools.demo.shop.erp import Erp, PostgresErp, SQLiteErp
 from crdtsync.devtools.demo.shop.groceries import Groceries
 from crdtsync.devtools.demo.shop.hub import HubProcess
+from crdtsync.devtools.demo.shop.open_shop import stay_open
 from crdtsync.devtools.demo.shop.report import print_report
 from crdtsync.devtools.demo.shop.scenario import POLL_SECONDS, Scenario
 from crdtsync.devtools.demo.shop.till import Till
@@ -35,8 +36,8 @@ Real       the hub process, its connectors, the database and the tills' nodes.
 """
 
 
-def run(lines: int | None, products: int | None, postgres: str | None, keep: Path | None) -> int:
-    """Returns 0 if every system ends with the expected values, and otherwise 1."""
+def run(lines: int | None, products: int | None, postgres: str | None, keep: Path | None, stay: bool = False) -> int:
+    """Returns 0 if every system ends with the expected values, and otherwise 1.  With `stay`, that is after Ctrl-C."""
     groceries = Groceries(lines, products)
     if keep and keep.exists() and any(keep.iterdir()):
         raise Misuse(f"{keep} is not empty.", hint="Give --keep a new or empty directory.", changed="")
@@ -56,6 +57,8 @@ def run(lines: int | None, products: int | None, postgres: str | None, keep: Pat
             console.print(f"Dead letters: {len(letters)}, for 1 bad event.", *letters[:3])
             passed = passed and len(letters) == 1
             console.print("All five systems match the file." if passed else "FAILED: the result is not as expected.")
+            if stay and passed:
+                stay_open(scenario, console)
     finally:
         if keep or (not passed and (folder / "hub.log").exists()):
             console.print(f"The hub file, its log and the data are in {folder}")
@@ -82,6 +85,7 @@ def _set_up(stack: ExitStack, groceries: Groceries, erp: Erp, folder: Path, cons
     hub = stack.enter_context(closing(HubProcess(folder, systems, erp.table)))
     say("crdtsync start hub --hub hub.toml")
     hub.start()
+    say(f"Watch it in the console: http://{hub.http}/")
     log = stack.enter_context(closing(logging.FileHandler(folder / "tills.log")))
     logging.getLogger("crdtsync").addHandler(log)
     stack.callback(logging.getLogger("crdtsync").removeHandler, log)

@@ -1,0 +1,92 @@
+"""Keeps the demo running after its check, with sales, conflicts and dead letters to try the console on."""
+
+from __future__ import annotations
+
+import itertools
+import time
+from collections.abc import Callable
+from decimal import Decimal
+
+from rich.console import Console
+
+from crdtsync.devtools.demo.shop.hub import SHOPS
+from crdtsync.devtools.demo.shop.scenario import PATIENCE, WEBHOOKS_PENDING_MAX, Scenario
+from crdtsync.hub.operations import actions, status
+from crdtsync.hub.operations.reading import wait_until
+from crdtsync.hub.state import State
+
+SECONDS_PER_BASKET = 1
+STOCK_MIN = 50  # a till books a delivery before the stock falls below this
+NEW = "NEW-"  # how the SKUs of invented products start
+
+
+def stay_open(scenario: Scenario, console: Console) -> None:
+    """Returns on Ctrl-C."""
+    store, address = State(scenario.tills[0].node), scenario.hub.http
+    try:
+        console.print("\nMaking some work for an operator.")
+        for shop in (scenario.shopify, scenario.woo):
+            shop.faults()
+        _open_conflicts(scenario, store)
+        _refuse_a_product(scenario, store)
+        waiting = "Open conflicts: {open_conflicts}. Dead letters: {dead_letters}.".format(**status.queue_sizes(store))
+        console.print(f"{waiting} Sales go on until you press Ctrl-C.")
+        console.print(f"Console: http://{address}/", style="bold")
+        _sell_for_ever(scenario)
+    except KeyboardInterrupt:
+        console.print("\nStopping.")
+
+
+def _wait(scenario: Scenario, condition: Callable[[], bool]) -> None:
+    wait_until(condition, time.monotonic() + PATIENCE)
+    scenario.hub.check()
+
+
+def _open_conflicts(scenario: Scenario, store: State) -> None:
+    """Both shops rename two products while the hub does not write to them, and the ERP gets a mistyped price."""
+    best = list(scenario.groceries.catalogue.items())[:3]
+    for name in SHOPS:
+        actions.pause(store, name, by="demo")
+
+    def paused() -> bool:
+        workers = status.heartbeats(store)["hub"]["workers"]
+        return all(workers[f"inbox/{name}"]["state"] == "paused" for name in SHOPS)
+
+    _wait(scenario, paused)
+    for sku, product in best[:2]:
+        scenario.shopify.edit(sku, title=f"{product.title}, family size")
+        scenario.woo.edit(sku, title=f"{product.title}, special offer")
+    for name in SHOPS:
+        actions.resume(store, name)
+    sku, product = best[-1]
+    scenario.erp.edit(sku, price=100 * max(product.price or Decimal(1), Decimal(1)))
+    _wait(scenario, lambda: status.queue_sizes(store)["open_conflicts"] > len(best[:2]))
+
+
+def _refuse_a_product(scenario: Scenario, store: State) -> None:
+    """The ERP refuses a new product under a rule that is then lifted, so that a replay succeeds."""
+    before = status.queue_sizes(store)["dead_letters"]
+    scenario.erp.require_unique_names(NEW, True)
+    node = scenario.tills[0].node
+    for number, price in enumerate((Decimal(25), Decimal(50)), 1):
+        with node.batch():
+            product = node.map(f"product:{NEW}{number}")
+            product.lwwregister("title").set("Gift basket")
+            product.lwwregister("price").set(price)
+            product.ledger("stock").count(20)
+    _wait(scenario, lambda: status.queue_sizes(store)["dead_letters"] > before)
+    scenario.erp.require_unique_names(NEW, False)
+
+
+def _sell_for_ever(scenario: Scenario) -> None:
+    for turn in itertools.count():
+        for sold in scenario.groceries.baskets():
+            basket = sold._replace(id=f"{sold.id}-{turn}")
+            for sku, units in basket.units.items():
+                stock = scenario.tills[0].node.map(f"product:{sku}").ledger("stock")
+                if stock.value < units + STOCK_MIN:
+                    stock.post(f"delivery:{basket.id}", units + 2 * STOCK_MIN)
+            if scenario.pending_webhooks < WEBHOOKS_PENDING_MAX:
+                scenario.sell(basket)
+            scenario.hub.check()
+            time.sleep(SECONDS_PER_BASKET)
