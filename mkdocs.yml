@@ -47,6 +47,7 @@ nav:
       - guide/feed.md
       - guide/hub.md
       - guide/hub-operations.md
+      - guide/console.md
       - guide/security.md
       - guide/access-control.md
       - guide/deployment.md
