@@ -53,6 +53,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     listen: str = ""  # "host:port" to accept peers on; port 0 picks a free one; empty: no network
     advertise: str = ""  # address that peers dial; empty: the bound address; required if that is 0.0.0.0 or [::]
     join: tuple[str, ...] = ()  # addresses of members to join through
+    bootstrap_expect: int = 0  # number of empty nodes that found a cluster together, through join; 0: only join
     insecure: bool = False  # allow plaintext on non-loopback addresses
     tls_ca: str = ""  # PEM file of trusted certificate authorities; with tls_cert and tls_key it turns TLS on
     tls_cert: str = ""  # PEM file of this node's certificate, followed by any intermediate certificates
@@ -136,7 +137,8 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
         if self.compression not in COMPRESSIONS:
             raise ConfigError(f"compression is {self.compression!r}; it may be one of {', '.join(COMPRESSIONS)}.")
         for field in msgspec.structs.fields(self):
-            _check_positive(field.name, getattr(self, field.name))
+            if field.name != "bootstrap_expect" or self.bootstrap_expect > 0:
+                _check_positive(field.name, getattr(self, field.name))
         for field in msgspec.structs.fields(self.cluster):
             if field.name != "evict_after":
                 _check_positive(f"cluster.{field.name}", getattr(self.cluster, field.name))
@@ -172,6 +174,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
         for address in self.join:
             check_address("join", address, self.anywhere)
         _check_advertised(self)
+        _check_bootstrap(self)
         return self
 
     @property
@@ -379,6 +382,17 @@ def _check_advertised(config: Config) -> None:
         raise ConfigError(
             f"{what} is {address!r}, which is every address of this machine; advertise must say where others reach it.",
             hint='Set advertise to an address that all members can dial, such as "10.0.0.1:7400", or listen on that.',
+        )
+
+
+def _check_bootstrap(config: Config) -> None:
+    expect = config.bootstrap_expect
+    if not 0 <= expect <= config.members_max:
+        raise ConfigError(f"bootstrap_expect is {expect}; it may be 0 (off) to members_max, {config.members_max:,}.")
+    if expect and not config.join:
+        raise ConfigError(
+            "bootstrap_expect needs join: the nodes must find each other.",
+            hint="Set join to the listen addresses of all nodes, or to one DNS name that has them all.",
         )
 
 

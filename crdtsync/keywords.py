@@ -15,6 +15,7 @@ class OpenSettings(TypedDict, total=False):
     listen: str
     advertise: str
     join: str | Sequence[str]
+    bootstrap_expect: int
     insecure: bool
     tls_ca: str
     tls_cert: str

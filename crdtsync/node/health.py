@@ -32,6 +32,8 @@ def health(resources: Resources, local: LocalReplica, network: Network | None) -
         unready.append("The node is being closed.")
     if network is None:
         unready.append("The node is still opening.")
+    elif (bootstrap := network.bootstrap) is not None:
+        unready.append(f"The node has no cluster yet. {bootstrap['waiting_for']}")
     elif network.state != MEMBER:
         unready.append(f"The node's state is {network.state}.")
     if network is not None and (reason := network.cut_off()):

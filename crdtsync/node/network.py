@@ -13,7 +13,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack
+from contextlib import AbstractContextManager, ExitStack, nullcontext
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.clocks.tokens import Clocks
@@ -45,6 +45,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("crdtsync.node")
 JOIN_POLL_INTERVAL = 0.02  # s between checks of whether a join has completed
+SIGNAL_POLL = 0.5  # s after which an unlimited wait wakes up, to handle a signal that another thread received
 REASONS_SHOWN = 4  # reasons listed in a JoinError
 REFUSALS_KEPT = 64  # addresses whose latest handshake refusal is remembered
 REFUSAL_INTERVAL = 10.0  # s between log lines about one kind of refusal involving one host
@@ -71,6 +72,7 @@ class Network:
         self._evictions: dict[str, tuple[int, str]] = {}  # see `_outcome`
         self.refusals: list[dict[str, Any]] = []  # the latest Refuse of each address, for JoinError
         self._incompatible: JoinError | None = None  # set if the current join can never succeed
+        self.bootstrap: dict[str, Any] | None = None  # what the node waits for under `bootstrap_expect`
         self._transport = self._make_transport(transport)
         self._loop = EngineLoop(self._transport, self._store.counters)
         self._engine: Engine | None = None
@@ -90,8 +92,11 @@ class Network:
 
     # -- starting
 
-    def start(self) -> None:
-        """Listen, start the engine, and wait until this node may write. Raises ListenFailed, JoinError, Closed."""
+    def start(self, while_waiting: Callable[[], AbstractContextManager[object]] = nullcontext) -> None:
+        """Listen, start the engine, and wait until this node may write. Raises ListenFailed, JoinError, Closed.
+
+        The context manager from `while_waiting` encloses the wait for `bootstrap_expect` nodes, which has no limit.
+        """
         if self.tls is not None:
             self.tls.start()
         self._transport.start(self._loop)
@@ -99,12 +104,17 @@ class Network:
         rng = random.Random(secrets.randbits(128))
         self._engine = Engine(self._store, self._config, rng, time.monotonic(), wall_ms(), address)
         self._set_state(self._engine.state)
+        self.bootstrap = self._engine.founding.report()
         self._local.engine = self._engine
         self._store.core.writer.engine = self._engine.ctx
         self._loop.start(self._engine, Driver(self._transport, self._store.flush, self._notify))
         self._sessions.lost = self._lost
         if self._config.listen:
             self._local.on_write(self._loop.written)
+        if self.bootstrap is not None:
+            with while_waiting():
+                while not self._await(lambda: self.bootstrap is None or self.state != states.JOINING, SIGNAL_POLL):
+                    pass
         if self.state == states.JOINING:
             self._wait_to_join(self._engine.transfers.patience())
 
@@ -151,6 +161,10 @@ class Network:
         log.log(level, "%s: %s %s", self._store.node, event, details, extra=fields)
         if event == "state":
             self._set_state(details["state"])
+        elif event == "bootstrap":
+            with self._state_lock:
+                self.bootstrap = details["report"]
+                self._state_changed.notify_all()
         elif event == "eviction":
             with self._state_lock:
                 self._evictions[details["node"]] = (self._outcome(details["node"])[0] + 1, details["refused"])
@@ -309,16 +323,24 @@ class Network:
     def _in_other_cluster(self, addresses: Sequence[str], before: list[dict[str, Any]]) -> bool:
         """Return whether every address has replied, since `before`, that it belongs to another cluster."""
         codes = {new["address"]: new["code"] for new in self.refusals if not any(new is old for old in before)}
-        return all(codes.get(address) == "cluster" for address in addresses)
+        return all(codes.get(address) == "cluster" for address in self._expanded(addresses))
+
+    def _expanded(self, addresses: Sequence[str]) -> list[str]:
+        """Return the addresses that are dialed for these seeds. This only reads a dict, so any thread may call it."""
+        assert self._engine is not None, "started"
+        return self._engine.dialer.names.expand(addresses)
 
     def _join_timed_out(self, addresses: Sequence[str], fresh: list[str], seconds: float) -> JoinError:
         """Return the error for a join that timed out. The join is undone unless a sponsor has taken it on."""
         try:
             given_up = self._call(lambda engine, now, wall: engine.give_up_joining(fresh, now))
             changed = JoinError.changed if given_up else "The node has a sponsor and is still joining."
+            changed = "The node is still waiting for a cluster." if self.bootstrap is not None else changed
         except WaitTimeout:
             changed = "The replication thread is busy, so the node may still join."
-        reasons = [f"{each['address']} says: {each['text']}" for each in self.refusals if each["address"] in addresses]
+        dialed, unreachable = self._expanded(addresses), self._transport.stats().get("unreachable", {})
+        reasons = [f"{each['address']} says: {each['text']}" for each in self.refusals if each["address"] in dialed]
+        reasons += [unreachable[address]["reason"].rstrip(".") for address in dialed if address in unreachable]
         return JoinError(
             f"No member at {', '.join(addresses)} let this node in within {seconds:g} s"
             f"{' (' + '; '.join(reasons[:REASONS_SHOWN]) + ')' if reasons else ''}.",
@@ -387,6 +409,9 @@ class NoTransport:
     def connect(self, address: str) -> None:
         """Do nothing: without `listen` there are no addresses to dial."""
 
+    def resolve(self, address: str) -> None:
+        """Do nothing, as `connect`."""
+
     def send(self, link: int, message: Message) -> bool:
         """No link is ever up."""
         return False
@@ -410,5 +435,5 @@ class NoTransport:
 
 _LEVELS = {
     "refused": logging.WARNING, "skew": logging.WARNING, "below_floor": logging.ERROR, "rescued": logging.ERROR,
-    "withstood": logging.ERROR,
+    "withstood": logging.ERROR, "bootstrap": logging.DEBUG,
 }  # fmt: skip

@@ -8,6 +8,7 @@ Driving the engine
     receive(link, message, now, wall_ms)     a message arrived
     local(now, buckets)                      a local write committed
     link_up, link_down, connect_failed       a connection opened, closed or could not be made
+    resolved(name, addresses, now)           a DNS name was looked up
     tick(now, wall_ms)                       run the timers that are due
     next_wakeup()                            the deadline for the next `tick`
     take_effects()                           what to do now, in order; `driver.Driver` does it
@@ -48,7 +49,7 @@ Modules
     messages, validate  the messages and their stateless validation
     peers               per-link and per-peer state, and the link and node state machines
     links/              dialing, handshake, heartbeats, failure detection
-    cluster/            member list, join and full resync, eviction, mixed versions
+    cluster/            member list, founding, join and full resync, eviction, mixed versions
     sync/               pushes, pulls, snapshot transfers, repair of corrupt rows
     gc, lost_events     garbage collection; detection of tokens that can never be satisfied
     store_protocol      what the engine needs from a store

@@ -12,7 +12,7 @@ from crdtsync.config import Config
 from crdtsync.errors import CrdtsyncError
 from crdtsync.membership.records import EVICTED, JOINING, MEMBER, MemberRecord, Roster
 from crdtsync.replication import peers as states
-from crdtsync.replication.effects import Connect, Disconnect, Effect, Notify, Persist, Send
+from crdtsync.replication.effects import Connect, Disconnect, Effect, Notify, Persist, Resolve, Send
 from crdtsync.replication.links.failure_detector import Lateness
 from crdtsync.replication.messages import MembersUpdate, Message
 from crdtsync.replication.peers import Link, Peer
@@ -67,6 +67,9 @@ class Context:
     def connect(self, address: str) -> None:
         self.effects.append(Connect(address))
 
+    def resolve(self, address: str) -> None:
+        self.effects.append(Resolve(address))
+
     def persist(self) -> None:
         if not self.effects or not isinstance(self.effects[-1], Persist):
             self.effects.append(Persist())
@@ -116,6 +119,10 @@ class Context:
     def is_active(self) -> bool:
         """Return whether this node is a bootstrapped member of a cluster, and so may push, serve and receive."""
         return self.state in states.ACTIVE_STATES and self.store.identity.cluster() != 0
+
+    def may_found(self) -> bool:
+        """Return whether this node has `bootstrap_expect` and belongs to no cluster yet."""
+        return bool(self.settings.bootstrap_expect) and not self.store.identity.cluster()
 
     def ready_links(self) -> list[Link]:
         return [link for link in self.links.values() if link.state == states.READY]

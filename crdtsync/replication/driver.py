@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any, Protocol
 
-from crdtsync.replication.effects import Connect, Disconnect, Effect, Notify, Persist, Send
+from crdtsync.replication.effects import Connect, Disconnect, Effect, Notify, Persist, Resolve, Send
 from crdtsync.replication.messages import Message
 
 
@@ -13,6 +13,7 @@ class Network(Protocol):
     """The part of a transport that effects need; see transport/base.py."""
 
     def connect(self, address: str) -> None: ...
+    def resolve(self, address: str) -> None: ...
     def send(self, link: int, message: Message) -> bool: ...
     def disconnect(self, link: int, reason: str = "") -> None: ...
 
@@ -39,6 +40,8 @@ class Driver:
                 self.flush()
             elif isinstance(effect, Connect):
                 self.network.connect(effect.address)
+            elif isinstance(effect, Resolve):
+                self.network.resolve(effect.address)
             elif isinstance(effect, Disconnect):
                 self.network.disconnect(effect.link, effect.reason)
             elif isinstance(effect, Notify):

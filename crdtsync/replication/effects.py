@@ -22,6 +22,12 @@ class Connect(msgspec.Struct, frozen=True):
     address: str
 
 
+class Resolve(msgspec.Struct, frozen=True):
+    """Look up a DNS name again that the transport has reported. It replies with `resolved`."""
+
+    address: str
+
+
 class Disconnect(msgspec.Struct, frozen=True):
     """Close a link after its queued messages are sent. The engine has already forgotten the link."""
 
@@ -38,11 +44,11 @@ class Notify(msgspec.Struct, frozen=True):
 
     Events and their details: state (state, reason), peer_up (node), peer_down (node, reason), member (node, state),
     skew (node, seconds), refused (address, code, text, hint), below_floor (bucket, node), repaired (bucket, rows),
-    rescued (bucket, rows), eviction (node, refused), withstood (reason).
+    rescued (bucket, rows), eviction (node, refused), withstood (reason), bootstrap (report).
     """
 
     event: str
     details: dict[str, Any]
 
 
-Effect = Send | Connect | Disconnect | Persist | Notify
+Effect = Send | Connect | Resolve | Disconnect | Persist | Notify

@@ -21,6 +21,7 @@ from crdtsync.replication.cluster.auto_evict import AutoEviction
 from crdtsync.replication.cluster.bootstrap import Bootstrap
 from crdtsync.replication.cluster.compatibility import Compatibility
 from crdtsync.replication.cluster.eviction import Eviction
+from crdtsync.replication.cluster.founding import Founding
 from crdtsync.replication.cluster.membership import Membership
 from crdtsync.replication.context import Context, Random
 from crdtsync.replication.effects import Effect
@@ -69,14 +70,17 @@ class Engine:
             on_resync=self._reset_for_bootstrap, on_joined=self._joined,
         )  # fmt: skip
         self.gossip = Gossip(ctx, self.compatibility, self.membership, self.transfers, self.bootstrap)
-        self.heartbeats = Heartbeats(ctx, self.handshake, self.dialer, self.membership, self.bootstrap, self.gossip)
+        self.founding = Founding(ctx, self.dialer, self.membership, self.bootstrap, send=self._send_heartbeat)
+        self.heartbeats = Heartbeats(
+            ctx, self.handshake, self.dialer, self.membership, self.bootstrap, self.founding, self.gossip
+        )
         self.auto_eviction = AutoEviction(ctx, self.eviction, self.heartbeats)
         self.gc = GarbageCollector(ctx)
         self.repair = Repair(ctx, self.transfers, self.bootstrap)
         self.lost_events = LostEvents(ctx)
         self._components = (
             self.handshake, self.dialer, self.bootstrap, self.membership, self.eviction, self.auto_eviction,
-            self.gossip, self.heartbeats, self.repair, self.gc, self.compatibility,
+            self.gossip, self.heartbeats, self.repair, self.gc, self.compatibility, self.founding,
             self.transfers,  # last, so that the other components' messages go out before bulk data
         )  # fmt: skip
         self._dues = [part.due for part in self._components]  # polled after every event
@@ -193,6 +197,11 @@ class Engine:
         self.ctx.counters["connects_failed"] += 1
         self.dialer.failed(address)
 
+    def resolved(self, name: str, addresses: Sequence[str], now: float) -> None:
+        """Handle the lookup of a "host:port" with a DNS name. `addresses` is empty if it failed."""
+        self.ctx.now = max(self.ctx.now, now)
+        self.dialer.resolved(name, addresses)
+
     def set_address(self, address: str) -> None:
         """Set the address that peers dial, once the operating system has chosen the port."""
         self.ctx.address = address
@@ -219,6 +228,8 @@ class Engine:
     def found(self, now: float) -> None:
         """Create a cluster with this node as its first member, unless it already belongs to one."""
         self.ctx.now = max(self.ctx.now, now)
+        if self.ctx.may_found():
+            raise MembershipMisuse("The node has no cluster yet, and bootstrap_expect forbids it to found one alone.")
         self.membership.found()
         self.ctx.persist()
 
@@ -241,7 +252,7 @@ class Engine:
     def met(self, addresses: Iterable[str]) -> bool:
         """Return whether one of the seed addresses led to a peer that is linked now, or to this node itself."""
         linked = {self.ctx.store.node, *(peer.node for peer in self.ctx.ready_peers())}
-        return any(self.dialer.seeds.get(address) in linked for address in addresses)
+        return any(self.dialer.seeds.get(address) in linked for address in self.dialer.names.expand(addresses))
 
     def entered(self) -> tuple[str, int]:
         """Return the bootstrap's progress: the sponsor, or "" if there is none, and a counter that grows with work."""
@@ -299,7 +310,7 @@ class Engine:
 
     def status(self) -> dict[str, Any]:
         """Return the status report as plain values; see `status.snapshot`."""
-        return snapshot(self.ctx, self.transfers, self.gc, self.bootstrap, self.auto_eviction)
+        return snapshot(self.ctx, self.transfers, self.gc, self.bootstrap, self.auto_eviction, self.founding)
 
     # -- dispatch
     def _set_time(self, now: float, wall_ms: int) -> None:
@@ -307,6 +318,7 @@ class Engine:
 
     def _dispatch(self, link: Link, message: m.Message) -> None:
         if isinstance(message, m.Hello):
+            self.founding.on_hello(message)
             self.handshake.on_hello(link, message)
         elif isinstance(message, m.Refuse):
             self.handshake.on_refuse(link, message)
@@ -371,6 +383,9 @@ class Engine:
             self.bootstrap.on_hello(link, hello)
         if link.state == states.READY:
             self.heartbeats.on_link_ready(link)
+
+    def _send_heartbeat(self, link: Link) -> None:
+        self.heartbeats.on_link_ready(link)
 
     def _link_lost(self, link: Link, peer: Peer) -> None:
         self.transfers.on_link_lost(link, peer)

@@ -58,6 +58,16 @@ class BucketClocks(msgspec.Struct, frozen=True):
     whole: bool = True
 
 
+class FoundingState(msgspec.Struct, frozen=True):
+    """A node's part in the election of a founder; see cluster/founding.py. Proposal ids are 0 if there is none."""
+
+    expect: int  # the number of nodes that must agree
+    proposal: int = 0  # the sender's own open proposal
+    candidate: str = ""  # the node that the sender has voted for
+    vote: int = 0  # that node's proposal
+    withdrawn: int = 0  # a proposal of the sender that the receiver voted for, and that will never succeed
+
+
 class Announce(Message, frozen=True):
     """A heartbeat, with its author's version vectors and member list. Other nodes may relay it.
 
@@ -74,6 +84,7 @@ class Announce(Message, frozen=True):
     members_digest: int = 0  # of the author's list (see membership/records.py); 0 if not given
     buckets: tuple[BucketClocks, ...] = ()
     features_digest: int = 0  # of the nodes whose features the author knows; 0 from a version without features
+    founding: FoundingState | None = None  # only while the author waits to found a cluster
 
 
 class JoinRequest(Message, frozen=True):

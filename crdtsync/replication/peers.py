@@ -9,6 +9,7 @@ are joined with `merged`, and equal ones are shared.
 
     node    founder of a cluster, or restarted             member
             no cluster and join= is set, or has left       joining --> member
+            elected under bootstrap_expect                 joining --> member
             evicted, or behind a GC horizon                starting_over --> member
             member --leave()--> leaving --> left
             any --a later incarnation of this node is alive--> superseded
@@ -22,7 +23,7 @@ from typing import NamedTuple
 from crdtsync.clocks.vector import merged
 from crdtsync.errors import InvariantViolated
 from crdtsync.replication.links.failure_detector import FailureDetector
-from crdtsync.replication.messages import Announce, BucketClocks, Clock
+from crdtsync.replication.messages import Announce, BucketClocks, Clock, FoundingState
 
 GREETING, READY, CLOSED = "greeting", "ready", "closed"
 LINK_STATES: dict[str, frozenset[str]] = {
@@ -73,6 +74,8 @@ class Link:
         self.greeted = ""  # the node state in the peer's Hello
         self.sponsored = 0  # epoch at which the peer was admitted over this link; 0 if it has not asked
         self.moved_at = float("-inf")  # when bulk data last made progress, which delays other messages
+        self.founding: FoundingState | None = None  # from the peer's latest heartbeat
+        self.founding_sent: FoundingState | None = None  # from this node's
 
     def become(self, state: str) -> None:
         """Move to `state`, which LINK_STATES must allow."""

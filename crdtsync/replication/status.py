@@ -8,6 +8,7 @@ from crdtsync.clocks.vector import missing
 from crdtsync.membership.records import missing_features
 from crdtsync.replication.cluster.auto_evict import AutoEviction
 from crdtsync.replication.cluster.bootstrap import Bootstrap
+from crdtsync.replication.cluster.founding import Founding
 from crdtsync.replication.context import Context
 from crdtsync.replication.gc import GarbageCollector
 from crdtsync.replication.messages import Clock
@@ -16,14 +17,16 @@ from crdtsync.replication.sync.transfers import Transfers
 
 
 def snapshot(
-    ctx: Context, transfers: Transfers, gc: GarbageCollector, bootstrap: Bootstrap, auto_eviction: AutoEviction
-) -> dict[str, Any]:
+    ctx: Context, transfers: Transfers, gc: GarbageCollector, bootstrap: Bootstrap, auto_eviction: AutoEviction,
+    founding: Founding,
+) -> dict[str, Any]:  # fmt: skip
     """Return the current state of members, peers, transfers, garbage collection and corrupt rows."""
     store = ctx.store
     lacking = missing_features(store.identity.members().values(), store.identity.features, store.node)
     return {
         "node": store.node, "state": ctx.state, "cluster": store.identity.cluster(), "start": store.identity.start,
         "address": ctx.address, "sponsor": bootstrap.sponsor, "buckets_to_take": sorted(bootstrap.pending),
+        "bootstrap": founding.report(),
         "members": {
             record.node: {"state": record.state, "epoch": record.epoch, "address": record.address}
             | {"missing_features": sorted(lacking.get(record.node, ()))}

@@ -126,6 +126,8 @@ def _announce(message: m.Announce, settings: Config) -> None:
     _range(BadRecord, "a heartbeat's seq", message.seq, 0, SEQ_MAX)
     _range(BadRecord, "a wall clock", message.wall_ms, 0, SEQ_MAX)
     _members(message.members, settings)
+    if message.founding is not None:
+        _founding(message.founding)
     if len({clocks.bucket for clocks in message.buckets}) != len(message.buckets):
         raise BadRecord("A heartbeat lists a bucket twice.")
     if len(message.buckets) > settings.buckets_max:
@@ -136,6 +138,15 @@ def _announce(message: m.Announce, settings: Config) -> None:
         _clock(BadRecord, "a heartbeat", clocks.synced, settings)
         if clocks.whole and not covers(clocks.clock, clocks.synced):
             raise BadRecord("A heartbeat's durable version vector is ahead of its version vector.")
+
+
+def _founding(state: m.FoundingState) -> None:
+    _range(BadRecord, "bootstrap_expect", state.expect, 1, NUMBER_MAX)
+    if state.vote or state.candidate:
+        check_name(BadRecord, "a candidate's name", state.candidate)
+        _range(BadRecord, "a vote", state.vote, 1, ID_MAX)
+        if state.proposal:
+            raise BadRecord("A heartbeat has both a proposal to found a cluster and a vote for another.")
 
 
 def _join_request(message: m.JoinRequest, settings: Config) -> None:

@@ -39,6 +39,9 @@ class TransportEvents(Protocol):
     def connect_failed(self, address: str, reason: str) -> None:
         """Report that a `connect` failed."""
 
+    def resolved(self, name: str, addresses: tuple[str, ...]) -> None:
+        """Report the "ip:port" addresses of a DNS name, or none if the lookup failed. Precedes a dial's outcome."""
+
 
 class Transport(Protocol):
     """Links to other nodes. Every method may be called from any thread, including from an event callback."""
@@ -54,6 +57,9 @@ class Transport(Protocol):
 
     def connect(self, address: str) -> None:
         """Dial an address. The result is reported as `link_up` with outgoing=True, or as `connect_failed`."""
+
+    def resolve(self, address: str) -> None:
+        """Look up a name again. Called only for a name that this transport has reported as `resolved`."""
 
     def send(self, link: int, message: Message) -> bool:
         """Queue a message without blocking. Return False if the link is closing or closed, or the message too large.
@@ -103,6 +109,9 @@ class BaseTransport:
         """Add `amount` to a counter."""
         with self._count_lock:
             self.counters[name] += amount
+
+    def resolve(self, address: str) -> None:
+        """Do nothing. A transport that reports DNS names overrides this."""
 
     def encode_frame(self, message: Message) -> bytes | None:
         """Encode a message as a frame. If it is too large to send, log and count that, and return None."""

@@ -114,11 +114,28 @@ def _read_bucket_clocks(b: pb.BucketClocks, limits: Limits) -> m.BucketClocks:
     )
 
 
+def _put_founding(x: m.FoundingState) -> Fields:
+    return {
+        "expect": x.expect, "proposal": x.proposal, "candidate": x.candidate, "vote": x.vote, "withdrawn": x.withdrawn,
+    }  # fmt: skip
+
+
+def _read_founding(b: pb.FoundingState) -> m.FoundingState:
+    return m.FoundingState(
+        expect=read_number(b.expect, "announce.founding.expect"),
+        proposal=b.proposal,
+        candidate=read_text(b.candidate, "announce.founding.candidate", NAME_BYTES),
+        vote=b.vote,
+        withdrawn=b.withdrawn,
+    )
+
+
 def put_announce(x: m.Announce) -> pb.Announce:
     return pb.Announce(
         node=x.node, start=x.start, actor=x.actor, wall_ms=x.wall_ms, seq=x.seq, answers=x.answers,
         members=put_members(x.members), buckets=[_put_bucket_clocks(entry) for entry in x.buckets],
         members_digest=x.members_digest, features_digest=x.features_digest,
+        founding=None if x.founding is None else _put_founding(x.founding),
     )  # fmt: skip
 
 
@@ -139,6 +156,7 @@ def read_announce(b: pb.Announce, limits: Limits) -> m.Announce:
         members_digest=b.members_digest,
         buckets=buckets,
         features_digest=b.features_digest,
+        founding=_read_founding(b.founding) if b.HasField("founding") else None,
     )
 
 

@@ -13,7 +13,7 @@ import logging
 import random
 import threading
 import weakref
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from typing import Any
 
 import grpc
@@ -27,13 +27,14 @@ from crdtsync.replication.messages import Hello, Message, Part
 from crdtsync.security.files import TlsFiles
 from crdtsync.security.identity import NAME_BYTES
 from crdtsync.transport import compression
-from crdtsync.transport.addresses import dial_target, resolve_listen_address, server_options
+from crdtsync.transport.addresses import CLIENT_PORT, dial_target, resolve_listen_address, server_options
 from crdtsync.transport.base import BaseTransport, TransportEvents
 from crdtsync.transport.encryption import Encryption
 from crdtsync.transport.link import Link, Stream
 from crdtsync.transport.loop import LOOP_THREAD, check_process, shared_loop
 from crdtsync.transport.outages import Outages
 from crdtsync.transport.pb import replication_pb2 as pb
+from crdtsync.transport.resolver import Resolver, grpc_target, is_name
 from crdtsync.transport.streams import Incoming, Outgoing, ascii_text, describe_error, plain_address
 from crdtsync.transport.wire import encode
 
@@ -41,6 +42,7 @@ aio: Any = grpc.aio  # the published type stubs do not match the API
 log = logging.getLogger("crdtsync.transport")
 SERVICE, METHOD = "crdtsync.v1.Replication", "Exchange"
 EXCHANGE, INTRODUCE = f"/{SERVICE}/{METHOD}", f"/{SERVICE}/Introduce"
+UNIMPLEMENTED = "UNIMPLEMENTED: "
 LOOP_TIMEOUT = 30.0  # seconds; opening a port takes milliseconds, and stopping at most twice link_drain_timeout
 
 _running: weakref.WeakSet[GrpcTransport] = weakref.WeakSet()
@@ -57,9 +59,10 @@ class GrpcTransport(BaseTransport):
         self._zstd = compression.is_enabled(config)
         self._address = ""
         self._outages = Outages(config)
+        self._resolver = Resolver(config.connect_timeout)
         self._numbers = itertools.count(1)
         self._links: dict[int, Link] = {}
-        self._dials: set[asyncio.Task[None]] = set()
+        self._dials: set[asyncio.Task[Any]] = set()
         self._state_lock = threading.Lock()
         self._state = "new"  # new -> running -> stopped
 
@@ -87,7 +90,10 @@ class GrpcTransport(BaseTransport):
         return self._tls.files is not None
 
     def connect(self, address: str) -> None:
-        self._call_soon(self._dial, address)
+        self._call_soon(self._spawn, self._connect, address)
+
+    def resolve(self, address: str) -> None:
+        self._call_soon(self._spawn, self._resolve, address)
 
     def send(self, link: int, message: Message) -> bool:
         active = self._links.get(link)
@@ -238,10 +244,15 @@ class GrpcTransport(BaseTransport):
             link.close(reason)
 
     # -- dialling
-    def _dial(self, address: str) -> None:
-        task = self._loop.create_task(self._connect(address))
+    def _spawn(self, work: Callable[[str], Coroutine[Any, Any, Any]], address: str) -> None:
+        task = self._loop.create_task(work(address))
         self._dials.add(task)
         task.add_done_callback(self._dials.discard)
+
+    async def _resolve(self, name: str) -> tuple[tuple[str, ...], str]:
+        addresses, reason = await self._resolver.resolve(name)
+        self._events.resolved(name, addresses)
+        return addresses, reason
 
     async def _connect(self, address: str) -> None:
         """Dial an address, then run the link until it ends."""
@@ -251,6 +262,12 @@ class GrpcTransport(BaseTransport):
             self._report_failure(address, error.message, error.counter, misconfigured=True)
             return
         self._tls.note_plaintext("dials", address)
+        if is_name(address) and not self._config.connect_proxy:  # a proxy resolves names itself
+            addresses, reason = await self._resolve(address)
+            if reason:
+                self._report_failure(address, f"UNAVAILABLE: {reason}", "connects_failed", misconfigured=False)
+                return
+            target = grpc_target(addresses)
         node = self._tls.known(address)
         if self._tls.files is not None and not node:
             node, reason = await self._fetch_node_name(self._tls.channel(target, options, ""))
@@ -289,7 +306,10 @@ class GrpcTransport(BaseTransport):
 
     async def _dial_failed(self, address: str, node: str, reason: str) -> None:
         self._tls.forget(address)
-        reason, misconfigured = await self._tls.explain(address, node, reason)
+        if reason.startswith(UNIMPLEMENTED):  # a gRPC server answered, so TLS is not the problem
+            reason, misconfigured = _wrong_port(address, reason.removeprefix(UNIMPLEMENTED)), True
+        else:
+            reason, misconfigured = await self._tls.explain(address, node, reason)
         self._report_failure(address, reason, "connects_failed", misconfigured)
 
     async def _wait_accepted(self, call: Any) -> str:
@@ -324,6 +344,13 @@ class GrpcTransport(BaseTransport):
         await self._server.stop(self._config.link_drain_timeout)  # returns early if no call is active
         while self._links:
             await asyncio.sleep(0.002)
+
+
+def _wrong_port(address: str, details: str) -> str:
+    """Explain a gRPC server without the replication service. A node's client port names the right one in `details`."""
+    if not details.startswith(CLIENT_PORT):
+        details = "It may be a node's client port (serve). Use the node's listen address."
+    return f"{address} does not accept peers. {details[:400]}"
 
 
 class Handlers:

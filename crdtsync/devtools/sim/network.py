@@ -237,6 +237,9 @@ class SimTransport:
     def connect(self, address: str) -> None:
         self.network.dial(self, address)
 
+    def resolve(self, address: str) -> None:
+        """Do nothing: the simulated network has no DNS names."""
+
     def send(self, link: int, message: Message) -> bool:
         end = self.links.get(link)
         if end is None or not end.open:

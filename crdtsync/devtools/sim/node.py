@@ -467,6 +467,9 @@ class SimNode:
     def connect_failed(self, address: str, reason: str) -> None:
         self._step(lambda: self.engine.connect_failed(address, self.time()))
 
+    def resolved(self, name: str, addresses: tuple[str, ...]) -> None:
+        self._step(lambda: self.engine.resolved(name, addresses, self.time()))
+
     def message(self, link: int, message: Message) -> None:
         self._step(lambda: self.engine.receive(link, message, self.time(), self.wall_ms()))
 

@@ -120,6 +120,8 @@ class Bootstrap:
         ctx, mine = self.ctx, self.ctx.me()
         if ctx.state != states.JOINING or self.sponsor or (mine is not None and mine.state == JOINING):
             return False
+        if ctx.may_found():  # as a standalone node it could found a cluster without an election
+            return False
         with ctx.store.lock:
             ctx.state = states.LEFT if mine is not None and mine.state == LEFT else states.MEMBER
         self.transfers.end_bootstrap()
@@ -210,11 +212,17 @@ class Bootstrap:
         top = max((r.epoch for records in self.lists.values() for r in records if r.node == ctx.store.node), default=0)
         # First, because it can fail on a full disk.
         self.membership.reassert_membership(top, "all members were evicted, and this node is the first eligible one")
+        self.become_first_member("no member was left to resync from")
+
+    def become_first_member(self, reason: str) -> None:
+        """End the bootstrap without a sponsor. The caller has recorded this node as a member."""
+        ctx = self.ctx
         with ctx.store.lock:
             ctx.state = states.step(states.NODE_STATES, ctx.state, states.MEMBER)
         self.transfers.end_bootstrap()
         self.step_at, self.intact = NEVER, []
-        ctx.notify("state", state=ctx.state, reason="no member was left to resync from")
+        ctx.notify("state", state=ctx.state, reason=reason)
+        self.dialer.changed()
         self.on_joined()
 
     def on_join_accept(self, link: Link, peer: Peer, accept: JoinAccept) -> None:

@@ -3,6 +3,8 @@
 Discovery is transitive: every member record has an address, so one seed leads to all members. Above four times
 `full_mesh_max` members, a node dials only a few: its neighbours in name order and some random others. While it has too
 few links, it tries all members in turn.
+
+A seed that is a DNS name with several addresses stands for one seed per address.
 """
 
 from __future__ import annotations
@@ -15,6 +17,7 @@ from itertools import takewhile
 from crdtsync.membership.records import EVICTED, JOINING, LEFT, MEMBER, MemberRecord
 from crdtsync.replication import peers as states
 from crdtsync.replication.context import ALL_LINKED, LINKS, NEVER, Context
+from crdtsync.replication.links.names import Names
 from crdtsync.replication.peers import Link
 
 FIRST_DELAY = 0.05  # seconds; the backoff starts here and doubles up to reconnect_max
@@ -48,6 +51,9 @@ class Dialer:
 
     def __init__(self, ctx: Context) -> None:
         self.ctx = ctx
+        self.names = Names(ctx)
+        self.given = list(ctx.settings.join)  # the seeds before their names are expanded
+        self.tried: set[str] = set()  # seeds that have answered or failed
         self.seeds: dict[str, str] = dict.fromkeys(ctx.settings.join, "")  # address -> node found there
         self.hints: dict[str, str] = {}  # address -> node, from member lists received during bootstrap
         mine = ctx.me()
@@ -78,14 +84,43 @@ class Dialer:
 
     def add_seeds(self, addresses: Sequence[str]) -> list[str]:
         """Add seed addresses, as in the `join` setting. Return those that are new."""
-        fresh = [address for address in addresses if address not in self.seeds]
-        self.seeds.update(dict.fromkeys(fresh, ""))
-        for address in addresses:  # an explicit request overrides any backoff
+        fresh = [address for address in addresses if address not in self.given]
+        self._set_seeds([*self.given, *fresh])
+        for address in self.names.expand(addresses):  # an explicit request overrides any backoff
             self.answered_by.pop(address, None)
             if address in self.targets:
                 self.targets[address].next_at = self.ctx.now
         self._stale = True
         return fresh
+
+    def _set_seeds(self, given: list[str]) -> None:
+        self.given = given
+        self.seeds = {address: self.seeds.get(address, "") for address in self.names.expand(given)}
+        self.tried.intersection_update(self.seeds)
+        self._stale = True
+
+    def resolved(self, name: str, addresses: Sequence[str]) -> None:
+        """Note the addresses of a DNS name, and dial it at once if they have changed."""
+        before = self.names.update(name, addresses)
+        if before is None:
+            return
+        self._set_seeds(self.given)
+        self.answered_by.pop(name, None)
+        self.tried.discard(name)
+        if name in self.seeds:
+            self.seeds[name] = ""
+        target = self.targets.get(name)
+        if target is not None and (before or target.dialling_since is None):  # a dial to an old address may hang
+            target.next_at, target.tries, target.dialling_since = self.ctx.now, 0, None
+
+    def untried_seeds(self) -> list[str]:
+        """Return the seeds that have neither answered nor failed yet."""
+        return [address for address in self.seeds if address not in self.tried and address != self.ctx.address]
+
+    def redial_seeds(self) -> None:
+        """Dial even the seeds that led to a linked node. A load balancer may pick another node this time."""
+        self.seeds = dict.fromkeys(self.seeds, "")
+        self._stale = True
 
     def member_restarted(self, record: MemberRecord) -> None:
         """Allow dialing the address of a restarted member, even if another node answered there before."""
@@ -106,9 +141,8 @@ class Dialer:
     def drop_seeds(self, addresses: Iterable[str]) -> None:
         """Undo `add_seeds`, and forget the hints learned through the seeds."""
         self.hints.clear()
-        for address in addresses:
-            self.seeds.pop(address, None)
-        self._stale = True
+        dropped = set(addresses)
+        self._set_seeds([address for address in self.given if address not in dropped])
 
     # -- outcomes of a dial
     def connected(self, address: str) -> None:
@@ -120,8 +154,11 @@ class Dialer:
 
     def met(self, link: Link, node: str) -> None:
         """Note that a link has completed its handshake with `node`, which may be this node itself."""
-        if node == self.ctx.store.node and link.address in self.seeds:
-            self.seeds[link.address] = node  # this completes `join`; see `Engine.met`
+        if link.address in self.seeds:
+            self.tried.add(link.address)
+            # Meeting itself completes `join` (see `Engine.met`). Nodes that wait to found a cluster keep their links.
+            if node == self.ctx.store.node or self.ctx.may_found():
+                self.seeds[link.address] = node
         if link.outgoing and not self._redial_soon(node):
             before, alone, _ = self.answered_by.get(link.address, ("", 0.0, 0.0))
             # A load-balanced seed leads to a different node each time, so that does not reset the delay.
@@ -171,6 +208,8 @@ class Dialer:
 
     def failed(self, address: str) -> None:
         """Back off after a dial or its handshake has failed."""
+        if address in self.seeds:
+            self.tried.add(address)
         target = self.targets.get(address)
         if target is not None:
             departed = self._departed(target) and self.ctx.is_active() and self.ctx.ready_peers()
@@ -197,12 +236,13 @@ class Dialer:
     def due(self) -> float:
         if self._stale:  # refresh here, which is cheaper than an extra engine tick
             self._refresh()
-        return min(self.refresh_at, *map(self._due_at, self.targets.values()), NEVER)
+        return min(self.refresh_at, self.names.resolve_at, *map(self._due_at, self.targets.values()))
 
     def tick(self) -> None:
         """Dial the targets that are due."""
         if self._stale or self.refresh_at <= self.ctx.now:
             self._refresh()
+        self.names.tick()
         for target in list(self.targets.values()):
             if self._due_at(target) > self.ctx.now:
                 continue
@@ -234,6 +274,8 @@ class Dialer:
         """Recompute the addresses to dial."""
         self._stale, self.refresh_at = False, NEVER
         wanted = self._wanted()
+        if self.names.addresses:
+            self.names.watch([*wanted, *(self.given if self._incomplete(wanted) else ())])
         gone = [t for t in self.targets.values() if t.address not in wanted and t.dialling_since is None]
         for target in gone:
             del self.targets[target.address]
@@ -252,6 +294,13 @@ class Dialer:
         for address, target in self.targets.items():
             if alone or self.ctx.is_counted(wanted.get(address, "")):
                 target.next_at = min(target.next_at, soon)
+
+    def _incomplete(self, wanted: dict[str, str]) -> bool:
+        """Return whether a new address behind a seed's name could lead to a node that this one needs."""
+        ctx = self.ctx
+        if ctx.state in (states.JOINING, states.STARTING_OVER):
+            return not self._linked_to_member()
+        return any(ctx.is_counted(node) and node != ctx.store.node for node in wanted.values())
 
     def _wanted(self) -> dict[str, str]:
         ctx = self.ctx

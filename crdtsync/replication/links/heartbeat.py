@@ -20,6 +20,7 @@ from crdtsync.errors import BadRecord, EnvironmentFault, PeerFault
 from crdtsync.membership.records import MEMBER, MemberRecord
 from crdtsync.replication import peers as states
 from crdtsync.replication.cluster.bootstrap import Bootstrap
+from crdtsync.replication.cluster.founding import Founding
 from crdtsync.replication.cluster.membership import Membership
 from crdtsync.replication.context import Context, log
 from crdtsync.replication.links.dialer import Dialer
@@ -48,10 +49,11 @@ class Heartbeats:
         dialer: Dialer,
         membership: Membership,
         bootstrap: Bootstrap,
+        founding: Founding,
         gossip: Gossip,
     ) -> None:
         self.ctx, self.handshake, self.dialer = ctx, handshake, dialer
-        self.membership, self.bootstrap, self.gossip = membership, bootstrap, gossip
+        self.membership, self.bootstrap, self.founding, self.gossip = membership, bootstrap, founding, gossip
         self.beat_at = ctx.now + ctx.jitter(ctx.settings.heartbeat_interval)
         self.beats = 0
 
@@ -113,7 +115,7 @@ class Heartbeats:
             wall_ms=ctx.wall_ms, seq=ctx.announce_seq,
             answers=link.peer.announce_seq if link.peer is not None and last else 0,
             members=() if out else members, members_digest=0 if out else roster.digest, buckets=tuple(changes),
-            features_digest=0 if out else roster.features_digest,
+            features_digest=0 if out else roster.features_digest, founding=self.founding.state_for(link),
         )  # fmt: skip
         ctx.counters["announcements"] += 1
         ctx.send(link, announce)
@@ -191,6 +193,7 @@ class Heartbeats:
         peer.detector.heartbeat(ctx.now)
         self._skew(peer, announce.wall_ms)
         link.members_digest, link.features_digest = announce.members_digest, announce.features_digest
+        self.founding.on_heartbeat(link, peer.node, announce.founding)
         own = self._author_in(announce)
         if own is not None:
             peer.note_epoch(own.epoch, (announce.start, announce.seq))
