@@ -138,7 +138,9 @@ def _storage(storage: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _cluster_warnings(status: Mapping[str, Any]) -> Iterator[str]:
-    if status["state"] in STATE_WARNINGS:
+    if bootstrap := status.get("bootstrap"):
+        yield f"This node has no cluster yet. {bootstrap['waiting_for']}"
+    elif status["state"] in STATE_WARNINGS:
         yield STATE_WARNINGS[status["state"]]
     for name, record in sorted(status["members"].items()):
         if name != status["node"]:

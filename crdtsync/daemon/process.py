@@ -195,7 +195,12 @@ def _open(
         if web is not None:
             web.add_node(node)
 
-    node = stack.enter_context(Node(directory, settings.config, on_open=begin))
+    def serve_admin(node: Node) -> contextlib.AbstractContextManager[object]:
+        """Answer `crdtsync status` and `crdtsync stop` while the node waits for `bootstrap_expect` nodes."""
+        only_admin = {**settings.server, "serve": "", "admin": admin}
+        return serve(node, on_stop=lambda: signal.raise_signal(signal.SIGTERM), **only_admin)
+
+    node = stack.enter_context(Node(directory, settings.config, on_open=begin, while_waiting=serve_admin))
     server = stack.enter_context(serve(node, on_stop=signals.stop, **{**settings.server, "admin": admin}))
     addresses = Addresses(node.address, server.address, server.admin_address, metrics, server.admin_address, http=url)
     if hub is not None:

@@ -168,6 +168,9 @@ class EngineLoop:
     def connect_failed(self, address: str, reason: str) -> None:
         self._inbox.put((self._connect_failed, address, reason))
 
+    def resolved(self, name: str, addresses: tuple[str, ...]) -> None:
+        self._inbox.put((self._resolved, name, addresses))
+
     # -- on the engine thread
 
     def _run(self) -> None:
@@ -255,6 +258,9 @@ class EngineLoop:
             self._waiting.pop(link, None)
             self._paused.discard(link)
         self._engine.link_down(link, time.monotonic())
+
+    def _resolved(self, name: str, addresses: tuple[str, ...]) -> None:
+        self._engine.resolved(name, addresses, time.monotonic())
 
     def _connect_failed(self, address: str, reason: str) -> None:
         log.debug("no link to %s: %s", address, reason)

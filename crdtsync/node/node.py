@@ -7,7 +7,7 @@ import sys
 import threading
 import weakref
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack
+from contextlib import AbstractContextManager, ExitStack, nullcontext
 from types import FrameType, TracebackType
 from typing import TYPE_CHECKING, Any, Protocol, Unpack
 
@@ -51,7 +51,8 @@ def open(
 
     `settings` are the fields of crdtsync.Config. With `listen` the node takes part in a cluster. With `join`, a new
     node blocks until a member has admitted it and sent it a snapshot; `join_timeout` limits the wait for admission and
-    any stall in the transfer. `transport` is a factory for a transport other than gRPC, for tests.
+    any stall in the transfer. With `bootstrap_expect` it first waits, without a limit, until it has met a member or
+    the expected nodes have founded a cluster. `transport` is a factory for a transport other than gRPC, for tests.
 
     Raises ConfigError, StoreInUse, StoreDamaged, JoinError, or another EnvironmentFault.
     """
@@ -70,8 +71,12 @@ class Node(TypedAccessors, BulkCalls):
         config: Config,
         transport: TransportFactory | None = None,
         on_open: Callable[[Node], object] = lambda node: None,
+        while_waiting: Callable[[Node], AbstractContextManager[object]] = nullcontext,
     ) -> None:
-        """`on_open` is called with the node once its store is open, before it waits to join a cluster."""
+        """`on_open` is called with the node once its store is open, before it waits to join a cluster.
+
+        The context manager from `while_waiting` encloses the wait for `bootstrap_expect` nodes, if there is one.
+        """
         if config.name:
             keys.check_name(config.name, "A node name", keys.BUCKET_MAX)
         self.tls = load_tls(config)
@@ -98,17 +103,19 @@ class Node(TypedAccessors, BulkCalls):
             self.rescue.settle()
             if config.listen and not self._store.identity.cluster():
                 self.local.escrow.before_joining()
-            self._connect(transport)
+            self._connect(transport, lambda: while_waiting(self))
             self._maintenance.start()
         except BaseException:
             self.close()
             raise
 
-    def _connect(self, transport: TransportFactory | None) -> None:
+    def _connect(
+        self, transport: TransportFactory | None, while_waiting: Callable[[], AbstractContextManager[object]]
+    ) -> None:
         from crdtsync.node.network import Network
 
         self._network = Network(self.local, self.sessions, transport, self.tls)
-        self._network.start()
+        self._network.start(while_waiting)
 
     # -- identity
 

@@ -35,6 +35,7 @@ def status(
         "node": store.node,
         "cluster": f"{store.identity.cluster():016x}" if store.identity.cluster() else None,
         "state": network.state,
+        "bootstrap": engine["bootstrap"],
         "address": network.address,
         "path": resources.path,
         "start": store.identity.start,

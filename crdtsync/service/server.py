@@ -26,6 +26,7 @@ from crdtsync.service.health import Health, offer_reflection
 from crdtsync.service.interceptor import Interceptor
 from crdtsync.service.listener import Listener, bind
 from crdtsync.service.workers import Workers
+from crdtsync.service.wrong_port import WrongPort
 from crdtsync.transport.descriptors import connection_limit
 from crdtsync.transport.loop import LOOP_THREAD, check_process, shared_loop
 
@@ -112,6 +113,7 @@ class Server:
         health = Health(offered)
         health.offer(server)
         offer_reflection(server, offered)
+        server.add_generic_rpc_handlers((WrongPort(self._node),))
         server.add_generic_rpc_handlers((Handlers(self._node.local.store.counters, offered),))  # consulted last
         await health.set(self._node.state == states.MEMBER)
         # Each listener needs its own credentials, since reloading credentials work for only one port.

@@ -68,6 +68,9 @@ MESSAGES: dict[type[m.Message], st.SearchStrategy[m.Message]] = {
     m.Announce: st.builds(
         m.Announce, node=NAME, start=NUMBER, actor=U64, wall_ms=NUMBER, seq=NUMBER, answers=NUMBER,
         members=MEMBERS, members_digest=U64, features_digest=U64,
+        founding=st.none() | st.builds(
+            m.FoundingState, expect=NUMBER, proposal=U64, candidate=text(255), vote=U64, withdrawn=U64
+        ),
         buckets=st.lists(BUCKET_CLOCKS, max_size=4, unique_by=lambda entry: entry.bucket).map(tuple),
     ),
     m.JoinRequest: st.builds(m.JoinRequest, node=NAME, address=text(255)),
