@@ -16,7 +16,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Any
 
-PURE_PARTS = ("varint", "rows", "operations", "joins", "keys", "columns", "digest")
+PURE_PARTS = ("varint", "rows", "operations", "joins", "keys", "columns", "chunks", "digest")
 ROWS = 1000  # rows of the column kernels
 NATIVE_NS = 2e7  # time that one repetition aims at, in ns
 IDS = (11, 5, 7, 3)

@@ -183,7 +183,7 @@ def _part(message: m.Part, settings: Config) -> None:
     _range(BadTransfer, "a transfer's id", message.transfer, 0, SEQ_MAX)
     _range(BadTransfer, "a chunk's number", message.number, 0, NUMBER_MAX)
     _range(BadTransfer, "an incarnation", message.start, 0, SEQ_MAX)
-    _range(BadTransfer, "a stamp floor", message.stamp_floor, 0, STAMP_FLOOR_LAST)
+    _range(BadTransfer, "a GC horizon timestamp", message.stamp_floor, 0, STAMP_FLOOR_LAST)
     _rows(message.rows, settings)
     for what in ("base", "target", "floor", "synced", "scan_clock"):
         _clock(BadTransfer, what, getattr(message, what), settings)

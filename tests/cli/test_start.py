@@ -110,7 +110,7 @@ def test_simultaneous_signals_count_as_one(tmp_path: Path) -> None:
         node.send(signal.SIGTERM)
         node.send(signal.SIGHUP)
         assert node.wait() == 0
-        assert "at once" not in node.stderr
+        assert "exiting immediately" not in node.stderr
 
 
 def test_stopping_has_a_deadline(tmp_path: Path) -> None:

@@ -232,23 +232,23 @@ def _check_wal(path: Path, store: int, start: Position, buckets: set[int], repor
         if fields[0] == record_types.BUCKET:
             buckets.add(fields[1])
         elif fields[0] == record_types.ANSWER and fields[3] and fields[2] not in buckets:
-            report.notes.append(f"A journal record refers to bucket {fields[2]}, which has been dropped.")
+            report.notes.append(f"A WAL record refers to bucket {fields[2]}, which has been dropped.")
         elif (
             fields[0] in (record_types.WRITE, record_types.JOIN, record_types.COLLECT, record_types.ROWS)
             and fields[1] not in buckets
         ):
-            report.notes.append(f"A journal record refers to bucket {fields[1]}, which has been dropped.")
+            report.notes.append(f"A WAL record refers to bucket {fields[1]}, which has been dropped.")
         report.count("journal_records")
 
     try:
         ending = replay(PlainDisk(path / JOURNAL), store, start, check_record)
     except (OSError, CrdtsyncError) as error:
-        report.problem(f"The journal cannot be read: {error}.")
+        report.problem(f"Cannot read the write-ahead log: {error}.")
         return
     if ending.damaged:
         report.problem(describe(ending))
     elif ending.problem:
-        report.notes.append(f"The journal ends in a torn record, which is normal after a crash: {ending.problem}.")
+        report.notes.append(f"The WAL ends in a torn record, which is normal after a crash: {ending.problem}.")
 
 
 def _check_rescue_files(path: Path, report: Report) -> None:

@@ -87,7 +87,7 @@ class DeltaApplier:
         check_clock(target, "sender's version vector")
         check_clock(floor, "GC horizon")
         if not 0 <= stamp_floor <= STAMP_FLOOR_LAST:  # no later register write would be possible
-            raise BadTransfer(f"The stamp floor is {stamp_floor}, beyond {STAMP_FLOOR_LAST}.")
+            raise BadTransfer(f"The GC horizon's timestamp is {stamp_floor}, beyond {STAMP_FLOOR_LAST}.")
         for chunk in staged:
             at = chunk.beyond(target)
             if at >= 0:

@@ -28,7 +28,7 @@ from crdtsync.storage.wal.framing import (
 
 log = logging.getLogger("crdtsync.storage")
 SPARE = "spare"  # file name of a segment that has no number yet
-OUT_OF_MEMORY = "A write is in the journal, but there was not enough memory to apply it. Reopen the store."
+OUT_OF_MEMORY = "A write is in the WAL, but there was not enough memory to apply it. Reopen the store."
 
 
 class SyncPoint:
@@ -127,7 +127,7 @@ class Journal:
             return self._append(payload, 0)
         pieces = [payload[at : at + room] for at in range(0, len(payload), room)]
         if self._disk.free() < (len(pieces) + 1) * self._size:
-            raise DiskFull(f"The journal needs {len(payload):,} bytes; the disk has {self._disk.free():,}.")
+            raise DiskFull(f"The WAL needs {len(payload):,} bytes; the disk has {self._disk.free():,}.")
         self._append_all(pieces)
         return self.last
 
@@ -272,7 +272,7 @@ class Journal:
             self._slot, self._header_synced = 1 - self._slot, self.synced
         except (OSError, DiskFull) as error:
             _reraise_if_from_signal(error)
-            log.warning("the journal's synced number could not be written: %s", error)
+            log.warning("cannot write the sync position to the WAL segment's header: %s", error)
 
     def mark_checkpointed(self, record: int) -> None:
         """Record that a checkpoint covers everything up to `record`, which is as durable as a sync."""
@@ -284,7 +284,7 @@ class Journal:
         An error that came from a signal handler is raised again instead.
         """
         _reraise_if_from_signal(error)
-        before, self.failed = self.failed, f"The journal on the disk cannot be written: {error}."
+        before, self.failed = self.failed, f"Cannot write the write-ahead log: {error}."
         self.tail.release_segment()
         if self.failed != before:  # log once: logging may raise, and callers retry for as long as this method does
             log.error("%s", self.failed)
@@ -321,7 +321,7 @@ class Journal:
         for segment in (*self._full, *self._unsynced, self._segment, *filter(None, [self._spare])):
             segment.close()
         self._full, self._unsynced, self._spare = [], [], None
-        self.failed = self.failed or "The journal is closed."
+        self.failed = self.failed or "The write-ahead log is closed."
 
 
 def _before(segments: list[Segment], position: Position) -> list[Segment]:
@@ -341,7 +341,7 @@ def _segment_error(error: OSError) -> JournalFailed:
     """
     _reraise_if_from_signal(error)
     return JournalFailed(
-        f"The next segment of the journal cannot be made: {error}.",
+        f"Cannot create the next WAL segment: {error}.",
         changed=EnvironmentFault.changed,
         hint="Check the disk and the process's open file limit. The store will retry.",
     )

@@ -73,7 +73,7 @@ class _Replayer:
         if header is None:
             return self._without_header(number, data)
         if header.major > MAJOR:
-            raise UnsupportedFormat(f"{segment_name(number)} has journal format {header.major}.")
+            raise UnsupportedFormat(f"{segment_name(number)} has WAL format {header.major}.")
         self.major = header.major
         self.synced = max(self.synced, header.synced)
         return self._follows(number, header) and self._records(data)

@@ -109,10 +109,10 @@ def replay(store: State, output: str, ids: tuple[str, ...], everything: bool, wa
 @yes_option
 @with_hub
 def drop(store: State, output: str, ids: tuple[str, ...], everything: bool, yes: bool, **filters: Any) -> None:
-    """Delete dead letters for good."""
+    """Delete dead letters permanently."""
     from crdtsync.hub.operations import letters
 
     selected = _selected(store, ids, everything, filters)
     if selected and not ids and not yes:
-        confirm(f"Drop {plural(len(selected), 'dead letter')} for good?")
+        confirm(f"Drop {plural(len(selected), 'dead letter')} permanently?")
     say(f"Dropped {plural(letters.drop(store, selected), 'dead letter')}.")

@@ -171,7 +171,7 @@ def forget(store: State, output: str, entity: str, key: str, unknown: bool, yes:
 
     describe(store).entity(entity)
     if not yes:
-        confirm(f"Erase {entity}:{key} in the store and in every target, for good?")
+        confirm(f"Erase {entity}:{key} in the store and in every target, permanently?")
     try:
         rows = actions.forget(store, entity, key, unknown=unknown, wait=wait)
     except NotFound as error:
