@@ -169,6 +169,8 @@ class Run:
         clusters = {each.cluster for each in self.machines} - {0}
         if len(clusters) > 1:
             raise Violation(f"two clusters: {[(each.name, each.cluster) for each in self.machines]}")
+        if machine.engine.founding.waiting and machine.cluster and not machine.engine.founding.elected:
+            raise Violation(f"election: {machine.name} still takes part, although it has a cluster")
         if machine.engine.writable and not machine.cluster:
             raise Violation(f"writable: {machine.name} accepts writes without a cluster")
 

@@ -13,7 +13,7 @@ from crdtsync.devtools.sim.world import Violation
 from crdtsync.errors import ConfigError, MembershipMisuse
 from crdtsync.replication.cluster.founding import Founding
 from crdtsync.storage.identity import Identity
-from tests.replication.cluster import Cluster, Node
+from tests.replication.cluster import Cluster, Node, linked
 from tests.replication.founding_sim import play
 
 
@@ -72,6 +72,20 @@ def test_new_nodes_join_although_they_are_enough_to_found() -> None:
     for node in nodes[3:]:
         node.start(join=(nodes[3].address, nodes[4].address, nodes[5].address, nodes[0].address))
     cluster.until(lambda: formed(nodes))
+
+
+def test_a_waiting_node_joins_through_a_peer_that_becomes_a_member_later() -> None:
+    cluster = Cluster()
+    a, b, c = nodes = machines(cluster, "abc", 3)
+    cluster.cut("a", "b")
+    cluster.cut("a", "c")
+    a.start(join=(), bootstrap_expect=0)
+    b.start(bootstrap_expect=0)
+    start(c)
+    cluster.until(lambda: linked(b, c))
+    cluster.cuts.remove(frozenset("ab"))
+    cluster.until(lambda: formed(nodes))
+    assert c.engine.status()["bootstrap"] is None and not c.engine.ctx.counters["founded"]
 
 
 def test_a_long_seed_list_raises_the_number_to_a_majority() -> None:

@@ -22,7 +22,7 @@ from crdtsync.replication.cluster.bootstrap import STEP, Bootstrap
 from crdtsync.replication.cluster.membership import Membership
 from crdtsync.replication.context import NEVER, Context, log
 from crdtsync.replication.links.dialer import Dialer
-from crdtsync.replication.messages import FoundingState, Hello
+from crdtsync.replication.messages import Announce, FoundingState, Hello
 from crdtsync.replication.peers import Link
 
 REMIND_AFTER = 30.0  # seconds between warnings while the node waits
@@ -47,6 +47,7 @@ class Founding:
         """`send` sends a heartbeat on a link."""
         self.ctx, self.dialer, self.membership, self.bootstrap, self.send = ctx, dialer, membership, bootstrap, send
         self.waiting = ctx.may_found()
+        self.elected = self.waiting and ctx.me() is not None  # at a start: a crash interrupted `_found`
         self.proposal = 0  # the id of this node's open proposal
         self.candidate, self.vote = ctx.store.identity.founding_vote() if self.waiting else ("", 0)
         self.step_at, self.remind_at = ctx.now, ctx.now + REMIND_AFTER
@@ -58,11 +59,11 @@ class Founding:
         if hello.cluster or hello.state != states.JOINING:
             self._stand_down(hello.node)
 
-    def on_heartbeat(self, link: Link, node: str, state: FoundingState | None) -> None:
-        """Note a peer's state. A peer that stops taking part has founded a cluster or met one."""
-        if state is None and link.founding is not None:
-            self._stand_down(node)
-        link.founding = state
+    def on_heartbeat(self, link: Link, announce: Announce) -> None:
+        """Note a peer's state. It knows of a cluster if it stops taking part, or has become a member since Hello."""
+        if announce.members or announce.members_digest or (announce.founding is None and link.founding is not None):
+            self._stand_down(announce.node)
+        link.founding = announce.founding
 
     def state_for(self, link: Link) -> FoundingState | None:
         """Return this node's state for a heartbeat on `link`."""
@@ -70,7 +71,7 @@ class Founding:
         return link.founding_sent
 
     def _state(self, link: Link) -> FoundingState | None:
-        if not self.waiting or self._elected():
+        if not self.waiting or self.elected:
             return None
         theirs = link.founding
         mine = theirs.vote if theirs is not None and theirs.candidate == self.ctx.store.node else 0
@@ -80,7 +81,7 @@ class Founding:
         )  # fmt: skip
 
     def _stand_down(self, witness: str) -> None:
-        if self.waiting and not self._elected():
+        if self.waiting and not self.elected:
             log.info("%s: %s knows of a cluster, so this node will join it", self.ctx.store.node, witness)
             self._finish()
 
@@ -99,7 +100,7 @@ class Founding:
             self.proposal = 0
         elif not self.proposal and self._settled():
             self.proposal = self.ctx.rng.getrandbits(64) | 1
-        if self._elected() or (self.proposal and self._settled() and not self._undecided(voters)):
+        if self.elected or (self.proposal and self._settled() and not self._undecided(voters)):
             self._found()
         elif not self.vote and not self.proposal and self._settled():
             for name in sorted(name for name, state in voters.items() if state.proposal)[:1]:
@@ -134,9 +135,6 @@ class Founding:
         self.ctx.store.identity.put_founding_vote(candidate, proposal)
         self.candidate, self.vote = candidate, proposal
 
-    def _elected(self) -> bool:
-        return self.ctx.me() is not None
-
     def _found(self) -> None:
         """RULE: the member record is the decision, and is logged before the cluster id.
 
@@ -144,6 +142,7 @@ class Founding:
         that has no member.
         """
         ctx, identity = self.ctx, self.ctx.store.identity
+        self.elected = True
         identity.put_members(
             [MemberRecord(ctx.store.node, 1, MEMBER, ctx.address, identity.start, features=identity.features)]
         )

@@ -193,7 +193,7 @@ class Heartbeats:
         peer.detector.heartbeat(ctx.now)
         self._skew(peer, announce.wall_ms)
         link.members_digest, link.features_digest = announce.members_digest, announce.features_digest
-        self.founding.on_heartbeat(link, peer.node, announce.founding)
+        self.founding.on_heartbeat(link, announce)
         own = self._author_in(announce)
         if own is not None:
             peer.note_epoch(own.epoch, (announce.start, announce.seq))
