@@ -1,0 +1,124 @@
+"""A three-node cluster of the first release is upgraded one node at a time, while the other two take writes."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import crdtsync
+from tests.system.integration.released import Released, unpack_release
+from tests.system.integration.waiting import until
+
+SECONDS = 60.0
+ROUNDS = 15  # writes that every running node makes in each phase
+PACE = 0.01  # seconds between a node's writes
+# One round: count it, add its id to two sets, and delete the previous id from the second.
+WRITE = (
+    "[node.pncounter('rounds').increment(1), node.orset('all').add('{name}{n}'), node.orset('last').add('{name}{n}'),"
+    " node.orset('last').discard('{name}{previous}'), node.lwwregister('{name}').set({n})] and None"
+)
+READ = "[node.pncounter('rounds').value, sorted(node.orset('all').value), sorted(node.orset('last').value)]"
+
+
+class Member:
+    """One directory, opened by the released version in a subprocess or by this one, and the writes that returned."""
+
+    def __init__(self, path: Path, source: Path) -> None:
+        self.name, self.path, self.written = path.name, path, 0
+        self.old: Released | None = Released(source)
+        self.node: crdtsync.Node | None = None
+        self.address = ""
+        self._lock = threading.RLock()
+
+    def __call__(self, expression: str) -> Any:
+        with self._lock:
+            return self.old(expression) if self.old is not None else eval(expression, {"node": self.node})
+
+    def running(self) -> bool:
+        return self.old is not None or self.node is not None
+
+    def write(self) -> None:
+        with self._lock:
+            if self.running():
+                self(WRITE.format(name=self.name, n=self.written + 1, previous=self.written))
+                self.written += 1
+
+    def stop(self, gracefully: bool) -> None:
+        with self._lock:
+            if self.node is not None:
+                self.node.close()
+            if self.old is not None:
+                if gracefully:
+                    self.old("node.close()")
+                self.old.stop()
+            self.old = self.node = None
+
+    def start_upgraded(self, join: list[str]) -> None:
+        """Start with the settings that an operator would now give to every node."""
+        self.node = crdtsync.open(self.path, listen="127.0.0.1:0", join=join, bootstrap_expect=3)
+        self.address = self.node.address
+
+
+@contextmanager
+def writing(members: list[Member]) -> Iterator[Any]:
+    """Write on all members in the background. Yield a function that waits for more writes on each running one."""
+    done = threading.Event()
+
+    def write(member: Member) -> None:
+        while not done.wait(PACE):
+            member.write()
+
+    def more_writes() -> None:
+        goals = {member: member.written + ROUNDS for member in members if member.running()}
+        until(lambda: any(f.done() for f in futures) or all(m.written >= n for m, n in goals.items()), SECONDS)
+
+    with ThreadPoolExecutor(len(members)) as pool:
+        futures = [pool.submit(write, member) for member in members]
+        try:
+            yield more_writes
+        finally:
+            done.set()
+    for future in futures:
+        future.result()  # no write may have failed
+
+
+@pytest.mark.parametrize("gracefully", [True, pytest.param(False, marks=pytest.mark.long)], ids=["closed", "killed"])
+def test_rolling_upgrade_under_writes_loses_nothing(tmp_path: Path, gracefully: bool) -> None:
+    source = unpack_release(tmp_path)
+    with ExitStack() as stack:
+        members = [Member(tmp_path / name, source) for name in "abc"]
+        for member in members:
+            stack.callback(member.stop, gracefully=False)
+        for member in members:
+            assert member.old is not None and Path(member("crdtsync.__file__")).is_relative_to(source)
+            join = [members[0].address] if members[0].address else []
+            member.address = member.old.open(member.path, name=member.name, join=join)
+        cluster = members[0]("node.status()['cluster']")
+
+        with writing(members) as more_writes:
+            for member in members:
+                more_writes()
+                member.stop(gracefully)
+                more_writes()
+                member.start_upgraded([other.address for other in members if other is not member])
+                token = member("node.token()")
+                for other in members:  # the mixed cluster replicates, in both directions
+                    other(f"node.wait_for({token!r}, {SECONDS})")
+                    member(f"node.wait_for({other('node.token()')!r}, {SECONDS})")
+            more_writes()
+
+        until(lambda: len({member("node.digest()") for member in members}) == 1, SECONDS)
+        everything = sorted(f"{member.name}{n + 1}" for member in members for n in range(member.written))
+        for member in members:
+            assert member(READ) == [len(everything), everything, [f"{m.name}{m.written}" for m in members]]
+            assert [member(f"node.lwwregister({m.name!r}).value") for m in members] == [m.written for m in members]
+            status = member("node.status()")
+            assert status["cluster"] == cluster and not status["rescue"]
+            assert {(each["state"], each["epoch"]) for each in status["members"].values()} == {("member", 1)}
+            assert not {"peer_faults", "bad_frame", "started_over"} & set(status["counters"])
