@@ -158,7 +158,7 @@ def _member_warnings(name: str, record: Mapping[str, Any], status: Mapping[str, 
     if _absence(record):
         yield f"{name} has been unreachable for {duration(record['absent'])}. Check that node and the network."
         if gc_wait:
-            yield f"Tombstone GC is blocked until {name} returns. If it is permanently lost, run `crdtsync evict {name}`."
+            yield f"Tombstone GC is blocked until {name} returns. If it is lost, run `crdtsync evict {name}`."
     elif record["state"] == "member" and peer is not None and peer["lag_seconds"] > LAG_WARNING_SECONDS:
         yield f"{name} is connected but has lagged for {duration(peer['lag_seconds'])}. Check its log, disk and load."
     elif gc_wait > LAG_WARNING_SECONDS:
