@@ -152,9 +152,9 @@ class Node(TypedAccessors, BulkCalls):
         return bucket
 
     def buckets(self) -> list[str]:
-        """Return the sorted names of the buckets that have been written to."""
+        """Return the sorted names of the buckets that have been written to, except those of access control."""
         self.local.check()
-        return sorted(self._store.buckets.names())
+        return sorted(set(self._store.buckets.names()) - keys.RESERVED_BUCKETS)
 
     @property
     def _bulk(self) -> Bucket:

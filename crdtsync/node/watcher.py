@@ -89,10 +89,13 @@ class Watcher:
             self._notifier.subscribe(self._prefix, self._note)
 
     def _buckets(self) -> list[str]:
-        return self._store.buckets.names() if self.bucket is None else [self.bucket]
+        if self.bucket is not None:
+            return [self.bucket]
+        return [name for name in self._store.buckets.names() if name not in keys.RESERVED_BUCKETS]
 
     def _note(self, bucket: str, changed: list[bytes], local: bool) -> None:
-        if (self.bucket is not None and bucket != self.bucket) or self._rescan or self._behind or not changed:
+        unwatched = bucket in keys.RESERVED_BUCKETS if self.bucket is None else bucket != self.bucket
+        if unwatched or self._rescan or self._behind or not changed:
             return
         store, pending = self._store, self._pending
         rows, now = store.core.named[bucket], store.core.now_ms()

@@ -28,6 +28,8 @@ ROW_KEY_MAX = 65_536  # for local writes; row keys from peers may be 1 KiB longe
 MAP = b"m"
 SYSTEM = b"\0"  # prefix of all system rows
 AFTER_SYSTEM = b"\0\xff"  # system rows sort before this row key, all other rows after it
+POLICY_BUCKET, AUDIT_BUCKET = "~crdtsync-access", "~crdtsync-audit"
+RESERVED_BUCKETS = frozenset((POLICY_BUCKET, AUDIT_BUCKET))  # not listed, and closed to every remote caller
 
 
 def check_name(name: str, what: str = "A key", most: int = NAME_MAX, least: int = 1) -> bytes:

@@ -6,6 +6,8 @@ import reprlib
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
+from crdtsync.rows.keys import RESERVED_BUCKETS
+
 if TYPE_CHECKING:
     from crdtsync import Node
 
@@ -20,7 +22,7 @@ def converged(nodes: Sequence[Node]) -> bool:
 
 def differences(nodes: Sequence[Node]) -> Iterator[str]:
     """Lines for a failure message: the nodes that are behind, and the first keys whose values differ."""
-    for bucket in sorted({name for node in nodes for name in node.buckets()}):
+    for bucket in sorted({name for node in nodes for name in node.buckets()} | RESERVED_BUCKETS):
         lines = [*_lag(nodes, bucket), *_differing_keys(nodes, bucket)]
         if lines:
             yield f"In bucket {bucket!r}:"
@@ -29,7 +31,7 @@ def differences(nodes: Sequence[Node]) -> Iterator[str]:
 
 
 def _version_vectors(node: Node) -> dict[str, dict[int, int]]:
-    return {name: clock for name in node.buckets() if (clock := node.bucket(name).clock())}
+    return {name: clock for name in (*node.buckets(), *RESERVED_BUCKETS) if (clock := node.bucket(name).clock())}
 
 
 def _lag(nodes: Sequence[Node], bucket: str) -> Iterator[str]:
