@@ -14,10 +14,8 @@ scrape_configs:
   - job_name: crdtsync  # the alerts and dashboards look for this name
     static_configs:
       - targets: ["127.0.0.1:7421", "127.0.0.1:7422", "127.0.0.1:7423"]
-    # For nodes with TLS, create a certificate with `crdtsync tls client prometheus --ca pki`, and add:
+    # For the `http` address of nodes with TLS, add:
     # scheme: https
     # tls_config:
     #   ca_file: pki/ca.crt
-    #   cert_file: pki/prometheus.crt
-    #   key_file: pki/prometheus.key
     #   server_name: node.crdtsync  # every node's certificate has this name

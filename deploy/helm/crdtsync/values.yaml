@@ -1,0 +1,75 @@
+# docs/guide/kubernetes.md explains how to install and operate the chart.
+
+# Build the image from deploy/Containerfile, and push it where your cluster can pull it.
+image:
+  repository: crdtsync
+  tag: ""  # empty: the chart's appVersion
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# The first start waits for all of them. Before you lower it, let the last pods leave the cluster.
+replicas: 3
+
+tls:
+  # false: plaintext without authentication, for anyone who can reach the pods.
+  enabled: true
+  # A Secret with ca.crt, and POD.crt and POD.key for each pod. Empty: NAME-tls.
+  secretName: ""
+
+# More settings, as the text of a TOML file: --set-file config=node.toml. The chart's own settings override them.
+config: ""
+
+hub:
+  # The text of a hub file: --set-file hub.file=hub.toml. Empty: no hub.
+  file: ""
+  # Files beside it, by name: JSON Schemas and Python modules.
+  files: {}
+  # A Secret whose keys become environment variables, for ${NAME} in the hub file.
+  secretName: ""
+
+# These cannot be changed after installation.
+persistence:
+  size: 10Gi
+  storageClassName: ""  # empty: the cluster's default. It must not be a network file system.
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+resources:
+  requests: {cpu: 500m, memory: 1Gi}
+
+disruptionBudget:
+  enabled: true
+  maxUnavailable: 1
+
+# For the Prometheus Operator.
+monitoring:
+  serviceMonitor:
+    enabled: false
+    interval: 10s
+  # The text of a rule file: --set-file monitoring.rules=deploy/alerts.rules.yml. Empty: no PrometheusRule.
+  rules: ""
+  # Labels by which your Prometheus selects both.
+  labels: {}
+
+clusterDomain: cluster.local
+# IPv6 clusters need "[::]".
+bindAddress: 0.0.0.0
+
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+podAnnotations: {}
+podLabels: {}
+nodeSelector: {}
+tolerations: []
+affinity: {}
+priorityClassName: ""
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
