@@ -94,12 +94,12 @@ ON_PURE := clocks membership rows datatypes $(foreach name,bulk damage golden st
 ALONE := tests/storage/test_lack_of_memory.py
 test:
 	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels $(VENV)/.flights $(VENV)/.groceries lint types proto-check collect
-	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -n 4 --dist worksteal --ignore $(ALONE) --ignore tests/hub
+	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -n 4 --dist worksteal --ignore $(ALONE) --ignore tests/hub --ignore tests/deploy
 	@$(MAKE) $(SIDE_BY_SIDE) --output-sync test-hub test-alone test-pure
 
 # A file stays on one worker, so that its server starts once.  `.ci/servers` installs the servers; without one, its tests skip.
 test-hub: $(VENV)/.kernels $(VENV)/.groceries
-	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -n 3 --dist loadfile tests/hub
+	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -n 3 --dist loadfile tests/hub tests/deploy
 
 test-alone: $(VENV)/.kernels $(VENV)/.packages
 	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -q $(ALONE)
@@ -120,7 +120,7 @@ test-sanitized: env
 		$(CURDIR)/$(BIN)/python -m pytest -q tests/kernels tests/rows tests/datatypes tests/system/fuzz tests/system/hostile --timeout 3600
 
 # Every test with all its cases, on both kernels. Load tests of real processes skip the pure ones, which only slow them.
-NOT_PURE := cli client daemon hub security web $(addprefix devtools/,bench demo maelstrom) $(addprefix system/,floods integration nemesis power)
+NOT_PURE := cli client daemon deploy hub security web $(addprefix devtools/,bench demo maelstrom) $(addprefix system/,floods integration nemesis power)
 test-long: $(VENV)/.flights $(VENV)/.groceries test-sanitized
 	CRDTSYNC_KERNELS=native $(BIN)/python -m pytest -m 'long or not long' --timeout 7200
 	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest -n 2 --dist worksteal $(NOT_PURE:%=--ignore tests/%) --ignore $(ALONE)

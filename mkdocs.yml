@@ -51,6 +51,7 @@ nav:
       - guide/security.md
       - guide/access-control.md
       - guide/deployment.md
+      - guide/kubernetes.md
       - guide/monitoring.md
       - guide/tracing.md
       - guide/runbooks.md

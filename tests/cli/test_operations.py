@@ -66,7 +66,7 @@ def test_the_walk_works_as_written(tmp_path: Path) -> None:
 
 def test_settings_of_the_unit_exist() -> None:
     """The systemd unit uses only flags that `crdtsync start` has."""
-    text = (ROOT / "docs/guide/deployment.md").read_text()
+    text = (ROOT / "deploy/crdtsync.service").read_text()
     (unit,) = re.findall(r"^ExecStart=(.*)$", text, re.MULTILINE)
     reference = "".join((ROOT / "docs/reference" / page).read_text() for page in ("cli.md", "settings.md"))
     for flag in re.findall(r"--[a-z-]+", unit):
