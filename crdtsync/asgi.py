@@ -40,6 +40,7 @@ App = Callable[[Message, Receive, Send], Awaitable[None]]
 CONNECTIONS_MAX = 1000
 HEAD_BYTES_MAX = 64 * 1024  # of a request line with its headers
 STALL_SECONDS = 20.0  # to send a request's head, or to read any part of a response
+IDLE_SECONDS = 20  # between requests; clients' pools drop theirs after 4 to 15, and so never use one as it closes
 SWEEP_SECONDS = 1.0
 STOP_SECONDS = 3  # for requests in progress when the listener closes
 PEER_CERTIFICATE = "peer_certificate"  # in scope["state"]: the verified client certificate, as `getpeercert` returns it
@@ -56,7 +57,7 @@ class Listener:
         options = uvicorn.Config(
             app, interface="asgi3", http=_Connection, lifespan="off", ws="none", log_config=None, access_log=False,
             log_level="error", server_header=False, date_header=False, proxy_headers=False,
-            timeout_graceful_shutdown=STOP_SECONDS, backlog=1024,
+            timeout_graceful_shutdown=STOP_SECONDS, timeout_keep_alive=IDLE_SECONDS, backlog=1024,
         )  # fmt: skip
         options.load()
         options.ssl = tls
@@ -154,7 +155,14 @@ class _Connection(HttpToolsProtocol):
             self._head_bytes += len(data)
         super().data_received(data)
         if self._head_bytes is not None and self._head_bytes > HEAD_BYTES_MAX and not self.transport.is_closing():
-            self.send_400_response(f"The request line and headers exceed {HEAD_BYTES_MAX:,} bytes.")
+            super().send_400_response(f"The request line and headers exceed {HEAD_BYTES_MAX:,} bytes.\n")
+
+    def send_400_response(self, msg: str) -> None:
+        """Name the usual causes of a request that cannot be parsed."""
+        super().send_400_response(
+            "This is not a valid HTTP request. Percent-encode spaces and non-ASCII text in the URL, "
+            "and use https:// only if the server has a certificate.\n"
+        )
 
     def eof_received(self) -> bool:  # type: ignore[override]
         """Still answer a client that closes its sending side after a request, as `nc` does."""

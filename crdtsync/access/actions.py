@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 
+from crdtsync.rows import keys
+
 READ, WRITE = "read", "write"
 VIEW_CLUSTER, ADMINISTER_CLUSTER = "cluster.view", "cluster.admin"
 VIEW_HUB, OPERATE_HUB = "hub.view", "hub.operate"
@@ -11,8 +13,7 @@ READ_AUDIT, MANAGE_ACCESS = "audit.read", "access.manage"
 DATA_ACTIONS = (READ, WRITE)  # the only ones that can be limited to a bucket and a prefix
 ACTIONS = (*DATA_ACTIONS, VIEW_CLUSTER, ADMINISTER_CLUSTER, VIEW_HUB, OPERATE_HUB, READ_AUDIT, MANAGE_ACCESS)
 
-POLICY_BUCKET, AUDIT_BUCKET = "~crdtsync-access", "~crdtsync-audit"
-RESERVED_BUCKETS = frozenset((POLICY_BUCKET, AUDIT_BUCKET))  # closed to every remote caller
+POLICY_BUCKET, AUDIT_BUCKET, RESERVED_BUCKETS = keys.POLICY_BUCKET, keys.AUDIT_BUCKET, keys.RESERVED_BUCKETS
 
 # The hub's state is under this prefix in the records' bucket, and in a log bucket; see hub/state.py.
 HUB_PREFIX = "~hub/"

@@ -25,7 +25,7 @@ from crdtsync.access.audit import AuditLog
 from crdtsync.access.hub_requests import hub_requests
 from crdtsync.access.policy import ANONYMOUS, EVERYTHING, NOTHING, Policy, Principal, Scope
 from crdtsync.access.registry import TOKEN, Registry, digest_of
-from crdtsync.datatypes import cursor
+from crdtsync.datatypes import cursor, gcounter, lwwregister, pncounter
 from crdtsync.errors import Denied, Unauthenticated
 from crdtsync.rows import values
 from crdtsync.security.identity import NODE, Identity
@@ -36,6 +36,9 @@ if TYPE_CHECKING:
 
 ASK = "An administrator can change this with `crdtsync access`."
 NEW_TOKEN = "Ask an administrator for a token: `crdtsync access token create USER`."
+NO_CREDENTIALS = "Access control is on, and the request has no token or client certificate."
+PASS_TOKEN = "Pass a token with --token-file, token= or the header `Authorization: Bearer TOKEN`."
+READING_WRITES = {verb.name for verb in (gcounter.ADD_AND_GET, pncounter.ADD_AND_GET, lwwregister.COMPARE_AND_SET)}
 
 _guards: weakref.WeakValueDictionary[int, Guard] = weakref.WeakValueDictionary()
 _creating = threading.Lock()
@@ -100,7 +103,7 @@ class Guard:
 
     def _unauthenticated(self, who: Principal, reason: str) -> Unauthenticated:
         self.audit.count(who, "authenticate", "", "denied", detail=reason)
-        return Unauthenticated(reason, hint=NEW_TOKEN)
+        return Unauthenticated(reason, hint=f"{PASS_TOKEN} {NEW_TOKEN}" if reason == NO_CREDENTIALS else NEW_TOKEN)
 
     # -- authorization
 
@@ -160,6 +163,8 @@ class Guard:
                 self.check_consumer(who, bucket, place.name, _prefix_in(argument) if verb is cursor.COMMIT else None)
             elif not scope.allows(place.name):
                 raise self.denied(who, WRITE, bucket, place.name)
+            elif verb.name in READING_WRITES:
+                self.check(who, READ, bucket, place.name)
 
     def check_consumer(self, who: Principal, bucket: str, name: str, prefix: str | None) -> None:
         """Raise Denied unless `who` may use, move or delete (prefix None) a consumer. Takes the store's lock.
@@ -260,7 +265,7 @@ def _prefix_in(payload: bytes) -> str:
 def _invalid(policy: Policy, who: Principal) -> str:
     """Return why a principal's credentials are not valid, or "" if they are."""
     if who.via == "none":
-        return "Access control is on, and the request has no token or client certificate."
+        return NO_CREDENTIALS
     if who.via != "token":
         return ""
     record = policy.tokens.get(who.token_id)

@@ -39,6 +39,7 @@ FIELDS = {
     "token": (str, str, str, int, int),  # the fields of Token
 }
 FACTS_MAX = 10_000  # every node reads all of them after each change
+EXPIRED_KEPT = 7 * 86_400  # seconds for which an expired token stays listed, and is reported as expired
 TOKEN = re.compile(r"crdtsync_([0-9a-f]{12})_[0-9a-f]{64}")  # the group is the token's id, which is not secret
 OWN_ROLE = "user:"  # + a user's name: the role that the command line creates for that user's own rules
 LOCKED = Policy(True, {}, {}, ())  # applies while the policy cannot be read
@@ -135,9 +136,14 @@ class Registry:
         return Policy(self._node.bucket(POLICY_BUCKET).flag("enabled").value, roles, users, tokens)
 
     def _change(self, add: Sequence[Fact] = (), revoke: Sequence[Fact] = ()) -> None:
-        """Add or revoke facts atomically, and delete the cancelled ones."""
+        """Add or revoke facts atomically, and delete the cancelled ones and tokens that expired long ago."""
         bucket = self._node.bucket(POLICY_BUCKET)
         valid, cancelled, revoked = self._stored()
+        oldest = time.time() - EXPIRED_KEPT
+        for element, fact in list(valid.items()):
+            if fact[0] == "token" and 0 < Token(*fact[1:]).expires < oldest:
+                cancelled.append(element)
+                del valid[element]
         if add and len(valid) + len(add) > FACTS_MAX:
             raise Misuse(
                 f"The cluster has {len(valid):,} users, roles, rules, grants and tokens; the limit is {FACTS_MAX:,}.",

@@ -10,6 +10,7 @@ from urllib.parse import parse_qs, unquote
 import msgspec
 from starlette.requests import ClientDisconnect, Request
 
+from crdtsync.errors import InvalidValue
 from crdtsync.rows import jsonform
 from crdtsync.web.failures import HttpError, bad_request
 from crdtsync.web.routing import PUBLIC, REQUIRED, Parameter, Route
@@ -54,7 +55,7 @@ def _arguments(route: Route, request: Request, body: bytes) -> Iterator[tuple[st
     for parameter in route.parameters:
         given: list[str] = []
         if parameter.source == "body":
-            yield "body", _convert(jsonform.parse(body.decode("utf-8-sig")), parameter, "The body", strict=True)
+            yield "body", _convert(_parse(body), parameter, "The body", strict=True)
             continue
         if parameter.source == "path":
             given = [unquote(request.path_params[parameter.name], errors="strict")]
@@ -69,6 +70,14 @@ def _arguments(route: Route, request: Request, body: bytes) -> Iterator[tuple[st
             yield parameter.name, _convert(given if parameter.repeats else given[0], parameter, what, strict=False)
         elif parameter.default is REQUIRED:
             raise bad_request(f"{what} is missing.")
+
+
+def _parse(body: bytes) -> Any:
+    try:
+        return jsonform.parse(body.decode("utf-8-sig"))
+    except InvalidValue as error:
+        error.hint = error.hint or """The body must be JSON. Text needs double quotes: --json '"hello"'."""
+        raise
 
 
 def _query(route: Route, request: Request) -> dict[str, list[str]]:

@@ -81,8 +81,8 @@ def test_a_token_replaces_the_certificates_user_until_it_is_revoked(
     with monkeypatch.context() as patch:
         patch.setenv("CRDTSYNC_TOKEN", token)
         assert (site.by("root", "members").code, site.by("root", "keys").code) == (0, 4)
-    assert site.by("root", "access", "token", "revoke", token.strip()).code == 2  # the token instead of its id
-    assert site.by("root", "access", "token", "revoke", listed["id"]).code == 0
+    assert site.by("root", "access", "token", "revoke", token).code == 0  # the token instead of its id
+    assert "no token with this id" in site.by("root", "access", "token", "revoke", listed["id"]).err
     assert "revoked" in site.by("op", "members", "--token-file", str(tmp_path / "token")).err
     assert token.strip()[-64:] not in json.dumps(site.json("audit", "tail", "--limit", "1000"))
 

@@ -13,6 +13,7 @@ from crdtsync.access import RESERVED_BUCKETS
 from crdtsync.access.policy import Rule
 from crdtsync.client.admin import AdminClient
 from crdtsync.errors import ConfigError, Denied, InsecureAddress
+from crdtsync.service.watch import Visible, WatchSender
 from tests.access.conftest import Secured
 
 PRODUCTS = Rule("read", "", "product:")
@@ -206,3 +207,29 @@ def test_a_token_is_not_shown_or_sent_in_plaintext() -> None:
     with pytest.raises(ConfigError) as raised:
         crdtsync.ConnectConfig(token="secret\n").validate()
     assert "secret" not in str(raised.value)
+
+
+def test_a_write_that_returns_the_value_also_needs_read(secured: Secured) -> None:
+    secured.node.pncounter("n").increment(41)
+    blind, sighted = secured.client("till", Rule("write")), secured.client("bob", "writer")
+    blind.pncounter("n").increment()
+    for reading in (blind.pncounter("n").add, lambda: blind.lwwregister("r").compare_and_set(None, 1)):
+        with pytest.raises(Denied, match="may not read"):
+            reading()
+    assert sighted.pncounter("n").add() == 43
+
+
+def test_a_watch_does_not_send_a_change_that_followed_its_revocation(
+    secured: Secured, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    gather = WatchSender.gather
+
+    def late(sender: WatchSender, visible: Visible) -> object:
+        secured.registry.remove_user("alice")
+        fill(secured, "after")
+        return gather(sender, visible)
+
+    monkeypatch.setattr(WatchSender, "gather", late)
+    with secured.client("alice", "reader").watch() as watcher, pytest.raises(Denied, match="revoked"):
+        fill(secured, "before")
+        watcher.next(WAIT)

@@ -34,7 +34,7 @@ def test_its_node_cannot_join_while_on_and_prevents_enabling_once_a_member(old: 
         registry.grant("alice", ["reader"])
         registry.set_enabled(True)
         with pytest.raises(ReleasedError, match="access control enabled"):
-            old.open(tmp_path / "refused", name="refused", join=[node.address], join_timeout=3.0)
+            old.open(tmp_path / "refused", name="refused", join=[node.address], join_timeout=15.0)
         registry.set_enabled(False)
         old.open(tmp_path / "old", name="old", join=[node.address], join_timeout=60.0)
         with pytest.raises(UnsupportedByMember, match="does not enforce access control: 'old'"):

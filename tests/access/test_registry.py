@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 import crdtsync
-from crdtsync.access import READ, Principal, Unauthenticated, guard_of
+from crdtsync.access import LOCAL, READ, Principal, Unauthenticated, guard_of
 from crdtsync.access.actions import POLICY_BUCKET
 from crdtsync.access.policy import Rule
-from crdtsync.access.registry import Registry
+from crdtsync.access.registry import EXPIRED_KEPT, Registry
 from crdtsync.errors import Misuse
 from crdtsync.testing import Cluster
 
@@ -80,7 +81,7 @@ def test_nothing_is_stored_while_access_control_is_unused() -> None:
     with crdtsync.open(None) as node:
         with crdtsync.serve(node) as server, crdtsync.connect(server.address, token="ignored") as client:
             client.flag("k").enable()
-        assert node.buckets() == ["default"]
+        assert node.local.store.buckets.names() == ["default"]
 
 
 def test_a_joining_node_permits_nothing_until_the_policy_arrives() -> None:
@@ -99,6 +100,31 @@ def test_a_new_user_does_not_inherit_the_rules_of_a_removed_namesake() -> None:
             registry.grant("alice", ["user:alice"])
             assert registry.policy.rules("alice") == [rule]
             registry.remove_user("alice")
+
+
+def test_tokens_that_expired_long_ago_are_deleted(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("crdtsync.access.registry.FACTS_MAX", 4)
+    with crdtsync.open(None) as node:
+        registry = Registry(node)
+        registry.grant("ci", [])
+        kept = [registry.create_token("ci", lifetime)[1].id for lifetime in (0, -3600)]
+        for _ in range(5):
+            registry.create_token("ci", -EXPIRED_KEPT - 3600)
+        kept.append(registry.create_token("ci", 3600)[1].id)
+        assert set(registry.policy.tokens) == set(kept)
+
+
+def test_a_program_that_goes_through_all_buckets_does_not_meet_the_reserved_ones() -> None:
+    with crdtsync.open(None) as node, node.watch(bucket=None) as live:
+        start, guard = node.token(), guard_of(node)
+        guard.registry.set_enabled(True)
+        guard.record(LOCAL, "act")
+        guard.audit.flush()
+        node.flag("k").enable()
+        assert node.buckets() == ["default"]
+        with node.watch(bucket=None, after=start) as resumed:
+            for watcher in (live, resumed):
+                assert [change.key for change in iter(partial(watcher.next, 0), None)] == ["k"]
 
 
 @pytest.mark.parametrize(
@@ -121,4 +147,4 @@ def test_an_invalid_change_is_explained_and_changes_nothing(change: Callable[[Re
     with crdtsync.open(None) as node:
         with pytest.raises(Misuse, match=message):
             change(Registry(node))
-        assert node.buckets() == []
+        assert node.local.store.buckets.names() == []

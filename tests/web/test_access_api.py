@@ -121,6 +121,11 @@ def test_every_key_of_a_batch_is_checked_and_writes_are_audited_without_values(s
     assert "s3cret" not in str(secured.audit(limit=1000))
 
 
+def test_a_token_without_its_scheme_is_explained(secured: Secured) -> None:
+    refused = secured.api.get("keys", headers={"Authorization": secured.admin["Authorization"].split()[1]})
+    assert refused.status_code == 401 and "Bearer TOKEN" in refused.text
+
+
 def test_other_changes_are_audited_with_their_outcome(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     routes = Routes("hub")
 

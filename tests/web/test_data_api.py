@@ -66,6 +66,18 @@ def test_put_replaces_plain_values_but_never_a_counter(api: httpx.Client, data: 
     assert ok(api.get("keys/n"))["value"] == 2 and api.get("keys/n?type=flag").status_code == 404
 
 
+def test_fields_never_hide_a_value_of_another_type(api: httpx.Client, data: Bucket) -> None:
+    data.pncounter("n").increment(2)
+    data.lwwregister("r").set({"a": 1})
+    for key, value in (("n", 2), ("r", {"a": 1})):
+        assert error_of(api.patch(f"keys/{key}", json={"b": 2}))[:2] == (409, "FieldTypeError")
+        assert error_of(api.put(f"keys/{key}?field=b", json=2))[:2] == (409, "FieldTypeError")
+        assert data.get(key) == value
+    ok(api.post("batch", json={"operations": [{"op": "delete", "key": "n"}, {"op": "put", "key": "n", "value": {}}]}))
+    ok(api.patch("keys/n", json={"b": 2}))
+    assert ok(api.get("keys/n")) == {"key": "n", "type": "map", "value": {"b": 2}, "ttl": None, "others": {}}
+
+
 EXAMPLES: dict[str, tuple[dict[str, Any], Any]] = {
     "flag": ({"op": "flag.enable"}, True),
     "gcounter": ({"op": "gcounter.increment", "value": 2}, 2),
@@ -181,6 +193,7 @@ def test_a_key_larger_than_a_batch_can_be_deleted() -> None:
     ("request_line", "body", "status", "text"),
     [
         ("PUT keys/k", b"{", 400, "Not JSON"),
+        ("PUT keys/k", b"hello", 400, "double quotes"),
         ("PUT keys/k", b"", 400, "Not JSON"),
         ("PUT keys/k", b"NaN", 400, "NaN"),
         ("PUT keys/k", b'"\xff"', 400, "UTF-8"),

@@ -47,6 +47,12 @@ def test_changes_are_streamed_with_heartbeats_until_the_client_leaves(node: Node
         until(lambda: not node.status()["watchers"], 20)
 
 
+def test_a_head_request_does_not_hold_its_connection(node: Node) -> None:
+    with served(node) as api:
+        assert api.head("changes").status_code == 200
+        ok(api.get("keys"))
+
+
 def test_a_feed_resumes_from_the_last_event_id_on_another_node() -> None:
     with Cluster(2) as cluster, served(cluster[0]) as first, served(cluster[1]) as second:
         start = ok(first.get("keys"))["token"]

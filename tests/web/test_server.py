@@ -167,6 +167,10 @@ def test_endless_headers_are_refused(server: MetricsServer) -> None:
             wire.sendall(b"x" * 10_000)
 
 
+def test_unencoded_url_is_explained(server: MetricsServer) -> None:
+    assert b"Percent-encode" in send_raw(server, "GET /metrics?prefix=café HTTP/1.1\r\n\r\n".encode())
+
+
 def test_client_that_stops_sending_still_gets_its_response(server: MetricsServer) -> None:
     assert b"crdtsync_node_ready 1.0" in send_raw(server, b"GET /metrics HTTP/1.1\r\n\r\n")
 

@@ -255,4 +255,6 @@ def list_tokens(remote: Remote) -> None:
 @operator_options
 def revoke_token(remote: Remote, token_id: str) -> None:
     """Revoke a token by its id, the part between its two underscores. Its open streams and sessions end."""
-    _change(remote, "The token was revoked.", revoke_token=token_id)
+    from crdtsync.access.registry import TOKEN
+
+    _change(remote, "The token was revoked.", revoke_token=TOKEN.sub(r"\1", token_id.strip()))

@@ -76,7 +76,7 @@ async def watch_changes(
         streams.discard(wake.set)
         raise
     watcher.wake = wake.set
-    return Feed(call, bucket, watcher, wake, follow, heartbeat)
+    return Feed(call, bucket, watcher, wake, follow and call.request.method != "HEAD", heartbeat)
 
 
 class Feed(StreamingResponse):
@@ -111,6 +111,7 @@ class Feed(StreamingResponse):
                 elif not watcher.ready:
                     await self._wake.next(min(RECHECK_SECONDS, due - time.monotonic()))
                 elif chunk := await call.run(self._gather, scope):
+                    call.guard.readable(call.authorize(), self._bucket, watcher.prefix)  # it may follow a revocation
                     yield chunk
         except CrdtsyncError as error:
             yield _event("failure", describe(error)[1])

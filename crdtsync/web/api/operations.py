@@ -15,7 +15,7 @@ from crdtsync.handles.records import field_operations, record_operations
 from crdtsync.node import Bucket
 from crdtsync.rows import jsonform, txn, values
 from crdtsync.rows.amounts import check_step
-from crdtsync.rows.keys import MAP, Place, check_field
+from crdtsync.rows.keys import MAP, check_field
 from crdtsync.web.api.places import code_of, place_of
 from crdtsync.web.failures import bad_request
 
@@ -75,7 +75,6 @@ def _put(bucket: Bucket, key: str, fields: tuple[str, ...], value: Any) -> list[
     if fields:
         return list(field_operations(bucket, place_of(bucket, key, fields[:-1], MAP), fields[-1], value, True))
     record, register = place_of(bucket, key, (), MAP), place_of(bucket, key, (), lwwregister.CODE)
-    _check_plain(bucket, record, register)
     if not (isinstance(value, dict) and value):
         payload = values.encode(value, bucket.depth_max, bucket.value_bytes_max)
         return [(DELETE, record, None), (VERBS["lwwregister.set"], register, payload)]
@@ -83,14 +82,22 @@ def _put(bucket: Bucket, key: str, fields: tuple[str, ...], value: Any) -> list[
     return [(DELETE, register, None), *written, (RECORDS.retain, record, list(map(values.pack_text, value)))]
 
 
-def _check_plain(bucket: Bucket, record: Place, register: Place) -> None:
-    """Refuse to put a value beside a counter, a set or the like, which the caller would take to be replaced."""
-    if bucket.exists(record) or bucket.exists(register):
+def check_type(bucket: Bucket, key: str, op: str) -> None:
+    """Refuse to write a plain value beside another type, which it would hide from GET. Raises FieldTypeError."""
+    record, register = place_of(bucket, key, (), MAP), place_of(bucket, key, (), lwwregister.CODE)
+    if bucket.exists(record):
+        return
+    if bucket.exists(register):
+        if op == UPDATE and bucket.lwwregister(key).value != {}:  # which is how PUT stores an empty record
+            raise FieldTypeError(
+                f"The key {key!r} holds a single value, not a record that fields can be merged into.",
+                hint="Replace it with PUT.",
+            )
         return
     for info in BY_NAME.values():
-        if info.code not in (MAP, lwwregister.CODE) and bucket.exists(place_of(bucket, record.name, (), info.code)):
+        if info.code not in (MAP, lwwregister.CODE) and bucket.exists(place_of(bucket, key, (), info.code)):
             raise FieldTypeError(
-                f"The key {record.name!r} holds a {info.name}, which a plain value cannot overwrite.",
+                f"The key {key!r} holds a {info.name}, which a plain value cannot overwrite.",
                 hint=f"POST one of its operations, such as {info.verbs[0].name}, or delete the key first.",
             )
 

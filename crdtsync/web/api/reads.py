@@ -120,6 +120,8 @@ def _value(bucket: Bucket, place: Place, view: str) -> Value:
     found: dict[str, Any] = {}
     if not place.code:
         (found,) = bucket.lookup([place])
+        if "map" in found and found.get("lwwregister") == {}:  # an empty record that has since gained fields
+            del found["lwwregister"]
     elif bucket.exists(place):
         info = TYPES[place.code]
         value = bucket.view(place, view) if view else info.plain(bucket.rows(place), len(place.prefix))

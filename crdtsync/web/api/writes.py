@@ -16,7 +16,7 @@ from crdtsync.handles.batches import DEFAULT_BUCKET, Batch, check_request_id
 from crdtsync.handles.removal import remove_in_steps
 from crdtsync.node import Bucket
 from crdtsync.rows import jsonform
-from crdtsync.web.api.operations import PUT, UPDATE, Action, KeyAction, operations_of
+from crdtsync.web.api.operations import PUT, UPDATE, Action, KeyAction, check_type, operations_of
 from crdtsync.web.api.places import After, BucketName, Fields, TypeName, catch_up
 from crdtsync.web.context import Call
 from crdtsync.web.failures import bad_request, not_found
@@ -127,11 +127,15 @@ def _returns_data(action: Action) -> bool:
 
 
 def _fill(batch: Batch, bucket: Bucket, actions: Sequence[KeyAction]) -> None:
+    earlier: set[str] = set()  # keys whose stored type the batch may have changed
     for number, action in enumerate(actions):
         try:
             if _returns_data(action) and (number < len(actions) - 1 or action.ttl is not None):
                 raise bad_request(f"{action.op} has a result, so it must be the last operation, without `ttl`.", "")
             batch.add_all(bucket.name, operations_of(bucket, action.key, action))
+            if action.op in (PUT, UPDATE) and action.key not in earlier:
+                check_type(bucket, action.key, PUT if action.op == PUT and action.field == () else UPDATE)
+            earlier.add(action.key)
         except CrdtsyncError as error:
             if len(actions) > 1:
                 error.message = f"operations[{number}]: {error.message}"
