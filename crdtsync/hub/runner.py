@@ -8,7 +8,7 @@ import time
 from typing import Any
 
 from crdtsync.asgi import Listener, tls_context
-from crdtsync.errors import ConfigError
+from crdtsync.errors import ConfigError, MembershipMisuse, StartingOver
 from crdtsync.hub import merging, reconfiguration, state
 from crdtsync.hub.config import load
 from crdtsync.hub.delivery import Delivery
@@ -86,8 +86,11 @@ class Hub:
         self._supervisor.join(STOP_SECONDS)
         self._shut_down()
         if not self.node.closed:
-            self._upkeep.flush()
-            self._write_heartbeat()
+            try:
+                self._upkeep.flush()
+                self._write_heartbeat()
+            except (MembershipMisuse, StartingOver) as error:  # the other hubs take over after failover_after
+                log.info("The hub cannot record that it has stopped. %s", error.message)
 
     def webhook_app(self) -> WebhookApp:
         """Return an ASGI application that receives this hub's webhooks.  Each event loop needs its own."""

@@ -251,6 +251,8 @@ class GrpcTransport(BaseTransport):
 
     async def _resolve(self, name: str) -> tuple[tuple[str, ...], str]:
         addresses, reason = await self._resolver.resolve(name)
+        if not reason:
+            self._outages.resolved(name)
         self._events.resolved(name, addresses)
         return addresses, reason
 

@@ -67,6 +67,11 @@ class Outages:
         """End the outage of an address, if it has one."""
         self._outages.pop(address, None)
 
+    def resolved(self, name: str) -> None:
+        """End an outage that DNS caused. A seed name is then dialled by its addresses, so it is never `reached`."""
+        if name in self._outages and "DNS resolution failed" in self._outages[name].reason:
+            del self._outages[name]
+
     def status(self) -> dict[str, dict[str, Any]]:
         """Return the value of `status()["unreachable"]`."""
         return {

@@ -112,6 +112,7 @@ def test_pods_with_tls_and_a_hub_form_one_cluster(tmp_path):
             assert_one_cluster(release.pods, NAMES)
             assert_webhooks_and_the_api_work(first, secrets["crdtsync-tls"] / "ca.crt", secrets["hub"]["PIM_TOKEN"])
             release.wait_for_probes(release.pods, liveness=200, readiness=200)
+            release.pods[-1].exec("leave")  # as before scaling down
             assert [pod.process.end() for pod in release.pods] == [0, 0, 0]
 
 

@@ -21,6 +21,15 @@ from tests.system.integration.waiting import until
 ADDRESS = "127.0.0.1:1"
 
 
+def test_resolving_a_name_ends_only_an_outage_that_dns_caused() -> None:
+    found = Outages(Config())
+    found.failed("late:7400", "UNAVAILABLE: DNS resolution failed: Name or service not known", False)
+    found.failed("down:7400", "UNAVAILABLE: Connection refused", False)
+    for name in ("late:7400", "down:7400", "other:7400"):
+        found.resolved(name)
+    assert list(found.status()) == ["down:7400"]
+
+
 class Peer:
     """An address that fails at given times."""
 
