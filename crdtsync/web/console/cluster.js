@@ -16,7 +16,7 @@ export function members(status) {
       ...record, name, self, peer,
       lag: peer && sum(Object.values(peer.lag)),
       behind: peer && sum(Object.values(peer.behind)),
-      silence: record.absent ?? peer?.last_heard,
+      silence: peer?.last_heard ?? record.absent,
     };
     return { ...row, condition: condition(row) };
   });

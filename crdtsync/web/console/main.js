@@ -40,7 +40,7 @@ async function context() {
   const { hubs } = may("hub.view") ? await get("hub") : { hubs: [] };
   const hub = hubs.find((each) => each.bucket === route.query.bucket) ?? hubs[0];
   if (hubs.length > 1) route.query.bucket ??= hub.bucket;
-  if (route.page === "overview" && !location.hash && !may(PAGES.overview.needs)) route.page = hub ? "conflicts" : "keys";
+  if (!location.hash && !hub && !may(PAGES.overview.needs)) route.page = "keys";
   return { ...route, user, may, hubs, hub };
 }
 
@@ -53,7 +53,8 @@ async function load() {
     frame = sidebar(PAGES, given);
     if (!Object.hasOwn(PAGES, given.page)) return { frame, content: unknown(), title: "Not found" };
     const { title, show, needs, every, hub } = PAGES[given.page];
-    const content = !given.may(needs) ? denied(given.user, needs) : hub && !given.hub ? noHub() : await show(given);
+    const allowed = given.may(needs) || (show === overview && given.hub); // which then leaves the nodes out
+    const content = !allowed ? denied(given.user, needs) : hub && !given.hub ? noHub() : await show(given);
     return { frame, content, title, every };
   } catch (error) {
     if (error.status === 401) return { frame: [], content: login(), title: "Log in" };

@@ -24,6 +24,6 @@ export function sidebar(pages, { page, user, hubs, hub }) {
     h("footer",
       h("p.muted", user.access_control ? ["Logged in as ", h("strong", user.name)] : "Access control is off"),
       h("button.item", { onclick: toggleTheme }, icon("theme"), "Theme"),
-      user.access_control && h("button.item", { onclick: action(() => request("DELETE", "session")) }, icon("logout"), "Log out")),
+      user.via === "token" && h("button.item", { onclick: action(() => request("DELETE", "session")) }, icon("logout"), "Log out")),
   ];
 }

@@ -136,14 +136,15 @@ def test_a_conflict_is_resolved_by_keyboard_and_appears_in_the_audit_log(tab, wo
     until(lambda: world.systems["shop"].get("K", "price") == Decimal(99))
     resolved = views.conflict(world.store, conflict["id"])
     assert (resolved["by"], resolved["reason"]) == ("dana", "The new price list")
-    tab.page.locator("#toasts .toast").wait_for()
     tab.click("Audit log")
     tab.see("dana", "hub.resolve", within=f"tr:has-text('{conflict['id']}')")
 
 
 @pytest.mark.long
 def test_a_dead_letter_is_replayed_and_a_flow_is_paused(tab, world, url):
-    tab.page.goto(f"{url}/#/dead-letters/{world.refused('R')['id']}")
+    place = f"{url}/#/dead-letters/{world.refused('R')['id']}"
+    guard_of(world.node).registry.allow("no-map", [Rule("hub.view", "", ""), Rule("hub.operate", "", "")])
+    tab.log_in(place, token_for(world.node, "sam", "no-map"))
     tab.click("Replay", "button")
     until(lambda: world.systems["cache"].get("R", "title") == "Teapot")
     tab.page.goto(f"{url}/#/dead-letters/{world.quarantined('D')['id']}")
@@ -154,6 +155,9 @@ def test_a_dead_letter_is_replayed_and_a_flow_is_paused(tab, world, url):
     tab.see("Dead letters", within="h1")
     tab.click("Overview")
     tab.click("Pause cache.product", "button")
+    tab.see("Paused: cache.product")
+    assert not tab.page.locator(".map").count()
+    guard_of(world.node).registry.grant("sam", ["monitor"])
     tab.see("paused", within=".box.warn[data-key=cache]")
     tab.click("Resume cache.product", "button")
     tab.see("running", within=".box.good[data-key=cache]")

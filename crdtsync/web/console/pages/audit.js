@@ -14,10 +14,11 @@ export async function audit({ query: { user, action, target, outcome }, user: { 
     row.action === "hub.resolve" ? h("a.mono", { href: href("conflicts", row.target) }, row.target) : h("span.mono", { title: row.target }, row.target);
   const columns = [
     ["Time, UTC", (row) => h("time", timestamp(row.time))],
-    ["User", (row) => [h("strong", row.user), h("p.muted", [row.via, row.address].filter(Boolean).join(", "))]],
+    ["User", (row) => h("strong", row.user)],
     ["Action", (row) => [h("span.mono", row.action), row.count > 1 && h("span.muted", ` × ${number(row.count)}`)]],
     ["Target", (row) => [subject(row), row.detail && h("p.muted", row.detail)], "wide"],
     ["Outcome", (row) => badge(row.outcome)],
+    ["From", (row) => h("span.muted", { title: row.via }, row.address || row.via)],
     ["Node", (row) => row.node],
   ];
   const nothing = enabled

@@ -9,7 +9,7 @@ const ROLES = { "cluster.view": "monitor", "hub.view": "hub-viewer", "audit.read
 export function denied(user, permission) {
   return card("", empty("lock", "You do not have access to this page",
     [h("strong", user.name), " lacks the permission ", h("code", permission), "."],
-    ["An administrator can grant it with the role ", h("code", ROLES[permission]), "; see ", h("code", "crdtsync access --help"), "."]));
+    ["An administrator can grant it: ", h("code", `crdtsync access user add USER --role ${ROLES[permission]}`)]));
 }
 
 export function noHub() {

@@ -59,7 +59,7 @@ function waits({ gc }) {
 }
 
 const BUCKETS = [
-  ["Bucket", (row) => h("a.mono", { href: href("keys", "", { bucket: row.name }) }, row.name)],
+  ["Bucket", (row) => (row.name.startsWith("~") ? h("span.mono", row.name) : h("a.mono", { href: href("keys", "", { bucket: row.name }) }, row.name))],
   ["Waiting for", waits, "wide"],
   ["Tombstones", (row) => number(row.gc?.rows_waiting ?? 0), "number"],
   ["Events", (row) => number(row.events), "number"],

@@ -13,32 +13,32 @@ import { backlog, flowState, map } from "./map.js";
 const FINDINGS_MAX = 6;
 const rates = new Rates();
 
-export async function overview({ query: { bucket }, hub: known }) {
+export async function overview({ query: { bucket }, hub: known, may }) {
   const [status, hub, activity] = await Promise.all([
-    get("status"), known && get("hub/status", { bucket }), known && get("hub/activity", { bucket }),
+    may("cluster.view") ? get("status") : null, known && get("hub/status", { bucket }), known && get("hub/activity", { bucket }),
   ]);
   const measured = new Map(activity?.flows.map((row) => [`${row.direction}/${row.flow}`, row]));
   rates.add({
-    events: Object.fromEntries(Object.entries(status.buckets).map(([name, each]) => [name, each.events])),
+    events: Object.fromEntries(Object.entries(status?.buckets ?? {}).map(([name, each]) => [name, each.events])),
     ...Object.fromEntries([...measured].map(([id, row]) => [id, row.by_minute])),
   });
   const flows = hub?.flows.map((flow) => {
     const id = `${flow.direction}/${flow.name}`;
     return { ...flow, id, rate: rates.of(id) ?? measured.get(id)?.per_second ?? 0, p95: measured.get(id)?.p95_ms };
   });
-  const members = cluster.members(status).filter((member) => member.self || ["member", "joining"].includes(member.state));
+  const members = (status ? cluster.members(status) : []).filter((member) => member.self || ["member", "joining"].includes(member.state));
   const view = { status, members, hub, activity, flows, bucket, eventRate: rates.of("events") };
-  const { problems, warnings } = cluster.findings(status);
+  const { problems, warnings } = status ? cluster.findings(status) : { problems: [], warnings: [] };
   problems.push(...(hub?.problems ?? []));
   warnings.push(...(hub?.warnings.filter((text) => !text.startsWith("Dead letters")) ?? []));
   return [
-    heading("Overview", [count(members.length, "node"), hub && ` and ${count(hub.systems.length, "system")}`],
+    heading("Overview", [status && count(members.length, "node"), hub && count(hub.systems.length, "system")].filter(Boolean).join(" and "),
       hub && queueLinks(hub, bucket),
       problems.length ? badge("Degraded", "bad") : warnings.length ? badge("Needs attention", "warn") : badge("Healthy", "good")),
     list("bad", problems),
     list("warn", warnings),
     h("div.tiles", { "data-key": "tiles" }, hub ? hubTiles(view) : storeTiles(view), lagTile(view)),
-    card(hub ? "Systems and nodes" : "Nodes", map(view), h("span.muted", `as seen from ${status.node}`)),
+    status && card(hub ? "Systems and nodes" : "Nodes", map(view), h("span.muted", `as seen from ${status.node}`)),
     hub && card("Flows", flowTable(view)),
     hub && card("Last 30 minutes", bars(activity.minutes, (row) => row.minute.slice(11, 16)), legend()),
   ];
@@ -81,10 +81,10 @@ function storeTiles({ status: { storage }, members, eventRate }) {
 }
 
 function lagTile({ members, hub, flows }) {
-  const nodes = Math.max(...members.map((member) => member.lag ?? 0));
+  const nodes = Math.max(0, ...members.map((member) => member.lag ?? 0));
   const queued = sum(hub?.systems.map((system) => backlog(system, flows)) ?? []);
   const stuck = members.some((member) => member.lag && member.condition !== "up");
-  const detail = flows ? `${number(queued)} in flows, ${number(nodes)} to nodes` : "events that the slowest node lacks";
+  const detail = flows ? `${number(queued)} in flows${members.length ? `, ${number(nodes)} to nodes` : ""}` : "events that the slowest node lacks";
   return tracked("Lag", nodes + queued, number, detail, stuck && "warn");
 }
 
