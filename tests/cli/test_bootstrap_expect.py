@@ -23,12 +23,10 @@ from tests.system.integration.waiting import until
 class Site:
     """Three data directories, and the processes that run on them."""
 
-    def __init__(self, root: Path, tls: bool) -> None:
+    def __init__(self, root: Path, tls: bool, addresses: list[str]) -> None:
         self.root, self.tls = root, tls
         self.running: dict[int, Process] = {}
-        with contextlib.ExitStack() as stack:
-            sockets = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(3)]
-            self.addresses = [f"127.0.0.1:{each.getsockname()[1]}" for each in sockets]
+        self.addresses = addresses
         (root / "all.toml").write_text(
             f"join = {json.dumps(self.addresses)}\nbootstrap_expect = 3\n"
             'serve = "127.0.0.1:0"\nmetrics = "127.0.0.1:0"\n'
@@ -63,9 +61,14 @@ class Site:
 
 @pytest.fixture(params=[pytest.param(False, id="plaintext", marks=pytest.mark.long), pytest.param(True, id="tls")])
 def site(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Site]:
-    site = Site(tmp_path, request.param)
-    yield site
-    site.kill()
+    with contextlib.ExitStack() as stack:
+        reserved = [stack.enter_context(socket.socket()) for _ in range(3)]
+        for each in reserved:  # bound but not listening: no other test gets the port, and a node can still listen on it
+            each.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            each.bind(("127.0.0.1", 0))
+        site = Site(tmp_path, request.param, [f"127.0.0.1:{each.getsockname()[1]}" for each in reserved])
+        stack.callback(site.kill)
+        yield site
 
 
 def probe(process: Process, path: str) -> tuple[int, str]:

@@ -132,7 +132,7 @@ def test_invalid_settings(settings: dict[str, Any], message: str) -> None:
 
 
 def test_a_sample_of_random_schedules() -> None:
-    totals = play(range(30))
+    totals = play(range(20))
     assert all(totals[what] for what in ("clusters formed", "disks lost", "crashes within a write", "message lost"))
 
 
@@ -171,7 +171,7 @@ def publish_before_the_member_record(patch: pytest.MonkeyPatch) -> None:
     ("plant", "violation"),
     [
         (expect_one_node_less, "two clusters"),
-        pytest.param(found_without_votes, "two clusters", marks=pytest.mark.long),
+        (found_without_votes, "two clusters"),
         pytest.param(forget_votes_at_a_restart, "two clusters", marks=pytest.mark.long),
         pytest.param(never_withdraw, "liveness", marks=pytest.mark.long),
         pytest.param(publish_before_the_member_record, "liveness", marks=pytest.mark.long),

@@ -13,6 +13,7 @@ import pytest
 
 import crdtsync
 from crdtsync.errors import JoinError
+from crdtsync.transport.resolver import grpc_target
 from tests.security.support import node_pair, settings, write
 from tests.system.integration.waiting import until
 
@@ -87,6 +88,10 @@ def test_a_new_address_is_dialed_while_the_dial_to_the_old_one_hangs(records: li
             records[:] = [HOSTS[2]]
             with joining.result() as joiner:
                 until(lambda: joiner.status()["reachable"] == ["n2"], SECONDS)
+
+
+def test_addresses_of_both_families_share_one_target() -> None:
+    assert grpc_target(("127.0.0.2:7400", "[::1]:7400")) == "ipv6:[::ffff:127.0.0.2]:7400,[::1]:7400"
 
 
 def test_an_unknown_name_is_reported(records: list[str], port: int) -> None:

@@ -105,7 +105,8 @@ class Dialer:
         if before is None:
             return
         self._set_seeds(self.given)
-        self.answered_by.pop(name, None)
+        if self.answered_by.get(name, ("",))[0] == self.ctx.store.node:  # a rotating name must not break healthy links
+            del self.answered_by[name]
         self.tried.discard(name)
         if name in self.seeds:
             self.seeds[name] = ""

@@ -18,6 +18,7 @@ from tests.system.integration.waiting import until
 SECONDS = 60.0
 ROUNDS = 15  # writes that every running node makes in each phase
 PACE = 0.01  # seconds between a node's writes
+QUICK: dict[str, Any] = {"heartbeat_interval": 0.3, "pull_interval": 0.3, "reconnect_max": 0.3, "close_timeout": 0.5}
 # One round: count it, add its id to two sets, and delete the previous id from the second.
 WRITE = (
     "[node.pncounter('rounds').increment(1), node.orset('all').add('{name}{n}'), node.orset('last').add('{name}{n}'),"
@@ -61,7 +62,7 @@ class Member:
 
     def start_upgraded(self, join: list[str]) -> None:
         """Start with the settings that an operator would now give to every node."""
-        self.node = crdtsync.open(self.path, listen="127.0.0.1:0", join=join, bootstrap_expect=3)
+        self.node = crdtsync.open(self.path, listen="127.0.0.1:0", join=join, bootstrap_expect=3, **QUICK)
         self.address = self.node.address
 
 
@@ -98,7 +99,7 @@ def test_rolling_upgrade_under_writes_loses_nothing(tmp_path: Path, gracefully: 
         for member in members:
             assert member.old is not None and Path(member("crdtsync.__file__")).is_relative_to(source)
             join = [members[0].address] if members[0].address else []
-            member.address = member.old.open(member.path, name=member.name, join=join)
+            member.address = member.old.open(member.path, name=member.name, join=join, **QUICK)
         cluster = members[0]("node.status()['cluster']")
 
         with writing(members) as more_writes:
