@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 ASK = "An administrator can change this with `crdtsync access`."
 NEW_TOKEN = "Ask an administrator for a token: `crdtsync access token create USER`."
 NO_CREDENTIALS = "Access control is on, and the request has no token or client certificate."
-PASS_TOKEN = "Pass a token with --token-file, token= or the header `Authorization: Bearer TOKEN`."
+PASS_TOKEN = "Pass a token with --token-file, connect(token=...) or the header `Authorization: Bearer TOKEN`."
 READING_WRITES = {verb.name for verb in (gcounter.ADD_AND_GET, pncounter.ADD_AND_GET, lwwregister.COMPARE_AND_SET)}
 
 _guards: weakref.WeakValueDictionary[int, Guard] = weakref.WeakValueDictionary()
