@@ -6,8 +6,6 @@ import reprlib
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
-from crdtsync.rows.keys import RESERVED_BUCKETS
-
 if TYPE_CHECKING:
     from crdtsync import Node
 
@@ -22,7 +20,7 @@ def converged(nodes: Sequence[Node]) -> bool:
 
 def differences(nodes: Sequence[Node]) -> Iterator[str]:
     """Lines for a failure message: the nodes that are behind, and the first keys whose values differ."""
-    for bucket in sorted({name for node in nodes for name in node.buckets()} | RESERVED_BUCKETS):
+    for bucket in sorted({name for node in nodes for name in _buckets(node)}):
         lines = [*_lag(nodes, bucket), *_differing_keys(nodes, bucket)]
         if lines:
             yield f"In bucket {bucket!r}:"
@@ -30,8 +28,13 @@ def differences(nodes: Sequence[Node]) -> Iterator[str]:
     yield "Digests: " + ", ".join(f"{node.name} {node.digest()[:8]} ({node.state})" for node in nodes)
 
 
+def _buckets(node: Node) -> list[str]:
+    """Unlike `Node.buckets`, this includes those of access control."""
+    return node.local.store.buckets.names()
+
+
 def _version_vectors(node: Node) -> dict[str, dict[int, int]]:
-    return {name: clock for name in (*node.buckets(), *RESERVED_BUCKETS) if (clock := node.bucket(name).clock())}
+    return {name: clock for name in _buckets(node) if (clock := node.bucket(name).clock())}
 
 
 def _lag(nodes: Sequence[Node], bucket: str) -> Iterator[str]:
