@@ -21,8 +21,8 @@ def escape(text: str) -> str:
 
 def unescape(cell: str) -> str:
     """The text of a cell.  A cell that needs no change is returned itself, so it keeps its class."""
-    if cell[:1].isspace() or cell[-1:].isspace():
-        cell = cell.strip()
+    if len(stripped := cell.strip()) < len(cell):
+        cell = stripped
     if not cell.startswith("'"):
         return cell
     if cell.endswith("'") and _padded(cell):

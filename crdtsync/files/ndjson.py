@@ -60,7 +60,7 @@ class NdjsonTable(Table):
                 yield Row(line.number, data, error, len(line.raw), mark_of([line]))
 
     def _parse(self, line: str) -> dict[str, Any]:
-        if not line[:1000].lstrip().startswith("{") and not line[:1000].isspace():
+        if line[0] != "{" and line[:1000].lstrip()[:1] not in "{":
             array = ". To convert a JSON array to such lines, use jq -c '.[]'" if line.startswith("[") else ""
             raise ValueError(
                 "JSON has no comments" if line.startswith(("//", "#")) else f"it must start with {{{array}"

@@ -86,7 +86,7 @@ def _in_microseconds(kind: Any) -> Any:
 def _reading() -> Iterator[None]:
     try:
         yield
-    except (pa.ArrowException, OSError) as error:
+    except (pa.ArrowException, OSError, UnicodeDecodeError) as error:
         if getattr(error, "errno", None):  # the disk failed, not the file
             raise
         reason = str(error).partition("\n")[0].partition(". ")[0].rstrip(".")

@@ -24,6 +24,8 @@ class ColumnType(NamedTuple):
 
 def text_of(cell: Any) -> str:
     """A cell of any format as text.  pandas turns a column of integers with a gap into floats."""
+    if type(cell) is str:
+        return cell
     if isinstance(cell, list | tuple | dict | set | frozenset | bytes):
         raise ValueError("not text")
     if isinstance(cell, date | time):

@@ -25,6 +25,7 @@ DELIMITERS = {"csv": ",", "tsv": "\t"}
 RETYPED = re.compile(
     r"\s*+(?:[=+\-@]|(?:true|false)\s*+\Z|[$(.]?\d[\d\s.,:/%)+\-]*+(?:e[+-]?\d++|[ap]m)?\Z)", re.IGNORECASE
 )
+JSON_STARTS = (*'{["-0123456789', "true", "false", "null")
 SHORT_INTEGER = re.compile(r"0|-?[1-9][0-9]{0,10}")  # a spreadsheet saves it unchanged
 
 
@@ -128,7 +129,7 @@ def from_cell(text: str, row_max: int = ROW_BYTES_MAX) -> Any:
 
 
 def _reads_as_json(text: str, row_max: int = ROW_BYTES_MAX) -> bool:
-    if text[:1] not in '{["-0123456789tfn' or not text:
+    if not text.startswith(JSON_STARTS):
         return False
     check_containers(text, row_max)
     try:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import sqlite3
 import unicodedata
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, TypeVar
 
 from crdtsync.client.objects import Object
 from crdtsync.errors import CrdtsyncError, EnvironmentFault, InvalidValue
@@ -21,6 +21,7 @@ from crdtsync.files.notation import Ambiguous, Notation
 from crdtsync.files.table import TOO_LARGE, Mark, MissingColumn, folded
 from crdtsync.rows import jsonform
 
+T = TypeVar("T")
 WIDE_HINT = "To import a table with one row per key, pass --key-column NAME."
 
 
@@ -101,7 +102,7 @@ class Source:
             for row in self.table.rows(reading):
                 mark = row.mark or Mark(row.number, row.number)
                 if mark.end > done or row.error:
-                    found = self._objects(row)
+                    found = self._at(row, self._objects)
                     self.summary.written += bool(found)
                     for one in found:
                         yield Line(one, mark.line, mark.end, row.size, mark.crc, mark.start or 0)
@@ -113,8 +114,7 @@ class Source:
         """Remove temporary files.  The caller closes the file itself."""
 
     def _objects(self, row: Row) -> list[Object]:
-        with self._at(row):
-            one = formats.from_plain(row.data) if self.table.format == "ndjson" else self._from_cells(row)
+        one = formats.from_plain(row.data) if self.table.format == "ndjson" else self._from_cells(row)
         if one.beside:  # a single writer cannot give a field two types
             self.summary.skip("its field holds another type", row.number)
             return []
@@ -147,15 +147,13 @@ class Source:
             )
         return value
 
-    @contextmanager
-    def _at(self, row: Row) -> Iterator[None]:
-        """Raise the row's own error, and add its place to that or any other."""
+    def _at(self, row: Row, read: Callable[[Row], T]) -> T:
+        """Return `read(row)`.  Raises the row's own error or that of `read`, with the place of the row."""
         try:
-            if row.error.startswith(TOO_LARGE):
-                raise InvalidValue(row.error, hint="If the row is meant to be so large, raise --line-bytes-max.")
             if row.error:
-                raise InvalidValue(row.error, hint="")
-            yield
+                large = row.error.startswith(TOO_LARGE)
+                raise InvalidValue(row.error, hint="If it is meant to be so large, raise --line-bytes-max." * large)
+            return read(row)
         except CrdtsyncError as error:
             place = f"{self._name}, {self.table.unit} {row.number}"
             raise type(error)(f"{place}: {error.message}", hint=error.hint) from None
@@ -186,6 +184,7 @@ class WideSource(Source):
     def __init__(self, file: BinaryIO, name: str, options: Options) -> None:
         super().__init__(file, name, options)
         self._key, self._keys = options.key_column or "", KeyIndex()
+        self._unique, self._clear = True, range(0)  # `_clear`: rows that `check` found to have a key of their own
         self._similar = {folded(name): name for name in options.types} if self.table.format == "ndjson" else {}
         self._counters = any(kind in COUNTERS for kind in options.types.values())
         if missing := [name for name in options.types if name not in (self.table.columns or options.types)]:
@@ -198,25 +197,28 @@ class WideSource(Source):
         duplicates = self._options.duplicates
         if not self._seekable or (after and duplicates == "merge"):
             return
+        last = 0
+        converts = self._options.types or self._options.as_json or self.table.format == "ndjson"
         reading = Reading(on_partial=(lambda row: None) if self._options.hold_back else None)
         with self._reporting():
             if after and self.table.resumable:  # another file is reported as such, whatever its rows are
                 next(self.table.rows(Reading(after)), None)
             for row in self.table.rows(reading):
                 if duplicates == "last":
-                    with self._at(row):
-                        self._keys.take(self._key_of(row), row.number)
-                self._objects(row)
+                    self._keys.take(self._at(row, self._key_of), row.number)
+                self._at(row, self._objects if converts else lambda row: self._repeats(row, self._key_of(row)))
+                last = row.number
         self.summary = Summary()
+        if self._unique and duplicates != "last":
+            self._clear = range(last + 1)
 
     def close(self) -> None:
         self._keys.close()
 
     def _objects(self, row: Row) -> list[Object]:
-        with self._at(row):
-            key = self._key_of(row)
-            reason = self._repeats(row, key) if key else "no key"
-            found = [] if reason else list(self._fields(row, self._options.key_prefix + key))
+        key = self._key_of(row)
+        reason = self._repeats(row, key)
+        found = [] if reason else list(self._fields(row, self._options.key_prefix + key))
         if not found:
             self.summary.skip(reason or "nothing but a key", row.number)
         elif not key.isascii() and ("\xa0" in key or not unicodedata.is_normalized("NFC", key)):
@@ -236,13 +238,16 @@ class WideSource(Source):
         raise InvalidValue(f"The row has no key in column {self._key}.", hint=hint.lstrip())
 
     def _repeats(self, row: Row, key: str) -> str:
-        """Why the row gives way to another with its key, if it does."""
+        """Why the row is skipped because of its key, if it is."""
         policy = self._options.duplicates
-        if policy == "merge":
+        if not key:
+            return "no key"
+        if policy == "merge" or row.number in self._clear:
             return ""
         holder, same = self._keys.claim(key, row.number, repr(row.data))
         if holder == row.number:
             return ""
+        self._unique = False
         if policy != "error":
             return f"{'an earlier' if policy == 'first' else 'a later'} row has its key"
         if same and not self._counters:
