@@ -45,6 +45,7 @@ nav:
       - guide/client.md
       - guide/http-api.md
       - guide/feed.md
+      - guide/import-export.md
       - guide/hub.md
       - guide/hub-operations.md
       - guide/console.md
