@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import os
 import threading
-from collections.abc import Generator
-from functools import partial
+from collections.abc import Generator, Iterator
+from concurrent.futures import Future
+from contextlib import contextmanager
 from typing import Any
 
+from crdtsync.config import make_config
 from crdtsync.node.node import Node
-from crdtsync.node.node import open as open_node
 from crdtsync.threads import to_thread
 
 
@@ -20,14 +21,26 @@ class PendingNode:
     def __init__(self, path: str | os.PathLike[str] | None, settings: dict[str, Any]) -> None:
         self._path, self._settings = path, settings
         self._node: Node | None = None
+        self._waiting: Future[Node] = Future()  # set if the node begins to wait for `bootstrap_expect` nodes
+
+    def _work(self) -> Node:
+        settings = dict(self._settings)
+        transport = settings.pop("transport", None)
+        return Node(self._path, make_config(settings), transport, while_waiting=self._note_waiting)
+
+    @contextmanager
+    def _note_waiting(self, node: Node) -> Iterator[None]:
+        self._waiting.set_result(node)
+        yield
 
     async def _open(self) -> Node:
-        work = partial(open_node, self._path, **self._settings)
-        opening = to_thread(work)  # not a task, which loop shutdown would cancel
+        self._waiting = Future()
+        opening = to_thread(self._work)  # not a task, which loop shutdown would cancel
         try:
             self._node = await asyncio.shield(opening)
         except asyncio.CancelledError:
             opening.add_done_callback(_close_unwanted)  # the thread cannot be stopped, and would leak the node
+            self._waiting.add_done_callback(_close_unwanted)  # that wait has no limit; closing the node ends it
             raise
         return self._node
 
@@ -42,6 +55,6 @@ class PendingNode:
             await self._node.aio.close()
 
 
-def _close_unwanted(opening: asyncio.Future[Node]) -> None:
+def _close_unwanted(opening: asyncio.Future[Node] | Future[Node]) -> None:
     if not opening.cancelled() and opening.exception() is None:
         threading.Thread(target=opening.result().close, name="crdtsync-close").start()
