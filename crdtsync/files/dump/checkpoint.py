@@ -11,6 +11,7 @@ from typing import TypeVar
 
 import msgspec
 
+from crdtsync import portable
 from crdtsync.errors import FileInUse, InvalidValue
 from crdtsync.files.table import Mark
 from crdtsync.storage.util.atomic_file import check_folder
@@ -94,5 +95,5 @@ def save(path: Path, position: msgspec.Struct) -> None:
     with new.open("wb") as file:
         file.write(msgspec.json.encode(position) + b"\n")
         file.flush()
-        os.fsync(file.fileno())
+        portable.sync_file(file.fileno())
     new.replace(path)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import gzip
-import os
 import time
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, BinaryIO, cast
 
+from crdtsync import portable
 from crdtsync.client.objects import Object, format_cursor, pages, parse_cursor
 from crdtsync.files.dump.checkpoint import ExportPosition
 from crdtsync.files.dump.contents import Contents
@@ -47,7 +47,7 @@ def export(
         on_progress(position.objects)
         if save is not None and found.cursor and time.monotonic() - saved_at > SAVE_INTERVAL:
             file.flush()
-            os.fsync(file.fileno())
+            portable.sync_file(file.fileno())
             save(position)
             saved_at = time.monotonic()
     file.flush()

@@ -20,6 +20,7 @@ import msgspec
 import pyarrow.parquet as pq
 from msgspec import Meta, Struct
 
+from crdtsync import portable
 from crdtsync.hub.connector import Unavailable
 from crdtsync.hub.connectors.files.columns import arrow_schema
 
@@ -161,6 +162,6 @@ def _sha256(path: Path) -> str:
 def _sync(path: Path) -> None:
     descriptor = os.open(path, os.O_RDONLY)
     try:
-        os.fsync(descriptor)
+        portable.sync_file(descriptor)
     finally:
         os.close(descriptor)
