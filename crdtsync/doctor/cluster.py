@@ -98,7 +98,8 @@ def _members(status: Status) -> Iterator[Finding]:
             since = f" for {record['absent']:,.0f} s" if record["absent"] else ""
             why = f" Last error: {failure['reason']}" if failure else ""
             message = f"{node} has not heard from {name} at {record['address']}{since}.{why}"
-            yield Finding(ERROR, "members", message, f"Start that node, or check the network. {_evict(name)}")
+            fix = f"Run `crdtsync doctor DIR` on its machine, and check the network. {_evict(name)}"
+            yield Finding(ERROR, "members", message, fix)
         elif record["state"] == "joining" and name != node:
             yield Finding(WARNING, "members", f"{name} has not finished joining.", STATE_FIXES["joining"])
         elif (

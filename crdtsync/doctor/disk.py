@@ -45,6 +45,28 @@ def is_locked(directory: Path) -> bool:
     return False
 
 
+def explain_silence(directory: Path, reason: str) -> Finding | None:
+    """Return a finding if a process holds a directory whose admin socket did not answer, for the given reason."""
+    try:
+        if not is_locked(directory):
+            return None
+        pid = int((directory / LOCK).read_bytes())
+    except (OSError, ValueError):
+        return None
+    if _is_paused(pid):
+        message = f"The node in {directory} is paused: its process (pid {pid}) was stopped by a signal or a debugger."
+        return Finding(ERROR, "node", message, f"Resume it with `kill -CONT {pid}`.")
+    message = f"A process (pid {pid}) has {directory} open but does not answer. {reason}"
+    return Finding(ERROR, "node", message, "Check its log, its disk and the machine's load. If it hangs, restart it.")
+
+
+def _is_paused(pid: int) -> bool:
+    try:
+        return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b") ")[2][:1] in (b"T", b"t")
+    except OSError:
+        return False
+
+
 def check_directory(directory: Path, config: Config) -> Iterator[Finding]:
     """Yield findings about a data directory, or about the place where it would be created."""
     existing = next(place for place in (directory, *directory.absolute().parents) if os.path.lexists(place))

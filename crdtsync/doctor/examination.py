@@ -118,10 +118,12 @@ class Examination:
             yield self._explain(address, error)
 
     def _explain(self, address: str, error: CrdtsyncError) -> Finding:
-        wrong_port = None
-        if not isinstance(error, ConfigError | Denied):
-            wrong_port = ports.explain_peer_port(address, self._config, self._material)
-        return wrong_port or from_error("node", error, ports.UNREACHABLE_FIX)
+        cause, path = None, Path(address.removeprefix("unix:"))
+        if isinstance(error, Unreachable) and address.startswith("unix:") and path.name == SOCKET:
+            cause = disk.explain_silence(path.parent, error.message)
+        elif not isinstance(error, ConfigError | Denied):
+            cause = ports.explain_peer_port(address, self._config, self._material)
+        return cause or from_error("node", error, ports.UNREACHABLE_FIX)
 
     def _status(self, client: Client, local: bool) -> list[Finding]:
         skipped = "Members, clocks and storage were not checked"

@@ -6,7 +6,9 @@ import errno
 import fcntl
 import json
 import os
+import signal
 import socket
+import subprocess
 import sys
 import tempfile
 import threading
@@ -209,6 +211,23 @@ def test_a_running_node_is_found_through_its_directory(folder: Path) -> None:
         with crdtsync.serve(node, admin=f"unix:{folder}/admin.sock"):
             assert problems(*flags) == problems("--node", folder) == []
     expect(problems("--node", folder), "error node", "No node is running")
+
+
+@pytest.mark.long
+def test_a_paused_node_is_told_apart_from_one_that_hangs(folder: Path) -> None:
+    code = "import crdtsync, sys; node = crdtsync.open(sys.argv[1]); print(flush=True); sys.stdin.read()"
+    command = [sys.executable, "-c", code, str(folder)]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        try:
+            process.stdout.readline()
+            with socket.socket(socket.AF_UNIX) as admin:
+                admin.bind(f"{folder}/admin.sock")
+            expect(problems("--node", folder), "error node", f"(pid {process.pid}) has {folder} open but does not")
+            process.send_signal(signal.SIGSTOP)
+            os.waitpid(process.pid, os.WUNTRACED)
+            expect(problems(folder), "error node", f"kill -CONT {process.pid}")
+        finally:
+            process.kill()
 
 
 def test_each_kind_of_address(folder: Path, refusing: str) -> None:
