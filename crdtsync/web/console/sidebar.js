@@ -8,9 +8,10 @@ import { href } from "./router.js";
 import { toggleTheme } from "./theme.js";
 import { action, badge, brand } from "./ui.js";
 
-export function sidebar(pages, { page, user, hubs, hub }) {
+export function sidebar(pages, { page, user, hubs, hub, may }) {
   const bucket = hubs.length > 1 ? hub?.bucket : "";
-  const shown = Object.entries(pages).filter(([name, each]) => !each.hub || hub || name === page);
+  const usable = (name, each) => (each.hub ? hub : may(each.needs) || (name === "overview" && hub));
+  const shown = Object.entries(pages).filter(([name, each]) => name === page || usable(name, each));
   const link = ([name, { title, symbol, queue }]) =>
     h("a.item", { href: href(name, "", { bucket }), "aria-current": name === page && "page", "data-key": name },
       icon(symbol), title, hub?.[queue] > 0 && badge(number(hub[queue]), "count"));

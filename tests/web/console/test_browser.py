@@ -138,6 +138,11 @@ def test_a_conflict_is_resolved_by_keyboard_and_appears_in_the_audit_log(tab, wo
     assert (resolved["by"], resolved["reason"]) == ("dana", "The new price list")
     tab.click("Audit log")
     tab.see("dana", "hub.resolve", within=f"tr:has-text('{conflict['id']}')")
+    tab.click(f"conflict {conflict['id']}")
+    tab.see("The new price list")
+    tab.click("audit entry")
+    tab.see("hub.resolve")
+    assert tab.page.locator("main tbody tr").count() == 1
 
 
 @pytest.mark.long
@@ -197,7 +202,8 @@ def test_a_reader_sees_only_their_keys_and_is_told_why(tab, world, url):
     tab.see("Kettle")
     world.systems["erp"].put("A", name="Red kettle")
     tab.see("Red kettle")
-    tab.click("Members")
+    assert tab.page.locator("#sidebar nav a").all_inner_texts() == ["Keys"]
+    tab.page.goto(f"{url}/#/members")
     tab.see("alice lacks the permission cluster.view")
     tab.page.goto(f"{url}/#/keys/salary:dana")
     tab.see("may not read 'salary:dana'")

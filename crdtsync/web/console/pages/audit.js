@@ -11,7 +11,9 @@ const LIMIT = 200;
 export async function audit({ query: { user, action, target, outcome }, user: { access_control: enabled } }) {
   const { records } = await get("audit", { limit: LIMIT, user, action, target, outcome });
   const subject = (row) =>
-    row.action === "hub.resolve" ? h("a.mono", { href: href("conflicts", row.target) }, row.target) : h("span.mono", { title: row.target }, row.target);
+    row.action === "hub.resolve" && row.target
+      ? h("a", { href: href("conflicts", row.target) }, "conflict ", h("span.mono", row.target))
+      : row.target && h("span.mono", { title: row.target }, row.target);
   const columns = [
     ["Time, UTC", (row) => h("time", timestamp(row.time))],
     ["User", (row) => h("strong", row.user)],

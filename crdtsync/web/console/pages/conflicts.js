@@ -15,8 +15,8 @@ const CAUSES = {
   concurrent: "Several systems edited this field at the same time, and its policy decided.",
 };
 
-export async function conflicts({ id, query: { status = "open", cursor, bucket } }) {
-  if (id) return detail(await get(`hub/conflicts/${encodeURIComponent(id)}`, { bucket }), bucket);
+export async function conflicts({ id, user, may, query: { status = "open", cursor, bucket } }) {
+  if (id) return detail(await get(`hub/conflicts/${encodeURIComponent(id)}`, { bucket }), bucket, user.access_control && may("audit.read"));
   const { items, cursor: next } = await get("hub/conflicts", { status: status === "all" ? "" : status, cursor, bucket });
   const open = status === "open";
   const columns = [
@@ -40,7 +40,7 @@ function deadline(row) {
   return row.deadline && [ago(row.deadline), new Date(row.deadline) < Date.now() && [" ", badge("overdue")]];
 }
 
-function detail(row, bucket) {
+function detail(row, bucket, audited) {
   const open = row.status === "open";
   return [
     back("Conflicts", href("conflicts", "", { bucket })),
@@ -51,7 +51,7 @@ function detail(row, bucket) {
     card("Details", facts({
       Record: recordLink(`${row.entity}:${row.key}`, bucket),
       [open ? "Value until resolved" : "Result"]: value(row.value),
-      "Resolved by": row.by,
+      "Resolved by": row.by && [row.by, audited && [" · ", h("a", { href: href("audit", "", { target: row.id }) }, "audit entry")]],
       Reason: !open && row.reason,
       Policy: row.policy,
       Priority: String(row.priority),
@@ -64,8 +64,8 @@ function detail(row, bucket) {
 }
 
 function sideBody(side, control) {
-  const edited = side.system === "hub" ? "the value before the change" : side.time ? ["edited ", ago(side.time)] : "found by a backfill";
-  return [h("span.source", control, side.system), value(side.value), h("span.muted", edited)];
+  const edited = side.system === "hub" ? "in the hub before the change" : side.time ? ["edited ", ago(side.time)] : "found by a backfill";
+  return [h("span.source", control, side.system === "hub" ? "Previous value" : side.system), value(side.value), h("span.muted", edited)];
 }
 
 function form(row, bucket) {
