@@ -49,6 +49,7 @@ nav:
       - guide/hub.md
       - guide/hub-operations.md
       - guide/console.md
+      - guide/production.md
       - guide/security.md
       - guide/access-control.md
       - guide/deployment.md
