@@ -161,7 +161,7 @@ def test_full_size_run_is_reported_beside_default_runs_for_its_targets(tmp_path:
         ("P1", 120.0, "default", "yes"), ("P3", 7.0, "full", "no"),
     ]  # fmt: skip
     text = markdown(runs)
-    assert "(`synthetic`, size full, one sample)" in text and "### Made up, size full (`synthetic`)" in text
+    assert "(`made`, size full, one sample)" in text and "### Made up, size full (`made`)" in text
     assert "made (1)" in text and "indicative only" not in text
     assert {row.met for row in verdicts([once]) if row.id == "P1"} == {"not judged: 1 of 5 required repetitions"}
     once.repetitions, once.systems["crdtsync"] = (
