@@ -99,11 +99,17 @@ def assert_webhooks_and_the_api_work(pod, authority, webhook_token):
         assert web.get("/api/v1/keys/product:A-1").status_code == 401
 
 
-def test_pods_with_tls_and_a_hub_form_one_cluster(tmp_path):
-    (tmp_path / "hub.toml").write_text(HUB)
-    objects = render(f"--set-file=hub.file={tmp_path / 'hub.toml'}", "--set=hub.secretName=hub")
-    secrets = {"crdtsync-tls": secret_of_the_guide(tmp_path), "hub": {"PIM_TOKEN": "t" * 32}}
-    release = Release(objects, tmp_path, secrets)
+@pytest.fixture
+def folder(tmp_path_factory):
+    """Shorter than `tmp_path`: the pods' admin sockets are below it, and a socket's path has at most 107 bytes."""
+    return tmp_path_factory.mktemp("k")
+
+
+def test_pods_with_tls_and_a_hub_form_one_cluster(folder):
+    (folder / "hub.toml").write_text(HUB)
+    objects = render(f"--set-file=hub.file={folder / 'hub.toml'}", "--set=hub.secretName=hub")
+    secrets = {"crdtsync-tls": secret_of_the_guide(folder), "hub": {"PIM_TOKEN": "t" * 32}}
+    release = Release(objects, folder, secrets)
     first, *others = release.pods
     with running(others):
         release.wait_for_probes(others, startup=200, liveness=200, readiness=503)
@@ -117,13 +123,13 @@ def test_pods_with_tls_and_a_hub_form_one_cluster(tmp_path):
 
 
 @pytest.mark.long
-def test_a_pod_that_loses_its_volume_rejoins(tmp_path):
-    release = Release(render("--set=tls.enabled=false"), tmp_path, {})
+def test_a_pod_that_loses_its_volume_rejoins(folder):
+    release = Release(render("--set=tls.enabled=false"), folder, {})
     with running(release.pods):
         assert_one_cluster(release.pods, NAMES)
         first = release.pods[0]
         first.kill()
-        shutil.rmtree(tmp_path / "crdtsync-0/data/data")
+        shutil.rmtree(folder / "crdtsync-0/data/data")
         first.start()
         release.wait_for_probes([first], readiness=200)
         first.process.wait_for(READY)
@@ -131,9 +137,9 @@ def test_a_pod_that_loses_its_volume_rejoins(tmp_path):
 
 
 @pytest.mark.long
-def test_prometheus_scrapes_as_the_service_monitor_says(tmp_path):
-    objects, tls = render("--set=replicas=1", *MONITORING), secret_of_the_guide(tmp_path)
-    release = Release(objects, tmp_path, {"crdtsync-tls": tls})
+def test_prometheus_scrapes_as_the_service_monitor_says(folder):
+    objects, tls = render("--set=replicas=1", *MONITORING), secret_of_the_guide(folder)
+    release = Release(objects, folder, {"crdtsync-tls": tls})
     monitor = objects["ServiceMonitor", "crdtsync"]["spec"]
     service, (endpoint,) = objects["Service", "crdtsync-peers"], monitor["endpoints"]
     assert monitor["selector"]["matchLabels"].items() <= service["metadata"]["labels"].items()
@@ -154,11 +160,11 @@ def test_lint_passes():
     assert "0 chart(s) failed" in run(helm(), "lint", "--strict", CHART, *MONITORING)
 
 
-def test_the_prometheus_rule_has_the_shipped_rules(tmp_path):
+def test_the_prometheus_rule_has_the_shipped_rules(folder):
     rules = render(*MONITORING)["PrometheusRule", "crdtsync"]["spec"]
     assert rules == yaml.safe_load((DEPLOY / "alerts.rules.yml").read_text())
-    (tmp_path / "rules.yml").write_text(yaml.safe_dump(rules))
-    assert "SUCCESS" in run(program("promtool", advice=ADVICE), "check", "rules", tmp_path / "rules.yml")
+    (folder / "rules.yml").write_text(yaml.safe_dump(rules))
+    assert "SUCCESS" in run(program("promtool", advice=ADVICE), "check", "rules", folder / "rules.yml")
 
 
 def test_changed_settings_restart_the_pods():
