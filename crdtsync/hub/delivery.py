@@ -162,7 +162,7 @@ class Delivery:
             self._pipeline.behind.discard(self._flow.name)
             self._source.catch_up(self._flow, self.worker)
             self._go_on()
-        return (self._outbound.plan(keys, force=force, informed=True) if plan.refs or plan.catch_up else plan).items
+        return (self._outbound.plan(keys, force=force, earlier=plan) if plan.refs or plan.catch_up else plan).items
 
     def _send(self, items: list[Item]) -> list[Result]:
         """One result for each item.  Raises what the connector raises about the system as a whole."""

@@ -146,8 +146,13 @@ class History:
     @property
     def ambiguous(self) -> bool:
         """Whether different snapshots claim the newest version, so that only a fresh read can show the record."""
+        return bool(self.alternatives())
+
+    def alternatives(self) -> dict[str, list[Any]]:
+        """The values of each field in which the snapshots that may be the newest differ."""
         last = self.moments[-1].last if self.moments else []
-        return any(one[name] != last[-1].get(name, one[name]) for one in last[:-1] for name in one)
+        names = {name for one in last[:-1] for name in one if one[name] != last[-1].get(name, one[name])}
+        return {name: [one.get(name) for one in last] for name in names}
 
     def add(self, version: float, time: float, snapshot: Snapshot, *, current: bool, baseline: bool) -> bool:
         """Insert a snapshot.  Returns whether it is new.  A `current` one follows all others of its version."""

@@ -6,7 +6,7 @@ import logging
 import time
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from crdtsync.hub import dead_letters, state
@@ -41,6 +41,7 @@ class Plan:
     items: list[Item]
     refs: list[Any]  # of records whose state in the system is in doubt: fetch them, and plan again
     catch_up: bool = False  # a stock level differs without a known cause: read the orders, and plan again
+    doubts: dict[str, Snapshot] = field(default_factory=dict)  # by key, the `History.alternatives` behind `refs`
 
 
 class Outbound:
@@ -52,8 +53,11 @@ class Outbound:
         letters = state.DEAD_LETTERS + dead_letters.delivery_id(self.flow, "")[:5]
         self._has_letters = next(iter(pipeline.state.bucket.keys(letters)), None) is not None
 
-    def plan(self, keys: Sequence[str], *, force: bool = False, informed: bool = False) -> Plan:
-        """`force` writes even what was delivered or refused before.  `informed`: do not ask for more reads."""
+    def plan(self, keys: Sequence[str], *, force: bool = False, earlier: Plan | None = None) -> Plan:
+        """`force` writes even what was delivered or refused before.
+
+        `earlier` is a plan whose reads have now been made.  With it, no more reads are asked for.
+        """
         raise NotImplementedError
 
     def settle(self, items: list[Item], results: list[Result], attempts: Counter[str]) -> None:
@@ -142,7 +146,7 @@ class OneWay(Outbound):
         self._unknown = rows.get(unnoted)  # what stands for a missing note: whether the target may have the record
         self._id = state.digest(flow.name)[:8]
 
-    def plan(self, keys: Sequence[str], *, force: bool = False, informed: bool = False) -> Plan:
+    def plan(self, keys: Sequence[str], *, force: bool = False, earlier: Plan | None = None) -> Plan:
         items = []
         # Targets that compare versions or ids must not take a forced write for a repeat.
         extra = 1 + self.pipeline.state.rows.get(state.FORCED + self.flow.name, 0) % (VERSION_STEP - 1) if force else 0
@@ -195,8 +199,8 @@ class OneWay(Outbound):
 class TwoWay(Outbound):
     """Sends the fields in which a system differs from the merged record."""
 
-    def plan(self, keys: Sequence[str], *, force: bool = False, informed: bool = False) -> Plan:
-        plan, wanted = Plan([], []), []
+    def plan(self, keys: Sequence[str], *, force: bool = False, earlier: Plan | None = None) -> Plan:
+        plan, wanted, informed = Plan([], []), [], earlier is not None
         with self.pipeline.work() as work:
             for key in keys:
                 record = work.record(self.flow.entity, key)
@@ -205,7 +209,10 @@ class TwoWay(Outbound):
                     self._changed_link(record, link.unanswered(self.route.rules))
                 if not informed and link.intent is None and link.history and link.history.ambiguous and link.ref:
                     plan.refs.append(link.ref)
+                    plan.doubts[key] = link.history.alternatives()
                 elif intent := link.intent or self._intent(record, link, force):
+                    if earlier and not force and self._newly_in_doubt(link, intent, earlier.doubts.get(key, {})):
+                        continue  # its link has changed since this batch was read, so a later batch has it again
                     wanted.append((record, link, intent))
                     plan.catch_up |= not informed and intent is not link.intent and self._unexplained(link, intent)
             for record, link, intent in () if plan.refs or plan.catch_up else wanted:
@@ -236,6 +243,18 @@ class TwoWay(Outbound):
         times = {name: merged.winners.get(name, ["", NEVER])[1] for name in values}
         known = {name: value for name in values if name and (value := link.known.get(name, UNKNOWN)) is not UNKNOWN}
         return Intent(state.unique_id(), values, times, known, link.version)
+
+    def _newly_in_doubt(self, link: Link, intent: Intent, doubts: Snapshot) -> bool:
+        """Whether a snapshot that came after the earlier plan disputes a field, which must be read before a write.
+
+        Stock is left out: a product that sells all the time would never be written.
+        """
+        if intent is link.intent or link.history is None:
+            return False
+        return any(
+            name in intent.values and name not in self.mapper.fields.ledgers and values != doubts.get(name)
+            for name, values in link.history.alternatives().items()
+        )
 
     def _unexplained(self, link: Link, intent: Intent) -> bool:
         """Whether the system's stock level is not the one that the hub gave it, as after a sale there."""

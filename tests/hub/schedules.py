@@ -319,7 +319,7 @@ class Schedule:
         plan = outbound.plan([self.key])
         if plan.refs:
             self.poll(system)
-            plan = outbound.plan([self.key], informed=True)
+            plan = outbound.plan([self.key], earlier=plan)
         for item in plan.items:
             self.note("plan", system.name, item.intent.values)
             yield

@@ -33,6 +33,23 @@ def test_every_schedule_ends_as_the_policies_say(schedules, first):
     assert met == set(HAZARDS)
 
 
+def test_an_edit_that_arrives_between_two_plans_is_not_overwritten(schedules):
+    """A shop's coarse clock dates the edit before the value that it replaced.  Only a fresh read shows their order."""
+    schedule = next(each for each in schedules(range(2000)) if each.hazards == {"coarse", "log"})
+    erp, shop, _ = schedule.systems
+    erp.change({"title": "created"})
+    schedule.deliver(erp)
+    schedule.complete_write(shop, answered=True)
+    writer = schedule.outbound[shop.name]
+    first = writer.plan([schedule.key])
+    shop.change({"title": "edited"})
+    assert shop.version < erp.version
+    schedule.take(shop, [shop.read()], "inbox")  # while the reads for other records of the batch are made
+    assert writer.plan([schedule.key], earlier=first).items == []
+    schedule.finish()
+    assert schedule.stored["title"] == erp.record["title"] == shop.record["title"] == "edited"
+
+
 def drop_late_snapshots(patch):
     add = History.add
 
