@@ -44,7 +44,7 @@ ARROWS = {
     "backup": DATATYPES | {"storage"},
     "node": DATATYPES | {"handles", "storage", "replication", "security", "transport", "backup"},
     "client": DATATYPES | {"handles", "security", "transport.pb", "transport.loop"},
-    "client.objects": DATATYPES | {"node", "transport.pb"},  # also reads embedded buckets
+    "client.objects": DATATYPES | {"node", "transport.pb"},  # names the embedded Bucket in annotations only
     "access": DATATYPES | {"handles", "node", "security"},
     "service": DATATYPES
     | {

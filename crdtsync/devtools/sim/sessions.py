@@ -85,7 +85,7 @@ class Sessions:
             return
         if doubt is not None and known is None and done.answer.repeated != applied:
             raise Violation(f"request: {node.name} crashed in {request.id}: applied {applied}, repeated {not applied}")
-        self.world.count("request repeated" if done.answer.repeated else "request made anew")
+        self.world.count("request repeated" if done.answer.repeated else "request applied")
         if done.answer.repeated:
             if done.rows or (known is not None and done.answer[:2] != known.answer[:2]):
                 raise Violation(f"request: {node.name} answers {request.id} with {done}, first answer: {known}")

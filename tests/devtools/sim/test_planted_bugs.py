@@ -216,7 +216,7 @@ def resync_needlessly(patch: Patch) -> None:
 
     def buggy_advertise(self: Membership) -> None:
         if self.ctx.settings.join and self.ctx.state == "member" and self.ctx.store.identity.start > 1:
-            self.on_removed("it was told to join")
+            self.on_removed("a peer reported it as removed")
         else:
             advertise(self)
 

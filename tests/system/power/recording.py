@@ -15,7 +15,7 @@ SOURCE = Path(__file__).with_name("recorder.c")
 HEADER = Struct("<IIQQ")
 WRITE, WRITE_THROUGH, TRUNCATE, SYNC_BEGIN, SYNC_END, CREATE, RENAME, UNLINK, MKDIR = range(1, 10)
 
-NOTES, STORE, COUNT_KEY = "notes", "store", "told"  # progress file, store directory, key of the write count
+NOTES, STORE, COUNT_KEY = "notes", "store", "done"  # progress file, store directory, key of the write count
 NOTE = Struct("<QQ")  # acknowledged writes, durable writes
 
 # Small segments and frequent checkpoints, so that a short recording has many of both. The WAL is not mapped, because
