@@ -33,7 +33,7 @@ INTEGER_MAX = {
     **dict.fromkeys(("watch_pending_max", "backlog_max", "requests_kept"), MANY),
     **dict.fromkeys(
         ("slice_rows", "actors_per_part_max", "members_max", "buckets_max", "links_max", "conflicts_kept", "calls_max",
-         "connections_max", "bootstrap_expect",
+         "connections_max", "bootstrap_expect", "edges_max", "holders_min", "retire_after",
          "watchers_max", "streams_max", "attempts", "page_items", "watch_ahead", "stream_operations", "stream_window"),
         SOME,
     ),

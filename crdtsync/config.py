@@ -10,18 +10,20 @@ from __future__ import annotations
 import difflib
 import ipaddress
 import math
-from collections.abc import Mapping
+import re
+from collections.abc import Collection, Mapping
 from typing import Any, TypeVar
 
 import msgspec
 
-from crdtsync.bounds import INTEGER_MAX, MANY
+from crdtsync.bounds import INTEGER_MAX, MANY, SOME
 from crdtsync.errors import ConfigError, InsecureAddress
 
 KIB, MIB = 1024, 1024 * 1024
 PART_BYTES = 512 * KIB
 TLS_FILES = ("tls_ca", "tls_cert", "tls_key")
 HOST_CHARACTERS = frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_:%")
+ROLES = ("member", "edge")
 DURABILITIES = ("group", "each", "os")
 COMPRESSIONS = ("auto", "off")
 VERIFICATIONS = ("unclean", "always", "never")
@@ -31,6 +33,11 @@ EVICT_AFTER_MIN = 10  # s: with less, a restart or a busy machine would look lik
 SECONDS_MAX = 1e9  # limit of any duration: 30 years; system clocks and timeouts overflow not far beyond
 MS_MAX = 2**31 - 1  # the longest duration that gRPC and message fields accept: 24 days
 RECORDS_PER_MEMBER = 4  # records_max, as a multiple of members_max
+PATTERNS_MAX = 256  # bucket patterns in one setting; a member's patterns travel in its member record
+PATTERN_BYTES_MAX = 64  # as for a bucket name, not counting the "*"
+RESERVED_BUCKETS = "~crdtsync-"  # prefix of the buckets that every member holds, and no edge node
+EDGE_ROLE = re.compile(r"[a-z0-9][a-z0-9_-]{0,62}\Z")
+ZERO_ALLOWED = ("bootstrap_expect", "lease", "retire_after")
 ACTOR_HEADROOM_DIVISOR = 16  # 1/16 of actors_per_part_max is headroom; see actors_max
 
 
@@ -43,6 +50,13 @@ class ClusterSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     part_bytes_max: int = 8 * MIB  # size of one chunk of a delta; a larger row is sent in fragments
     batch_bytes_max: int = 4 * MIB  # size of one batch's rows; below part_bytes_max, so a batch is never split
     evict_after: int = 0  # s of uptime without hearing from a member before voting to evict it; 0: never
+
+
+class EdgeRole(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The buckets that edge nodes of one role may use. In a pattern, "{name}" stands for the edge node's name."""
+
+    read: tuple[str, ...] = ()  # patterns of the buckets that it may read
+    write: tuple[str, ...] = ()  # patterns of the buckets that it may read and write
 
 
 class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -61,6 +75,18 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     tls_reload_interval: float = 10.0  # s between checks of the three TLS files for changes (one stat each)
     connection_age_max: float = 3600.0  # s after which a TLS link reconnects, so expired certificates stop working
     cluster: ClusterSettings = ClusterSettings()
+
+    # -- buckets and edge nodes
+    role: str = "member"  # member | edge: an edge node only dials out, has no vote, and is forgotten after its lease
+    buckets: tuple[str, ...] = ()  # buckets that this node holds, as names or "prefix*"; empty: all
+    bucket_priorities: dict[str, int] = {}  # priority by bucket name or "prefix*"; higher is sent first; unlisted: 0
+    holders_min: int = 2  # holders of a bucket below which status() warns, unless every member holds it
+    lease: float = 0.0  # s that servers keep tombstones for this edge node while it is offline;
+    # 0: cluster.evict_after if that is set, else 24 hours
+    edge_lease_max: float = 30 * 86_400.0  # s: the longest lease that this server grants to an edge node
+    edges_max: int = 10_000  # edge nodes that may have a lease on this server
+    edge_roles: dict[str, EdgeRole] = {}  # for each role of edge certificates, the bucket patterns to `read` and
+    # to `write`; "{name}" in a pattern is the edge node's name
 
     # -- durability and storage
     durability: str = "group"  # group | each | os: sync writes in groups, sync each write, or leave it to the OS
@@ -100,6 +126,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     parked_bytes_max: int = 32 * MIB  # size of the reorder buffer for early pushes; beyond, they are refused
     actors_per_part_max: int = 65_536  # actors (incarnations that wrote) in one version vector or chunk
     collect_interval: float = 1.0  # s between rounds of tombstone garbage collection
+    retire_after: int = 0  # ended incarnations in a bucket's version vector at which they are retired; 0: never
     max_clock_skew_warn: float = 1.0  # s of clock skew to a peer that is counted and logged
     max_clock_skew_alarm: float = 60.0  # s of clock skew to a peer that status() shows as an alarm
     fan_out: int = 3  # peers that a writer pushes to in clusters above full_mesh_max
@@ -137,7 +164,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
         if self.compression not in COMPRESSIONS:
             raise ConfigError(f"compression is {self.compression!r}; it may be one of {', '.join(COMPRESSIONS)}.")
         for field in msgspec.structs.fields(self):
-            if field.name != "bootstrap_expect" or self.bootstrap_expect > 0:
+            if field.name not in ZERO_ALLOWED or not getattr(self, field.name) <= 0:
                 _check_positive(field.name, getattr(self, field.name))
         for field in msgspec.structs.fields(self.cluster):
             if field.name != "evict_after":
@@ -160,22 +187,28 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
             raise ConfigError("cluster.part_bytes_max must leave 1 MiB of message_bytes_max for the frame.")
         if self.segment_bytes < 2 * self.cluster.batch_bytes_max:
             raise ConfigError("segment_bytes must be at least twice cluster.batch_bytes_max.")
-        if self.join and not self.listen:
+        _check_placement(self)
+        _check_edge(self)
+        if self.join and not self.listen and not self.is_edge:
             raise ConfigError("join needs listen: a member must be reachable.", hint='Try listen="127.0.0.1:0".')
         _check_tls_files(self)
-        for what, address in (
-            ("listen", self.listen), ("advertise", self.advertise), ("connect_proxy", self.connect_proxy),
-        ):  # fmt: skip
-            if address:
+        for what in ("connect_proxy",) if self.is_edge else ("listen", "advertise", "connect_proxy"):
+            if address := getattr(self, what):
                 check_address(what, address, self.anywhere)
         for address in (*self.join, self.advertise):
             if address and split_address("join", address)[1] == 0:
                 raise ConfigError(f"{address!r} cannot be dialed: port 0 is for listen only.")
         for address in self.join:
             check_address("join", address, self.anywhere)
-        _check_advertised(self)
+        if not self.is_edge:
+            _check_advertised(self)
         _check_bootstrap(self)
         return self
+
+    @property
+    def is_edge(self) -> bool:
+        """Whether this is an edge node, which ignores `listen` and `advertise`."""
+        return self.role == "edge"
 
     @property
     def actors_max(self) -> int:
@@ -325,8 +358,9 @@ S = TypeVar("S", Config, ServeConfig, ConnectConfig)
 def make_config(settings: Mapping[str, Any]) -> Config:
     """Build and validate a Config from names and plain values (TOML, environment, keyword arguments)."""
     plain = dict(settings)
-    if isinstance(plain.get("join"), str):
-        plain["join"] = [plain["join"]]
+    for name in ("join", "buckets"):
+        if isinstance(plain.get(name), str):
+            plain[name] = [plain[name]]
     if isinstance(plain.get("cluster"), ClusterSettings):
         plain["cluster"] = msgspec.to_builtins(plain["cluster"])
     check_names(plain, Config)
@@ -383,6 +417,58 @@ def _check_advertised(config: Config) -> None:
             f"{what} is {address!r}, which is every address of this machine; advertise must say where others reach it.",
             hint='Set advertise to an address that all members can dial, such as "10.0.0.1:7400", or listen on that.',
         )
+
+
+def _check_placement(config: Config) -> None:
+    for name in ("lease", "retire_after"):
+        if getattr(config, name) < 0:
+            raise ConfigError(f"{name} is {getattr(config, name)}; it must be 0 or above.")
+    check_patterns("buckets", config.buckets)
+    check_patterns("bucket_priorities", config.bucket_priorities)
+    for pattern, priority in config.bucket_priorities.items():
+        if abs(priority) > SOME:
+            raise ConfigError(f"bucket_priorities gives {pattern!r} {priority:,}; it may be {-SOME:,} to {SOME:,}.")
+    for name, role in config.edge_roles.items():
+        check_edge_role(name)
+        check_patterns(f"edge_roles.{name}", role.read + role.write)
+        for pattern in role.read + role.write:
+            if set(pattern.replace("{name}", "")) & set("{}"):
+                raise ConfigError(f"edge_roles.{name} has the pattern {pattern!r}; the only placeholder is {{name}}.")
+
+
+def _check_edge(config: Config) -> None:
+    if config.role not in ROLES:
+        raise ConfigError(f"role is {config.role!r}; it may be one of {', '.join(ROLES)}.")
+    if not config.is_edge:
+        return
+    if not config.join:
+        raise ConfigError("An edge node needs join.", hint="Set join to the listen addresses of one or more servers.")
+    for name in ("bootstrap_expect", "new_cluster", "edge_roles"):
+        if getattr(config, name):
+            raise ConfigError(f'{name} is a setting of members, and role is "edge".', hint=f"Remove {name}.")
+    for pattern in config.buckets:
+        if pattern.startswith(RESERVED_BUCKETS):
+            raise ConfigError(f"buckets has {pattern!r}; an edge node cannot hold a reserved bucket.")
+
+
+def check_patterns(what: str, patterns: Collection[str]) -> None:
+    """Raise a ConfigError that names the setting `what`, unless each pattern is a bucket name or "prefix*"."""
+    if len(patterns) > PATTERNS_MAX:
+        raise ConfigError(f"{what} has {len(patterns):,} patterns; it may have {PATTERNS_MAX}.", hint='Use "prefix*".')
+    for pattern in patterns:
+        size = len(pattern.removesuffix("*").encode(errors="replace"))
+        if not pattern or size > PATTERN_BYTES_MAX or "*" in pattern[:-1] or re.search(r"[\0\ud800-\udfff]", pattern):
+            raise ConfigError(
+                f"{what} has the pattern {pattern!r}; it must be a bucket name of 1 to {PATTERN_BYTES_MAX} bytes, or a "
+                'prefix followed by one "*".'
+            )
+
+
+def check_edge_role(name: str) -> str:
+    """Return the name of a role of edge certificates, or raise ConfigError."""
+    if not EDGE_ROLE.match(name):
+        raise ConfigError(f'The edge role {name!r} must be a-z or 0-9, followed by up to 62 of those, "-" and "_".')
+    return name
 
 
 def _check_bootstrap(config: Config) -> None:

@@ -13,6 +13,8 @@ for the command line. ``counter`` is the name under which ``Node.status()["count
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
+from typing import Self
 
 
 class CrdtsyncError(Exception):
@@ -194,6 +196,12 @@ class NotOffered(Misuse):
 
 class MembershipMisuse(Misuse):
     """A join, leave, eviction or rescue operation is not possible in the current state."""
+
+
+class LastHolder(Misuse):
+    """A node is asked to drop a bucket, or to leave, while no other member holds that bucket."""
+
+    hint = "Add the bucket to another member first, or use force to delete its data permanently."
 
 
 class BackupMismatch(Misuse):
@@ -466,6 +474,39 @@ class StartingOver(EnvironmentFault):
     hint = "Wait until status()['state'] is 'member' again; unsent writes are in the rescue file."
 
 
+class BucketNotHeld(EnvironmentFault):
+    """This node does not hold the bucket. `holders` names the members that do, as far as this node knows."""
+
+    hint = "Use a node that holds it, or add it to this node with set_buckets() or `crdtsync buckets`."
+    bucket = ""
+    holders: tuple[str, ...] = ()
+
+    def about(self, bucket: str, holders: Iterable[str] = ()) -> Self:
+        """Set the attributes that describe the bucket, and return self."""
+        self.bucket, self.holders = bucket, tuple(holders)
+        return self
+
+
+class BucketLoading(BucketNotHeld):
+    """This node is to hold the bucket, but has not finished its first copy of it."""
+
+    hint = "Try again when the copy is complete; sync_now() waits for it."
+
+
+class BucketReadOnly(Denied):
+    """An edge node writes to a bucket that the role of its certificate may only read."""
+
+    hint = "Add the bucket to the role's `write` patterns in edge_roles on the servers."
+
+
+class Offline(EnvironmentFault):
+    """A node that has to exchange changes cannot reach a server, or no server accepts it."""
+
+    hint = "Check the network and the addresses in join, then try again."
+    changed = "Local changes are kept, and are sent when a server can be reached."
+    exit_code = 3
+
+
 class ActorsExhausted(EnvironmentFault):
     """So many node incarnations have written to a bucket that its version vector has no room for another."""
 
@@ -532,4 +573,5 @@ TRANSIENT_ERRORS = (
     NotOffered,
     Overloaded,
     OtherInstance,
+    BucketLoading,
 )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TypedDict
 
-from crdtsync.config import ClusterSettings
+from crdtsync.config import ClusterSettings, EdgeRole
 
 
 class OpenSettings(TypedDict, total=False):
@@ -23,6 +23,14 @@ class OpenSettings(TypedDict, total=False):
     tls_reload_interval: float
     connection_age_max: float
     cluster: ClusterSettings | Mapping[str, int]
+    role: str
+    buckets: str | Sequence[str]
+    bucket_priorities: Mapping[str, int]
+    holders_min: int
+    lease: float
+    edge_lease_max: float
+    edges_max: int
+    edge_roles: Mapping[str, EdgeRole | Mapping[str, Sequence[str]]]
     durability: str
     accept_damage: bool
     verify_on_open: str
@@ -57,6 +65,7 @@ class OpenSettings(TypedDict, total=False):
     parked_bytes_max: int
     actors_per_part_max: int
     collect_interval: float
+    retire_after: int
     max_clock_skew_warn: float
     max_clock_skew_alarm: float
     fan_out: int

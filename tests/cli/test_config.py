@@ -20,6 +20,10 @@ from crdtsync.daemon.settings.table import settings
 from crdtsync.errors import ConfigError, InsecureAddress
 from tests.cli.running import Done, call, environment
 
+SAMPLE_TABLES: dict[str, tuple[str, object]] = {
+    "bucket_priorities": ('orders = 10, "logs*" = -1', {"orders": 10, "logs*": -1}),
+    "edge_roles": ('till = {read = ["a"], write = ["b-{name}"]}', {"till": {"read": ("a",), "write": ("b-{name}",)}}),
+}
 SAMPLE_VALUES = {
     bool: ("true", True), int: ("200", 200), float: ("0.25", 0.25), bool | None: ("false", False),
     tuple[str, ...]: ("127.0.0.1:9,127.0.0.1:10", ("127.0.0.1:9", "127.0.0.1:10")),
@@ -54,6 +58,9 @@ def test_every_setting_can_be_set_by_file_variable_and_flag(name: str, tmp_path:
     setting = settings()[name]
     text, value = SAMPLE_VALUES.get(setting.type, ("x", "x"))
     lines = {bool: "true", bool | None: "false", int: "200", float: "0.25"}.get(setting.type, json.dumps(value))
+    if setting.is_table:
+        text, value = SAMPLE_TABLES[name]
+        lines = f"{{{text}}}"
     table, _, last = name.rpartition(".")
     file = toml(tmp_path, (f"[{table}]\n" if table else "") + f"{last} = {lines}\n")
     for given, origin in (
@@ -110,6 +117,9 @@ def test_unparsable_file_is_reported_as_invalid_toml(text: str, tmp_path: Path) 
 @pytest.mark.parametrize("name", [name for name, setting in settings().items() if setting.type is float])
 @pytest.mark.parametrize("text", ["nan", "inf", "-1", "0", "1e18"])
 def test_duration_out_of_range_is_rejected(name: str, text: str) -> None:
+    if (name, text) == ("lease", "0"):  # 0 selects the default length
+        assert effective(gather(flags={name: text})).config.lease == 0
+        return
     with pytest.raises(ConfigError, match=name.removeprefix("server.")):
         effective(gather(flags={name: text}))
 

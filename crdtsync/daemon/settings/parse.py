@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import tomllib
 from typing import Any
 
 import msgspec
@@ -14,6 +15,10 @@ SIZES = {"B": 1, "KIB": 2**10, "MIB": 2**20, "GIB": 2**30, "TIB": 2**40, "KB": 1
 SIZES["TB"] = 10**12
 SECONDS = {"us": 1e-6, "ms": 1e-3, "s": 1.0, "min": 60.0, "h": 3600.0, "d": 86400.0}
 BOOLEANS = {"true": True, "yes": True, "on": True, "1": True, "false": False, "no": False, "off": False, "0": False}
+TABLES = {
+    "bucket_priorities": ' such as {orders = 10, "logs*" = -1}',
+    "edge_roles": ' such as {till = {read = ["catalog"], write = ["store-{name}"]}}',
+}
 AMOUNT = re.compile(r"\s*([0-9][0-9_]*(?:\.[0-9]+)?)\s*([A-Za-z]+)\s*\Z")
 
 
@@ -23,6 +28,8 @@ def from_text(setting: Setting, text: str) -> Any:
         return text
     if setting.type == tuple[str, ...]:
         return tuple(part.strip() for part in text.split(",") if part.strip())
+    if setting.is_table:
+        return checked(setting, _table(text))
     if setting.type in (bool, bool | None):
         return _boolean(setting, text)
     return checked(setting, _number(setting, text))
@@ -35,7 +42,8 @@ def checked(setting: Setting, value: Any) -> Any:
     if isinstance(value, str) and setting.type == tuple[str, ...]:
         value = [value]
     try:
-        return msgspec.convert(value, setting.type)
+        converted = msgspec.convert(value, setting.type)
+        return msgspec.to_builtins(converted) if setting.is_table else converted
     except (msgspec.ValidationError, UnicodeEncodeError):  # variables and flags may contain invalid UTF-8
         raise _invalid(setting, value) from None
 
@@ -58,6 +66,15 @@ def with_unit(setting: Setting, text: str) -> Any:
     return text
 
 
+def _table(text: str) -> Any:
+    """Parse a TOML inline table, whose braces are optional. Other text is returned for `checked` to reject."""
+    inline = text if text.lstrip().startswith("{") else f"{{{text}}}"
+    try:
+        return tomllib.loads(f"table = {inline}")["table"]
+    except (ValueError, RecursionError):
+        return text
+
+
 def _boolean(setting: Setting, text: str) -> bool | None:
     if text.lower() in BOOLEANS:
         return BOOLEANS[text.lower()]
@@ -75,6 +92,7 @@ def _number(setting: Setting, text: str) -> Any:
 
 def _invalid(setting: Setting, value: Any) -> ConfigError:
     example = {"bytes": ' such as 67108864 or "64MiB"', "seconds": ' such as 0.5 or "500ms"'}.get(setting.unit, "")
+    example = TABLES.get(setting.name, example)
     unit = f" of {setting.unit}" if setting.unit else ""
     article = "an" if setting.kind[0] in "aeio" else "a"
     return ConfigError(f"{setting.name} is {value!r}; it must be {article} {setting.kind}{unit}{example}.")

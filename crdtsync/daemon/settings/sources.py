@@ -135,7 +135,7 @@ def from_file(path: Path) -> Iterator[Given]:
 
 def _flat(content: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
     for name, value in content.items():
-        if isinstance(value, dict):
+        if isinstance(value, dict) and not (name in settings() and settings()[name].is_table):
             yield from ((f"{name}.{inner}", inner_value) for inner, inner_value in value.items())
         else:
             yield name, value
@@ -148,6 +148,8 @@ def line_of(text: str, name: str) -> int:
     for number, line in enumerate(text.splitlines(), 1):
         if header := re.match(r"\s*\[\s*([^\[\]]+?)\s*\]", line):
             here = header[1].strip("\"'")
+            if here.partition(".")[0] == name:
+                return number
         key = re.match(r"\s*([^=#]+?)\s*=", line)
         if key is not None:
             spelled = re.sub(r"[\"'\s]", "", key[1])

@@ -12,7 +12,7 @@ import inspect
 import re
 from collections.abc import Iterator
 from functools import cache
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, get_origin
 
 import msgspec
 
@@ -70,7 +70,12 @@ class Setting(NamedTuple):
     def kind(self) -> str:
         """Return the name of the value's type, for messages."""
         plain = {int: "integer", float: "number", bool: "boolean", str: "text", bool | None: "boolean or none"}
-        return plain.get(self.type, "list of texts")
+        return "table" if self.is_table else plain.get(self.type, "list of texts")
+
+    @property
+    def is_table(self) -> bool:
+        """Return whether the value is a table whose keys the user chooses."""
+        return get_origin(self.type) is dict
 
 
 @cache
@@ -95,7 +100,8 @@ def _of(struct: type[msgspec.Struct], within: str = "", section: str = "") -> It
     for field in msgspec.structs.fields(struct):
         if field.type is not ClusterSettings:
             meaning, heading = documented.get(field.name, ("", ""))
-            default = START_DEFAULTS.get(within + field.name, field.default)
+            built_in = field.default_factory() if callable(field.default_factory) else field.default
+            default = START_DEFAULTS.get(within + field.name, built_in)
             heading = section or (f"gRPC server: {heading}" if within == SERVER else heading)
             yield Setting(within + field.name, field.type, default, meaning, heading)
 
