@@ -13,6 +13,18 @@ JOINING, EXPIRED, MEMBER, LEFT, EVICTED = "joining", "expired", "member", "left"
 # RULE: EXPIRED ranks below MEMBER. A sponsor restored from a backup taken during a join expires that joiner, and this
 # must not remove a node that has since become a member and written data.
 RANK = {state: rank for rank, state in enumerate((JOINING, EXPIRED, MEMBER, LEFT, EVICTED))}
+Patterns = tuple[str, ...]  # bucket names and prefixes; see `placement`
+EVERYTHING: Patterns = ("*",)
+
+
+class Holding(msgspec.Struct, frozen=True, order=False):
+    """The buckets of one member. One that is only wanted is being loaded, and one that is only ready being dropped."""
+
+    wanted: Patterns
+    ready: Patterns  # the buckets of which the node has a complete copy
+    serial: int = 0  # incremented with every change
+    drops: int = 0  # incremented when copies are deleted, which invalidates the vectors announced before
+    lost: Patterns = ()  # buckets that the node gave up by force while it was their last holder
 
 
 class Ballot(msgspec.Struct, frozen=True, order=False):
@@ -45,11 +57,15 @@ class MemberRecord(msgspec.Struct, frozen=True, order=False):
     # Sorted features that incarnation `start` can read; see datatypes/features.py. They are excluded from the version
     # and from the list's digest, because the first release drops them from the records that it relays.
     features: tuple[str, ...] = ()
+    holding: Holding | None = None  # None if the node has always held every bucket
 
     def version(self) -> tuple[Any, ...]:
         """Return a total-order key. Records with equal versions are equal, except for their features."""
         ballot = () if self.ballot is None else msgspec.structs.astuple(self.ballot)
-        return (self.epoch, RANK[self.state], self.start, self.revision, self.address, ballot)
+        version = (self.epoch, RANK[self.state], self.start, self.revision, self.address, ballot)
+        if self.holding is None:  # the same key, and so the same digest, as in the first release
+            return version
+        return (*version, self.holding.serial, msgspec.structs.astuple(self.holding))
 
 
 Members = dict[str, MemberRecord]

@@ -41,8 +41,9 @@ def propose(members: Members, proposer: MemberRecord, victim: str, absent: int =
 def with_ballot(record: MemberRecord, ballot: Ballot | None) -> MemberRecord:
     """Return the next revision of `record`, with its ballot replaced or cleared."""
     return MemberRecord(
-        record.node, record.epoch, record.state, record.address, record.start, record.revision + 1, ballot
-    )
+        record.node, record.epoch, record.state, record.address, record.start, record.revision + 1, ballot,
+        holding=record.holding,
+    )  # fmt: skip
 
 
 def proposal(members: Members, node: str) -> Ballot | None:

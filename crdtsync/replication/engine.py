@@ -14,7 +14,8 @@ import msgspec
 from crdtsync.clocks.vector import missing
 from crdtsync.config import Config
 from crdtsync.errors import BadTransfer, EnvironmentFault, MembershipMisuse, PeerFault
-from crdtsync.membership.records import EVICTED, JOINING, LEFT, MEMBER, Ballot, MemberRecord
+from crdtsync.membership.placement import Placement, access_of, check_patterns
+from crdtsync.membership.records import EVERYTHING, EVICTED, JOINING, LEFT, MEMBER, Ballot, MemberRecord
 from crdtsync.replication import messages as m
 from crdtsync.replication import peers as states
 from crdtsync.replication.cluster.auto_evict import AutoEviction
@@ -218,8 +219,32 @@ class Engine:
         """Whether local writes are allowed. Read it under the store's lock."""
         return self.ctx.state in (states.MEMBER, states.SUPERSEDED)
 
-    def leave(self, now: float) -> None:
-        """Begin to leave gracefully, which ends when `state` is "left". Raises MembershipMisuse if not possible."""
+    def access(self, bucket: str) -> str:
+        """Return "held", "loading", "dropping" or "absent". Any thread may call this; a writer holds the store's lock.
+
+        The "placement" notification follows every change of an answer.
+        """
+        mine = self.ctx.me()
+        return access_of(mine.holding if mine else None, bucket)
+
+    def placement(self) -> Placement:
+        """Return who holds which bucket. Any thread may call this."""
+        return self.ctx.replica.placement()
+
+    def set_buckets(self, patterns: Iterable[str] | None, force: bool, now: float) -> None:
+        """Begin to hold exactly the buckets that match `patterns`, or all if None.
+
+        Raises LastHolder unless `force` is set, UnsupportedByMember, MembershipMisuse and ValueError.
+        """
+        self.ctx.now = max(self.ctx.now, now)
+        if check_patterns(patterns) != EVERYTHING:
+            raise MembershipMisuse("This node holds every bucket.")
+
+    def leave(self, now: float, force: bool = False) -> None:
+        """Begin to leave gracefully, which ends when `state` is "left".
+
+        Raises MembershipMisuse if that is not possible, and LastHolder unless `force` is set.
+        """
         self.ctx.now = max(self.ctx.now, now)
         with self.ctx.store.lock:
             self.membership.leave()

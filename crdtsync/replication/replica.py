@@ -24,6 +24,7 @@ from crdtsync.clocks.vector import covers, join, merged
 from crdtsync.config import Config
 from crdtsync.errors import BadTransfer, Overloaded
 from crdtsync.kernels import rows_pack, rows_unpack
+from crdtsync.membership.placement import Placement
 from crdtsync.membership.records import EVICTED, MemberRecord, Roster, join_records
 from crdtsync.replication.messages import Clock, Part
 from crdtsync.replication.store_protocol import ApplyResult, Delta, GcResult, ReplicaStore
@@ -152,7 +153,7 @@ class Replica:
         self.frontiers: dict[str, Clock] = {}  # bucket -> stable version vector at the last collection
         self.heard: dict[str, int] = {}  # node -> latest incarnation seen
         self.last_applied = ApplyResult()
-        self._roster = Roster({})
+        self._roster, self._placement = Roster({}), Placement({})
 
     def roster(self) -> Roster:
         """Return the current member list."""
@@ -160,6 +161,13 @@ class Replica:
         if members is not self._roster.members:
             self._roster = Roster(members)
         return self._roster
+
+    def placement(self) -> Placement:
+        """Return who holds which bucket. Any thread may call this."""
+        members, placement = self.store.identity.members(), self._placement
+        if members is not placement.members:
+            placement = self._placement = Placement(members)
+        return placement
 
     # -- sending
     def serves(self, bucket: str) -> bool:
