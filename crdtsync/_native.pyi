@@ -377,6 +377,7 @@ class Writer:
     seek: Any
     load: Any
     guard: Any
+    admits: Any
     interest: PrefixFilter | None
     refuses_writes: bool
     tail: WalTail | None

@@ -87,6 +87,8 @@ cdef BucketState readable(Writer writer, str name, str key):
     cdef BucketState bucket
     if writer.refuses_writes or writer.tail is None or writer.tail.segment is None:
         return None
+    if writer.admits is not None and not writer.admits(name, False):
+        return None
     found = PyDict_GetItemWithError(writer.named, name)
     if found == NULL:
         return None

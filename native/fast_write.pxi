@@ -67,6 +67,7 @@ cdef class Writer:
     cdef public object after_write
     cdef public object seek
     cdef public object guard
+    cdef public object admits
     cdef public object load
     cdef public PrefixFilter interest
     cdef public bint refuses_writes
@@ -232,6 +233,8 @@ cdef class Writer:
         if self.own < 0 or self.tail is None or self.tail.segment is None or self.dirty >= self.dirty_max:
             return None
         if self.engine is not None and self.engine.state != "member":
+            return None
+        if self.admits is not None and not self.admits(name, True):
             return None
         found = PyDict_GetItemWithError(self.named, name)
         return None if found == NULL else <BucketState?><object>found

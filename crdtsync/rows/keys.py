@@ -29,7 +29,9 @@ MAP = b"m"
 SYSTEM = b"\0"  # prefix of all system rows
 AFTER_SYSTEM = b"\0\xff"  # system rows sort before this row key, all other rows after it
 POLICY_BUCKET, AUDIT_BUCKET = "~crdtsync-access", "~crdtsync-audit"
-RESERVED_BUCKETS = frozenset((POLICY_BUCKET, AUDIT_BUCKET))  # not listed, and closed to every remote caller
+NODES_BUCKET = "~crdtsync-nodes"  # the addresses at which members serve clients; see service/directory.py
+# Not listed, and closed to every remote caller.
+RESERVED_BUCKETS = frozenset((POLICY_BUCKET, AUDIT_BUCKET, NODES_BUCKET))
 
 
 def check_name(name: str, what: str = "A key", most: int = NAME_MAX, least: int = 1) -> bytes:

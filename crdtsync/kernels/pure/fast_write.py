@@ -75,6 +75,7 @@ class Writer:
         self.after_write: Any = None  # optional callback that runs after a write
         self.load: Any = None  # decodes the payloads that the read fast path cannot
         self.guard: Any = None  # `guard(row keys, images)` raises to refuse a write; None: every write is allowed
+        self.admits: Any = None  # `admits(bucket, writes)`: whether the fast paths may use a bucket; None: all
         # The rows that the change feed wants, set while it listens. If it is the only listener, the fast path skips
         # the notification of other rows.
         self.interest: PrefixFilter | None = None
