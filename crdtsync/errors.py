@@ -365,7 +365,7 @@ class Unauthenticated(Denied):
 
 
 class RefusedRole(Denied):
-    """A client certificate was used for the Admin service, which over TLS accepts only operators and nodes."""
+    """A client's certificate was used for the Admin service, or an edge node's for anything but replication."""
 
     hint = "Use a certificate from `crdtsync tls client NAME --operator`, or the node's Unix socket on its own machine."
 

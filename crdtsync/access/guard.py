@@ -28,7 +28,7 @@ from crdtsync.access.registry import TOKEN, Registry, digest_of
 from crdtsync.datatypes import cursor, gcounter, lwwregister, pncounter
 from crdtsync.errors import Denied, Unauthenticated
 from crdtsync.rows import values
-from crdtsync.security.identity import NODE, Identity
+from crdtsync.security.identity import EDGE, NODE, Identity
 
 if TYPE_CHECKING:
     from crdtsync.handles.batches import Operation
@@ -80,7 +80,7 @@ class Guard:
                 return who
             if policy.enabled:
                 raise self._unauthenticated(ANONYMOUS._replace(address=address), "The token is unknown or revoked.")
-        if identity is not None:
+        if identity is not None and identity.role != EDGE:  # an edge node must not pass for the user of its name
             return Principal(identity.name, "node" if identity.role == NODE else "certificate", "", address)
         who = ANONYMOUS._replace(address=address)
         self.check_valid(who)

@@ -139,8 +139,8 @@ class EngineLoop:
 
     # -- TransportEvents, on the transport's threads
 
-    def link_up(self, link: int, address: str, outgoing: bool, node: str = "") -> None:
-        self._inbox.put((self._link_up, link, address, outgoing, node))
+    def link_up(self, link: int, address: str, outgoing: bool, node: str = "", edge_role: str | None = None) -> None:
+        self._inbox.put((self._link_up, link, address, outgoing, node, edge_role))
 
     def message(self, link: int, message: Message) -> None:
         with self._links:
@@ -238,9 +238,10 @@ class EngineLoop:
         except BaseException as error:
             pending.outcome.put((None, error))
 
-    def _link_up(self, link: int, address: str, outgoing: bool, node: str) -> None:
+    def _link_up(self, link: int, address: str, outgoing: bool, node: str, edge_role: str | None) -> None:
         self._kicked = False
-        self._engine.link_up(link, address, outgoing, time.monotonic(), node)
+        role = () if edge_role is None else (edge_role,)
+        self._engine.link_up(link, address, outgoing, time.monotonic(), node, *role)
 
     def _message(self, link: int, message: Message) -> None:
         with self._links:

@@ -47,15 +47,15 @@ def open_store(path: str | os.PathLike[str] | None, config: Config) -> Resources
 
 
 def load_tls(config: Config) -> TlsFiles | None:
-    """Load the TLS files and check that they are a node's; None if TLS is off. Raises CertificateError."""
+    """Load the TLS files and check that they fit the node's role; None if TLS is off. Raises CertificateError."""
     if not config.tls_cert:
         return None
     from crdtsync.security.files import TlsFiles
-    from crdtsync.security.identity import NODE
+    from crdtsync.security.identity import EDGE, NODE
 
     files = TlsFiles.of(config)
     if files is not None:
-        files.require(NODE, config.name or None)
+        files.require(EDGE if config.is_edge else NODE, config.name or None)
     return files
 
 

@@ -8,9 +8,9 @@ from typing import Any
 
 import grpc
 
-from crdtsync.errors import BadIdentity
+from crdtsync.errors import BadIdentity, RefusedRole
 from crdtsync.security.files import TlsFiles
-from crdtsync.security.identity import Identity, identity_of
+from crdtsync.security.identity import EDGE, Identity, identity_of
 from crdtsync.security.keypair import Material
 from crdtsync.security.validity import not_after
 
@@ -54,10 +54,11 @@ def name_options(name: str) -> list[tuple[str, str]]:
     return [("grpc.ssl_target_name_override", name)]
 
 
-def caller(context: Any) -> Identity:
+def caller(context: Any, *, edges: bool = False) -> Identity:
     """Return the identity of an RPC's caller. Raises BadIdentity if its certificate has none or has expired.
 
-    `context` is a grpc or grpc.aio servicer context on a TLS port.
+    `context` is a grpc or grpc.aio servicer context on a TLS port. The certificate of an edge node raises RefusedRole
+    unless `edges` is set, because only replication limits it to the buckets of its role.
 
     A full handshake rejects an expired certificate, but a resumed session skips that check, so it is done here. A
     removed CA needs no such check, because session keys are discarded with the configuration that created them. gRPC
@@ -68,4 +69,7 @@ def caller(context: Any) -> Identity:
     identity = identity_of(uri.decode("utf-8", "replace") for uri in auth.get("peer_uri", ()))
     if b"true" in auth.get("ssl_session_reused", ()) and time.time() >= not_after(auth["x509_pem_cert"][0]):
         raise BadIdentity(f"The certificate of {identity} has expired.", hint="Replace it and reconnect.")
+    if identity.role == EDGE and not edges:
+        text = f"The certificate of {identity} is valid only for replication."
+        raise RefusedRole(text, hint="Use a certificate from `crdtsync tls client NAME`.")
     return identity

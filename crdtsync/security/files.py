@@ -20,7 +20,7 @@ from typing import Any
 
 from crdtsync.config import TLS_FILES, Config, ConnectConfig
 from crdtsync.errors import CertificateError
-from crdtsync.security.identity import Identity
+from crdtsync.security.identity import EDGE, Identity
 from crdtsync.security.keypair import Material, Paths, load
 from crdtsync.security.rejections import Rejections
 
@@ -73,7 +73,7 @@ class TlsFiles:
         """Raise CertificateError unless the certificate is for this role, and this name if one is given."""
         mine = self.identity
         if mine.role != role or (name is not None and mine.name != name):
-            wanted = f"a {role}" if name is None else str(Identity(role, name))
+            wanted = str(Identity(role, name)) if name is not None else "an edge node" if role == EDGE else f"a {role}"
             raise CertificateError(f"tls_cert: {self.paths.tls_cert!r} is for {mine}, not for {wanted}.")
 
     # -- reloading

@@ -3,6 +3,9 @@
     crdtsync://node/NAME      a node: may replicate and serve, and has an operator's access to other nodes
     crdtsync://client/NAME    a client: may use the Data service only
     crdtsync://operator/NAME  an operator: a client that may also use the Admin service
+    crdtsync://edge/ROLE/NAME an edge node: may replicate the buckets that servers grant to ROLE, and nothing else
+
+Versions without edge nodes find no identity in the last form, so they reject such a certificate on every port.
 
 NAME is percent-encoded UTF-8. gRPC exposes this URI to the server. It exposes nothing to the client, but verifies a DNS
 name that the client chooses. A node's certificate therefore also has two DNS names: `node.crdtsync`, which every node
@@ -19,10 +22,11 @@ from urllib.parse import quote, unquote
 
 import msgspec
 
+from crdtsync.config import EDGE_ROLE
 from crdtsync.errors import BadIdentity
 
-NODE, CLIENT, OPERATOR = "node", "client", "operator"
-ROLES = (NODE, CLIENT, OPERATOR)
+NODE, CLIENT, OPERATOR, EDGE = "node", "client", "operator", "edge"
+ROLES = (NODE, CLIENT, OPERATOR)  # the roles that may use the Data service
 ADMINISTRATORS = (OPERATOR, NODE)  # the roles that may use the Admin service
 SCHEME = "crdtsync://"
 ANY_NODE = "node.crdtsync"  # in the certificate of every node
@@ -32,30 +36,39 @@ _HASHED = "x--"  # prefix of the label for a name that is not a valid label
 
 
 class Identity(msgspec.Struct, frozen=True):
-    """A role and a name within it."""
+    """A role and a name within it. `edge_role` selects the buckets of an edge node, and is empty for other roles."""
 
     role: str
     name: str
+    edge_role: str = ""
 
     @property
     def uri(self) -> str:
         """The URI SAN that encodes this identity."""
-        return f"{SCHEME}{self.role}/{quote(self.name, safe='')}"
+        role = f"{self.role}/{self.edge_role}" if self.edge_role else self.role
+        return f"{SCHEME}{role}/{quote(self.name, safe='')}"
 
     def __str__(self) -> str:
+        if self.edge_role:
+            return f"edge node {self.name!r} with the role {self.edge_role!r}"
         return f"{self.role} {self.name!r}"
 
 
 def parse_uri(uri: str) -> Identity | None:
     """Return the identity in a URI, or None if it is not a crdtsync URI in canonical form."""
     role, slash, encoded = uri.removeprefix(SCHEME).partition("/")
-    if not uri.startswith(SCHEME) or not slash or role not in ROLES:
+    edge_role = ""
+    if role == EDGE:
+        edge_role, slash, encoded = encoded.partition("/")
+    if not uri.startswith(SCHEME) or not slash or not (role in ROLES or EDGE_ROLE.match(edge_role)):
         return None
     try:
         name = unquote(encoded, errors="strict")
-        identity = Identity(role, name)
+        identity = Identity(role, name, edge_role)
         canonical = identity.uri
     except UnicodeError:
+        return None
+    if edge_role and "*" in name:  # as "{name}" in a pattern of its role, it would match the buckets of other nodes
         return None
     return identity if canonical == uri and 1 <= len(name.encode()) <= NAME_BYTES and "\0" not in name else None
 
@@ -66,7 +79,7 @@ def identity_of(uris: Iterable[str]) -> Identity:
     found = [identity for identity in map(parse_uri, ours) if identity is not None]
     if len(ours) != 1 or len(found) != 1:
         shown = f"these: {', '.join(map(repr, ours[:4]))}" if ours else "none"
-        wanted = f"one URI {', '.join(f'{SCHEME}{role}/NAME' for role in ROLES[:-1])} or {SCHEME}{ROLES[-1]}/NAME"
+        wanted = f"one URI {', '.join(f'{SCHEME}{role}/NAME' for role in ROLES)} or {SCHEME}{EDGE}/ROLE/NAME"
         raise BadIdentity(f"A certificate must have {wanted}; it has {shown}.")
     return found[0]
 

@@ -24,8 +24,9 @@ class Finding(msgspec.Struct):
     """One certificate or key in a file. `problems` prevent its use; `notes` are warnings."""
 
     file: str
-    kind: str  # ca, node, client, operator, key, other
+    kind: str  # ca, node, edge, client, operator, key, other
     name: str = ""
+    edge_role: str = ""
     hosts: list[str] = []
     issuer: str = ""
     not_before: str = ""
@@ -70,6 +71,7 @@ def _certificate(
         issuer=cert.issuer.rfc4514_string(), not_before=_date(cert.not_valid_before_utc),
         not_after=_date(cert.not_valid_after_utc), days_left=round((cert.not_valid_after_utc - now) / DAY, 2),
         serial=f"{cert.serial_number:X}", key_file=_key_file(cert, keys), problems=[], notes=[],
+        edge_role=owner.edge_role,
     )  # fmt: skip
     _check_validity(finding, cert, now)
     _check_issuer(finding, cert, certificates)

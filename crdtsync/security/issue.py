@@ -1,4 +1,4 @@
-"""Issues certificates: a CA, and the node, client and operator certificates that it signs. Keys are ECDSA P-256.
+"""Issues certificates: a CA, and the certificates of nodes and clients that it signs. Keys are ECDSA P-256.
 
 Only this module and `inspection` need `cryptography`. A running node reads certificates with `ssl`.
 """
@@ -11,8 +11,9 @@ from collections.abc import Iterable
 
 import msgspec
 
+from crdtsync.config import check_edge_role
 from crdtsync.errors import CertificateError
-from crdtsync.security.identity import ANY_NODE, NAME_BYTES, NODE, Identity, parse_uri, server_name
+from crdtsync.security.identity import ANY_NODE, EDGE, NAME_BYTES, NODE, Identity, parse_uri, server_name
 from crdtsync.security.x509 import (
     CertificateIssuerPrivateKeyTypes,
     ExtendedKeyUsageOID,
@@ -52,10 +53,12 @@ def issue(authority: Pair, identity: Identity, hosts: Iterable[str], days: float
     """Issue a certificate for `identity`. `hosts` are the host names and IP addresses of a node.
 
     It expires after `days`, or with the CA if that is sooner. Raises CertificateError if the CA is invalid or expired,
-    the name is empty or too long, or a host is invalid.
+    the name is empty or too long, or a host is invalid. Raises ConfigError for an invalid edge role.
     """
+    if identity.role == EDGE:
+        check_edge_role(identity.edge_role)
     if parse_uri(identity.uri) != identity:
-        rule = f"use 1 to {NAME_BYTES} bytes of UTF-8, without NUL"
+        rule = f"use 1 to {NAME_BYTES} bytes of UTF-8, without NUL" + (' or "*"' if identity.role == EDGE else "")
         raise CertificateError(f"{identity.name!r} is not a valid name: {rule}.", hint="")
     ca, ca_key = read_pair(authority)
     _check_not_expired(ca, authority.path)

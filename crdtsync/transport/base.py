@@ -23,11 +23,11 @@ SILENT = "dropped: the peer sent nothing"
 class TransportEvents(Protocol):
     """Callbacks from a transport. They may run on any thread, so they must enqueue, return quickly and not raise."""
 
-    def link_up(self, link: int, address: str, outgoing: bool, node: str = "") -> None:
+    def link_up(self, link: int, address: str, outgoing: bool, node: str = "", edge_role: str | None = None) -> None:
         """Report a new link.
 
         `address` is the dialled address, or the remote end of an incoming connection. `node` is the peer's name from
-        its verified certificate, or "" without TLS.
+        its verified certificate, or "" without TLS. `edge_role` is passed only if that is an edge node's certificate.
         """
 
     def message(self, link: int, message: Message) -> None:
@@ -50,7 +50,7 @@ class Transport(Protocol):
 
     @property
     def address(self) -> str:
-        """The host:port that this transport listens on. Available after `start`."""
+        """The host:port that this transport listens on. Available after `start`. An edge node's only dials."""
 
     def start(self, events: TransportEvents) -> None:
         """Start listening. Raises ListenFailed if the address is in use or not local, ConfigError if it is invalid."""

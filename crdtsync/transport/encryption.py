@@ -24,7 +24,7 @@ from crdtsync.security.credentials import ServerCredentials, caller, channel_cre
 from crdtsync.security.diagnosis import TIMEOUT, Diagnosis, diagnose
 from crdtsync.security.failed_handshakes import FailedHandshakes
 from crdtsync.security.files import TlsFiles
-from crdtsync.security.identity import ANY_NODE, NODE, server_name
+from crdtsync.security.identity import ANY_NODE, EDGE, NODE, server_name
 from crdtsync.threads import run_in_thread
 
 aio: Any = grpc.aio
@@ -91,15 +91,18 @@ class Encryption:
             log.warning("This node %s %s without TLS (insecure=True). Anyone on the network can read and change the "
                         "data. Set tls_ca, tls_cert and tls_key.", what, address)  # fmt: skip
 
-    def caller(self, context: Any) -> str:
-        """Return the calling node's name, or "" without TLS. Raises BadIdentity if the caller is not a node."""
+    def caller(self, context: Any) -> tuple[str, str | None]:
+        """Return the calling node's name and edge role, or ("", None) without TLS. A member has the role None.
+
+        Raises BadIdentity if the caller is not a node.
+        """
         if self.files is None:
-            return ""
+            return "", None
         self._handshakes.arrived()
-        identity = caller(context)
-        if identity.role != NODE:
+        identity = caller(context, edges=True)
+        if identity.role not in (NODE, EDGE):
             raise BadIdentity(f"The certificate belongs to {identity}, but only nodes may replicate.", hint="")
-        return identity.name
+        return identity.name, identity.edge_role or None
 
     def check_handshakes(self) -> None:
         """Count and log the connections that never made a call. Called periodically."""

@@ -73,13 +73,15 @@ class GrpcTransport(BaseTransport):
 
     def start(self, events: TransportEvents) -> None:
         self._check_thread()
-        target = resolve_listen_address("listen", self._config.listen, self._config.anywhere)
+        config = self._config
+        target = "" if config.is_edge else resolve_listen_address("listen", config.listen, config.anywhere)
         with self._state_lock:
             if self._state != "new":
                 raise Closed("The transport has already been started.")
             self._events = events
             self._loop = shared_loop()
-            self._run_on_loop(self._serve(target))
+            if target:
+                self._run_on_loop(self._serve(target))
             self._state = "running"
             self._tls.start(self._renew_soon)
         _running.add(self)
@@ -191,8 +193,8 @@ class GrpcTransport(BaseTransport):
         await self._caller(context)
         return pb.IntroduceResponse(node=self._tls.name).SerializeToString()
 
-    async def _caller(self, context: Any) -> str:
-        """Return the calling node's name, or "" without TLS. Abort the call if the caller is not a node."""
+    async def _caller(self, context: Any) -> tuple[str, str | None]:
+        """Return the calling node's name and edge role. Abort the call if the caller is not a node."""
         try:
             return self._tls.caller(context)
         except BadIdentity as error:
@@ -203,18 +205,23 @@ class GrpcTransport(BaseTransport):
 
     async def accept_link(self, context: Any) -> None:
         """Handle `Exchange`: run one incoming link until it ends."""
-        node = await self._caller(context)
-        incoming = sum(1 for link in self._links.values() if not link.outgoing)
-        if self._state == "stopped" or incoming >= self._config.links_max:
+        node, edge_role = await self._caller(context)
+        edge = edge_role is not None  # these links have a limit of their own, so that they cannot lock members out
+        limit = "edges_max" if edge else "links_max"
+        incoming = sum(1 for link in self._links.values() if not link.outgoing and (link.edge_role is not None) == edge)
+        if self._state == "stopped" or incoming >= getattr(self._config, limit):
             self.count("links_refused")
             if self._state == "stopped":
                 await context.abort(grpc.StatusCode.UNAVAILABLE, "the node is stopping")
-            await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, "the node has reached links_max")
+            await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, f"the node has reached {limit}")
         await context.send_initial_metadata(())
-        await self._run_link(plain_address(context.peer()), False, Incoming(context), node)
+        await self._run_link(plain_address(context.peer()), False, Incoming(context), node, edge_role)
 
-    async def _run_link(self, address: str, outgoing: bool, stream: Stream, node: str) -> None:
-        link = Link(next(self._numbers), address, outgoing, stream, self._config, self._events, self.count, node)
+    async def _run_link(
+        self, address: str, outgoing: bool, stream: Stream, node: str, edge_role: str | None = None
+    ) -> None:
+        number = next(self._numbers)
+        link = Link(number, address, outgoing, stream, self._config, self._events, self.count, node, edge_role)
         self._links[link.number] = link
         self.count("links_opened")
         # The dialling side renews first, because it is the one that reconnects.
@@ -334,7 +341,8 @@ class GrpcTransport(BaseTransport):
 
     # -- stopping
     async def _shut_down(self) -> None:
-        self._handshake_watcher.cancel()
+        if self._address:
+            self._handshake_watcher.cancel()
         for link in list(self._links.values()):
             link.close("stopped")
         deadline = self._loop.time() + self._config.link_drain_timeout
@@ -343,7 +351,8 @@ class GrpcTransport(BaseTransport):
         for dial in list(self._dials):
             dial.cancel()
         await asyncio.gather(*self._dials, return_exceptions=True)
-        await self._server.stop(self._config.link_drain_timeout)  # returns early if no call is active
+        if self._address:
+            await self._server.stop(self._config.link_drain_timeout)  # returns early if no call is active
         while self._links:
             await asyncio.sleep(0.002)
 

@@ -50,9 +50,10 @@ class Link:
 
     def __init__(
         self, number: int, address: str, outgoing: bool, stream: Stream, config: Config, events: TransportEvents,
-        count: Count, node: str = "",
+        count: Count, node: str = "", edge_role: str | None = None,
     ) -> None:  # fmt: skip
-        """`node` is the peer's name from its certificate, or "" without TLS."""
+        """`node` is the peer's name from its certificate, or "" without TLS; `edge_role` is an edge node's role."""
+        self.edge_role = edge_role
         self.number, self.address, self.outgoing, self.node = number, address, outgoing, node
         self.traffic = Traffic()
         self.accepts_zstd = False  # whether the peer's Hello advertised compression
@@ -92,7 +93,8 @@ class Link:
         tasks: list[asyncio.Task[None]] = []
         reason = "dropped by the other side"
         try:
-            self._events.link_up(self.number, self.address, self.outgoing, self.node)
+            role = () if self.edge_role is None else (self.edge_role,)
+            self._events.link_up(self.number, self.address, self.outgoing, self.node, *role)
             tasks = [self._loop.create_task(self._guard(work)) for work in (self._read, self._write)]
             reason = await self._ended
         finally:

@@ -262,8 +262,9 @@ class MemoryTransport(BaseTransport):
         return list(self._ends.values())
 
     def start(self, events: TransportEvents) -> None:
-        check_address("listen", self._config.listen, self._config.anywhere)
-        host, port = split_address("listen", self._config.listen)
+        listen = "127.0.0.1:0" if self._config.is_edge else self._config.listen  # `cut` needs an address for an edge
+        check_address("listen", listen, self._config.anywhere)
+        host, port = split_address("listen", listen)
         with self.network.lock:
             if self._state != "new":
                 raise Closed("The transport has already been started.")
@@ -331,7 +332,7 @@ class MemoryTransport(BaseTransport):
             self._failed(address, error.message, error.counter)
             return
         callee = self.network.listening.get(address)
-        if callee is None or self.network.is_cut(self._address, address):
+        if callee is None or callee._config.is_edge or self.network.is_cut(self._address, address):
             self._failed(address, "UNAVAILABLE: connection refused", "connects_failed")
         else:
             self._link(callee, address)

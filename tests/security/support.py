@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import crdtsync
-from crdtsync.security.identity import CLIENT, NODE, OPERATOR, Identity
+from crdtsync.security.identity import CLIENT, EDGE, NODE, OPERATOR, Identity
 from crdtsync.security.issue import Pair, issue, make_authority
 from crdtsync.security.keypair import Paths
 
@@ -25,6 +25,10 @@ def authority(name: str) -> Pair:
 
 def node_pair(name: str, ca: str = "test", days: float = 100) -> Pair:
     return issue(authority(ca), Identity(NODE, name), ["127.0.0.1", "localhost"], days)
+
+
+def edge_pair(name: str, role: str) -> Pair:
+    return issue(authority("test"), Identity(EDGE, name, role), [], 100)
 
 
 def client_pair(name: str, ca: str = "test", days: float = 100) -> Pair:

@@ -115,6 +115,26 @@ def client(
     _issue("operator" if operator else "client", name, ca, ca_key, (), days, out, force, output)
 
 
+@command.command("edge")
+@click.argument("name", metavar="NAME")
+@click.option("--role", required=True, metavar="ROLE", help="Its role, a key of the servers' edge_roles setting.")
+@ca_option
+@ca_key_option
+@days_option(LEAF_DAYS)
+@out_option
+@force_option
+@output_option
+def edge(
+    name: str, role: str, ca: Path, ca_key: Path | None, days: float, out: Path | None, force: bool, output: str
+) -> None:
+    """Create a certificate and private key for edge node NAME.
+
+    It replicates only the buckets that the servers grant to ROLE. It cannot be used by a member, a client or an
+    operator.
+    """
+    _issue("edge", name, ca, ca_key, (), days, out, force, output, role)
+
+
 @command.command("inspect")
 @click.argument("files", type=FILE, nargs=-1, required=True, metavar="FILE...")
 @output_option
@@ -130,6 +150,7 @@ def inspect(files: tuple[Path, ...], output: str) -> int:
     rows: list[dict[str, Any]] = [msgspec.to_builtins(finding) for finding in findings]
     if output == "table":
         rows = [{**row, "verdict": "; ".join(row["problems"] or row["notes"]) or "good"} for row in rows]
+        rows = [{**row, "kind": f"edge ({row['edge_role']})"} if row["edge_role"] else row for row in rows]
         rows = [{**row, "hosts": " ".join(row["hosts"]) or None} for row in rows]
     Printer(output).rows(rows, ("file", "kind", "name", "not_after", "verdict", "hosts"))
     return INVALID if any(finding.problems for finding in findings) else 0
@@ -140,20 +161,20 @@ def inspect(files: tuple[Path, ...], output: str) -> int:
 
 def _issue(
     role: str, name: str, ca: Path, ca_key: Path | None, hosts: Iterable[str], days: float, out: Path | None,
-    force: bool, output: str,
+    force: bool, output: str, edge_role: str = "",
 ) -> None:  # fmt: skip
     from crdtsync.security.identity import Identity
     from crdtsync.security.issue import Pair, issue
 
     authority = Pair((ca / CA_CERT).read_bytes(), (ca_key or ca / CA_KEY).read_bytes(), str(ca / CA_CERT))
-    pair = issue(authority, Identity(role, name), hosts, days)
+    pair = issue(authority, Identity(role, name, edge_role), hosts, days)
     stem = quote(name, safe=" ")  # the name must not escape the directory or create a hidden file
     stem = "%2E" + stem[1:] if stem.startswith(".") else stem
     folder = out or ca
     for own in (ca / CA_CERT, ca_key or ca / CA_KEY):
         if any(_same(folder / f"{stem}{ending}", own) for ending in (".crt", ".key")):
             raise FileThere(
-                f"{str(own)!r} belongs to the CA and cannot be replaced by a {role}'s file.",
+                f"{str(own)!r} belongs to the CA and cannot be replaced by this {role}'s file.",
                 hint="Choose another directory with --out.",
             )
     _save_pair(folder / f"{stem}.crt", folder / f"{stem}.key", pair, force, output)
