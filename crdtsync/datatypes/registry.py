@@ -24,6 +24,7 @@ from crdtsync.datatypes import (
     pncounter,
     ranked,
     reservations,
+    retirement,
     rights,
 )
 from crdtsync.datatypes.record import Records, single
@@ -73,6 +74,7 @@ _ALL = (
     reservations.TYPE,
     rights.TYPE,
     expiry.TYPE,
+    retirement.TYPE,
 )
 TYPES.update((info.code, info) for info in _ALL)
 BY_NAME = {info.name: info for info in _ALL if not info.system}  # the types that users can name

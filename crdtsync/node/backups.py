@@ -80,7 +80,7 @@ class Backups:
         if since is None or since == "":
             return None
         if isinstance(since, str):
-            return Since(self._sessions.read(since), parent)
+            return Since(self._sessions.expanded(self._sessions.read(since)), parent)
         with Backup(since) as backup:
             return Since({section.name: section.clock for section in backup.sections}, backup.header.id)
 
@@ -174,14 +174,15 @@ class Backups:
         """Raise UnsupportedByMember if the backup contains a row that a member cannot read."""
         gaps = self._store.identity.gaps
         if gaps is not None:
-            _, parts = source.deltas.stream(bucket, self._store.buckets.clock(bucket), self._local.config.part_bytes)
+            held = self._store.buckets.complete_clock(bucket)
+            _, parts = source.deltas.stream(bucket, held, self._local.config.part_bytes)
             with closing(parts):
                 for part in parts:
                     gaps.refuse(first_packed_need(part, gaps.features))
 
     def _merge_bucket(self, source: Store, section: Section) -> Merged:
         store, config = self._store, self._local.config
-        local_clock = store.buckets.clock(section.name)
+        local_clock = store.buckets.complete_clock(section.name)
         if covers(local_clock, section.clock):
             return Merged()
         answer = source.deltas.read(section.name, local_clock, config.part_bytes, config.merge_bytes_max)

@@ -184,7 +184,7 @@ class FeedReader:
         after, bucket = last.position(), self._store.buckets.get(self.options.bucket)
         if self._quiet and bucket is not None and bucket.notified_clock is None:
             now = self._store.buckets.clock(bucket.name)
-            if (events := sum(now.values()) - sum(after.values())) > WINDOW:
+            if (events := sum(seq - after.get(actor, 0) for actor, seq in now.items())) > WINDOW:
                 self._skipped += events
                 return now
         return after
@@ -254,7 +254,7 @@ class FeedReader:
 def position_of(local: LocalReplica, bucket: str, position: Cursor) -> Clock:
     """Return a cursor's version vector. Raises TokenTooOld if only another node or cluster can resume from it."""
     try:
-        return local.sessions.clocks_of(position.token).get(bucket, {})
+        return local.store.buckets.expand(bucket, local.sessions.clocks_of(position.token).get(bucket, {}))
     except InvalidToken as error:
         raise TokenTooOld(error.message) from None
 

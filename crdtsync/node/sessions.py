@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
 from crdtsync.clocks.tokens import Clocks, make_token, read_token
-from crdtsync.clocks.vector import covers, missing
 from crdtsync.errors import CrdtsyncError, TokenLost, WaitTimeout
 
 if TYPE_CHECKING:
@@ -41,7 +40,8 @@ class Sessions:
 
     def token_of(self, clocks: Clocks) -> str:
         """Encode version vectors as a token."""
-        published = {name: self._published(clock) for name, clock in clocks.items()}
+        shorten = self._store.buckets.shorten
+        published = {name: shorten(name, self._published(clock)) for name, clock in clocks.items()}
         return make_token(self._store.identity.cluster() or self._store.node, published)
 
     def feed_token(self, clocks: Clocks) -> str:
@@ -52,8 +52,10 @@ class Sessions:
         """
         store, private = self._store, self._store.core.actors.ids[0]
         published = {name: self._published(clock) for name, clock in clocks.items()}
-        if any(clock.get(private, 0) < store.core.deletions.private(name) for name, clock in published.items()):
-            return make_token(store.node, published)
+        for name, clock in published.items():
+            last = store.core.deletions.private(name)
+            if last and store.buckets.expand(name, clock, [private]).get(private, 0) < last:
+                return make_token(store.node, published)
         return self.token_of(published)
 
     def read(self, token: str) -> Clocks:
@@ -68,6 +70,10 @@ class Sessions:
         clocks = read_token(token, (self._store.identity.cluster() or self._store.node, self._store.node))
         return {name: self._published(clock) for name, clock in clocks.items()}
 
+    def expanded(self, clocks: Clocks) -> Clocks:
+        """Return version vectors with the entries of retired actors that they imply."""
+        return {name: self._store.buckets.expand(name, clock) for name, clock in clocks.items()}
+
     def _published(self, clock: dict[int, int]) -> dict[int, int]:
         """Replace actor 0, the private actor of a store that had no cluster yet, with the id that it has now."""
         private = self._store.core.actors.ids[0]
@@ -76,7 +82,7 @@ class Sessions:
     def missing(self, wanted: Clocks) -> Clocks:
         """Return the entries of these version vectors that this replica has not reached."""
         with self._store.lock:  # the private actor may get its id at any moment
-            lacks = {name: missing(self._store.buckets.clock(name), self._published(c)) for name, c in wanted.items()}
+            lacks = {name: self._store.buckets.lacks(name, self._published(c)) for name, c in wanted.items()}
         return {name: clock for name, clock in lacks.items() if clock}
 
     def wait_for(self, token: str, timeout: float | None) -> None:
@@ -89,9 +95,7 @@ class Sessions:
     def held(self, wanted: Clocks) -> bool:
         """Return whether this replica has reached all of these version vectors."""
         with self._store.lock:
-            return all(
-                covers(self._store.buckets.clock(name), self._published(clock)) for name, clock in wanted.items()
-            )
+            return all(self._store.buckets.has(name, self._published(clock)) for name, clock in wanted.items())
 
     def raise_if_lost(self, wanted: Clocks) -> None:
         """Raise TokenLost if the missing events can never arrive, or Closed if the node is closed."""

@@ -102,7 +102,7 @@ def _bucket(resources: Resources, name: str) -> dict[str, Any]:
     with store.lock:
         clock, synced, floor = store.buckets.clock(name), store.buckets.synced_clock(name), store.buckets.floor(name)
         return {
-            "events": sum(clock.values()),
+            "events": sum(store.buckets.complete_clock(name).values()),
             "unsynced_events": sum(clock.values()) - sum(synced.values()),
             "actors": len(clock),
             "actors_left": max(store.config.actors_max - len(clock), 0),

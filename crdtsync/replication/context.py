@@ -7,7 +7,6 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Any, Protocol
 
-from crdtsync.clocks.vector import covers
 from crdtsync.config import Config
 from crdtsync.errors import CrdtsyncError
 from crdtsync.membership.records import EVICTED, JOINING, MEMBER, MemberRecord, Roster
@@ -174,9 +173,8 @@ class Context:
 
     def clock_advanced(self, bucket: str) -> None:
         """Count the durable vectors that were waiting for the local version vector to advance."""
-        clock = self.store.buckets.clock(bucket)
         for author in self.peers.values():
-            if bucket in author.uncounted and covers(clock, author.synced.get(bucket, {})):
+            if bucket in author.uncounted and self.replica.has(bucket, author.synced.get(bucket, {})):
                 self.count_synced(author, bucket)
 
     # -- member lists sent as digests

@@ -42,7 +42,20 @@ class GarbageCollector:
         ctx = self.ctx
         result = self.results[bucket] = ctx.replica.collect(bucket, stamp_of_ms(ctx.wall_ms))
         ctx.counters["rows_collected"] += result.rows
+        self._shorten_vectors(bucket)
         self._note_blockers(bucket)
+
+    def _shorten_vectors(self, bucket: str) -> None:
+        """Drop retired actors from the vectors kept about peers, which otherwise only grow."""
+        ctx = self.ctx
+        size, announced = len(ctx.store.buckets.clock(bucket)), ctx.replica.announced.get(bucket, {})
+        kept = [(announced, node) for node in announced]
+        for peer in ctx.peers.values():
+            relayed = [sent for _, sent in peer.link.relayed.values()] if peer.link is not None else []
+            kept += [(vectors, bucket) for vectors in (peer.clock, peer.synced, peer.believed, *relayed)]
+        for vectors, key in kept:
+            if len(vectors.get(key, ())) > size:
+                vectors[key] = ctx.store.buckets.shorten(bucket, vectors[key])
 
     def _note_blockers(self, bucket: str) -> None:
         """Record which members have not yet reported everything that is durable here, and since when."""

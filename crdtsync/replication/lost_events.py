@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from crdtsync.clocks.vector import missing
 from crdtsync.membership.records import counted
 from crdtsync.replication.context import Context
 from crdtsync.replication.messages import Clock
@@ -30,7 +29,7 @@ class LostEvents:
         That requires that no member still writes under the event's actor, that every member has replied since the first
         query, and that no member covers the event or is withholding its vector until corrupt rows are repaired.
         """
-        beyond = missing(self.ctx.store.buckets.clock(bucket), clock)
+        beyond = self.ctx.store.buckets.lacks(bucket, clock)
         return any(self._is_lost(bucket, actor, seq) for actor, seq in beyond.items())
 
     def _is_lost(self, bucket: str, actor: int, seq: int) -> bool:
@@ -48,8 +47,11 @@ class LostEvents:
                 return False
             if bucket in peer.silent:
                 return False
-            if peer.actor == actor or peer.clock.get(bucket, {}).get(actor, 0) >= seq:
+            theirs = peer.clock.get(bucket, {})
+            if peer.actor == actor or theirs.get(actor, 0) >= seq:
                 return False
+            if not ctx.store.buckets.lacks(bucket, theirs).keys() <= ctx.store.buckets.clock(bucket).keys():
+                return False  # an unknown actor may be the marker of a retirement that lists the event
         return True
 
     def _asked(self, bucket: str, actor: int, seq: int) -> int:

@@ -16,7 +16,7 @@ A bucket with quarantined rows is not replicated: `open_transfer`, `open_scan` a
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Callable, Generator, Iterable, Sequence
 from typing import Any
 
 from crdtsync.clocks.stability import stable
@@ -169,6 +169,14 @@ class Replica:
             placement = self._placement = Placement(members)
         return placement
 
+    def has(self, bucket: str, vector: Clock) -> bool:
+        """Return whether this replica covers a vector, which may still list actors that are retired here."""
+        return self.store.buckets.has(bucket, vector)
+
+    def implies(self, bucket: str, vector: Clock, other: Clock, staged: Sequence[Any] = ()) -> bool:
+        """Return whether `vector` covers `other`, counting its retired actors. `staged` are the chunks of its delta."""
+        return covers(vector, other) or covers(self.store.buckets.expand(bucket, vector, other, staged), other)
+
     # -- sending
     def serves(self, bucket: str) -> bool:
         """Return whether a bucket may be sent to peers, which it may not while it has quarantined rows."""
@@ -215,7 +223,7 @@ class Replica:
         """Open a snapshot from `after`. Return None if the bucket is corrupt or `scan_clock` is not durable."""
         with self.store.lock:
             synced = self.store.buckets.synced_clock(bucket)
-            if not self.serves(bucket) or (scan_clock is not None and not covers(synced, scan_clock)):
+            if not self.serves(bucket) or (scan_clock is not None and not self.implies(bucket, synced, scan_clock)):
                 return None
             start = synced if scan_clock is None else scan_clock
             first = self._part(bucket, transfer, False, {}, start, scan=True, scan_clock=dict(start))
@@ -223,7 +231,7 @@ class Replica:
 
     def open_changes(self, bucket: str, scan_clock: Clock, transfer: int = 0) -> CatchUpRound | None:
         """Open a catch-up round for a staged snapshot. Return None if this replica does not cover `scan_clock`."""
-        if not self.serves(bucket) or not scan_clock or not covers(self.store.buckets.clock(bucket), scan_clock):
+        if not self.serves(bucket) or not scan_clock or not self.has(bucket, scan_clock):
             return None
         clock, parts = self.store.deltas.stream(bucket, scan_clock, self.settings.part_bytes)
         first = self._part(bucket, transfer, False, scan_clock, clock, scan=True, scan_clock=clock)
@@ -316,7 +324,7 @@ class Replica:
         """Return APPLIED if the delta may be applied now, else the reason. Raises BadTransfer for too many actors."""
         if self._from_evicted(part.node, part.members):
             return EVICTED_SENDER
-        clock = self.clock(part.bucket)
+        bucket, clock = part.bucket, self.clock(part.bucket)
         most = self.settings.actors_per_part_max
         if len(clock) + len(part.target) > most and len(clock.keys() | part.target.keys()) > most:
             raise BadTransfer(f"The delta would raise the number of actors above {most}, the limit for a message.")
@@ -327,16 +335,21 @@ class Replica:
             # RULE: the final delta of a snapshot must bring everything since T0, even events held here. Otherwise a
             # counter that was reset and collected here meanwhile would return from the snapshot with its old value.
             held = staged.scan_clock
-        if not covers(held, staged.base):
+        if not self.implies(bucket, held, staged.base):
             return STALE_BASE
-        if not clock or (staged.joining and _shares_no_actor(clock, part)):
+        if not clock or (staged.joining and self._shares_no_actor(clock, part, staged)):
             # RULE: rows staged before a deletion are invalid once its tombstone has been collected
-            return APPLIED if staged.scan_clock is None or covers(held, part.floor) else STALE_BASE
-        below = not covers(clock, part.floor)
-        if not covers(part.target, self.store.buckets.floor(part.bucket)):
+            return APPLIED if staged.scan_clock is None or self.implies(bucket, held, part.floor) else STALE_BASE
+        below = not self.has(bucket, part.floor)
+        if not self.implies(bucket, part.target, self.store.buckets.floor(bucket), staged.rows):
             # RULE: if two nodes are each behind the other's GC horizon, the one with the higher name resyncs
             return BELOW_FLOOR if below and self.store.node > part.node else OLD_NEWS
         return BELOW_FLOOR if below else APPLIED
+
+    def _shares_no_actor(self, clock: Clock, part: Part, staged: Incoming) -> bool:
+        """Return whether a joiner shares no actor with the sender, so its rows predate any replication between them."""
+        theirs = self.store.buckets.expand(part.bucket, part.target | part.floor | part.scan_clock, clock, staged.rows)
+        return not any(actor in theirs for actor in clock)
 
     def _install(self, part: Part, staged: Incoming) -> str:
         store, bucket, claim = self.store, part.bucket, (part.target, part.floor, part.stamp_floor)
@@ -380,10 +393,11 @@ class Replica:
         self._begin(part, staged)
         clock, since = self.clock(part.bucket), staged.base
         t0, resume = (since, b"") if since else (part.scan_clock, part.scan_next)
-        if clock and not covers(clock, part.floor) and not (staged.joining and _shares_no_actor(clock, part)):
+        behind = clock and not self.has(part.bucket, part.floor)
+        if behind and not (staged.joining and self._shares_no_actor(clock, part, staged)):
             return BELOW_FLOOR
         # If the sender has collected beyond T0, a deleted row is missing without any delta reporting its deletion.
-        if not covers(join(clock, t0), part.floor):
+        if not self.implies(part.bucket, join(clock, t0), part.floor):
             return STALE_BASE
         if since and self.store.staging.progress(part.bucket) != (since, b""):
             return STALE_BASE  # the snapshot that these changes build on has been dropped
@@ -405,7 +419,7 @@ class Replica:
         """
         records = tuple(members)
         self.merge_members(records)
-        if self._from_evicted(node, records) or not covers(self.store.buckets.clock(bucket), synced):
+        if self._from_evicted(node, records) or not self.has(bucket, synced):
             return False
         clocks = self.announced.setdefault(bucket, {})
         clocks[node] = merged(clocks.get(node, {}), synced)
@@ -461,11 +475,6 @@ def split_rows(rows: PackedRows, count: int) -> tuple[PackedRows, PackedRows]:
         keys, images = rows_pack(half, same)
         halves.append(PackedRows(actors=rows.actors, count=len(half), keys=keys, images=images))
     return halves[0], halves[1]
-
-
-def _shares_no_actor(clock: Clock, part: Part) -> bool:
-    """Return whether a joiner shares no actor with the sender, so its rows predate any replication between them."""
-    return not any(actor in part.target or actor in part.floor or actor in part.scan_clock for actor in clock)
 
 
 def _replace(part: Part, **fields: Any) -> Part:

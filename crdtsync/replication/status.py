@@ -61,7 +61,7 @@ def _peer(ctx: Context, peer: Peer) -> dict[str, Any]:
     buckets = sorted({*store.buckets.names(), *peer.clock})
     lag = {bucket: events(missing(peer.clock.get(bucket, {}), c), peer.clock.get(bucket, {})) for bucket in buckets
            if (c := store.buckets.clock(bucket))}  # fmt: skip
-    behind = {bucket: events(missing(store.buckets.clock(bucket), c), store.buckets.clock(bucket)) for bucket in buckets
+    behind = {bucket: events(store.buckets.lacks(bucket, c), store.buckets.clock(bucket)) for bucket in buckets
               if (c := peer.clock.get(bucket, {}))}  # fmt: skip
     linked = peer.link is not None
     phi = ctx.phi(peer) if linked else None

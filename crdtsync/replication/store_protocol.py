@@ -42,10 +42,18 @@ class Identity(Protocol):
 
 
 class Buckets(Protocol):
-    """The version vectors of the buckets; {} for a bucket that does not exist."""
+    """The version vectors of the buckets, without retired actors; {} for a bucket that does not exist."""
 
     def names(self) -> list[str]: ...
     def clock(self, bucket: str) -> Clock: ...
+    def has(self, bucket: str, vector: Clock) -> bool: ...  # whether the bucket covers it; `covers(clock)` is not exact
+    def lacks(self, bucket: str, vector: Clock) -> Clock: ...  # its entries that the bucket has not reached
+    def shorten(self, bucket: str, vector: Clock) -> Clock: ...  # without the entries that it implies
+    def expand(
+        self, bucket: str, vector: Clock, wanted: Iterable[int] | None = None, staged: Sequence[Any] = ()
+    ) -> Clock:
+        """Return it with the entries that it implies, at least those of `wanted`. `staged` are its delta's chunks."""
+
     def synced_clock(self, bucket: str) -> Clock: ...  # the durable events
     def floor(self, bucket: str) -> Clock: ...  # the GC horizon
     def stamp_floor(self, bucket: str) -> int: ...  # the greatest timestamp of a collected register

@@ -6,13 +6,13 @@ a peer repairs it. The *event log* maps each dot to the row that it changed, and
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from itertools import islice
 from typing import Any
 
 from crdtsync.clocks.vector import Clock, join
-from crdtsync.datatypes import expiry
+from crdtsync.datatypes import expiry, retirement
 from crdtsync.datatypes.typeinfo import Summary
 from crdtsync.errors import RowDamaged
 from crdtsync.kernels import (
@@ -34,6 +34,7 @@ from crdtsync.rows.packed import Row
 from crdtsync.storage.cache import Cache
 from crdtsync.storage.deadlines import Deadlines
 from crdtsync.storage.memtable import Memtable
+from crdtsync.storage.retired import Retired
 from crdtsync.storage.summaries import Summaries
 from crdtsync.storage.table.encoding import (
     DEAD,
@@ -85,6 +86,7 @@ class Bucket(BucketState):
         self.deadlines = Deadlines(self.peek)
         self.expiring = self.deadlines.by_name
         self.summaries = Summaries()
+        self.retired = Retired()
         self.on_system: Callable[[Bucket, bytes, bytes | None], None] | None = None  # called when a system row changes
         self.damaged: dict[bytes, bytes] = {}  # quarantined rows: physical key -> row key (b"" if that is lost too)
         self.pending_repairs: dict[bytes, bytes] = {}  # repaired rows, held back until `clock` covers their events
@@ -371,12 +373,13 @@ class Bucket(BucketState):
 
     # -- the event log
 
-    def small_delta(self, clock: Clock, most: int, bytes_max: int) -> list[Row] | None:
+    def small_delta(self, clock: Clock, most: int, bytes_max: int, among: Iterable[int] = ()) -> list[Row] | None:
         """Like `rows_beyond`, but return None unless `most` event log entries suffice. Raises RowDamaged.
 
-        Stops as soon as the rows exceed `bytes_max` bytes. The caller holds the lock.
+        Stops as soon as the rows exceed `bytes_max` bytes. `among` limits the search to the events of these actors. The
+        caller holds the lock.
         """
-        keys = list(islice(self._entries(clock), most + 1))
+        keys = list(islice(self._entries(clock, among), most + 1))
         if len(keys) > most or None in keys:
             return None
         rows: list[Row] = []
@@ -423,12 +426,13 @@ class Bucket(BucketState):
                 found[key] = None
                 yield key
 
-    def _entries(self, clock: Clock) -> Iterator[bytes | None]:
+    def _entries(self, clock: Clock, among: Iterable[int] = ()) -> Iterator[bytes | None]:
         """Yield the row key of each logged event beyond `clock`, or None for a corrupt entry.
 
         The memtables are bounded, but the table may hold far more entries, so it is read lazily.
         """
-        behind = [(actor, clock.get(actor, 0)) for actor, seq in self.clock.items() if seq > clock.get(actor, 0)]
+        mine = self.clock
+        behind = [(actor, clock.get(actor, 0)) for actor in among or mine if mine[actor] > clock.get(actor, 0)]
         for layer in filter(None, (self.active, self.frozen)):
             for actor, known in behind:
                 yield from layer.beyond(actor, known)
@@ -511,16 +515,19 @@ class Bucket(BucketState):
         """Handle a change to a system row."""
         if rowkey.startswith(expiry.HEAD):
             self.deadlines.note(rowkey, image)
+        elif rowkey.startswith(retirement.ROWS):
+            self.retired.note(rowkey, image)
         if self.on_system is not None:
             self.on_system(self, rowkey, image)
 
-    def load_deadlines(self) -> None:
-        """Index the deadlines in the row table. Called once, when the store is opened."""
-        start: bytes | None = b""
-        while start is not None:
-            rows, start = self.scan_page(expiry.HEAD, start, 1000, skip_damaged=True)
-            for row in rows:
-                self.deadlines.note(*row)
+    def load_indexes(self) -> None:
+        """Index the deadlines and retirements in the row table. Called once, when the store is opened."""
+        for prefix, note in ((expiry.HEAD, self.deadlines.note), (retirement.ROWS, self.retired.note)):
+            start: bytes | None = b""
+            while start is not None:
+                rows, start = self.scan_page(prefix, start, 1000, skip_damaged=True)
+                for row in rows:
+                    note(*row)
 
     def claim(self, clock: Clock) -> None:
         """Merge `clock` into the bucket's version vector. The rows must already contain those events."""
@@ -529,6 +536,7 @@ class Bucket(BucketState):
         for actor, seq in clock.items():
             if seq > mine.get(actor, 0):
                 mine[actor] = unsynced[actor] = seq
+                self.retired.note_event(actor)
         self.outward, self.meta_dirty = None, True
 
     def raise_floor(self, floor: Clock, stamp_floor: int) -> None:

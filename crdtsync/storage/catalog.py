@@ -2,22 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 import xxhash
 
-from crdtsync.clocks.vector import Clock, covers
+from crdtsync.clocks.vector import Clock, covers, missing
+from crdtsync.datatypes import retirement
 from crdtsync.errors import RowDamaged, ValueTooLarge
+from crdtsync.rows.keys import AFTER_SYSTEM
 from crdtsync.storage.actors import PRIVATE
-from crdtsync.storage.bucket import LIVE, Bucket
+from crdtsync.storage.bucket import HIDDEN, LIVE, Bucket
 from crdtsync.storage.core import Core
 from crdtsync.storage.error_counter import log
+from crdtsync.storage.retired import Retired
+from crdtsync.storage.sync.validate import ValidatedChunk
 from crdtsync.storage.wal import record_types
 from crdtsync.storage.wal.record_types import payload
 
 
 class Catalog:
-    """Version vectors returned here are {actor id: seq}; id 0 is the private actor of a store without a cluster."""
+    """Version vectors here are {actor id: seq}; id 0 is the private actor of a store without a cluster.
+
+    Those returned are short (see `retired`), so test with `has` whether a bucket covers a vector.
+    """
 
     def __init__(self, core: Core) -> None:
         self._core = core
@@ -37,32 +44,47 @@ class Catalog:
             held = core.named.get(bucket)
             if held is None:
                 return {}
+            self._retired(held)
             cached, private = held.outward, core.actors.ids[PRIVATE]
             if cached is None or cached[0] is not held.clock or cached[1] != private:
-                cached = held.outward = (held.clock, private, core.actors.to_ids(held.clock))
+                cached = held.outward = (held.clock, private, self._short(held, held.clock))
             return cached[2]
+
+    def complete_clock(self, bucket: str) -> Clock:
+        """Return the bucket's version vector with the entries of retired actors."""
+        with self._core.lock:
+            held = self._core.named.get(bucket)
+            return {} if held is None else self._core.actors.to_ids(held.clock)
+
+    def lacks(self, bucket: str, vector: Clock) -> Clock:
+        """Return the entries of a vector that the bucket has not reached."""
+        with self._core.lock:
+            beyond, implied = missing(self.clock(bucket), vector), self.retired(bucket).implied
+            return missing(implied, beyond) if beyond and implied else beyond
+
+    def has(self, bucket: str, vector: Clock) -> bool:
+        """Return whether the bucket covers a vector."""
+        return covers(self.clock(bucket), vector) or not self.lacks(bucket, vector)
 
     def notified_clock(self, bucket: str) -> Clock:
         """Return the events that listeners have seen. This lags `clock` while an installed snapshot is announced."""
         with self._core.lock:
             held = self._core.named.get(bucket)
-            return (
-                {}
-                if held is None
-                else self._core.actors.to_ids(held.clock if held.notified_clock is None else held.notified_clock)
-            )
+            if held is None or held.notified_clock is None:
+                return self.clock(bucket)
+            return self.shorten(bucket, self._core.actors.to_ids(held.notified_clock))
 
     def synced_clock(self, bucket: str) -> Clock:
         """Return the events that are durable."""
         with self._core.lock:
             held = self._core.named.get(bucket)
-            return {} if held is None else self._core.actors.to_ids(held.synced)
+            return {} if held is None else self._short(held, held.synced)
 
     def floor(self, bucket: str) -> Clock:
         """Return the GC horizon: the joined contexts of all tombstones collected here or by this state's source."""
         with self._core.lock:
             held = self._core.named.get(bucket)
-            return {} if held is None else self._core.actors.to_ids(held.floor)
+            return {} if held is None else self._short(held, held.floor)
 
     def stamp_floor(self, bucket: str) -> int:
         """Return the greatest timestamp among the collected register tombstones."""
@@ -105,6 +127,61 @@ class Catalog:
             with core.lock, core.errors:
                 bucket = self.ensure(name)
         return bucket
+
+    # -- short vectors
+
+    def retired(self, bucket: str) -> Retired:
+        """Return the index of a bucket's retirements. The caller holds the lock."""
+        held = self._core.named.get(bucket)
+        return Retired() if held is None else self._retired(held)
+
+    def shorten(self, bucket: str, vector: Clock) -> Clock:
+        """Return a vector without the entries that its active markers imply; the same object if there are none."""
+        with self._core.lock:
+            retired = self.retired(bucket)
+            return retired.shorten(vector) if retired.heads else vector
+
+    def expand(
+        self, bucket: str, vector: Clock, wanted: Iterable[int] | None = None, staged: Sequence[ValidatedChunk] = ()
+    ) -> Clock:
+        """Return a vector with the entries that its markers imply; at least those of the actors `wanted`, or all.
+
+        The retirements are those of the bucket, of its staged snapshot, and of the chunks `staged`.
+        """
+        with self._core.lock:
+            retired, more = self.retired(bucket), self._arriving(bucket, vector, staged)
+            return retired.expand(vector, wanted, more) if retired.rows or more else vector
+
+    def _arriving(self, bucket: str, vector: Clock, staged: Sequence[ValidatedChunk]) -> dict[int, Clock]:
+        """Return the retirements that are on their way into a bucket."""
+        core, held = self._core, self._core.named.get(bucket)
+        rows = [] if held is None else list(held.pending_repairs.items())
+        known = {} if held is None or held.damaged else held.clock
+        found: dict[int, Clock] = {}
+        if any(core.actors.index.get(actor) not in known for actor in vector):  # a new marker is a new actor
+            for hidden in core.numbered.values():
+                if hidden.state == HIDDEN and hidden.name == bucket:
+                    found |= hidden.retired.rows
+            rows += [row for chunk in staged if not chunk.ascending or chunk.first < AFTER_SYSTEM for row in chunk.rows]
+        return found | retirement.among(rows)
+
+    def listed(self, held: Bucket) -> dict[int, int]:
+        """Return {index: id} of the actors that the bucket's short vectors can have. The caller holds the lock."""
+        return self._retired(held).listed(held.clock, self._core.actors, self._core.own_actor)
+
+    def _retired(self, held: Bucket) -> Retired:
+        retired = held.retired
+        if retired.pending and retired.activate(held.floor, self._core.actors):
+            held.outward = None
+        return retired
+
+    def _short(self, held: Bucket, vector: Clock) -> Clock:
+        """Convert one of a bucket's own vectors from indexes to ids, without the entries of retired actors."""
+        implied = self._retired(held).implied
+        if not implied:
+            return self._core.actors.to_ids(vector)
+        listed = self.listed(held).items()
+        return {actor: seq for index, actor in listed if (seq := vector.get(index, 0)) > implied.get(actor, 0)}
 
     # -- changing; all of these need the lock
 

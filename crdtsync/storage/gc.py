@@ -8,6 +8,7 @@ from crdtsync.clocks.vector import Clock
 from crdtsync.kernels import LATEST, row_context, row_covered, row_dead, row_kind, row_latest
 from crdtsync.rows.packed import GcResult
 from crdtsync.storage.bucket import Bucket
+from crdtsync.storage.catalog import Catalog
 from crdtsync.storage.core import Core
 from crdtsync.storage.feed.deletion_log import entries_of
 from crdtsync.storage.sync.rescue_file import MARK, is_mark
@@ -21,8 +22,8 @@ MEMTABLE_ROWS_MAX = 5_000  # the most memtable rows that one collection examines
 class GarbageCollector:
     """Removes tombstones and raises the bucket's GC horizon."""
 
-    def __init__(self, core: Core) -> None:
-        self._core = core
+    def __init__(self, core: Core, catalog: Catalog) -> None:
+        self._core, self._catalog = core, catalog
 
     def collect(self, bucket: str, stable: Clock, now_stamp: int) -> GcResult:
         """Delete the tombstones that `stable` ({actor id: seq}) covers and whose timestamp is at most `now_stamp`.
@@ -35,7 +36,7 @@ class GarbageCollector:
             held = core.named.get(bucket)
             if held is None or held.damaged:
                 return GcResult()
-            done = self._collect(held, core.actors.to_indexes(stable), now_stamp)
+            done = self._collect(held, core.actors.to_indexes(self._catalog.expand(bucket, stable)), now_stamp)
             core.deletions.expire(bucket, core.now_ms())
             return done
 

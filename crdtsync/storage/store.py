@@ -26,6 +26,7 @@ from crdtsync.storage.integrity import clean_shutdown
 from crdtsync.storage.integrity.repair import RowRepair
 from crdtsync.storage.integrity.salvage import salvage
 from crdtsync.storage.recovery import Recovery
+from crdtsync.storage.retirements import Retirements
 from crdtsync.storage.sync.delta_apply import DeltaApplier
 from crdtsync.storage.sync.delta_reader import DeltaReader
 from crdtsync.storage.sync.lww_rebase import LwwRebase
@@ -63,16 +64,17 @@ class Store:
         self.checkpointer = checkpointer = Checkpointer(core, recovery.saved_actors, recovery.old_requests)
         self.writes = writes = LocalWrites(core, catalog, identity, checkpointer)
         self.idempotency = IdempotentWrites(core, catalog, identity, writes)
-        self.gc = GarbageCollector(core)
+        self.gc = GarbageCollector(core, catalog)
 
         self.packer = packer = Packer(core.actors, core.config)
-        self.deltas = DeltaReader(core, packer)
+        self.deltas = DeltaReader(core, catalog, packer)
         self.applier = applier = DeltaApplier(core, catalog, identity)
         self.staging = staging = SnapshotStaging(core, catalog, identity, applier, checkpointer)
         self.resync = Resync(core, staging, packer)
         self.installer = SnapshotInstaller(core, catalog, applier, checkpointer, staging, self.resync)
         self.rebase = LwwRebase(core, writes)
         self.repair = RowRepair(core, applier, packer)
+        self.retirements = Retirements(core, catalog, applier)
 
         self.backups = BackupSource(core, checkpointer)
         self.loader = BackupLoader(core, catalog, applier, checkpointer)
@@ -128,7 +130,7 @@ class Store:
             if core.counters["tables_verified"]:
                 self.repair.verify_rows()
             for bucket in core.numbered.values():
-                bucket.load_deadlines()
+                bucket.load_indexes()
             core.meta_dirty = True
             self.checkpoint()
             self.installer.finish_interrupted()

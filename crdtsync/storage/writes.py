@@ -99,7 +99,7 @@ class LocalWrites:
         Call before this incarnation's first write to the bucket.
         """
         core = self._core
-        count, limit = len(bucket.clock), core.config.actors_max
+        count, limit = len(self._catalog.clock(bucket.name)), core.config.actors_max
         if count >= limit:
             with core.errors:
                 raise ActorsExhausted(

@@ -174,7 +174,7 @@ class Heartbeats:
             return f"{announce.node} acknowledges heartbeat {announce.answers}, which {store.node} has not sent."
         for clocks in announce.buckets:
             sent = max(clocks.clock.get(own, 0), clocks.synced.get(own, 0)) if own else 0
-            if sent and sent > store.buckets.clock(clocks.bucket).get(own, 0):
+            if sent and not store.buckets.has(clocks.bucket, {own: sent}):
                 return f"A heartbeat includes event {sent} of this node's actor, which this node never wrote."
             if len(known.get(clocks.bucket, {})) + len(clocks.clock) > 2 * settings.actors_per_part_max:
                 return f"Heartbeats list more than {settings.actors_per_part_max} actors."

@@ -94,6 +94,8 @@ class Gossip:
         made: list[tuple[Clock, int, Part | None]] = []  # peers with the same assumed vector share one chunk
         for peer in self._targets():
             believed = peer.believed.get(bucket, {})
+            if len(believed) > len(clock):
+                believed = peer.believed[bucket] = ctx.store.buckets.shorten(bucket, believed)
             if covers(believed, clock) or not self._may_push(peer, bucket):
                 continue
             if not ctx.full_mesh() and self._more_than_own(believed, clock):
@@ -290,7 +292,7 @@ class Gossip:
 
     def on_peer_clock(self, peer: Peer, bucket: str) -> None:
         """Schedule a pull if a peer's heartbeat shows it ahead, after a grace period for pushes in flight."""
-        if not covers(self.ctx.store.buckets.clock(bucket), peer.clock.get(bucket, {})):
+        if not self.ctx.replica.has(bucket, peer.clock.get(bucket, {})):
             self.schedule_pull(bucket, peer, self._grace())
 
     def schedule_pull(self, bucket: str, peer: Peer, delay: float) -> None:
@@ -309,8 +311,7 @@ class Gossip:
 
     def _pull_if_behind(self, bucket: str) -> None:
         """Schedule another pull after a transfer, if some peer is still ahead."""
-        clock = self.ctx.store.buckets.clock(bucket)
-        ahead = [peer for peer in self.ctx.partners() if not covers(clock, peer.clock.get(bucket, {}))]
+        ahead = [peer for peer in self.ctx.partners() if not self.ctx.replica.has(bucket, peer.clock.get(bucket, {}))]
         for peer in ahead:
             self.schedule_pull(bucket, peer, self._grace())
         if not ahead and not self.parked.of(bucket):
@@ -332,9 +333,8 @@ class Gossip:
         wanted = ctx.is_active() and self.membership.accepts_remote_writes()
         if not wanted or bucket in self.transfers.asked or not ctx.replica.serves(bucket):
             return
-        clock = ctx.store.buckets.clock(bucket)
-        ahead = [peer for peer in ctx.partners() if not covers(clock, peer.clock.get(bucket, {}))]
-        parked = [one.peer for one in self.parked.of(bucket) if not covers(clock, one.part.target)]
+        ahead = [peer for peer in ctx.partners() if not ctx.replica.has(bucket, peer.clock.get(bucket, {}))]
+        parked = [one.peer for one in self.parked.of(bucket) if not ctx.replica.has(bucket, one.part.target)]
         peers = [peer for peer in [*ahead, *parked] if peer.link is not None]
         full = self.transfers.saturated_peers()
         for peer in sorted(peers, key=lambda peer: peer.node != node):
@@ -402,7 +402,7 @@ class Gossip:
             self.push_all()
         for peer in ctx.sample(ctx.partners(), 1):
             for bucket, clock in peer.clock.items():
-                if not covers(ctx.store.buckets.clock(bucket), clock):
+                if not ctx.replica.has(bucket, clock):
                     self.schedule_pull(bucket, peer, 0.0)
 
     def _expire_pushes(self, peer: Peer) -> None:

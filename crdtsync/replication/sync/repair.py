@@ -109,7 +109,7 @@ class Repair:
         """Reply with the rows if their events are covered here and they fit one chunk, and with no keys otherwise."""
         ctx, store = self.ctx, self.ctx.store
         with store.lock:
-            clock: Clock = store.buckets.clock(request.bucket)
+            clock: Clock = store.buckets.expand(request.bucket, store.buckets.clock(request.bucket), request.clock)
             able = covers(clock, request.clock)
             room = ctx.settings.cluster.part_bytes_max - request.keys.size()
             try:  # even if other rows are corrupt or this node is resyncing, as this may be the only copy
@@ -166,7 +166,7 @@ class Repair:
 
     def _repair_with(self, part: Part, asked: RequestedPull, reply: RepairReply) -> str:
         ctx = self.ctx
-        if not covers(part.target, reply.clock):
+        if not ctx.replica.implies(part.bucket, part.target, ctx.store.buckets.lacks(part.bucket, reply.clock)):
             return verdicts.STALE_BASE
         verdict = ctx.replica.receive_repair(reply.keys, reply.rows, part, asked.incoming)
         del self.attempts[part.bucket]

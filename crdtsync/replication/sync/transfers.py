@@ -150,7 +150,7 @@ class Transfers:
             peer.hold[bucket] = ctx.now + ctx.jitter(HOLD_AFTER_FAILURE)
             return False
         staging = store.staging.progress(bucket)
-        if staging is not None and not covers(peer.clock.get(bucket, {}), staging[0]):
+        if staging is not None and not ctx.replica.implies(bucket, peer.clock.get(bucket, {}), staging[0]):
             return self._pull_without_scan(bucket, peer, staging[0])
         self._ask(bucket, peer, staging)
         return True
@@ -162,7 +162,7 @@ class Transfers:
     def _pull_without_scan(self, bucket: str, peer: Peer, scan_clock: Clock) -> bool:
         """Drop a staged snapshot that `peer` cannot resume and pull again, unless another member can resume it."""
         others = (other for other in self.ctx.partners() if other is not peer and not self.joining)
-        if any(covers(other.clock.get(bucket, {}), scan_clock) for other in others):
+        if any(self.ctx.replica.implies(bucket, other.clock.get(bucket, {}), scan_clock) for other in others):
             return False
         self._drop_scan(bucket)
         self._ask(bucket, peer, None)

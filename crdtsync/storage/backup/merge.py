@@ -58,13 +58,13 @@ class BackupMerger:
         core = self._core
         core.wal.check_usable()
         with core.lock, core.errors:
-            ours = self._catalog.clock(name)
+            ours = self._catalog.complete_clock(name)
             if covers(ours, clock):
                 return Merged()
             self._applier.check_versions(name, staged, clock, floor, stamp_floor)
             inherited = self.check_floor(name, clock, floor)
             limit = core.config.actors_per_part_max
-            if len(ours.keys() | clock.keys()) > limit:
+            if len(self._catalog.clock(name)) + len(clock.keys() - ours.keys()) > limit:
                 raise BackupMismatch(f"With this backup, bucket {name!r} would have more than {limit} actors.")
             with core.tentative_actors(core.actors.unknown(clock)):
                 rows = self._applier.local_rows(staged)
@@ -86,7 +86,7 @@ class BackupMerger:
 
         Raises BackupMismatch if it would have to but cannot.
         """
-        ours = self._catalog.clock(name)
+        ours = self._catalog.complete_clock(name)
         if covers(ours, floor) or covers(ours, clock):
             return False
         # RULE: no member falls behind a GC horizon that a backup brings

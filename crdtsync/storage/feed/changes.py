@@ -26,6 +26,7 @@ from crdtsync.rows.packed import Row
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.feed.deletion_log import Deletion
 from crdtsync.storage.memtable import Memtable
+from crdtsync.storage.retired import Rows, walk
 from crdtsync.storage.summaries import SUMMARIZED
 from crdtsync.storage.table.encoding import KEY_MAX, LOG, ROWS, decode_log, prefix, rowkey_of, seeker
 from crdtsync.storage.table.kv import READ_BYTES_MAX
@@ -83,11 +84,12 @@ class LogScan(Scan):
         super().__init__(store, name, key_prefix, records)
         bucket = store.buckets.get(name)
         self._end = {} if bucket is None else dict(bucket.clock)
-        self._position = store.core.actors.to_indexes(after)
+        self._position = store.core.actors.to_indexes(store.buckets.expand(name, after))
         self._check(self._end)
         # Events that this replica lacks are reported when they arrive, so the position must not claim them.
         self._position = {a: min(seq, self._end[a]) for a, seq in self._position.items() if a in self._end}
         self._actors = [a for a, seq in sorted(self._end.items(), reverse=True) if seq > self._position.get(a, 0)]
+        self._order_markers(store.buckets.retired(name).rows)
         self._seen: set[bytes] = set()
         self._seen_max = seen_max
         self._seqs: list[int] = []  # of `found`
@@ -96,6 +98,14 @@ class LogScan(Scan):
         self._memory: list[Entries] = []
         self._use_table = True
         self.scanned = 0  # log entries read, apart from steps that met only system rows
+
+    def _order_markers(self, rows: Rows) -> None:
+        """Scan each retirement's marker after the actors that it lists, because a position with it implies them."""
+        ids = self._store.core.actors.ids
+        markers = walk((ids[actor] for actor in self._actors), rows)
+        order = dict.fromkeys(actor for marker in markers for actor in (*rows[marker], marker))
+        rank = {actor: at for at, actor in enumerate(order)}
+        self._actors.sort(key=lambda actor: -rank.get(ids[actor], len(rank)))
 
     @property
     def done(self) -> bool:
@@ -121,6 +131,10 @@ class LogScan(Scan):
         bucket, actor = self._store.core.named[self.name], self._actors[-1]
         self._check(bucket.clock)
         after, until = self._position.get(actor, 0), self._end[actor]
+        if self._store.core.actors.ids[actor] in bucket.retired.rows:  # a marker's events change no value
+            self._window_end = until
+            self.advance(0)
+            return
         if bucket is not self._bucket:
             layers = [layer for layer in (bucket.frozen, bucket.active) if layer is not None]
             self._memory = [_layer_entries(layer, actor, after) for layer in layers]

@@ -72,6 +72,8 @@ class DeltaApplier:
         core = self._core
         core.wal.check_usable()
         with core.lock, core.errors:
+            named = chain(floor, *(chunk.actors for chunk in staged))
+            target = self._catalog.expand(bucket, target, None if self._catalog.damaged(bucket) else named, staged)
             self.check_versions(bucket, staged, target, floor, stamp_floor)
             with core.tentative_actors(core.actors.unknown(target)):
                 check_no_duplicates(staged)

@@ -11,7 +11,7 @@ from crdtsync.kernels import CELL, row_kind
 from crdtsync.rows.keys import after_object, object_prefix
 from crdtsync.rows.packed import NO_ROWS, Delta, PackedRows, Row
 from crdtsync.storage.bucket import Bucket
-from crdtsync.storage.catalog import refuse_damaged
+from crdtsync.storage.catalog import Catalog, refuse_damaged
 from crdtsync.storage.core import Core
 from crdtsync.storage.sync.packing import Packer, size_of
 from crdtsync.storage.util.timeslice import Sliced, run_to_end, sort_in_slices
@@ -23,8 +23,8 @@ LOCKED_SLICES = 8  # a delta of up to this many slices is read under the lock, w
 class DeltaReader:
     """Every read raises RowDamaged while the bucket has quarantined rows: an incomplete state is never served."""
 
-    def __init__(self, core: Core, packer: Packer) -> None:
-        self._core, self._packer = core, packer
+    def __init__(self, core: Core, catalog: Catalog, packer: Packer) -> None:
+        self._core, self._catalog, self._packer = core, catalog, packer
 
     def read(self, bucket: str, clock: Clock, part_bytes: int, bytes_max: int) -> Delta | None:
         """Return the rows with a maximal event beyond `clock`, and the version vectors of the same state.
@@ -38,7 +38,7 @@ class DeltaReader:
 
         It reads the state as of the first slice. Exhaust or close it: until then it holds a snapshot of the table.
         """
-        core = self._core
+        core, catalog = self._core, self._catalog
         core.wal.check_usable()
         with core.errors:
             with core.lock:
@@ -46,12 +46,11 @@ class DeltaReader:
                 if held is None:
                     return Delta([], {}, {}, 0, {})
                 refuse_damaged(held)
-                known = core.actors.to_indexes(clock)
-                few = held.small_delta(known, LOCKED_SLICES * core.config.slice_rows, bytes_max)
+                few = self._small_delta(held, clock, bytes_max)
                 refuse_damaged(held)
                 view = View(held, core.table.snapshot()) if few is None else None
-                outward = core.actors.to_ids
-                versions = outward(held.clock), outward(held.floor), held.stamp_floor, outward(held.synced)
+                versions = catalog.clock(bucket), catalog.floor(bucket), held.stamp_floor, catalog.synced_clock(bucket)
+                known = {} if view is None else core.actors.to_indexes(catalog.expand(bucket, clock))
             if view is None:
                 rows = few if size_of(few or []) <= bytes_max else None
             else:
@@ -67,6 +66,14 @@ class DeltaReader:
                 chunks.append(self._packer.pack(chunk))
             return Delta(chunks, *versions)
 
+    def _small_delta(self, held: Bucket, clock: Clock, bytes_max: int) -> list[Row] | None:
+        """Call `Bucket.small_delta`, without looking at retired actors if `clock` implies all of them."""
+        core, retired = self._core, self._catalog.retired(held.name)
+        among = self._catalog.listed(held) if retired.heads and retired.heads <= clock.keys() else {}
+        if retired.rows:
+            clock = retired.expand(clock, among.values() if among else None)
+        return held.small_delta(core.actors.to_indexes(clock), LOCKED_SLICES * core.config.slice_rows, bytes_max, among)
+
     def stream(self, bucket: str, clock: Clock, part_bytes: int) -> tuple[Clock, Generator[PackedRows, None, None]]:
         """Return the version vector of a durable state, and a lazy generator of its delta against `clock`.
 
@@ -79,8 +86,8 @@ class DeltaReader:
             with core.lock:
                 held, record = core.named[bucket], core.wal.last_record
                 refuse_damaged(held)
-                view, target = View(held, core.table.snapshot()), core.actors.to_ids(held.clock)
-                chunks = self._stream(view, core.actors.to_indexes(clock), part_bytes)
+                view, target = View(held, core.table.snapshot()), self._catalog.clock(bucket)
+                chunks = self._stream(view, core.actors.to_indexes(self._catalog.expand(bucket, clock)), part_bytes)
                 next(chunks)  # start the generator, so that closing it closes the view
                 core.readers.views.add(view)
             core.wal.wait_durable(record)  # after a power cut, a peer would have rows of events that we lost

@@ -80,7 +80,7 @@ class SnapshotInstaller:
         try:
             with core.errors:
                 hidden = self._staging.hidden(bucket) or self._staging.begin(bucket, {}, NOTHING)
-                local = flat(core.actors.to_indexes(covered))
+                local = flat(core.actors.to_indexes(self._catalog.expand(bucket, covered, None, staged)))
                 self._staging.complete(hidden, staged, target, floor, stamp_floor, covered=local)
             return self._install(hidden)
         except (BadTransfer, RowDamaged):  # another snapshot brings a quarantined row again

@@ -74,7 +74,7 @@ class SnapshotStaging:
         with core.errors:
             check_clock(scan_clock, "snapshot's version vector")
             self._check_own_events(bucket, staged)
-            most = staged.most(scan_clock)
+            most = staged.most(self._catalog.expand(bucket, scan_clock, None, [staged]))
             hidden = self.begin(bucket, scan_clock, staged)
             keys, images = staged.columns(core.actors.index)
             _count_events(hidden, core.actors.to_indexes(most))
@@ -98,7 +98,8 @@ class SnapshotStaging:
             assert hidden is not None and hidden.staged is not None
             core.add_actors(core.actors.unknown(scan_clock))
             t0 = core.actors.to_indexes(scan_clock)
-            if not covers(t0, unflat(hidden.staged["t0"])):
+            complete = core.actors.to_indexes(self._catalog.expand(bucket, scan_clock))
+            if not covers(complete, unflat(hidden.staged["t0"])):
                 raise BadTransfer("The changes that follow a snapshot are from a state before that snapshot.")
             self.put_state(hidden, {**hidden.staged, "t0": flat(t0)})
 
@@ -142,11 +143,13 @@ class SnapshotStaging:
         """Join the delta that ends a snapshot into the hidden bucket, and mark it complete, with `state` added."""
         core, applier = self._core, self._applier
         assert hidden.staged is not None
-        t0 = unflat(hidden.staged["t0"])
         with core.lock:
+            target = self._catalog.expand(hidden.name, target, None, staged)
             applier.check_versions(hidden.name, staged, target, floor, stamp_floor)
             core.add_actors(core.actors.unknown([*target, *floor, *(a for chunk in staged for a in chunk.actors)]))
             clock, horizon = core.actors.to_indexes(target), core.actors.to_indexes(floor)
+            t0 = core.actors.to_ids(unflat(hidden.staged["t0"]))
+            t0 = core.actors.to_indexes(self._catalog.expand(hidden.name, t0))
         _check_covered(hidden, clock)
         with core.lock:
             self._reopen(hidden)

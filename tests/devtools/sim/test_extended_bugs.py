@@ -69,7 +69,7 @@ def expire_by_the_earliest_deadline(patch: Patch) -> None:
 
 
 def forget_deadlines_at_a_restart(patch: Patch) -> None:
-    patch.setattr(Bucket, "load_deadlines", lambda self: None)
+    patch.setattr(Bucket, "load_indexes", lambda self: None)
 
 
 def keep_a_summary_after_an_earlier_count(patch: Patch) -> None:
