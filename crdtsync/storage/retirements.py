@@ -93,7 +93,7 @@ class Retirements:
         core.wal.check_usable()
         with core.lock, core.errors:
             refuse_damaged(core.named[bucket])
-            self._applier.join(core.named[bucket], [], {}, {core.actors.index[marker]: 1}, 0)
+            self._applier.join(core.named[bucket], [], {}, {core.actors.index[marker]: 1}, 0, strict=True)
 
     def seal(self, bucket: str, marker: int) -> None:
         """Activate a marker and rewrite its row. A replica that has this event has the marker in its GC horizon."""

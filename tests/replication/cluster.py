@@ -140,7 +140,7 @@ class Node:
 
     def live(self) -> list[str]:
         """Return the live elements as sorted "set/element" strings."""
-        return sorted(shown(key) for key, image in self.rows() if not kernels.row_dead(image))
+        return sorted(shown(key) for key, image in self.rows() if key[0] and not kernels.row_dead(image))
 
 
 class Cluster:

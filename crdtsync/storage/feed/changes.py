@@ -103,9 +103,9 @@ class LogScan(Scan):
         """Scan each retirement's marker after the actors that it lists, because a position with it implies them."""
         ids = self._store.core.actors.ids
         markers = walk((ids[actor] for actor in self._actors), rows)
-        order = dict.fromkeys(actor for marker in markers for actor in (*rows[marker], marker))
-        rank = {actor: at for at, actor in enumerate(order)}
-        self._actors.sort(key=lambda actor: -rank.get(ids[actor], len(rank)))
+        rank = {actor: 2 * at for at, marker in reversed(list(enumerate(markers))) for actor in rows[marker]}
+        rank |= {marker: 2 * at + 1 for at, marker in enumerate(markers)}
+        self._actors.sort(key=lambda actor: -rank.get(ids[actor], 2 * len(markers)))
 
     @property
     def done(self) -> bool:
@@ -132,7 +132,7 @@ class LogScan(Scan):
         self._check(bucket.clock)
         after, until = self._position.get(actor, 0), self._end[actor]
         if self._store.core.actors.ids[actor] in bucket.retired.rows:  # a marker's events change no value
-            self._window_end = until
+            self._window_end, self.scanned = until, self.scanned + until - after
             self.advance(0)
             return
         if bucket is not self._bucket:
