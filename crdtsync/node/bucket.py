@@ -366,7 +366,9 @@ class Bucket(TypedAccessors, BulkCalls):
     def clock(self) -> dict[int, int]:
         """Return the bucket's version vector on this replica: {actor id: number of its events}."""
         self._local.check()
-        return dict(self._store.buckets.clock(self.name))
+        with self._store.lock:
+            self._local.holdings.check_read(self.name)
+            return dict(self._store.buckets.clock(self.name))
 
     def digest(self) -> str:
         """Return a hash of the contents as 32 hex digits. It does not depend on who wrote them, or in what order."""
@@ -376,7 +378,10 @@ class Bucket(TypedAccessors, BulkCalls):
 
     def token(self) -> str:
         """Return a token of this bucket's current state, for `wait_for` and `watch` on any node."""
-        return self._local.sessions.token([self.name])
+        self._local.check()
+        with self._store.lock:
+            self._local.holdings.check_read(self.name)
+            return self._local.sessions.token([self.name])
 
     def watch(
         self, prefix: str = "", *, after: str | None = None, values: bool = True, records: bool = False

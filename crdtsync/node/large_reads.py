@@ -111,8 +111,10 @@ def _read_in_slices(local: LocalReplica, name: str, prefix: bytes, complete: boo
 
 
 def _unexpired(local: LocalReplica, name: str, prefix: bytes) -> Bucket | None:
-    """Return the bucket, or None if it is missing or a deadline in the key has passed. Raises Closed, Forked."""
+    """Return the bucket, or None if it is missing or a deadline in the key has passed. Raises as `local.read`."""
     local.check()
+    if local.holdings.checked:
+        local.holdings.check_read(name)
     bucket = local.store.buckets.get(name)
     if bucket is not None and bucket.expiring and (scopes := bucket.expiring.get(name_of(prefix).decode())):
         now = local.store.core.hybrid.now_us()

@@ -17,6 +17,7 @@ from crdtsync.errors import BatchTooLarge, CrdtsyncError, MembershipMisuse, Star
 from crdtsync.handles.batches import CURRENT, Operation
 from crdtsync.kernels import Places
 from crdtsync.node.escrow import Escrow
+from crdtsync.node.holdings import Holdings
 from crdtsync.node.maintenance import Alarm
 from crdtsync.node.notifier import ChangeNotifier
 from crdtsync.node.operations import OperationRunner
@@ -47,6 +48,7 @@ class LocalReplica:
         self.batch_bytes_max = config.cluster.batch_bytes_max
         self.buckets: dict[str, OperationRunner] = {}
         self.places = Places(Place, config.cluster.key_bytes_max, PLACES_MAX)
+        self.holdings = Holdings(self)
         self.notifier = ChangeNotifier(store)
         self.sessions = Sessions(self, self.notifier)
         self.alarm = Alarm()
@@ -81,10 +83,12 @@ class LocalReplica:
     def read(self, bucket: str) -> Rows | None:
         """Return the bucket's rows, or None if it has never been written. Needs the store lock.
 
-        While expired rows are waiting to be removed, the result is a view that hides them.
+        While expired rows are waiting to be removed, the result is a view that hides them. Raises BucketNotHeld.
         """
         if self.refusal is not None:
             self.check()
+        if self.holdings.checked:
+            self.holdings.check_read(bucket)
         rows = self.store.buckets.get(bucket)
         if rows is not None and rows.expiring and rows.deadlines.earliest() <= (now := self.store.core.hybrid.now_us()):
             return cast("Rows", Unexpired(rows, now))
@@ -96,8 +100,14 @@ class LocalReplica:
         With `wait`=False, the caller must wait for the disk itself if durability is "each". The store counts its own
         errors; OperationRunner counts those of operations.
         """
+
+        def checked(txn: StoreTxn) -> T:
+            if self.holdings.checked:
+                self.holdings.check_write(bucket)
+            return run(txn)
+
         self.check_writable()
-        result = self.store.writes.transact(bucket, run, wait)
+        result = self.store.writes.transact(bucket, checked, wait)
         if self.written is not None:
             self.written()
         return result

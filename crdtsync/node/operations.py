@@ -78,7 +78,9 @@ class OperationRunner:
         return () if rows is None else rows.expiring
 
     def check_state(self) -> None:
-        """Raise if the node's membership state forbids writes. Needs the store lock."""
-        engine = self._local.engine
+        """Raise if the node's membership state or its placement forbids writes. Needs the store lock."""
+        engine, holdings = self._local.engine, self._local.holdings
         if engine is not None and engine.ctx.state != MEMBER:
             self._local.check_state(engine.ctx.state)
+        if holdings.checked:
+            holdings.check_write(self.name)

@@ -43,7 +43,7 @@ class Reaper:
 
     def run(self, bucket: Bucket) -> float:
         """Remove some of the expired data, and return the seconds until more expires."""
-        if not bucket.expiring:
+        if not bucket.expiring or not self._local.holdings.writable(bucket.name):
             return math.inf
         deadlines, me = bucket.deadlines, self._store.node
         grace = GRACE_US if len(self._store.identity.members()) > 1 else 0

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Protocol, TypeVar
 if TYPE_CHECKING:
     from crdtsync.config import Config
     from crdtsync.errors import CrdtsyncError
+    from crdtsync.node.holdings import Holdings
     from crdtsync.replication.engine import Engine
     from crdtsync.storage.store import Store
     from crdtsync.storage.txn import Txn as StoreTxn
@@ -21,6 +22,7 @@ class Replica(Protocol):
     store: Store
     config: Config
     engine: Engine | None
+    holdings: Holdings
     write_refusal: Callable[[], CrdtsyncError] | None
 
     def refused(self, error: CrdtsyncError) -> CrdtsyncError: ...

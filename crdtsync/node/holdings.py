@@ -1,0 +1,157 @@
+"""The checks that keep reads and writes to the buckets that this node holds.
+
+The engine decides the access to each bucket, and every check asks it under the store lock. The engine changes its
+answer before it takes that lock to hand a bucket over or delete it. So a write either is part of the handover or is
+refused, and a read never sees a deleted copy. A node that holds everything skips the checks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from crdtsync.errors import BucketLoading, BucketNotHeld, BucketReadOnly, CrdtsyncError
+from crdtsync.membership.placement import ABSENT, HELD, LOADING, READ_ONLY, Placement, subsumes
+from crdtsync.replication.peers import MEMBER
+
+if TYPE_CHECKING:
+    from crdtsync.node.replica import Replica
+
+NAMES_SHOWN = 5  # holders that an error message lists
+
+
+class Holdings:
+    """What this node may read and write. Thread-safe."""
+
+    def __init__(self, local: Replica) -> None:
+        self._local, self._store = local, local.store
+        self.checked = False  # False: every bucket is held, and stays so until `restrict` is called
+        self.version = 0  # changes whenever the buckets of this node may have
+        self.listeners: list[Callable[[], None]] = []  # called under the store lock when the placement has changed
+        self._had_all = True
+
+    # -- following the engine
+
+    def restrict(self) -> None:
+        """Turn the checks on. Call it before the engine may give up a bucket."""
+        with self._store.lock:
+            self.checked, self._store.core.writer.admits = True, self._admits
+
+    def refresh(self) -> None:
+        """Follow a change of the engine's state or placement. Call it on the engine's thread."""
+        engine = self._local.engine
+        with self._store.lock:  # which also invalidates the values that handles have cached
+            has_all = self._holds_all()
+            if not (has_all and self._had_all):
+                self.version += 1
+            self._had_all = has_all
+            if not has_all or (engine is not None and engine.state != MEMBER):  # a join may change the placement
+                self.restrict()
+            elif self.checked:
+                self.checked, self._store.core.writer.admits = False, None
+            for listener in list(self.listeners):
+                listener()
+
+    def _holds_all(self) -> bool:
+        return bool(getattr(self._local.engine, "holds_all", True))
+
+    # -- this node
+
+    @property
+    def all(self) -> bool:
+        """Whether this node holds every bucket."""
+        return not self.checked or self._holds_all()
+
+    def access(self, bucket: str) -> str:
+        """Return "held", "read_only", "loading", "dropping" or "absent"."""
+        engine: Any = self._local.engine
+        return HELD if self.all else str(engine.access(bucket))
+
+    def patterns(self) -> tuple[str, ...]:
+        """Return the patterns of the buckets of which this node has a complete copy; () stands for all."""
+        if self.all:
+            return ()
+        holding = self.placement().holdings.get(self._store.node)
+        return self._local.config.buckets if holding is None else holding.ready
+
+    def readable(self, bucket: str) -> bool:
+        """Return whether this node has a complete copy of a bucket."""
+        return self.access(bucket) not in (LOADING, ABSENT)
+
+    def writable(self, bucket: str) -> bool:
+        """Return whether this node takes writes to a bucket."""
+        return self.access(bucket) == HELD
+
+    def _admits(self, bucket: str, writes: bool) -> bool:
+        return self.writable(bucket) if writes else self.readable(bucket)
+
+    def check_read(self, bucket: str) -> None:
+        """Raise BucketNotHeld or BucketLoading unless the bucket is readable."""
+        if (access := self.access(bucket)) in (LOADING, ABSENT):
+            raise self.error(bucket, access)
+
+    def check_write(self, bucket: str) -> None:
+        """Raise BucketNotHeld, BucketLoading or BucketReadOnly unless the bucket is writable. Needs the store lock."""
+        if (access := self.access(bucket)) != HELD:
+            raise self.error(bucket, access)
+
+    def check_present(self, bucket: str) -> None:
+        """Raise BucketNotHeld if this node has no rows of a bucket, and will get none."""
+        if self.access(bucket) == ABSENT:
+            raise self.error(bucket, ABSENT)
+
+    def check_all(self) -> None:
+        """Raise BucketNotHeld unless this node holds every bucket, as a remote watch of all buckets needs."""
+        if self.all:
+            return
+        placement = self.placement()
+        holders = [name for name in _members(placement) if subsumes(placement.holdings[name].ready, "*")]
+        holders = [name for name in holders if name != self._store.node]
+        text = f"Node {self._store.node} does not hold every bucket. {_naming(holders, 'every bucket')}"
+        raise self._local.refused(BucketNotHeld(text, hint="Watch each bucket on its own.").about("", holders))
+
+    def error(self, bucket: str, access: str) -> CrdtsyncError:
+        """Return the counted error for a call on a bucket with this access."""
+        node = self._store.node
+        if access == READ_ONLY:
+            return self._local.refused(BucketReadOnly(f"Edge node {node} may only read bucket {bucket!r}."))
+        placement = self.placement()
+        ready = [name for name in placement.ready_holders(bucket) if name != node]
+        holders = ready + [name for name in placement.holders(bucket) if name != node and name not in ready]
+        if access == LOADING:
+            error: BucketNotHeld = BucketLoading(f"Node {node} is still copying bucket {bucket!r}.")
+            holders.append(node)
+        else:
+            state = "does not hold" if access == ABSENT else "is dropping"
+            others = "" if self._local.config.is_edge else " " + _naming(holders, "it")
+            error = BucketNotHeld(f"Node {node} {state} bucket {bucket!r}.{others}")
+        return self._local.refused(error.about(bucket, holders))
+
+    # -- the cluster
+
+    def placement(self) -> Placement:
+        """Return which members hold which buckets. An edge node knows no members."""
+        return Placement({} if self._local.config.is_edge else self._store.identity.members())
+
+    def shares(self) -> list[tuple[str, ...]]:
+        """Return groups of members, such that one member of each group together hold every bucket of the cluster.
+
+        The list is empty if every member holds everything.
+        """
+        placement = self.placement()
+        if not placement.partial:
+            return []
+        ready = {name: placement.holdings[name].ready for name in _members(placement)}
+        patterns = {pattern for each in ready.values() for pattern in each}
+        return sorted({tuple(name for name in ready if subsumes(ready[name], pattern)) for pattern in patterns})
+
+
+def _members(placement: Placement) -> list[str]:
+    return [name for name in placement.holdings if placement.members[name].state == MEMBER]
+
+
+def _naming(holders: list[str], what: str) -> str:
+    if not holders:
+        return f"No other member holds {what}."
+    more = f" and {len(holders) - NAMES_SHOWN} more" if len(holders) > NAMES_SHOWN else ""
+    return f"Members that hold {what}: {', '.join(holders[:NAMES_SHOWN])}{more}."
