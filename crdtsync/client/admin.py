@@ -29,7 +29,7 @@ BUSY_TIMEOUT = 25.0
 VOTE_TIMEOUT = 5.0  # seconds that members have to vote
 MAY_CONTINUE = "It may have received the request and may still be working on it."
 # These continue if the caller disconnects.
-MUTATING = ("Join", "Leave", "Evict", "ReplayRescue", "DropRescue", "Stop", "ChangeAccess")
+MUTATING = ("Join", "Leave", "Evict", "ChangeBuckets", "ReplayRescue", "DropRescue", "Stop", "ChangeAccess")
 M = TypeVar("M", bound=Message)
 T = TypeVar("T")
 
@@ -80,6 +80,11 @@ class AdminClient:
     def evict(self, node: str, force: bool) -> None:
         """Permanently remove a member from the cluster."""
         self._call("Evict", pb.EvictRequest(node=node, force=force), pb.EvictResponse, VOTE_TIMEOUT + BUSY_TIMEOUT)
+
+    def change_buckets(self, add: Sequence[str], drop: Sequence[str], force: bool, timeout: float) -> list[str]:
+        """Change the buckets that the node holds, and return its patterns. After WaitTimeout the change continues."""
+        request = pb.ChangeBucketsRequest(add=add, drop=drop, force=force, timeout_ms=milliseconds(timeout))
+        return list(self._call("ChangeBuckets", request, pb.ChangeBucketsResponse, timeout + BUSY_TIMEOUT).patterns)
 
     def rescue(self, contents: bool) -> list[dict[str, Any]]:
         """List the rescue files, with their objects if `contents` is set."""

@@ -70,7 +70,7 @@ def objects(bucket: RemoteBucket, key: str, path: Sequence[str], kind: str | Non
 def run_queries(bucket: RemoteBucket, queries: list[pb.Query]) -> Sequence[pb.Result]:
     """Run queries in one call and return their results. Raises the node's error."""
     request = pb.ReadRequest(bucket=bucket.name, queries=queries, packed=True)
-    (answer,) = _call(bucket, Call("Read", request.SerializeToString()))
+    (answer,) = _call(bucket, Call("Read", request.SerializeToString(), bucket=bucket.name))
     results = read(pb.ReadResponse, answer).results
     if len(results) != len(queries):
         raise BadFrame(f"The node returned {len(results)} results for {len(queries)} queries.")
@@ -103,7 +103,8 @@ def _page(bucket: RemoteBucket, prefix: str, cursor: bytes, limit: int, kind: st
         bucket=bucket.name, prefix=prefix, cursor=cursor, limit=limit, type=kind or "", packed=True
     )
     conn = connection_of(bucket)
-    _, answers, complete = conn.run(conn.caller.make(Call("Scan", request.SerializeToString(), pages=True)))
+    call = Call("Scan", request.SerializeToString(), bucket=bucket.name, pages=True)
+    _, answers, complete = conn.run(conn.caller.make(call))
     responses = [read(pb.ScanResponse, answer) for answer in answers]
     items = [item for response in responses for item in response.items]
     more = responses and (not complete or len(items) >= limit)

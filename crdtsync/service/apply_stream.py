@@ -2,8 +2,8 @@
 
 Up to `window_bytes` of requests are read ahead; they are applied and answered in order. A rejected batch gets its error
 in its response and the stream continues. After a transient rejection (an overloaded node, a full resync), all later
-batches are rejected too: the caller will resend the batch, and later ones must not overtake it. If the caller stops
-reading responses, the server stops reading requests.
+batches are rejected too: the caller will resend the batch, and later ones must not overtake it. After BucketNotHeld,
+that applies to the same bucket only. If the caller stops reading responses, the server stops reading requests.
 """
 
 from __future__ import annotations
@@ -12,7 +12,8 @@ import asyncio
 from collections import deque
 from typing import TYPE_CHECKING, Any
 
-from crdtsync.errors import TRANSIENT_ERRORS, Unavailable
+from crdtsync.errors import TRANSIENT_ERRORS, BucketNotHeld, Unavailable
+from crdtsync.handles.batches import DEFAULT_BUCKET
 from crdtsync.service.interceptor import CallerGone, Interceptor, read_next, write
 from crdtsync.transport.pb import data_pb2 as pb
 
@@ -20,6 +21,8 @@ if TYPE_CHECKING:
     from crdtsync.config import ServeConfig
     from crdtsync.service.apply import Applier
     from crdtsync.service.workers import Workers
+
+NOT_HELD_MAX = 1000  # buckets that one stream rejects individually; beyond that it rejects everything
 
 
 class ApplyStream:
@@ -34,6 +37,7 @@ class ApplyStream:
         self._queued = 0  # bytes in the queue
         self._ended = False  # no more requests will come
         self._refusal: pb.ApplyResponse | None = None  # the response to all further requests
+        self._not_held: dict[str, pb.ApplyResponse] = {}  # the same, for single buckets
         self._changed = asyncio.Event()  # the queue or `_ended` has changed
 
     async def run(self) -> None:
@@ -99,6 +103,10 @@ class ApplyStream:
         if self._refusal is not None:
             return self._refusal, False
         try:
+            if self._not_held:
+                bucket = self._calls.read(pb.ApplyRequest, data).bucket or DEFAULT_BUCKET
+                if bucket in self._not_held:
+                    return self._not_held[bucket], False
             return await self._applier.apply(data, self._context)
         except CallerGone:
             raise
@@ -107,7 +115,9 @@ class ApplyStream:
 
     def _refused(self, error: Exception) -> pb.ApplyResponse:
         response = pb.ApplyResponse(error=self._calls.record_error(error))
-        if isinstance(error, TRANSIENT_ERRORS):
+        if isinstance(error, BucketNotHeld) and len(self._not_held) < NOT_HELD_MAX:
+            self._not_held[error.bucket] = response
+        elif isinstance(error, (*TRANSIENT_ERRORS, BucketNotHeld)):
             self._refusal = response
         return response
 

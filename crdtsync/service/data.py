@@ -7,9 +7,11 @@ from typing import TYPE_CHECKING, Any
 from crdtsync.access import ANONYMOUS, READ, RESERVED_BUCKETS, VIEW_CLUSTER, Principal
 from crdtsync.errors import BadRequest, Unavailable
 from crdtsync.handles.batches import DEFAULT_BUCKET
+from crdtsync.rows.keys import check_bucket
 from crdtsync.service.apply import Applier
 from crdtsync.service.apply_stream import ApplyStream
 from crdtsync.service.consumers import Consumers, FeedOperations
+from crdtsync.service.directory import endpoints
 from crdtsync.service.gate import Gate
 from crdtsync.service.interceptor import Interceptor, write
 from crdtsync.service.places import Places
@@ -66,8 +68,12 @@ class Data:
 
     async def describe(self, data: bytes, context: Any) -> bytes:
         """Return the node's identity, state, limits and buckets."""
-        self._calls.read(pb.DescribeRequest, data)
-        node, cluster = self._node, self._node.config.cluster
+        request = self._calls.read(pb.DescribeRequest, data)
+        node, cluster, holdings = self._node, self._node.config.cluster, self._node.local.holdings
+        if request.all_buckets:
+            holdings.check_all()
+        self._check_held(request.bucket)
+        instance, shares = self._calls.instance, holdings.shares()
         return pb.DescribeResponse(
             node=node.name,
             cluster=node.local.store.identity.cluster(),
@@ -79,9 +85,17 @@ class Data:
             batch_bytes_max=cluster.batch_bytes_max,
             message_bytes_max=self._config.message_bytes_max,
             buckets=self._guard.buckets(self._gate.caller(context) or ANONYMOUS),
-            instance=node.local.store.identity.instance,
+            instance=instance,
             store=node.local.store.core.store_id,
+            partial=bool(shares) or not holdings.all,
+            members=endpoints(node, sorted({name for share in shares for name in share})),
+            shares=[pb.Share(holders=share) for share in shares],
         ).SerializeToString()
+
+    def _check_held(self, bucket: str) -> None:
+        """Raise BucketNotHeld unless this node can read the bucket. An empty name sets no condition."""
+        if bucket and not self._node.local.holdings.all:
+            self._node.local.holdings.check_read(check_bucket(bucket))
 
     # -- writing
 
@@ -159,7 +173,9 @@ class Data:
         request = await self._workers.run_by_size(len(data), self._calls.read, pb.WaitForRequest, data)
         if not request.token:
             raise BadRequest("token is not set.")
+        self._check_held(request.bucket)
         await self._tokens.wait_for(request.token, context, request.timeout_ms / 1000)
+        self._check_held(request.bucket)  # dropping it ends the wait
         return pb.WaitForResponse().SerializeToString()
 
     async def position(self, data: bytes, context: Any) -> bytes:
@@ -181,6 +197,8 @@ class Data:
             for name in sorted(set(wanted)) or self._guard.buckets(who):
                 if name in RESERVED_BUCKETS:
                     raise self._guard.denied(who, READ, name)
+                if not wanted and not self._node.local.holdings.readable(name):
+                    continue
                 bucket, clock = self._node.bucket(name), store.buckets.clock(name)
                 response.buckets.add(
                     bucket=name, digest=_digest(int(bucket.digest(), 16)), actors=clock.keys(), seqs=clock.values()

@@ -53,6 +53,7 @@ RULES: dict[str, tuple[str, ...]] = {
     "Admin.Join": (ADMINISTER_CLUSTER,),
     "Admin.Leave": (ADMINISTER_CLUSTER,),
     "Admin.Evict": (ADMINISTER_CLUSTER,),
+    "Admin.ChangeBuckets": (ADMINISTER_CLUSTER,),
     "Admin.ReplayRescue": (ADMINISTER_CLUSTER,),
     "Admin.DropRescue": (ADMINISTER_CLUSTER,),
     "Admin.Stop": (ADMINISTER_CLUSTER,),

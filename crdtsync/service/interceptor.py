@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import grpc
@@ -13,6 +13,7 @@ from google.protobuf.message import DecodeError, Message
 
 from crdtsync.errors import (
     BadRequest,
+    BucketNotHeld,
     CrdtsyncError,
     OtherInstance,
     RefusedRole,
@@ -36,6 +37,7 @@ T = TypeVar("T")
 Unary = Callable[[bytes, Any], Awaitable[bytes]]
 Stream = Callable[[Any], Awaitable[None]]
 ServerStream = Callable[[bytes, Any], Awaitable[None]]
+HOLDERS_MAX = 8  # holders in one error, which must fit in the trailers
 LANE = "crdtsync-lane"  # metadata key of a client's sticky stream, for which unary calls are a fallback
 
 
@@ -52,9 +54,15 @@ class MethodStats:
 class Interceptor:
     """Wraps and tracks the calls of one server. Its methods run on the event loop."""
 
-    def __init__(self, local: LocalReplica, config: ServeConfig, verified: bool, gate: Gate | None = None) -> None:
-        """With `verified`, TCP callers present a certificate, and its role is checked unless `gate` decides."""
-        self._gate = gate
+    def __init__(
+        self, local: LocalReplica, config: ServeConfig, verified: bool, gate: Gate | None = None,
+        endpoints: Callable[[Sequence[str]], list[Any]] = lambda names: [],
+    ) -> None:  # fmt: skip
+        """With `verified`, TCP callers present a certificate, and its role is checked unless `gate` decides.
+
+        `endpoints` looks up the addresses of the holders that an error names.
+        """
+        self._gate, self._endpoints = gate, endpoints
         self._local, self._config, self._verified = local, config, verified
         self.running = 0
         self._bytes = 0  # total size of the unary requests in progress
@@ -182,11 +190,20 @@ class Interceptor:
         self._detached.add(task)
         task.add_done_callback(ended)
 
+    @property
+    def instance(self) -> int:
+        """The number that pins a request to this incarnation and its current buckets.
+
+        A node that drops a bucket and copies it again may lack writes that it had. The new number makes clients wait
+        for their sessions again.
+        """
+        return (self._local.store.identity.instance + self._local.holdings.version) % 2**64
+
     def read(self, kind: type[M], data: bytes) -> M:
         """Parse a Data request. Raises BadRequest, or OtherInstance if it names another incarnation."""
         message = read(kind, data)
         meant: int = message.instance  # type: ignore[attr-defined]  # every Data request has it
-        if meant and meant != self._local.store.identity.instance:
+        if meant and meant != self.instance:
             raise OtherInstance(f"The call was meant for another node or an earlier run of {self._local.store.node}.")
         return message
 
@@ -240,7 +257,10 @@ class Interceptor:
         else:
             self._local.store.counters["internal_error"] += 1
             log.error("a bug in crdtsync: a call raised an unexpected exception", exc_info=error)
-        return make_error(error, token or getattr(error, "token", ""))
+        message = make_error(error, token or getattr(error, "token", ""))
+        if isinstance(error, BucketNotHeld):
+            message.holders.extend(self._endpoints(error.holders[:HOLDERS_MAX]))
+        return message
 
     def status(self) -> dict[str, Any]:
         """Return the counters of every method that has been called."""

@@ -9,6 +9,7 @@ import os
 import threading
 import weakref
 from collections.abc import Callable, Coroutine
+from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Unpack
 
@@ -21,6 +22,7 @@ from crdtsync.replication import peers as states
 from crdtsync.security.credentials import ServerCredentials
 from crdtsync.service.admin import Admin
 from crdtsync.service.data import Data
+from crdtsync.service.directory import endpoints, publish
 from crdtsync.service.gate import Gate
 from crdtsync.service.health import Health, offer_reflection
 from crdtsync.service.interceptor import Interceptor
@@ -68,7 +70,7 @@ class Server:
         self.address = self.admin_address = ""
         self._workers = Workers(node.local, config.workers, config.inline_bytes)
         self._gate = Gate(node)
-        self._calls = Interceptor(node.local, config, verified=node.tls is not None, gate=self._gate)
+        self._calls = Interceptor(node.local, config, node.tls is not None, self._gate, partial(endpoints, node))
         self._data = Data(node, config, self._calls, self._workers)
         self._listeners: list[Listener] = []
         self._servers: list[Any] = []
@@ -89,6 +91,8 @@ class Server:
                 self._await(self._open(), LOOP_TIMEOUT)
                 self._node.attach(self)
                 self.state_changed(self._node.state)  # it may have changed since the ports were opened
+                self._node.local.holdings.listeners.append(self._placement_changed)
+                publish(self._node, self.address)
             except BaseException:
                 self._state = "stopped"
                 self._await(self._shut_down(0.0), LOOP_TIMEOUT)
@@ -140,6 +144,13 @@ class Server:
         """Schedule an update of the health status. It uses the node's state at that time, not `state`."""
         self._loop.call_soon_threadsafe(lambda: self._loop.create_task(self._update_health()))
 
+    def _placement_changed(self) -> None:
+        self._loop.call_soon_threadsafe(lambda: self._loop.create_task(self._advertise()))
+
+    async def _advertise(self) -> None:
+        if not self._calls.stopping:
+            await self._workers.run(publish, self._node, self.address)
+
     async def _update_health(self) -> None:
         for health in self._health:
             await health.set(not self._calls.stopping and self._node.state == states.MEMBER)
@@ -164,6 +175,7 @@ class Server:
                 return
             _running.discard(self)
             self._node.detach(self)
+            self._node.local.holdings.listeners.remove(self._placement_changed)
             seconds = self.config.stop_grace if grace is None else grace
             self._await(self._shut_down(seconds), seconds + LOOP_TIMEOUT)
             self._gate.guard.audit.flush(counts=True)

@@ -19,6 +19,7 @@ from crdtsync.handles import Change
 from crdtsync.handles.batches import DEFAULT_BUCKET
 from crdtsync.node.aio import WakeEvent
 from crdtsync.node.watcher import Watcher
+from crdtsync.rows.keys import check_bucket
 from crdtsync.rows.packed import Row
 from crdtsync.service.encode import PACKED, PLAIN, RowEncoder
 from crdtsync.service.gate import RECHECK_INTERVAL, Gate
@@ -83,6 +84,7 @@ class Watches:
         wake = WakeEvent(asyncio.get_running_loop())
         watcher.wake = wake.set
         self._calls.on_stop.add(wake.set)
+        self._node.local.holdings.listeners.append(wake.set)
         try:
             await sender.send(context, await self._heartbeat(watcher))
             due = time.monotonic() + sender.heartbeat
@@ -107,14 +109,18 @@ class Watches:
             raise sender.slow(stalled) from None
         finally:
             self._calls.on_stop.discard(wake.set)
+            self._node.local.holdings.listeners.remove(wake.set)
             watcher.close()
 
     def _visible(self, request: pb.WatchRequest, context: Any) -> Visible:
-        """Return the filter for the caller's changes. Raises Denied once the caller may read none."""
+        """Return the filter for the caller's changes. Raises Denied once it may read none, or BucketNotHeld."""
+        holdings = self._node.local.holdings
         if not request.all_buckets:
             scope = self._gate.readable(context, request.bucket or DEFAULT_BUCKET, request.prefix)
+            holdings.check_read(check_bucket(request.bucket or DEFAULT_BUCKET))
             return None if scope is EVERYTHING else lambda change: scope.allows(change.key)
         self._gate.admit("Data.Watch", context)
+        holdings.check_all()
         guard, who = self._gate.guard, self._gate.caller(context)
         if who is None:
             return None

@@ -36,6 +36,8 @@ STATUS: dict[type[Exception], int] = {
     e.StartingOver: 503,
     e.Unavailable: 503,
     e.Unreachable: 503,
+    e.BucketNotHeld: 421,
+    e.BucketLoading: 503,
     e.WaitTimeout: 504,
     e.DiskFull: 507,
 }
@@ -57,13 +59,17 @@ def bad_request(message: str, hint: str = "/api/v1/openapi.json describes the re
     return e.BadRequest(message, hint=hint)
 
 
-class Error(Struct):
-    """`name` is a class of crdtsync.errors, `hint` says what to do, and `changed` what had taken effect."""
+class Error(Struct, omit_defaults=True):
+    """`name` is a class of crdtsync.errors, `hint` says what to do, and `changed` what had taken effect.
+
+    With BucketNotHeld and BucketLoading, `holders` names the members that hold the bucket.
+    """
 
     name: str
     message: str
     hint: str
     changed: str
+    holders: tuple[str, ...] | None = None
 
 
 class Failure(Struct):
@@ -81,7 +87,8 @@ def describe(error: BaseException) -> tuple[int, Failure]:
     else:
         status = next((STATUS[kind] for kind in type(error).__mro__ if kind in STATUS), 500)
         name = type(error).__name__
-    return status, Failure(Error(name, _printable(error.message), _printable(error.hint), error.changed))
+    holders = error.holders if isinstance(error, e.BucketNotHeld) else None
+    return status, Failure(Error(name, _printable(error.message), _printable(error.hint), error.changed, holders))
 
 
 def _printable(text: str) -> str:

@@ -21,7 +21,7 @@ from crdtsync.client.aio.consumer import AsyncConsumer
 from crdtsync.client.aio.handles import AsyncObjects
 from crdtsync.client.aio.watcher import AsyncWatcher
 from crdtsync.client.aio.write_stream import AsyncWriteStream
-from crdtsync.client.core import feed, rpcs
+from crdtsync.client.core import feed, rpcs, spanning
 from crdtsync.client.core.nodes import Nodes
 from crdtsync.client.core.retry import Caller
 from crdtsync.config import ConnectConfig, make_connect_config
@@ -99,7 +99,7 @@ class AsyncClient(AsyncObjects, AsyncBulkCalls):
 
     async def buckets(self) -> list[str]:
         """Return the sorted names of the buckets that have been written to."""
-        return await self._conn.run(rpcs.buckets(self._caller))
+        return await self._conn.run(spanning.buckets(self._caller))
 
     def _at(self, name: str, code: bytes) -> tuple[AsyncBucket, Place]:
         return self._default._at(name, code)
@@ -140,11 +140,11 @@ class AsyncClient(AsyncObjects, AsyncBulkCalls):
 
     async def sync(self) -> None:
         """As Client.sync."""
-        await self._conn.run(rpcs.position(self._caller, sync=True))
+        await self._conn.run(spanning.sync(self._caller))
 
     async def token(self) -> str:
         """As Client.token."""
-        return (await self._conn.run(rpcs.position(self._caller))).token
+        return await self._conn.run(spanning.token(self._caller))
 
     async def wait_for(self, token: str, timeout: float | None = None) -> None:
         """As Client.wait_for."""
@@ -179,7 +179,8 @@ class AsyncClient(AsyncObjects, AsyncBulkCalls):
 
     async def consumers(self, *, bucket: str | None = None) -> list[ConsumerInfo]:
         """As Client.consumers."""
-        return await self._conn.run(feed.consumers(self._caller, None if bucket is None else self.bucket(bucket).name))
+        name = None if bucket is None else self.bucket(bucket).name
+        return await self._conn.run(spanning.consumers(self._caller, name))
 
     async def delete_consumer(self, name: str, *, bucket: str = DEFAULT_BUCKET) -> None:
         """As Client.delete_consumer."""

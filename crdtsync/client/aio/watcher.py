@@ -8,7 +8,6 @@ from contextvars import Context
 
 from crdtsync.client.aio.connection import AsyncConnection
 from crdtsync.client.core.failures import CallFailed
-from crdtsync.client.core.retry import Call
 from crdtsync.client.core.watch import WatchState
 from crdtsync.errors import CrdtsyncError
 from crdtsync.handles import Change
@@ -76,7 +75,7 @@ class AsyncWatcher:
         """Read one stream until it ends. Return the seconds to wait before reconnecting."""
         caller = self._conn.caller
         try:
-            instance, _, _ = await self._conn.run(caller.make(Call("Describe", b"")))
+            instance, _, _ = await self._conn.run(caller.make(self._state.locate))
         except CrdtsyncError as error:
             return self._state.delay_after_error(error)
         stream = await self._conn.open(instance.node, "Watch", "unary_stream", self._state.request(instance))

@@ -12,7 +12,6 @@ from crdtsync.client.aio.driver import Stream
 from crdtsync.client.core.batching import RefusedBatch, WriteStreamState
 from crdtsync.client.core.failures import CallFailed
 from crdtsync.client.core.nodes import Instance
-from crdtsync.client.core.retry import Call
 from crdtsync.errors import BatchMisuse
 from crdtsync.handles.batches import Operation
 
@@ -79,7 +78,7 @@ class AsyncWriteStream(AsyncBucket):
         """Open a stream to the current node and send the pending batches."""
         conn = self._conn
         await conn.run(self._state.resume())
-        instance, _, _ = await conn.run(conn.caller.make(Call("Describe", b"")))
+        instance, _, _ = await conn.run(conn.caller.make(self._state.locate))
         self._bidi = AsyncBidiStream(instance, await conn.open(instance.node, "ApplyStream", "stream_stream", None))
         for batch in self._state.waiting:
             self._bidi.send(batch.request)

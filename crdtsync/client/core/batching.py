@@ -9,9 +9,10 @@ from crdtsync.client.core import encode
 from crdtsync.client.core.effects import Steps
 from crdtsync.client.core.failures import CallFailed, refused
 from crdtsync.client.core.nodes import Instance
-from crdtsync.client.core.retry import Call, Caller
+from crdtsync.client.core.retry import Call, Caller, locate
 from crdtsync.errors import (
     TRANSIENT_ERRORS,
+    BucketNotHeld,
     CrdtsyncError,
     DeadlineExceeded,
     Denied,
@@ -25,7 +26,7 @@ from crdtsync.transport.pb import data_pb2 as pb
 
 REFUSED_KEPT = 1000  # rejected batches that a stream remembers
 # Errors of the node rather than of the batch. The batch is kept, and the next flush retries it.
-NODE_ERRORS = (*TRANSIENT_ERRORS, Denied, DeadlineExceeded, OutcomeUnknown, Unreachable)
+NODE_ERRORS = (*TRANSIENT_ERRORS, BucketNotHeld, Denied, DeadlineExceeded, OutcomeUnknown, Unreachable)
 
 
 class Batch(NamedTuple):
@@ -50,6 +51,8 @@ class WriteStreamState:
     def __init__(self, caller: Caller, bucket: str) -> None:
         config = caller.config
         self._caller, self._bucket = caller, bucket
+        self.locate = locate(bucket)  # finds the node for a new stream
+        caller.written.add(bucket)
         self._limit_operations = config.stream_operations
         self._limit_bytes = min(config.stream_bytes, caller.described.batch_bytes_max // 2)
         self.window = config.stream_window
@@ -92,7 +95,7 @@ class WriteStreamState:
         response = self._caller.read(pb.ApplyResponse, answer)
         if response.HasField("error"):
             failure = refused(response.error)
-            if not failure.final:
+            if not failure.final or isinstance(failure.error, BucketNotHeld):
                 raise failure
             assert failure.error is not None  # `refused` always sets it
             self._refuse(failure.error)
@@ -147,7 +150,7 @@ class WriteStreamState:
             except BaseException:  # Ctrl-C, possibly after the node applied it: pin the batch to that node
                 unsettled = self._caller.unsettled
                 if self.waiting and self.waiting[0] is batch and batch.request_id not in unsettled:
-                    unsettled.note(batch.request_id, self._caller.nodes.current.instance)
+                    unsettled.note(batch.request_id, self._caller.routes.node_for(self._bucket).instance)
                 raise
 
     def _send_alone(self, batch: Batch) -> Steps[None]:

@@ -32,7 +32,7 @@ class ChannelFactory:
         """Raises CertificateError."""
         self._config = config
         self._files = TlsFiles.of(config)
-        self._created: dict[Node, float] = {}  # when each node's channel was created
+        self._created: dict[Node, tuple[float, str]] = {}  # when each node's channel was created, and for which target
         self.metadata = (("authorization", f"Bearer {config.token}"),) if config.token else ()  # of every call
         self._name = server_name(config.tls_node) if config.tls_node else ANY_NODE
 
@@ -41,21 +41,24 @@ class ChannelFactory:
         return self._files is not None and self._files.reload()
 
     def must_resolve(self, node: Node, channel: Any) -> bool:
-        """Return whether to replace a channel that cannot connect, so that its host name is looked up again.
+        """Return whether to replace a channel that cannot connect: its node has moved, or needs a new DNS lookup.
 
         After a failed lookup, as while a pod restarts, gRPC backs off for up to two minutes, and no option shortens
         that. Such a channel fails every call at once, so closing it interrupts none.
         """
-        if not node.resolved or channel is None or time.monotonic() - self._created[node] < RESOLVE_INTERVAL:
+        if channel is None:
             return False
-        return _state(channel) == TRANSIENT_FAILURE
+        created, target = self._created[node]
+        if target != node.target:
+            return True
+        return node.resolved and time.monotonic() - created >= RESOLVE_INTERVAL and _state(channel) == TRANSIENT_FAILURE
 
     def channel(self, grpc: Any, node: Node) -> Any:
         """Create a channel with `grpc`, which is that module or grpc.aio. Unix sockets never use TLS."""
-        self._created[node] = time.monotonic()
+        self._created[node] = time.monotonic(), node.target
         if self._files is None or node.address.startswith(UNIX):
             return grpc.insecure_channel(node.target, options(self._config))
-        chosen = [*options(self._config), *name_options(self._name)]
+        chosen = [*options(self._config), *name_options(self._name_of(node))]
         return grpc.secure_channel(node.target, channel_credentials(self._files), chosen)
 
     def method(self, channel: Any, kind: str, name: str) -> Callable[..., Any]:
@@ -67,7 +70,11 @@ class ChannelFactory:
         """Probe why a node is unreachable. Takes at most two seconds."""
         if node.address.startswith(UNIX):
             return None
-        return diagnose(node.address, self._files.material if self._files is not None else None, self._name)
+        return diagnose(node.address, self._files.material if self._files is not None else None, self._name_of(node))
+
+    def _name_of(self, node: Node) -> str:
+        """Return the DNS name that the node's certificate must have."""
+        return server_name(node.expected) if node.expected else self._name
 
 
 def connected(channel: Any) -> bool:

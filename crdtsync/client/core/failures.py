@@ -8,6 +8,7 @@ established, so nothing was sent. In every other case the outcome is unknown.
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Sequence
 from typing import Any
 
 from google.protobuf.message import DecodeError
@@ -47,6 +48,7 @@ class CallFailed(Exception):
         self.text, self.error, self.final, self.maybe_applied = text, error, final, maybe_applied
         self.timed_out = False  # the attempt timed out
         self.cut_off = False  # the other side was reached but cancelled the call without an error
+        self.holders: Sequence[pb.Endpoint] = ()  # with BucketNotHeld: the members to try instead
 
 
 def failed(error: Any) -> CallFailed:
@@ -74,12 +76,14 @@ def refused(message: pb.Error, text: str = "") -> CallFailed:
     error = rebuild_error(message)
     # A node that is closed while waiting for the disk raises Closed after it has applied the write.
     maybe_applied = isinstance(error, Closed | NotDurable)
-    return CallFailed(
+    failure = CallFailed(
         text or str(error),
         error,
         final=not isinstance(error, (*TRANSIENT_ERRORS, NotDurable)),
         maybe_applied=maybe_applied,
     )
+    failure.holders = message.holders
+    return failure
 
 
 def _of_grpc(code: str, details: str, text: str) -> CallFailed:
@@ -112,6 +116,8 @@ def rebuild_error(message: pb.Error) -> Exception:
     error = kind(message.message, hint=message.hint, changed=message.changed)
     if isinstance(error, errors.Insufficient) and len(message.argument.tuple.values) == 4:
         error.about(*plain(message.argument))
+    if isinstance(error, errors.BucketNotHeld):
+        error.about(message.bucket, (holder.node for holder in message.holders))
     return error
 
 

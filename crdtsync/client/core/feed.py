@@ -81,7 +81,8 @@ class RemoteFeed:
         if position is not None:
             request.cursor, request.delivered, request.reader = position.encode(), self._delivered, self._reader
             request.wait_ms = milliseconds(wait) if wait > 0 else 0
-        instance, [answer], _ = yield from caller.make(Call("Consume", request.SerializeToString()))
+        call = Call("Consume", request.SerializeToString(), bucket=options.bucket)
+        instance, [answer], _ = yield from caller.make(call)
         response = caller.read(pb.ConsumeResponse, answer)
         try:
             after = cursor.cursor_of(values.decode(response.cursor))
@@ -107,10 +108,11 @@ class RemoteFeed:
         return sum(info.lag for info in (yield from consumers(self._caller, *self.options[:2])))
 
 
-def consumers(caller: Caller, bucket: str | None, name: str = "") -> Steps[list[ConsumerInfo]]:
+def consumers(caller: Caller, bucket: str | None, name: str = "", route: str = "") -> Steps[list[ConsumerInfo]]:
     """List the consumers of a bucket (None: of all buckets), or only the one called `name`."""
     request = pb.ConsumersRequest(bucket=bucket or "", name=name)
-    _, [answer], _ = yield from caller.make(Call("Consumers", request.SerializeToString()))
+    call = Call("Consumers", request.SerializeToString(), bucket=bucket or "", route=route)
+    _, [answer], _ = yield from caller.make(call)
     found = caller.read(pb.ConsumersResponse, answer).consumers
     return [ConsumerInfo(*(getattr(each, field) for field in ConsumerInfo._fields)) for each in found]
 

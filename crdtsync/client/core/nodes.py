@@ -26,11 +26,13 @@ class Instance:
     Per-incarnation state belongs here, so that a thread that still uses the previous incarnation cannot mix them up.
     """
 
-    def __init__(self, node: Node, name: str = "", number: int = 0, store: int = 0) -> None:
+    def __init__(self, node: Node, name: str = "", number: int = 0, store: int = 0, partial: bool = False) -> None:
         self.node, self.name = node, name
         self.store = store  # id of its data directory, which remembers request ids across restarts
         self.stamp = instance_field(number)  # appended to every request to it
         self.session_version = 0  # the version of the client's session that it is known to have
+        self.partial = partial  # it or its cluster's members hold only some buckets, so it catches up bucket by bucket
+        self.bucket_versions: dict[str, int] = {}  # if `partial`: `session_version` for each bucket, and "" for all
 
     def same_store(self, sent: Instance) -> bool:
         """Return whether it has the same store as `sent`, and so knows the request ids that were sent there."""
@@ -40,14 +42,20 @@ class Instance:
 class Node:
     """One address, and the node that was last seen there."""
 
-    def __init__(self, address: str, config: ConnectConfig) -> None:
-        self.address = address
-        self.target = target_of(address, config)
-        self.resolved = _has_host_name(address)  # the address can come to stand for other IP addresses
+    def __init__(self, address: str, config: ConnectConfig, expected: str = "") -> None:
+        """`expected` is the name that the node must have, if the address was advertised rather than given."""
+        self.expected = expected
+        self.move(address, config)
         self.instance = Instance(self)  # from the last Describe
         self.identified = False  # Describe has succeeded, and the connection has not failed since
         self.connected: Callable[[], bool] = lambda: True  # whether that connection is still up, as far as is known
         self.trouble = ""  # the last failure
+
+    def move(self, address: str, config: ConnectConfig) -> None:
+        """Set the address. Raises ConfigError or InsecureAddress."""
+        self.target = target_of(address, config)
+        self.address = address
+        self.resolved = _has_host_name(address)  # the address can come to stand for other IP addresses
 
     @property
     def name(self) -> str:

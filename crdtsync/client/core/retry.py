@@ -4,6 +4,8 @@ Before the first call on a connection, the client identifies the node (Describe)
 the session (WaitFor). Both are reads, so a write that fails at this stage was never sent and may go to the next node. A
 write that was sent but not acknowledged may only be resent to the same node, which deduplicates it by request id. If
 that node stays down, the call raises OutcomeUnknown.
+
+Where members hold different buckets, a call fails over along its route instead of the list of addresses; see routes.py.
 """
 
 from __future__ import annotations
@@ -21,11 +23,14 @@ from crdtsync.client.core.decode import M, read
 from crdtsync.client.core.effects import Diagnose, Sleep, Steps, StreamingCall, UnaryCall
 from crdtsync.client.core.failures import CallFailed, Counters
 from crdtsync.client.core.nodes import Instance, Node, Nodes
+from crdtsync.client.core.routes import EVERY_BUCKET, Routes, names_in
 from crdtsync.client.core.session import Session
 from crdtsync.clocks.tokens import open_token
 from crdtsync.config import ConnectConfig, milliseconds
 from crdtsync.errors import (
     BadFrame,
+    BucketLoading,
+    BucketNotHeld,
     Closed,
     ClusterMismatch,
     CrdtsyncError,
@@ -55,11 +60,18 @@ class Call(NamedTuple):
     method: str
     request: bytes
     writes: bool = False
-    bucket: str = ""  # of a write
+    bucket: str = ""  # that the call reads or writes; it goes to a holder
     request_id: str = ""  # of a write
     anywhere: bool = False  # a write that is safe to apply at several nodes
     pages: bool = False  # the response is a stream
     patient: bool = False  # one attempt may use the call's entire timeout
+    route: str = ""  # of a call without a bucket; see routes.py
+
+
+def locate(bucket: str | None) -> Call:
+    """Return a call that finds the node for a stream on a bucket, or for None on all buckets."""
+    request = pb.DescribeRequest(bucket=bucket or "", all_buckets=bucket is None).SerializeToString()
+    return Call("Describe", request, bucket=bucket or "", route=EVERY_BUCKET if bucket is None else "")
 
 
 class Reply(NamedTuple):
@@ -76,6 +88,8 @@ class Caller:
     def __init__(self, nodes: Nodes, config: ConnectConfig, rng: random.Random) -> None:
         self.nodes, self.config, self._rng = nodes, config, rng
         self.session, self.counters = Session(config.session), Counters()
+        self.routes = Routes(nodes, config, rng)
+        self.written: set[str] = set()  # the buckets that this client has written to
         self.now = time.monotonic
         self.described: pb.DescribeResponse = pb.DescribeResponse()
         self.cluster = 0
@@ -104,7 +118,7 @@ class Caller:
             "address": self.nodes.current.address,
             "nodes": [
                 {"address": node.address, "node": node.name, "connected": node.identified, "trouble": node.trouble}
-                for node in self.nodes.all
+                for node in (*self.nodes.all, *self.routes.members.copy().values())
             ],
             "unsettled": len(self.unsettled),
             "counters": self.counters.plain(),
@@ -140,7 +154,7 @@ class Caller:
             raise self.counters.refused(self._outcome_unknown(attempts, "the deadline() has expired")) from error
         try:
             while True:
-                node = attempts.sent.node if attempts.sent is not None else self.nodes.current
+                node = attempts.sent.node if attempts.sent is not None else self.routes.node_for(attempts.route)
                 try:
                     answered = yield from self._attempt(attempts, node)
                 except CallFailed as failure:
@@ -186,10 +200,13 @@ class Caller:
             instance = node.instance
             if not node.known or attempts.sent is not None:  # a resend must check again who the node is
                 instance = yield from self._identify(node, attempts)
-            if attempts.sent is None and not self.session.held_by(
-                instance
-            ):  # a resend has already waited for the session
-                yield from self._catch_up(instance, min(attempts.left(self.now()), self.config.attempt_timeout))
+            if call.route and instance.name not in (names := names_in(call.route) or [instance.name]):
+                node.identified = False  # the next Describe may bring the addresses that are missing
+                raise CallFailed(f"It is {instance.name}.", BucketNotHeld("Wrong member.").about("", names))
+            # A resend has already waited for the session.
+            if attempts.sent is None and not self.session.held_by(instance, call.bucket):
+                left = min(attempts.left(self.now()), self.config.attempt_timeout)
+                yield from self._catch_up(instance, call.bucket, left)
         except CallFailed as failure:
             failure.maybe_applied = False
             raise
@@ -222,25 +239,30 @@ class Caller:
         if described.cluster and self.cluster and described.cluster != self.cluster:
             text = f"{described.node} at {node.address} belongs to another cluster than the nodes used so far."
             raise CallFailed(text, ClusterMismatch(text, hint="List only nodes of one cluster."))
+        if node.expected and (described.node, described.cluster) != (node.expected, self.cluster):
+            raise CallFailed(f"The node at that address is {described.node}, not the member {node.expected}.")
         self.cluster = described.cluster or self.cluster
         self.described = described
-        node.instance, node.identified = Instance(node, described.node, described.instance, described.store), True
+        instance = Instance(node, described.node, described.instance, described.store, described.partial)
+        node.instance, node.identified = instance, True
+        if described.partial:
+            self.routes.add_members(described.members)
         self.counters.count("connects")
         return node.instance
 
-    def _catch_up(self, instance: Instance, left: float) -> Steps[None]:
-        """Wait until the node has everything in the session."""
+    def _catch_up(self, instance: Instance, bucket: str, left: float) -> Steps[None]:
+        """Wait until the node has what a call on `bucket` needs of the session."""
         if self.session.lost:
             text = "The session's token is lost: it covers writes made before their node had its first peer."
             raise CallFailed(text, TokenLost(text, hint="Call forget() to start a new session."), final=True)
-        token, version = self.session.token()
+        token, version = self.session.token_for(instance, bucket)
         if token:
-            wait = pb.WaitForRequest(token=token, timeout_ms=milliseconds(left - WAIT_MARGIN))
+            wait = pb.WaitForRequest(token=token, timeout_ms=milliseconds(left - WAIT_MARGIN), bucket=bucket)
             try:
                 yield UnaryCall(instance.node, "WaitFor", wait.SerializeToString() + instance.stamp, left)
             except CallFailed as failure:
                 raise self._catch_up_failure(instance.node, failure) from None
-        instance.session_version = version
+        self.session.caught_up(instance, bucket, version)
 
     def _catch_up_failure(self, node: Node, failure: CallFailed) -> CallFailed:
         """Explain a failed wait for the session. It is not final, since another node may succeed."""
@@ -258,11 +280,17 @@ class Caller:
         """Prepare the next attempt, or raise."""
         self.lost(node, failure)
         attempts.errors[node] = failure.error
-        self._settle(attempts, failure)
-        if self.closed:
-            yield from self._give_up(attempts, node, failure)
         if isinstance(failure.error, MembershipMisuse):
             attempts.non_members.add(node)
+        if isinstance(failure.error, BucketNotHeld) and attempts.route:
+            self._redirected(attempts, failure)
+        else:
+            self._settle(attempts, failure)
+        if self.closed:
+            yield from self._give_up(attempts, node, failure)
+        if self.routes.active and attempts.route and attempts.sent is None:
+            yield from self._reroute(attempts, node, failure)
+            return
         moved = isinstance(failure.error, OtherInstance)  # the address is reachable
         nowhere = attempts.sent is None and len(attempts.non_members) == len(self.nodes.all)
         stays = nowhere or attempts.sent is not None or (moved and attempts.count == 0)
@@ -279,6 +307,63 @@ class Caller:
                 self.now() >= attempts.deadline
             ):  # an attempt without time would turn a rejection into an unknown outcome
                 yield from self._give_up(attempts, node, failure)
+
+    def _redirected(self, attempts: Attempts, failure: CallFailed) -> None:
+        """Record the holders that a node has named."""
+        self.counters.count("redirects")
+        if names_in(attempts.route) is None:
+            self.routes.set_holders(attempts.route, failure.holders)
+        attempts.informed = True
+        # A node looks up the request id before it checks the bucket, so it has not applied the write. But one that is
+        # loading the bucket could still apply an earlier attempt.
+        if attempts.sent is not None and not isinstance(failure.error, BucketLoading):
+            attempts.sent = None
+            self.unsettled.settle(attempts.call.request_id)
+
+    def _reroute(self, attempts: Attempts, node: Node, failure: CallFailed) -> Steps[None]:
+        """Move the call's route to the next node, after a backoff if all have been tried; or raise."""
+        routes, route = self.routes, attempts.route
+        attempts.count += 1
+        if not isinstance(failure.error, OtherInstance) or attempts.count > 1:  # else the same node, identified again
+            attempts.tried.add(node)
+            if routes.advance(route, attempts.tried, ask_around=not attempts.informed):
+                self.counters.count("failovers")
+            else:
+                holders = routes.holders(route)
+                hopeless = attempts.informed and all(map(routes.barred, holders or ()))
+                if hopeless or attempts.non_members >= attempts.tried:
+                    yield from self._give_up_routing(attempts, node, failure)
+                attempts.rounds, attempts.tried, attempts.informed = attempts.rounds + 1, set(), False
+                yield Sleep(min(self.backoff(attempts.rounds), attempts.left(self.now())))
+        if attempts.count >= self.config.attempts or self.now() >= attempts.deadline:
+            yield from self._give_up_routing(attempts, node, failure)
+        self.counters.count("retries")
+
+    def _give_up_routing(self, attempts: Attempts, node: Node, failure: CallFailed) -> Steps[None]:
+        """Raise a holder's own error if there is one, and otherwise say why no holder could be used."""
+        self.check()
+        holders, bucket = self.routes.holders(attempts.route), attempts.call.bucket
+        errors = {at: error for at, error in attempts.errors.items() if error is not None}
+        if not holders:
+            redirect = next((error for error in errors.values() if isinstance(error, BucketNotHeld)), None)
+            if redirect is not None:
+                raise self.counters.of(redirect)
+            yield from self._give_up(attempts, node, failure)
+            return
+        for at, error in errors.items():
+            if at.name in holders and type(error) is not BucketNotHeld:
+                raise self.counters.of(error)
+        what = f"bucket {bucket!r}" if bucket else "every bucket" if attempts.route == EVERY_BUCKET else "some buckets"
+        text = f"No member that holds {what} can be reached: {'; '.join(map(self.routes.trouble, holders))}."
+        if all(map(self.routes.barred, holders)):
+            raise BucketNotHeld(text, hint="Give the client the address of a holder.").about(bucket, holders)
+        raise Unreachable(text, hint="Check that a holder is running, and that it has serve= on a TCP address.")
+
+    def leave_node(self, call: Call, node: Node) -> None:
+        """Fail over from a node that rejected the stream for which `call` found it."""
+        route = call.bucket or call.route
+        if self.routes.advance(route, {node}, False) if self.routes.active else self.nodes.fail_over(node):
+            self.counters.count("failovers")
 
     def backoff(self, rounds: int) -> float:
         """Return the seconds to wait after `rounds` failed rounds: exponential backoff with full jitter."""
@@ -340,9 +425,9 @@ class Caller:
 
     # -- the session
 
-    def note(self, token: str, instance: Instance) -> Steps[None]:
-        """Merge the token of a response into the session."""
-        self.session.note(token, instance)
+    def note(self, token: str, instance: Instance, reached: bool = True) -> Steps[None]:
+        """Merge a token into the session. `reached`: the node has everything that the token covers."""
+        self.session.note(token, instance if reached else None)
         buckets = self.session.renewal()
         if buckets:  # the store has joined a cluster, so its older tokens mean nothing to other nodes
             request = pb.PositionRequest(buckets=buckets).SerializeToString()
@@ -387,7 +472,11 @@ class Attempts:
 
     def __init__(self, call: Call, deadline: float) -> None:
         self.call, self.deadline = call, deadline
+        self.route = call.bucket or call.route
         self.count = 0
+        self.tried: set[Node] = set()  # along the route, in this round
+        self.rounds = 0
+        self.informed = False  # a node has named the holders in this round
         self.instance: Instance | None = None  # the target of the last attempt
         self.sent: Instance | None = None  # the node that may have applied the write; no other may be tried
         self.errors: dict[Node, Exception | None] = {}  # the last error of each node; None: no response

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from crdtsync.client.core import encode
 from crdtsync.client.core.decode import item_of, plain, value_of
 from crdtsync.client.core.effects import Steps
 from crdtsync.client.core.retry import Call, Caller
+from crdtsync.client.core.routes import ANY_MEMBER
 from crdtsync.config import milliseconds
 from crdtsync.errors import BadFrame, BatchTooLarge, CrdtsyncError, Denied, InvalidToken, ValueTooLarge, WaitTimeout
 from crdtsync.handles import Item
@@ -59,6 +60,7 @@ def write(
                 f"A batch takes {size:,} bytes; one message may have {limit:,}.", len(operations) * limit / size
             )
         )
+    caller.written.add(bucket)
     try:
         instance, [answer], _ = yield from caller.make(Call("Apply", request, True, bucket, chosen, anywhere))
     except GeneratorExit:
@@ -88,7 +90,7 @@ def query(caller: Caller, bucket: str, wanted: pb.Query) -> Steps[pb.Result]:
 def queries(caller: Caller, bucket: str, wanted: list[pb.Query]) -> Steps[list[pb.Result]]:
     """Run several queries in one call and return their results in order."""
     remember = caller.session.mode == "reads"
-    instance, [answer], _ = yield from caller.make(Call("Read", encode.read(bucket, wanted, remember)))
+    instance, [answer], _ = yield from caller.make(Call("Read", encode.read(bucket, wanted, remember), bucket=bucket))
     response = caller.read(pb.ReadResponse, answer)
     if len(response.results) != len(wanted):
         raise caller.counters.refused(
@@ -196,7 +198,7 @@ def page(caller: Caller, bucket: str, prefix: str, cursor: bytes, keys_only: boo
     request = pb.ScanRequest(
         bucket=bucket, prefix=prefix, cursor=cursor, limit=limit, keys_only=keys_only, packed=True
     ).SerializeToString()
-    _, answers, complete = yield from caller.make(Call("Scan", request, pages=True))
+    _, answers, complete = yield from caller.make(Call("Scan", request, bucket=bucket, pages=True))
     responses = [caller.read(pb.ScanResponse, answer) for answer in answers]
     received = [item for response in responses for item in response.items]
     decode: Callable[[pb.Item], str | Item] = _key_of if keys_only else item_of
@@ -219,10 +221,13 @@ def _remember(caller: Caller, bucket: str) -> Steps[None]:
     yield from position(caller, [bucket])
 
 
-def position(caller: Caller, buckets: Iterable[str] = (), sync: bool = False) -> Steps[pb.PositionResponse]:
-    """Return the node's token, version vectors and digests, for some buckets or for all."""
+def position(
+    caller: Caller, buckets: Sequence[str] = (), sync: bool = False, route: str = ""
+) -> Steps[pb.PositionResponse]:
+    """Return a node's token, version vectors and digests, for some buckets or for all that it holds."""
     request = pb.PositionRequest(buckets=buckets, sync=sync).SerializeToString()
-    instance, [answer], _ = yield from caller.make(Call("Position", request))
+    call = Call("Position", request, bucket=buckets[0] if len(buckets) == 1 else "", route=route)
+    instance, [answer], _ = yield from caller.make(call)
     response = caller.read(pb.PositionResponse, answer)
     if caller.session.mode == "reads":
         yield from caller.note(response.token, instance)
@@ -253,16 +258,10 @@ def wait_for(caller: Caller, token: str, timeout: float | None) -> Steps[None]:
         if deadline is not None:
             limit = min(limit, max(0.0, deadline - caller.now()) + WAIT_SPARE)
         try:
-            instance, _, _ = yield from caller.make(Call("WaitFor", request, patient=True), limit)
+            instance, _, _ = yield from caller.make(Call("WaitFor", request, patient=True, route=ANY_MEMBER), limit)
         except WaitTimeout:
             if deadline is not None and caller.now() >= deadline:
                 raise
             continue
-        yield from caller.note(token, instance)
+        yield from caller.note(token, instance, not instance.partial)  # other holders catch up when they are called
         return
-
-
-def buckets(caller: Caller) -> Steps[list[str]]:
-    """Return the names of the buckets that have been written to."""
-    _, [answer], _ = yield from caller.make(Call("Describe", b""))
-    return list(caller.read(pb.DescribeResponse, answer).buckets)

@@ -3,6 +3,8 @@
 The session is the join of the version vectors in all response tokens. A store that has never had a peer issues tokens
 under its own name and calls its own actor 0, so they mean nothing elsewhere. After its first peer it issues them under
 the cluster id, and `renewal` lists the buckets that need a new token from that same node.
+
+Where members hold different buckets, a node needs only the session's entry for the bucket of each call.
 """
 
 from __future__ import annotations
@@ -22,25 +24,29 @@ class Session:
         self._origin: int | str | None = None
         self._clocks: Clocks = {}
         self._version = 0  # incremented on every change
+        self._changed_at: dict[str, int] = {}  # the version at which each bucket's entry last changed
         self._last = self._token = ""  # the last token received; the cached joined token
         self._renewal: list[str] = []
         self.lost = False  # a renewal failed, so no node can be shown to have the entire session
 
-    def note(self, token: str, instance: Instance) -> None:
-        """Join a token that `instance` returned and therefore has. Raises InvalidToken."""
+    def note(self, token: str, instance: Instance | None = None) -> None:
+        """Join a token. `instance` has everything that it covers. Raises InvalidToken."""
         if not token or token == self._last or self.mode == "none":
             return
         origin, clocks = open_token(token)
         with self._lock:
-            held = instance.session_version == self._version
+            held = instance is not None and not instance.partial and instance.session_version == self._version
             self._last = token
             if origin != self._origin:
                 self._renewal += self._clocks
                 self._origin, self._clocks, self._token = origin, {}, ""
                 self._version += 1
             for name, clock in clocks.items():
+                in_step = instance is not None and instance.partial and self.held_by(instance, name)
                 self._join(name, clock)
-            if held:
+                if in_step and instance is not None:
+                    instance.bucket_versions[name] = self._version
+            if held and instance is not None:
                 instance.session_version = self._version
 
     def _join(self, name: str, clock: dict[int, int]) -> None:
@@ -50,10 +56,29 @@ class Session:
             mine.update(later)
             self._token = ""
             self._version += 1
+            self._changed_at[name] = self._version
 
-    def held_by(self, instance: Instance) -> bool:
-        """Return whether the node is known to have the entire session."""
-        return instance.session_version == self._version
+    def held_by(self, instance: Instance, bucket: str = "") -> bool:
+        """Return whether the node is known to have what a call on `bucket`, or on all buckets, needs of the session."""
+        if not instance.partial:
+            return instance.session_version == self._version
+        needed = self._changed_at.get(bucket, 0) if bucket and not self.lost else self._version
+        return instance.bucket_versions.get(bucket, 0) >= needed
+
+    def token_for(self, instance: Instance, bucket: str) -> tuple[str, int]:
+        """Return the token that the node must reach for a call on `bucket`, and the version for `caught_up`."""
+        if not instance.partial or not bucket:
+            return self.token()
+        with self._lock:
+            clock, origin = self._clocks.get(bucket), self._origin
+            return make_token(origin, {bucket: clock}) if clock and origin is not None else "", self._version
+
+    def caught_up(self, instance: Instance, bucket: str, version: int) -> None:
+        """Record that the node has reached the token from `token_for`."""
+        if instance.partial:
+            instance.bucket_versions[bucket] = version
+        else:
+            instance.session_version = version
 
     def token(self) -> tuple[str, int]:
         """Return the session as one token ("" if it is empty), and its version."""

@@ -5,14 +5,23 @@ from __future__ import annotations
 from crdtsync.client.core.decode import change_of
 from crdtsync.client.core.failures import CallFailed
 from crdtsync.client.core.nodes import Instance, Node
-from crdtsync.client.core.retry import Caller
+from crdtsync.client.core.retry import Caller, locate
 from crdtsync.config import milliseconds
-from crdtsync.errors import CrdtsyncError, DeadlineExceeded, NotOffered, OtherInstance, Unreachable, WaitTimeout
+from crdtsync.errors import (
+    BucketLoading,
+    BucketNotHeld,
+    CrdtsyncError,
+    DeadlineExceeded,
+    NotOffered,
+    OtherInstance,
+    Unreachable,
+    WaitTimeout,
+)
 from crdtsync.handles import Change
 from crdtsync.rows import keys
 from crdtsync.transport.pb import data_pb2 as pb
 
-RETRYABLE = (Unreachable, DeadlineExceeded, WaitTimeout)  # errors after which a watcher reconnects
+RETRYABLE = (Unreachable, DeadlineExceeded, WaitTimeout, BucketLoading)  # errors after which a watcher reconnects
 
 
 class WatchState:
@@ -31,6 +40,7 @@ class WatchState:
             caller.check_token(after)
         self._caller = caller
         self._bucket, self._prefix, self._values, self._records = bucket, prefix, values, records
+        self.locate = locate(bucket)  # finds the node for a new stream
         self.token = after or ""  # covers everything received; the next request resumes here
         self._failures = 0  # since the last response
 
@@ -64,11 +74,10 @@ class WatchState:
 
     def delay_after_failure(self, failure: CallFailed, node: Node) -> float:
         """Return the seconds to wait before reconnecting after a stream failed. Raises the error if it is final."""
-        if failure.final and failure.error is not None:
+        if failure.final and failure.error is not None and not isinstance(failure.error, BucketNotHeld):
             raise self._caller.counters.of(failure.error)
-        rejected = failure.error is not None and not isinstance(failure.error, OtherInstance)
-        if rejected and self._caller.nodes.fail_over(node):
-            self._caller.counters.count("failovers")
+        if failure.error is not None and not isinstance(failure.error, OtherInstance):
+            self._caller.leave_node(self.locate, node)
         self._caller.counters.count("watch_reconnects")
         self._failures += 1
         return self._caller.backoff(self._failures)

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager
 from typing import Any, Unpack
 
-from crdtsync.client.core import feed, rpcs
+from crdtsync.client.core import feed, rpcs, spanning
 from crdtsync.client.core.nodes import Nodes
 from crdtsync.client.core.retry import Caller
 from crdtsync.client.sync.bucket import RemoteBucket
@@ -38,7 +38,8 @@ def connect(addresses: str | Iterable[str], **settings: Unpack[ConnectSettings])
 class Client(TypedAccessors, BulkCalls):
     """A thread-safe connection to one of several nodes. As a context manager, it closes on exit.
 
-    Its handles and listings use the default bucket; `bucket(name)` offers the same methods for another bucket.
+    Its handles and listings use the default bucket; `bucket(name)` offers the same methods for another bucket. Where
+    members hold different buckets, each call goes to a holder of its bucket; see docs/guide/placement.md.
     """
 
     def __init__(self, addresses: str | Iterable[str], config: ConnectConfig) -> None:
@@ -89,7 +90,7 @@ class Client(TypedAccessors, BulkCalls):
 
     def buckets(self) -> list[str]:
         """Return the sorted names of the buckets that have been written to."""
-        return self._conn.run(rpcs.buckets(self._caller))
+        return self._conn.run(spanning.buckets(self._caller))
 
     def _object(self, kind: type[H], name: str, /) -> H:
         return self._default._object(kind, name)
@@ -154,11 +155,11 @@ class Client(TypedAccessors, BulkCalls):
 
     def sync(self) -> None:
         """Wait until all writes that the node has accepted are on its disk. Raises JournalFailed."""
-        self._conn.run(rpcs.position(self._caller, sync=True))
+        self._conn.run(spanning.sync(self._caller))
 
     def token(self) -> str:
         """Return a token for the node's current state of all buckets, for `wait_for` and `watch` on any member."""
-        return self._conn.run(rpcs.position(self._caller)).token
+        return self._conn.run(spanning.token(self._caller))
 
     def wait_for(self, token: str, timeout: float | None = None) -> None:
         """Wait until the node has everything that `token` covers. `timeout` is in seconds; None waits forever.
@@ -202,7 +203,8 @@ class Client(TypedAccessors, BulkCalls):
 
     def consumers(self, *, bucket: str | None = None) -> list[ConsumerInfo]:
         """List the consumers of one bucket or of all buckets, with their lag on the current node."""
-        return self._conn.run(feed.consumers(self._caller, None if bucket is None else self.bucket(bucket).name))
+        name = None if bucket is None else self.bucket(bucket).name
+        return self._conn.run(spanning.consumers(self._caller, name))
 
     def delete_consumer(self, name: str, *, bucket: str = DEFAULT_BUCKET) -> None:
         """As Node.delete_consumer."""

@@ -16,7 +16,6 @@ from typing import Any
 import grpc
 
 from crdtsync.client.core.failures import failed
-from crdtsync.client.core.retry import Call
 from crdtsync.client.core.watch import WatchState
 from crdtsync.client.sync.bidi_stream import cancel
 from crdtsync.client.sync.connection import Connection
@@ -95,7 +94,7 @@ class RemoteWatcher:
         """Read one stream until it ends. Return the seconds to wait before reconnecting."""
         caller = self._conn.caller
         try:
-            instance, _, _ = self._conn.run(caller.make(Call("Describe", b"")))
+            instance, _, _ = self._conn.run(caller.make(self._state.locate))
         except CrdtsyncError as error:
             return self._state.delay_after_error(error)
         try:

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any
 from crdtsync.client.core.batching import RefusedBatch, WriteStreamState
 from crdtsync.client.core.failures import CallFailed
 from crdtsync.client.core.nodes import Instance
-from crdtsync.client.core.retry import Call
 from crdtsync.client.sync.bidi_stream import BidiStream
 from crdtsync.client.sync.bucket import RemoteBucket
 from crdtsync.client.sync.connection import Connection
@@ -124,7 +123,7 @@ class WriteStream(RemoteBucket):
         """Open a stream to the current node and send the pending batches."""
         conn = self._conn
         conn.run(self._state.resume())
-        self._instance, _, _ = conn.run(conn.caller.make(Call("Describe", b"")))
+        self._instance, _, _ = conn.run(conn.caller.make(self._state.locate))
         self._bidi = BidiStream(partial(conn.open, self._instance.node, "ApplyStream", "stream_stream"))
         for batch in self._state.waiting:
             self._bidi.send(batch.request + self._instance.stamp)

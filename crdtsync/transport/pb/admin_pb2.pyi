@@ -74,6 +74,24 @@ class EvictResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 
+class ChangeBucketsRequest(_message.Message):
+    __slots__ = ("add", "drop", "force", "timeout_ms")
+    ADD_FIELD_NUMBER: _ClassVar[int]
+    DROP_FIELD_NUMBER: _ClassVar[int]
+    FORCE_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    add: _containers.RepeatedScalarFieldContainer[str]
+    drop: _containers.RepeatedScalarFieldContainer[str]
+    force: bool
+    timeout_ms: int
+    def __init__(self, add: _Optional[_Iterable[str]] = ..., drop: _Optional[_Iterable[str]] = ..., force: bool = ..., timeout_ms: _Optional[int] = ...) -> None: ...
+
+class ChangeBucketsResponse(_message.Message):
+    __slots__ = ("patterns",)
+    PATTERNS_FIELD_NUMBER: _ClassVar[int]
+    patterns: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, patterns: _Optional[_Iterable[str]] = ...) -> None: ...
+
 class ListRescueRequest(_message.Message):
     __slots__ = ("contents",)
     CONTENTS_FIELD_NUMBER: _ClassVar[int]

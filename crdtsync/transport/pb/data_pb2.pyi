@@ -86,13 +86,17 @@ class Place(_message.Message):
     def __init__(self, key: _Optional[str] = ..., path: _Optional[_Iterable[str]] = ..., type: _Optional[str] = ...) -> None: ...
 
 class DescribeRequest(_message.Message):
-    __slots__ = ("instance",)
+    __slots__ = ("bucket", "all_buckets", "instance")
+    BUCKET_FIELD_NUMBER: _ClassVar[int]
+    ALL_BUCKETS_FIELD_NUMBER: _ClassVar[int]
     INSTANCE_FIELD_NUMBER: _ClassVar[int]
+    bucket: str
+    all_buckets: bool
     instance: int
-    def __init__(self, instance: _Optional[int] = ...) -> None: ...
+    def __init__(self, bucket: _Optional[str] = ..., all_buckets: bool = ..., instance: _Optional[int] = ...) -> None: ...
 
 class DescribeResponse(_message.Message):
-    __slots__ = ("node", "cluster", "version", "state", "depth_max", "key_bytes_max", "value_bytes_max", "batch_bytes_max", "message_bytes_max", "buckets", "instance", "store")
+    __slots__ = ("node", "cluster", "version", "state", "depth_max", "key_bytes_max", "value_bytes_max", "batch_bytes_max", "message_bytes_max", "buckets", "instance", "store", "partial", "members", "shares")
     NODE_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -105,6 +109,9 @@ class DescribeResponse(_message.Message):
     BUCKETS_FIELD_NUMBER: _ClassVar[int]
     INSTANCE_FIELD_NUMBER: _ClassVar[int]
     STORE_FIELD_NUMBER: _ClassVar[int]
+    PARTIAL_FIELD_NUMBER: _ClassVar[int]
+    MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    SHARES_FIELD_NUMBER: _ClassVar[int]
     node: str
     cluster: int
     version: str
@@ -117,7 +124,24 @@ class DescribeResponse(_message.Message):
     buckets: _containers.RepeatedScalarFieldContainer[str]
     instance: int
     store: int
-    def __init__(self, node: _Optional[str] = ..., cluster: _Optional[int] = ..., version: _Optional[str] = ..., state: _Optional[str] = ..., depth_max: _Optional[int] = ..., key_bytes_max: _Optional[int] = ..., value_bytes_max: _Optional[int] = ..., batch_bytes_max: _Optional[int] = ..., message_bytes_max: _Optional[int] = ..., buckets: _Optional[_Iterable[str]] = ..., instance: _Optional[int] = ..., store: _Optional[int] = ...) -> None: ...
+    partial: bool
+    members: _containers.RepeatedCompositeFieldContainer[Endpoint]
+    shares: _containers.RepeatedCompositeFieldContainer[Share]
+    def __init__(self, node: _Optional[str] = ..., cluster: _Optional[int] = ..., version: _Optional[str] = ..., state: _Optional[str] = ..., depth_max: _Optional[int] = ..., key_bytes_max: _Optional[int] = ..., value_bytes_max: _Optional[int] = ..., batch_bytes_max: _Optional[int] = ..., message_bytes_max: _Optional[int] = ..., buckets: _Optional[_Iterable[str]] = ..., instance: _Optional[int] = ..., store: _Optional[int] = ..., partial: bool = ..., members: _Optional[_Iterable[_Union[Endpoint, _Mapping]]] = ..., shares: _Optional[_Iterable[_Union[Share, _Mapping]]] = ...) -> None: ...
+
+class Endpoint(_message.Message):
+    __slots__ = ("node", "address")
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    node: str
+    address: str
+    def __init__(self, node: _Optional[str] = ..., address: _Optional[str] = ...) -> None: ...
+
+class Share(_message.Message):
+    __slots__ = ("holders",)
+    HOLDERS_FIELD_NUMBER: _ClassVar[int]
+    holders: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, holders: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Operation(_message.Message):
     __slots__ = ("place", "verb", "argument", "arguments")
@@ -426,14 +450,16 @@ class Consumer(_message.Message):
     def __init__(self, bucket: _Optional[str] = ..., name: _Optional[str] = ..., prefix: _Optional[str] = ..., state: _Optional[str] = ..., lag: _Optional[int] = ..., lag_exact: bool = ..., committed_seconds_ago: _Optional[float] = ...) -> None: ...
 
 class WaitForRequest(_message.Message):
-    __slots__ = ("token", "timeout_ms", "instance")
+    __slots__ = ("token", "timeout_ms", "bucket", "instance")
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    BUCKET_FIELD_NUMBER: _ClassVar[int]
     INSTANCE_FIELD_NUMBER: _ClassVar[int]
     token: str
     timeout_ms: int
+    bucket: str
     instance: int
-    def __init__(self, token: _Optional[str] = ..., timeout_ms: _Optional[int] = ..., instance: _Optional[int] = ...) -> None: ...
+    def __init__(self, token: _Optional[str] = ..., timeout_ms: _Optional[int] = ..., bucket: _Optional[str] = ..., instance: _Optional[int] = ...) -> None: ...
 
 class WaitForResponse(_message.Message):
     __slots__ = ()
@@ -472,17 +498,21 @@ class BucketPosition(_message.Message):
     def __init__(self, bucket: _Optional[str] = ..., digest: _Optional[bytes] = ..., actors: _Optional[_Iterable[int]] = ..., seqs: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Error(_message.Message):
-    __slots__ = ("name", "message", "hint", "changed", "argument", "token")
+    __slots__ = ("name", "message", "hint", "changed", "argument", "token", "bucket", "holders")
     NAME_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     HINT_FIELD_NUMBER: _ClassVar[int]
     CHANGED_FIELD_NUMBER: _ClassVar[int]
     ARGUMENT_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
+    BUCKET_FIELD_NUMBER: _ClassVar[int]
+    HOLDERS_FIELD_NUMBER: _ClassVar[int]
     name: str
     message: str
     hint: str
     changed: str
     argument: Value
     token: str
-    def __init__(self, name: _Optional[str] = ..., message: _Optional[str] = ..., hint: _Optional[str] = ..., changed: _Optional[str] = ..., argument: _Optional[_Union[Value, _Mapping]] = ..., token: _Optional[str] = ...) -> None: ...
+    bucket: str
+    holders: _containers.RepeatedCompositeFieldContainer[Endpoint]
+    def __init__(self, name: _Optional[str] = ..., message: _Optional[str] = ..., hint: _Optional[str] = ..., changed: _Optional[str] = ..., argument: _Optional[_Union[Value, _Mapping]] = ..., token: _Optional[str] = ..., bucket: _Optional[str] = ..., holders: _Optional[_Iterable[_Union[Endpoint, _Mapping]]] = ...) -> None: ...
