@@ -82,6 +82,10 @@ class Holdings:
         """Return whether this node takes writes to a bucket."""
         return self.access(bucket) == HELD
 
+    def absent(self, bucket: str) -> bool:
+        """Return whether this node has no rows of a bucket, and will get none."""
+        return self.access(bucket) == ABSENT
+
     def _admits(self, bucket: str, writes: bool) -> bool:
         return self.writable(bucket) if writes else self.readable(bucket)
 
@@ -95,11 +99,6 @@ class Holdings:
         if (access := self.access(bucket)) != HELD:
             raise self.error(bucket, access)
 
-    def check_present(self, bucket: str) -> None:
-        """Raise BucketNotHeld if this node has no rows of a bucket, and will get none."""
-        if self.access(bucket) == ABSENT:
-            raise self.error(bucket, ABSENT)
-
     def check_all(self) -> None:
         """Raise BucketNotHeld unless this node holds every bucket, as a remote watch of all buckets needs."""
         if self.all:
@@ -110,7 +109,7 @@ class Holdings:
         text = f"Node {self._store.node} does not hold every bucket. {_naming(holders, 'every bucket')}"
         raise self._local.refused(BucketNotHeld(text, hint="Watch each bucket on its own.").about("", holders))
 
-    def error(self, bucket: str, access: str) -> CrdtsyncError:
+    def error(self, bucket: str, access: str = ABSENT) -> CrdtsyncError:
         """Return the counted error for a call on a bucket with this access."""
         node = self._store.node
         if access == READ_ONLY:

@@ -1,0 +1,53 @@
+"""The "placement" section of a node's status: what each member holds, and the buckets with too few holders."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from crdtsync.membership.placement import Placement, matches, subsumes
+from crdtsync.membership.records import MEMBER, Holding
+from crdtsync.rows.keys import RESERVED_BUCKETS
+
+if TYPE_CHECKING:
+    from crdtsync.node.local import LocalReplica
+
+
+def placement_status(local: LocalReplica) -> dict[str, Any]:
+    """Return the section; docs/guide/placement.md lists its fields."""
+    holdings, least = local.holdings, local.config.holders_min
+    placement = holdings.placement()
+    holders = _holders_by_pattern(placement)
+    names = [name for name in local.store.buckets.names() if name not in RESERVED_BUCKETS]
+    members = sum(placement.members[name].state == MEMBER for name in placement.holdings)
+    needed = min(least, members) if placement.partial else 0
+    buckets = {name: placement.ready_holders(name) for name in names}
+    # "*" stands for whatever no other pattern names, which may be nothing, so only its existing buckets are judged.
+    named = {pattern: found for pattern, found in holders.items() if pattern != "*"}
+    judged = named | {name: found for name, found in buckets.items() if not matches(named, name)}
+    return {
+        "partial": placement.partial or not holdings.all,
+        "holders_min": least,
+        "members": {name: _holding(holding) for name, holding in placement.holdings.items()},
+        "patterns": holders,
+        "buckets": {name: {"access": holdings.access(name), "holders": found} for name, found in buckets.items()},
+        "under_replicated": {name: found for name, found in judged.items() if len(found) < needed},
+    }
+
+
+def _holding(holding: Holding) -> dict[str, list[str]]:
+    return {
+        "buckets": list(holding.wanted),
+        "loading": [pattern for pattern in holding.wanted if not subsumes(holding.ready, pattern)],
+        "dropping": [pattern for pattern in holding.ready if not subsumes(holding.wanted, pattern)],
+    }
+
+
+def _holders_by_pattern(placement: Placement) -> dict[str, list[str]]:
+    """Return, for each pattern of any member, the members that serve all of its buckets."""
+    every = placement.holdings
+    patterns = sorted({pattern for holding in every.values() for pattern in holding.wanted})
+    serving = {name: holding for name, holding in every.items() if placement.members[name].state == MEMBER}
+    return {
+        pattern: [name for name, it in serving.items() if subsumes(it.ready, pattern) and subsumes(it.wanted, pattern)]
+        for pattern in patterns
+    }
