@@ -26,6 +26,7 @@ class Header(msgspec.Struct, frozen=True, kw_only=True):
     settings: ClusterSettings
     actors_max: int
     version: str
+    holds: tuple[str, ...] = ()  # patterns of the buckets that the node held; empty: all
 
     def config(self) -> Config:
         """Return the settings against which the backup's rows are validated. Raises ConfigError."""
@@ -141,7 +142,8 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     rows: int  # in the file
     kept: int  # keys listed as unchanged and still present
     bytes: int
+    holds: tuple[str, ...] = ()  # patterns of the buckets that the node held; empty: all
 
     def plain(self) -> dict[str, Any]:
         """Return the fields as a dict that can be encoded as JSON."""
-        return {**msgspec.structs.asdict(self), "cluster": f"{self.cluster:016x}"}
+        return {**msgspec.structs.asdict(self), "cluster": f"{self.cluster:016x}", "holds": list(self.holds)}

@@ -186,7 +186,7 @@ class Backup:
         return Summary(
             id=header.id, parent=header.parent, cluster=header.cluster, node=header.node, created=header.created,
             token=header.token, incremental=self.incremental, buckets=len(self.sections), rows=self.rows,
-            kept=self.kept, bytes=self.bytes,
+            kept=self.kept, bytes=self.bytes, holds=header.holds,
         )  # fmt: skip
 
     # -- closing

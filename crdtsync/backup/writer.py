@@ -44,7 +44,9 @@ class Stream(Iterator[bytes]):
     `summary` is set once the iterator is exhausted. `close`, or leaving a `with` block, aborts it. Not thread-safe.
     """
 
-    def __init__(self, store: Store, token: Callable[[Clocks], str], since: Since | None = None) -> None:
+    def __init__(
+        self, store: Store, token: Callable[[Clocks], str], since: Since | None = None, holds: tuple[str, ...] = ()
+    ) -> None:
         """Take a snapshot of `store`, which must belong to a cluster. `token` encodes version vectors as a token.
 
         Raises BackupMismatch if the store lacks events of `since`, StartingOver, MembershipMisuse, and the errors of
@@ -54,7 +56,7 @@ class Stream(Iterator[bytes]):
         try:
             self._check_bootstrapped()
             self.sections = self._contents(since)
-            self._header = self._make_header(token, since)
+            self._header = self._make_header(token, since, holds)
         except BaseException:
             self._cut.close()
             raise
@@ -82,7 +84,7 @@ class Stream(Iterator[bytes]):
                 )
         return [_section(bucket, clocks.get(bucket.name, {}), since is not None) for bucket in self._cut.buckets]
 
-    def _make_header(self, token: Callable[[Clocks], str], since: Since | None) -> Header:
+    def _make_header(self, token: Callable[[Clocks], str], since: Since | None, holds: tuple[str, ...]) -> Header:
         store = self._store
         return Header(
             id=secrets.token_hex(16),
@@ -95,6 +97,7 @@ class Stream(Iterator[bytes]):
             settings=store.config.cluster,
             actors_max=store.config.actors_per_part_max,
             version=__version__,
+            holds=holds,
         )
 
     @property
@@ -176,7 +179,7 @@ class Stream(Iterator[bytes]):
         return Summary(
             id=header.id, parent=header.parent, cluster=header.cluster, node=header.node, created=header.created,
             token=header.token, incremental=any(section.flat_base for section in self.sections),
-            buckets=len(self.sections), rows=self.rows, kept=self.kept, bytes=self._framer.bytes,
+            buckets=len(self.sections), rows=self.rows, kept=self.kept, bytes=self._framer.bytes, holds=header.holds,
         )  # fmt: skip
 
     # -- closing

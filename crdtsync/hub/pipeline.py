@@ -51,6 +51,7 @@ class Pipeline:
     def __init__(self, node: Any, config: HubConfig, spans: InboundSpans | None = None) -> None:
         self.spans = spans  # None unless tracing is on
         self.config, self.state, self.stats = config, State(node, config.hub.bucket), Stats()
+        self.state.check_held()
         self.cipher = Cipher.of(config)
         self.routes = compile_routes(config, self.cipher)
         self.event_log = EventLog(self.state, config.hub.retention.event_ids)

@@ -14,7 +14,7 @@ from typing import Any
 
 import xxhash
 
-from crdtsync.errors import ConfigError
+from crdtsync.errors import BucketLoading, BucketNotHeld, ConfigError
 from crdtsync.hub import codec
 
 FORMAT = 1
@@ -126,6 +126,17 @@ class State:
         self.bucket = node.bucket(bucket)
         self.rows = Rows(self.bucket)
         self.logs = Rows(node.bucket(self.log_name))
+
+    def check_held(self) -> None:
+        """Raise ConfigError if the node does not hold both buckets, or BucketLoading if it is still copying one."""
+        try:
+            self.rows.get(FORMAT_KEY)
+            self.logs.get(FORMAT_KEY)
+        except BucketLoading:
+            raise
+        except BucketNotHeld as error:
+            text = f"The hub needs the buckets {self.name!r} and {self.log_name!r}. {error.message}"
+            raise ConfigError(text, hint="Add both to the node's buckets, or run the hub on another node.") from None
 
     def check_format(self) -> bool:
         """Whether a hub has run here.  Raises ConfigError if it was a later version."""

@@ -66,9 +66,23 @@ class Backups:
         try:
             builds_on = self._since(since, parent)
             self._ensure_cluster()
-            return Stream(self._store, self._sessions.token_of, builds_on)
+            return self._complete_stream(builds_on)
         except CrdtsyncError as error:
             raise self._local.refused(error) from None
+
+    def _complete_stream(self, since: Since | None) -> Stream:
+        """Raises BucketLoading if the snapshot would have part of a bucket."""
+        holdings = self._local.holdings
+        for name in self._store.buckets.names():
+            holdings.check_read(name)
+        stream = Stream(self._store, self._sessions.token_of, since, holdings.patterns())
+        try:
+            for section in stream.sections:
+                holdings.check_read(section.name)
+        except BaseException:
+            stream.close()
+            raise
+        return stream
 
     def _ensure_cluster(self) -> None:
         """Found a cluster if the node has none; the module docstring says why."""
@@ -156,6 +170,7 @@ class Backups:
     def _merge(self, source: Store, last: Backup) -> Merged:
         total = Merged()
         for section in last.sections:  # fail, where possible, before anything has been changed
+            self._local.holdings.check_write(section.name)
             self._store.merger.check_floor(section.name, section.clock, section.floor)
             self._check_features(source, section.name)
         self._ensure_cluster()
@@ -194,6 +209,7 @@ class Backups:
         staged = [store.applier.decode(section.name, part) for part in answer.parts]
         with store.lock:
             self._check_state()
+            self._local.holdings.check_write(section.name)
             return store.merger.merge(section.name, staged, section.clock, section.floor, section.stamp_floor)
 
     def _check_state(self) -> None:

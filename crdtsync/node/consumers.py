@@ -124,6 +124,7 @@ class FeedReader:
         self._store.core.check_not_reentrant()
         before, self.more = self.position, False
         try:
+            self._local.holdings.check_read(self.options.bucket)
             try:
                 batch = self._read_log() if before.resume is None else self._read_snapshot()
             except TokenTooOld:
@@ -131,6 +132,7 @@ class FeedReader:
                 self.position, self._scan = before._replace(resume=b""), None
                 self._save(self.position)  # else a member that can still stream would resume a reset reader
                 batch = self._read_snapshot()
+            self._local.holdings.check_read(self.options.bucket)  # a bucket that was dropped meanwhile looks empty
             if batch is not None and not self._delivering:
                 self._begin_delivering()
         except BaseException:
@@ -212,6 +214,7 @@ class FeedReader:
         while not scan.done and room > 0 and steps and len(changes) < self.options.batch_size:
             with store.lock:
                 self._local.check()
+                self._local.holdings.check_read(bucket)
                 if not scan.found:
                     scan.fill()
                 found = scan.found[: min(OBJECTS_AT_ONCE, self.options.batch_size - len(changes))]
@@ -365,6 +368,8 @@ class Consumer:
 def list_consumers(local: LocalReplica, bucket: str | None, name: str | None = None) -> list[ConsumerInfo]:
     """List the consumers of a bucket (None: all), or the one called `name`. Corrupt rows hide a bucket's consumers."""
     store, found = local.store, []
+    if bucket is not None:
+        local.holdings.check_read(bucket)
     start = cursor.ROWS if name is None else cursor.place_of(name).prefix
     for each in store.buckets.names() if bucket is None else [bucket]:
         with suppress(RowDamaged):  # status() must work while a row waits for its repair
@@ -392,6 +397,8 @@ def _lag(local: LocalReplica, bucket: str, position: Cursor) -> tuple[str, int, 
             if scan.done:
                 break
             with store.lock:
+                if local.holdings.absent(bucket):  # dropped meanwhile
+                    break
                 scan.fill()
             if scan.found:
                 lag += len(scan.found)

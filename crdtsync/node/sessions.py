@@ -82,7 +82,7 @@ class Sessions:
     def missing(self, wanted: Clocks) -> Clocks:
         """Return the entries of these version vectors that this replica has not reached."""
         with self._store.lock:  # the private actor may get its id at any moment
-            lacks = {name: self._store.buckets.lacks(name, self._published(c)) for name, c in wanted.items()}
+            lacks = {name: self._store.buckets.lacks(name, self._published(c)) for name, c in self._binding(wanted)}
         return {name: clock for name, clock in lacks.items() if clock}
 
     def wait_for(self, token: str, timeout: float | None) -> None:
@@ -95,7 +95,12 @@ class Sessions:
     def held(self, wanted: Clocks) -> bool:
         """Return whether this replica has reached all of these version vectors."""
         with self._store.lock:
-            return all(self._store.buckets.has(name, self._published(clock)) for name, clock in wanted.items())
+            return all(self._store.buckets.has(name, self._published(clock)) for name, clock in self._binding(wanted))
+
+    def _binding(self, wanted: Clocks) -> Iterable[tuple[str, dict[int, int]]]:
+        """Return the entries that set a condition: a token sets none on a bucket that this node does not hold."""
+        holdings = self._local.holdings
+        return wanted.items() if holdings.all else [each for each in wanted.items() if not holdings.absent(each[0])]
 
     def raise_if_lost(self, wanted: Clocks) -> None:
         """Raise TokenLost if the missing events can never arrive, or Closed if the node is closed."""

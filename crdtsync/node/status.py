@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from crdtsync.clocks.hybrid import ms_of_stamp
 from crdtsync.node.consumers import list_consumers
+from crdtsync.node.placement_status import placement_status
 from crdtsync.node.rescue import Rescue
 from crdtsync.rows import values
 from crdtsync.rows.keys import parse
@@ -50,6 +51,7 @@ def status(
         "engine_age": round(replication["engine_age"], 3),
         "queues": replication["queues"],
         "buckets": {name: _bucket(resources, name) for name in sorted(store.buckets.names())},
+        "placement": placement_status(local),
         "storage": store.stats(),
         "links": list(transport["links"].values()),
         "encryption": transport.get("encryption"),

@@ -67,6 +67,7 @@ class Watcher:
         self._current: list[PageEntry] = []  # the page being returned, the next one last
         self._rescan = False  # too much changed during the backlog to track, so another backlog follows
         self._behind = False
+        self._dropped = False  # the node has dropped the watched bucket
         self._closed = False
         self._position: Clocks = {}  # everything up to here has been returned
         self._token, self._token_of = "", Clocks()  # the last token, cached
@@ -80,6 +81,8 @@ class Watcher:
         with self._store.lock:
             if self._notifier.closed:
                 raise Closed("The node has been closed.")
+            if self.bucket is not None:
+                self._local.holdings.check_read(self.bucket)
             if after is None:
                 self._position = self._sessions.notified(self._buckets())
             else:
@@ -87,6 +90,18 @@ class Watcher:
                 self._read_backlog()
             self._notifier.watchers.append(self)
             self._notifier.subscribe(self._prefix, self._note)
+            self._local.holdings.listeners.append(self._placement_changed)
+
+    def _placement_changed(self) -> None:
+        if self.bucket is not None and not self._local.holdings.readable(self.bucket):
+            self._dropped = True
+            self._wake_up()
+
+    def _check_held(self, bucket: str) -> None:
+        """Raise BucketNotHeld if the bucket has been dropped, which would otherwise look like deletions."""
+        if self._dropped or (self._local.holdings.checked and self._local.holdings.absent(bucket)):
+            self.close()
+            raise self._local.holdings.error(bucket)
 
     def _buckets(self) -> list[str]:
         if self.bucket is not None:
@@ -137,6 +152,7 @@ class Watcher:
                 if not self._backlog or len(page) == PAGE:
                     break
                 scan = self._backlog[-1]
+                self._check_held(scan.name)
                 if not scan.found:
                     scan.fill()
                 if some := scan.found[: PAGE - len(page)]:
@@ -175,7 +191,7 @@ class Watcher:
         """Return the next change, or None if there is none within `timeout` seconds or the watcher is closed.
 
         A timeout of None waits indefinitely. An interrupt such as ^C loses no change. Raises SlowConsumer, Forked,
-        SignalMisuse, RowDamaged, and TokenTooOld if the backlog falls out of the retention period.
+        SignalMisuse, RowDamaged, BucketNotHeld, and TokenTooOld if the backlog falls out of the retention period.
         """
         self._check()
         self._store.core.check_not_reentrant()
@@ -187,12 +203,14 @@ class Watcher:
                     return None
                 entry, position_after = self._current[-1], self._next_position()
                 bucket, changed = entry
+                self._check_held(bucket)
                 token = self._token_for(position_after)
                 rows = self._read(bucket, changed[0])
             if rows is None:
                 rows = read_large(
                     self._store, self._notifier, bucket, changed[0], self._maker.values, lambda: self._closed
                 )
+                self._check_held(bucket)
         except RowDamaged:  # the change is reported once the row has been repaired
             self._advance(entry, position_after)
             raise
@@ -210,6 +228,8 @@ class Watcher:
                 self._changed.wait_for(self._has_work, None if deadline is None else deadline - time.monotonic())
                 if self._closed or not self._has_work():
                     return False
+                if self.bucket is not None:
+                    self._check_held(self.bucket)
                 if self._behind:
                     self.close()
                     raise self._local.refused(SlowConsumer(f"A watcher fell behind by {self._pending_max:,} changes."))
@@ -225,7 +245,8 @@ class Watcher:
             self._local.check()
 
     def _has_work(self) -> bool:
-        return bool(self._closed or self._behind or self._current or self._pending or self._backlog or self._rescan)
+        ended = self._closed or self._behind or self._dropped
+        return bool(ended or self._current or self._pending or self._backlog or self._rescan)
 
     def _next_position(self) -> Clocks:
         """Return what `_position` will be after the next change."""
@@ -285,6 +306,7 @@ class Watcher:
             self._notifier.unsubscribe(self._prefix, self._note)
             if self in self._notifier.watchers:
                 self._notifier.watchers.remove(self)
+                self._local.holdings.listeners.remove(self._placement_changed)
             self._wake_up()
 
     def __iter__(self) -> Watcher:
