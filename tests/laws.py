@@ -12,7 +12,7 @@ from crdtsync import kernels
 from tests.lengths import cases
 
 State = TypeVar("State")
-SHARED = {"decode_slots", "encode_log", "encode_row"}  # plain Python in both implementations
+SHARED = {"cell_carry", "decode_slots", "encode_log", "encode_row"}  # plain Python in both implementations
 # These kernels take stateful arguments or modify them, so they have their own tests in test_requests.py, test_table.py,
 # test_memtable.py and test_bulk.py.
 STATEFUL = {"operations_read", "table_rows", "layer_find", "layer_log", "layer_put", "layer_rows",
