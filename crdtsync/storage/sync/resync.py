@@ -3,8 +3,9 @@
 Local rows that the member lacks go to a rescue file, and then the buckets are swapped, all in one hold of the lock.
 The file is written first. A crash in between leaves the old bucket, and the next attempt writes the file again.
 
-A bucket that awaits its replacement has `{"over": name of its rescue file}` as its `staged` dict. The hidden bucket
-gets `covered` when it is complete: the version vector that decides which rows are rescued.
+A bucket that awaits its replacement has `{"over": name of its rescue file}` as its `staged` dict, and also `replay` if
+it keeps its unsent rows instead (see `replay`). The hidden bucket gets `covered` when it is complete: the version
+vector that decides which rows are rescued.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ class Resync:
         with core.lock, core.errors:
             core.own_actor = None
             held = core.named.get(bucket)
-            if held is not None and held.staged is None:
+            if held is not None and (held.staged is None or is_replaying(held)):
                 self._staging.put_state(held, {"over": rescue_name(core.start, held.number)})
 
     def is_pending(self, bucket: str) -> bool:
@@ -44,11 +45,21 @@ class Resync:
 
     def save_rescue_file(self, old: Bucket, rows: list[Row], covered: Clock) -> None:
         """Write the rows of `old` that the cluster lacks."""
-        core, packer = self._core, self._packer
+        core = self._core
         name = old.staged["over"] if old.staged else rescue_name(core.start, old.number)
         if rows:
-            chunks = [packer.pack(chunk) for chunk in packer.split(rows, core.config.part_bytes)]
-            core.disk.write(name, encode_rescue(old.name, core.node, core.actors.to_ids(covered), chunks))
+            self.write_rescue_file(name, old.name, rows, covered)
             core.counters["rows_rescued"] += len(rows)
         elif name in core.disk.list():  # left by an attempt that crashed
             core.disk.remove(name)
+
+    def write_rescue_file(self, name: str, bucket: str, rows: list[Row], covered: Clock) -> None:
+        """Create or replace a rescue file durably. Raises DiskFull."""
+        core, packer = self._core, self._packer
+        chunks = [packer.pack(chunk) for chunk in packer.split(rows, core.config.part_bytes)]
+        core.disk.write(name, encode_rescue(bucket, core.node, core.actors.to_ids(covered), chunks))
+
+
+def is_replaying(bucket: Bucket | None) -> bool:
+    """Return whether a live bucket is marked for a replay, or a hidden one has begun to receive its rows."""
+    return bucket is not None and bucket.staged is not None and "replay" in bucket.staged

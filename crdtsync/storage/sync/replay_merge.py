@@ -1,0 +1,194 @@
+"""Joins an edge node's unsent rows into a fresh copy of its bucket, under their original dots.
+
+The fresh copy's version vector decides what is unsent, so no write counts twice, however it reached the cluster. The
+ordinary join is enough except where the cluster has collected a tombstone or folded a counter.
+
+RULE: a dot has one effect everywhere, because another server may already have it. Whatever must differ is a new event.
+New events are ordinary writes to the old bucket, made before its row is joined.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from crdtsync.kernels import (
+    CELL,
+    LATEST,
+    cell_reset,
+    latest_set,
+    row_cell,
+    row_context,
+    row_covered,
+    row_dead,
+    row_kind,
+    row_latest,
+)
+from crdtsync.kernels.pure.row_codec import decode, encode
+from crdtsync.storage.bucket import Bucket
+from crdtsync.storage.core import Core
+from crdtsync.storage.sync.delta_apply import DeltaApplier
+from crdtsync.storage.sync.replay import Replay
+from crdtsync.storage.sync.replay_folds import OWNER_BYTES, LateResets, Verdict, is_late_reset
+from crdtsync.storage.sync.replay_notes import Entry
+from crdtsync.storage.sync.snapshot_staging import SnapshotStaging
+from crdtsync.storage.txn import Txn
+from crdtsync.storage.wal import record_types
+from crdtsync.storage.writes import LocalWrites
+
+Rewrite = Callable[[bytes, int, int], bytes]  # (encoded row, actor, seq) -> the row after that event
+
+
+class ReplayMerge:
+    """One attempt to replay. The caller holds the store's lock, which a new event may release for backpressure."""
+
+    def __init__(
+        self,
+        core: Core,
+        replay: Replay,
+        writes: LocalWrites,
+        applier: DeltaApplier,
+        staging: SnapshotStaging,
+        fresh: Bucket,
+    ) -> None:
+        self._core, self._replay, self._writes, self._applier, self._staging = core, replay, writes, applier, staging
+        self._old, self._fresh, self._notes = core.named[fresh.name], fresh, replay.notes(fresh.name)
+        self._resets = LateResets(core.actors, self._old, fresh)
+        self._verdicts: dict[bytes, Verdict] = {}  # the counters with inexact resets
+        self._exact: set[bytes] = set()  # the others, valid until writers can run again
+        self._renewed: set[bytes] = set()
+        self._unknown: set[bytes] = set()  # own cells of which the cluster has seen an unknown part
+        self.known = dict(fresh.clock)
+        self.rows = 0  # joined into the fresh copy
+        self.inexact: dict[bytes, bytes] = {}  # rows for the rescue file
+        self.changed: list[bytes] = []  # rows that change without an event that is new to this node
+
+    def merge(self, keys: list[bytes]) -> None:
+        """Join the old bucket's rows under these keys. Repeat this for the keys that are written meanwhile."""
+        self._exact.clear()
+        for key, image in self._unsent(keys):
+            if row_kind(image) == LATEST:
+                self._restamp(key, image)
+            elif is_late_reset(image, self.known, self._resets.retired):
+                self._renew(key, image)
+        self._exact.clear()
+        rows = {key: self._as_replayed(key, image) for key, image in self._unsent(keys)}
+        incoming = {key: image for key, image in rows.items() if image is not None}
+        fresh = self._fresh
+        joined = self._applier.merge(list(incoming), list(map(fresh.get, incoming)), [*incoming.values()], self.known)
+        self._applier.report(fresh, joined)
+        if joined.keys:
+            self._staging.put_rows(fresh, (record_types.ROWS, fresh.number), joined.keys, joined.images, joined.before)
+        self.rows += len(joined.keys)
+        if len(self._core.on_change) > 1:  # there is a listener besides the installer's own
+            self.changed += filter(self._changes_silently, keys)
+
+    def reset_unknown(self) -> None:
+        """Reset the cells that would count increments twice. Call once `inexact` is on disk, then merge them."""
+        while self._unknown:
+            self._write(self._unknown.pop(), cell_reset)
+
+    def _unsent(self, keys: list[bytes]) -> list[tuple[bytes, bytes]]:
+        rows = ((key, self._old.peek(key)) for key in keys)
+        return [(key, image) for key, image in rows if image is not None and not row_covered(image, self.known)]
+
+    def _changes_silently(self, key: bytes) -> bool:
+        before, after = self._old.peek(key), self._fresh.get(key)
+        if before is None or after is None:
+            return before is not None and not row_dead(before)
+        return after != before and row_covered(after, self._old.clock)
+
+    def _write(self, key: bytes, rewrite: Rewrite, expected: bytes | None = None) -> tuple[int, int] | None:
+        """Rewrite a row of the old bucket and return the event's dot, unless it is no longer the `expected` one."""
+
+        def ops(txn: Txn) -> tuple[int, int] | None:
+            image = txn.get(key)
+            if image is None or expected not in (None, image):
+                return None
+            dot = txn.next_event()
+            txn.put(key, rewrite(image, *dot))
+            return dot
+
+        return self._writes.transact(self._old.name, ops, wait=False, ignore_actor_limit=True)
+
+    # -- registers
+
+    def _restamp(self, key: bytes, image: bytes) -> None:
+        """Lift an unsent write above the collected tombstones, which other servers may still hold."""
+        stamp, actor, seq, value, expiry = row_latest(image)
+        theirs, floor = self._fresh.get(key), self._fresh.stamp_floor
+        if value is None or seq <= self.known.get(actor, 0) or not self._replay.is_own(actor):
+            return
+        if theirs is not None and not row_dead(theirs):  # that value has beaten them all, so its timestamp decides
+            return
+        origin = next((entry[1:] for entry in self._notes.get(actor, key) if entry[0] == seq), (actor, seq))
+        if origin[1] <= self.known.get(origin[0], 0):
+            # RULE: a restamp does not outlive its original, which reached the cluster another way and was deleted
+            self._write(key, lambda row, *dot: latest_set(row, dot[0], dot[1], stamp + 1, None), image)
+        elif stamp <= floor and (theirs is None or self._wins(image, theirs)):
+            dot = self._write(key, lambda row, *dot: latest_set(row, dot[0], dot[1], floor + 1, value, expiry), image)
+            if dot is not None:
+                self._notes.put({(dot[0], key): [(dot[1], *origin)]})
+
+    def _wins(self, mine: bytes, theirs: bytes) -> bool:
+        (stamp, actor, *_), (other_stamp, other, *_) = row_latest(mine), row_latest(theirs)
+        return (stamp, self._core.actors.ids[actor]) > (other_stamp, self._core.actors.ids[other])
+
+    # -- counter cells
+
+    def _as_replayed(self, key: bytes, image: bytes) -> bytes | None:
+        """Return the row to join, or None if it must wait for `reset_unknown`."""
+        if row_kind(image) != CELL:
+            return image
+        if self._is_own_late_reset(image):
+            verdict = self._verdict(key)
+            if not verdict.exact:
+                self.inexact[key] = image
+            if key in verdict.withheld:
+                return _with_base(image, (0, 0, 0))
+        owner, start, seq, _, _, base_seq, _, _ = row_cell(image)
+        seen = self.known.get(owner, 0)
+        if not start <= seen < seq or base_seq >= seen or self._fresh.get(key) is not None:
+            return image
+        # RULE: the cluster has collected this cell, so only the increments after the last state that it saw count
+        sent = [entry for entry in self._notes.get(owner, key) if start <= entry[0] <= seen]
+        if sent:
+            return image if base_seq >= sent[-1][0] else _with_base(image, sent[-1])
+        if not base_seq or self._replay.is_own(owner):  # what another server relayed has the base that it needs
+            self.inexact[key] = image
+        if not base_seq and self._replay.is_own(owner):
+            self._unknown.add(key)
+            return None
+        return image
+
+    def _is_own_late_reset(self, image: bytes) -> bool:
+        unsent = (actor for actor, seq in row_context(image) if seq > self.known.get(actor, 0))
+        return is_late_reset(image, self.known, self._resets.retired) and any(map(self._replay.is_own, unsent))
+
+    def _verdict(self, key: bytes) -> Verdict:
+        """Judge a cell's counter. An inexact verdict is final, because joining the resets destroys the evidence."""
+        counter = key[:-OWNER_BYTES]
+        if counter not in self._exact and counter not in self._verdicts:
+            verdict = self._resets.judge(counter)
+            if verdict.exact:
+                self._exact.add(counter)
+            else:
+                self._verdicts[counter] = verdict
+        return self._verdicts.get(counter, Verdict(exact=True))
+
+    def _renew(self, key: bytes, image: bytes) -> None:
+        """Give a late reset a second dot. A copy of this directory may withhold the first, after a fold."""
+        if not self._resets.has_new_marker or key in self._renewed or not self._is_own_late_reset(image):
+            return
+        if self._fresh.get(key) is not None and key not in self._verdict(key).withheld:
+            self._renewed.add(key)
+            self._write(key, _touched)
+
+
+def _with_base(image: bytes, base: Entry) -> bytes:
+    row = decode(image)
+    return encode(row._replace(cell=row.cell._replace(base_seq=base[0], base_p=base[1], base_n=base[2])))
+
+
+def _touched(image: bytes, actor: int, seq: int) -> bytes:
+    row = decode(image)
+    return encode(row._replace(context={**row.context, actor: seq}))
