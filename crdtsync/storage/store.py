@@ -31,6 +31,7 @@ from crdtsync.storage.sync.delta_apply import DeltaApplier
 from crdtsync.storage.sync.delta_reader import DeltaReader
 from crdtsync.storage.sync.lww_rebase import LwwRebase
 from crdtsync.storage.sync.packing import Packer
+from crdtsync.storage.sync.replay import Replay
 from crdtsync.storage.sync.resync import Resync
 from crdtsync.storage.sync.snapshot_install import SnapshotInstaller
 from crdtsync.storage.sync.snapshot_staging import SnapshotStaging
@@ -71,7 +72,8 @@ class Store:
         self.applier = applier = DeltaApplier(core, catalog, identity)
         self.staging = staging = SnapshotStaging(core, catalog, identity, applier, checkpointer)
         self.resync = Resync(core, staging, packer)
-        self.installer = SnapshotInstaller(core, catalog, applier, checkpointer, staging, self.resync)
+        self.replay = replay = Replay(core, catalog, identity, staging)
+        self.installer = SnapshotInstaller(core, catalog, applier, checkpointer, staging, self.resync, replay, writes)
         self.rebase = LwwRebase(core, writes)
         self.repair = RowRepair(core, applier, packer)
         self.retirements = Retirements(core, catalog, applier)

@@ -4,17 +4,18 @@ The live rows are first merged into the hidden bucket, slice by slice, while rea
 bucket. Rows written meanwhile follow. The last few of them, the version vector and the swap share one hold of the lock.
 A reader therefore sees the old state or the new one, and so does recovery after a crash.
 
-A full resync does not merge: it saves the live rows that the snapshot lacks to a rescue file (see `resync`).
+A full resync does not merge: it saves the live rows that the snapshot lacks to a rescue file (see `resync`). A replay
+merges only those rows (see `replay`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from typing import Any
 
-from crdtsync.clocks.vector import Clock, join
-from crdtsync.errors import BadTransfer, RowDamaged
+from crdtsync.clocks.vector import Clock, covers, join
+from crdtsync.errors import BadTransfer, CrdtsyncError, RowDamaged
 from crdtsync.kernels import pairs_take, row_covered
 from crdtsync.rows.packed import ApplyResult
 from crdtsync.storage.bucket import HIDDEN, Bucket
@@ -23,15 +24,21 @@ from crdtsync.storage.checkpointer import Checkpointer
 from crdtsync.storage.core import Core
 from crdtsync.storage.error_counter import log
 from crdtsync.storage.sync.delta_apply import DeltaApplier
-from crdtsync.storage.sync.resync import Resync
+from crdtsync.storage.sync.replay import Replay
+from crdtsync.storage.sync.replay_merge import ReplayMerge
+from crdtsync.storage.sync.replay_notes import is_notes
+from crdtsync.storage.sync.rescue_file import rescue_name
+from crdtsync.storage.sync.resync import Resync, is_replaying
 from crdtsync.storage.sync.snapshot_staging import SnapshotStaging
 from crdtsync.storage.sync.validate import NOTHING, columns_of
 from crdtsync.storage.table.encoding import flat, unflat
 from crdtsync.storage.table.kv import READ_BYTES_MAX
 from crdtsync.storage.wal import record_types
 from crdtsync.storage.wal.record_types import payload
+from crdtsync.storage.writes import LocalWrites
 
 CATCH_UP_SLICES = 1000  # after this many slices, writers that outrun the merge are blocked until it ends
+Merge = Callable[[list[bytes]], None]  # merges the live rows under these keys into the hidden bucket
 
 
 class SnapshotInstaller:
@@ -45,9 +52,12 @@ class SnapshotInstaller:
         checkpointer: Checkpointer,
         staging: SnapshotStaging,
         resync: Resync,
+        replay: Replay,
+        writes: LocalWrites,
     ) -> None:
         self._core, self._catalog, self._applier = core, catalog, applier
         self._checkpointer, self._staging, self._resync = checkpointer, staging, resync
+        self._replay, self._writes = replay, writes
 
     def finish(self, bucket: str, staged: Sequence[Any], target: Clock, floor: Clock, stamp_floor: int) -> ApplyResult:
         """Join the staged snapshot and its final delta `staged` into the bucket, atomically for readers.
@@ -73,11 +83,16 @@ class SnapshotInstaller:
         """End a full resync: replace the bucket by the staged snapshot, if any, and its final delta `staged`.
 
         `covered` ({actor id: seq}) is what the sender has on disk. Local rows beyond it go to a rescue file, except for
-        quarantined ones, which cannot be read. Raises what `finish` raises.
+        quarantined ones, which cannot be read. A bucket that is marked for a replay keeps its rows beyond `target`
+        instead. Raises what `finish` raises.
         """
         core = self._core
         core.wal.check_usable()
         try:
+            if is_replaying(self._staging.hidden(bucket)):
+                raise BadTransfer("The staged snapshot is left from a replay that failed, and must be sent again.")
+            if self._can_replay(bucket, target, staged):
+                return self._replace_replaying(bucket, staged, target, floor, stamp_floor)
             with core.errors:
                 hidden = self._staging.hidden(bucket) or self._staging.begin(bucket, {}, NOTHING)
                 local = flat(core.actors.to_indexes(self._catalog.expand(bucket, covered, None, staged)))
@@ -91,8 +106,12 @@ class SnapshotInstaller:
         """Install the snapshots that were complete when the last incarnation ended. Drop one with a corrupt row."""
         core = self._core
         for hidden in [bucket for bucket in core.numbered.values() if bucket.state == HIDDEN]:
+            if is_notes(hidden, core.named):
+                continue
             if hidden.staged is None:  # a crash fell between the bucket's record and that of its first chunk
                 self._catalog.drop(hidden)
+            elif is_replaying(hidden):
+                self._staging.drop(hidden.name)
             elif hidden.staged["finish"]:
                 try:
                     self._install(hidden)
@@ -111,7 +130,8 @@ class SnapshotInstaller:
             if not self._is_empty(hidden.name):
                 applied = self._merge_staged_keys(hidden)
                 self._copy_other_keys(hidden)
-            before = self._catch_up(hidden, touched)
+            with self._caught_up(hidden.name, touched, lambda keys: self._merge_keys(hidden, keys)):
+                before = self._swap_merged(hidden, [])
         self._announce(hidden, before)
         return applied
 
@@ -138,6 +158,68 @@ class SnapshotInstaller:
                 core.notify(hidden, removed, False)
         self._announce(hidden, {})
         return ApplyResult(rows=hidden.count(), rescued=len(lost))
+
+    def _can_replay(self, bucket: str, target: Clock, staged: Sequence[Any]) -> bool:
+        """Return whether a bucket is marked for a replay, and none of its unsent events is in a quarantined row."""
+        core = self._core
+        with core.lock, core.errors:
+            live = core.named.get(bucket)
+            if live is None or not is_replaying(live):
+                return False
+            known = core.actors.to_indexes(self._catalog.expand(bucket, target, None, staged))
+            return _is_unsent_readable(live, known)
+
+    def _replace_replaying(
+        self, bucket: str, staged: Sequence[Any], target: Clock, floor: Clock, stamp_floor: int
+    ) -> ApplyResult:
+        core, live = self._core, self._core.named[bucket]
+        with core.errors:
+            hidden = self._staging.hidden(bucket) or self._staging.begin(bucket, {}, NOTHING)
+            # RULE: a snapshot with local rows in it is never resumed, because it no longer shows what the cluster has
+            self._staging.complete(hidden, staged, target, floor, stamp_floor, finish=None, replay=True)
+        try:
+            with core.lock, core.errors:
+                # RULE: the copy must have every deletion that was collected here, or the deleted rows would return
+                if not covers(hidden.clock, live.floor):
+                    raise BadTransfer(f"The sender's copy of bucket {bucket!r} is behind this node's GC horizon.")
+                self._applier.join(live, [], {}, {}, hidden.stamp_floor)  # writes from now on need no restamp
+                merge = ReplayMerge(core, self._replay, self._writes, self._applier, self._staging, hidden)
+            before = self._install_replaying(hidden, live, merge)
+        except CrdtsyncError:
+            with suppress(CrdtsyncError):  # the next attempt drops it then
+                self._staging.drop(bucket)
+            raise
+        core.counters["replays"] += 1
+        core.counters["rows_replayed"] += merge.rows
+        if merge.inexact:
+            core.counters["rows_rescued"] += len(merge.inexact)
+            text = "%s: %d counter rows of bucket %r could not be replayed exactly; see `crdtsync rescue show`"
+            log.warning(text, core.node, len(merge.inexact), bucket)
+        self._announce(hidden, before)
+        return ApplyResult(rows=hidden.count(), rescued=len(merge.inexact))
+
+    def _install_replaying(self, hidden: Bucket, live: Bucket, merge: ReplayMerge) -> Clock:
+        """Merge the unsent rows and swap the buckets. Return the old bucket's version vector."""
+        core, saved = self._core, dict[bytes, bytes]()
+        with self._tracking_writes(hidden.name) as touched:
+            start: bytes | None = b""
+            while start is not None:
+                with core.lock, core.errors:
+                    rows, start = live.scan_page(b"", start, core.config.slice_rows, skip_damaged=True)
+                    merge.merge([key for key, _ in rows])
+                self._checkpointer.checkpoint_if_large()
+                core.let_others_in()
+            while True:
+                with self._caught_up(hidden.name, touched, merge.merge):
+                    if not _is_unsent_readable(live, merge.known):
+                        raise RowDamaged(f"An unsent row of bucket {live.name!r} fails its checksum.")
+                    if merge.inexact != saved:
+                        # Named for this attempt: after a crash, the next one does not find the cells that were reset.
+                        name, saved = rescue_name(core.start, hidden.number), dict(merge.inexact)
+                        self._resync.write_rescue_file(name, live.name, sorted(saved.items()), merge.known)
+                    merge.reset_unknown()
+                    if not touched:
+                        return self._swap_merged(hidden, merge.changed)
 
     def _is_empty(self, bucket: str) -> bool:
         held = self._core.named.get(bucket)
@@ -202,29 +284,35 @@ class SnapshotInstaller:
             self._staging.put_rows(hidden, (record_types.ROWS, hidden.number), changed, after, before)
         return ApplyResult(rows=len(joined.keys), conflicts=self._applier.report(live, joined))
 
-    def _catch_up(self, hidden: Bucket, touched: dict[bytes, None]) -> Clock:
-        """Merge the rows written meanwhile, then swap the buckets. Return the old bucket's version vector."""
+    def _merge_keys(self, hidden: Bucket, keys: list[bytes]) -> None:
+        self._merge(hidden, {key: hidden.get(key) for key in keys})
+
+    @contextmanager
+    def _caught_up(self, bucket: str, touched: dict[bytes, None], merge: Merge) -> Iterator[None]:
+        """Merge the rows written meanwhile. The block runs under the lock, once there are none left."""
         core = self._core
         size = core.config.slice_rows
         for _ in range(CATCH_UP_SLICES):
             with core.lock, core.errors:
                 if len(touched) <= size:
                     break
-                self._merge_touched(hidden, touched, size)
+                merge(self._take(bucket, touched))
             core.let_others_in()
         with core.lock, core.errors:
             while touched:
-                self._merge_touched(hidden, touched, size)
-            return self._swap_merged(hidden)
+                merge(self._take(bucket, touched))
+            yield
 
-    def _merge_touched(self, hidden: Bucket, touched: dict[bytes, None], limit: int) -> None:
-        live = self._core.named[hidden.name]
+    def _take(self, bucket: str, touched: dict[bytes, None]) -> list[bytes]:
+        """Remove and return one slice of the keys."""
+        live, limit = self._core.named[bucket], self._core.config.slice_rows
         rows, _ = pairs_take(((key, live.get(key) or b"") for key in touched), limit, READ_BYTES_MAX)
-        self._merge(hidden, {key: hidden.get(key) for key, _ in rows})
         for key, _ in rows:
             del touched[key]
+        return [key for key, _ in rows]
 
-    def _swap_merged(self, hidden: Bucket) -> Clock:
+    def _swap_merged(self, hidden: Bucket, changed: list[bytes]) -> Clock:
+        """Swap the buckets, and notify the listeners of `changed`. Return the old bucket's version vector."""
         live = self._core.named.get(hidden.name)
         before: Clock = {}
         synced: Clock = {}
@@ -235,7 +323,7 @@ class SnapshotInstaller:
         hidden.table_clock = join(hidden.table_clock, hidden.clock)  # the merged rows preceded their version vector
         self._swap(hidden, 0 if live is None else live.number)
         hidden.notified_clock = before
-        self._core.notify(hidden, [], False)
+        self._core.notify(hidden, changed, False)
         return before
 
     def _swap(self, hidden: Bucket, replaced: int) -> None:
@@ -255,6 +343,11 @@ class SnapshotInstaller:
         finally:
             with core.lock:
                 bucket.notified_clock = None
+
+
+def _is_unsent_readable(live: Bucket, known: Clock) -> bool:
+    """Return whether `known` covers the quarantined rows. Of a row whose key is lost, the events are not known."""
+    return not live.damaged or (all(live.damaged.values()) and covers(known, live.damaged_clock()))
 
 
 def _mark_unsynced(hidden: Bucket, synced: Clock) -> None:
