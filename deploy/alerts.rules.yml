@@ -67,6 +67,15 @@ groups:
           action: "Bring that member back. If it is permanently lost, evict it."
           runbook: docs/guide/runbooks.md#crdtsynccollectionblocked
 
+      - alert: CrdtsyncBucketsUnderReplicated
+        expr: max by (namespace) (crdtsync_buckets_under_replicated) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Bucket patterns with too few holders: {{ $value }}."
+          action: "crdtsync buckets show names them. Add each to another member with crdtsync buckets add."
+          runbook: docs/guide/runbooks.md#crdtsyncbucketsunderreplicated
+
       - alert: CrdtsyncSyncSlow
         expr: histogram_quantile(0.99, sum by (namespace, instance, le) (rate(crdtsync_journal_sync_seconds_bucket[5m]))) > 0.1
         for: 10m

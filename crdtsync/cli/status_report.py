@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from crdtsync.cli import placement_report
 from crdtsync.cli.output import table
+from crdtsync.cli.units import duration, size
 from crdtsync.daemon.escape import safe
 
 CERTIFICATE_WARNING_DAYS = 14.0  # warn when a certificate expires sooner than this
@@ -25,6 +27,12 @@ def lines(status: Mapping[str, Any]) -> Iterator[str]:
     yield ""
     yield from _members(status)
     yield ""
+    if _is_partial(status):
+        yield from placement_report.members(status)
+        yield ""
+    if status.get("edges"):
+        yield from placement_report.edges(status)
+        yield ""
     yield from _buckets(status)
     yield ""
     if consumers := [consumer_row(each) for each in status.get("consumers", ())]:  # an older node has no such field
@@ -35,6 +43,10 @@ def lines(status: Mapping[str, Any]) -> Iterator[str]:
     if warnings := [*_cluster_warnings(status), *_node_warnings(status)]:
         yield ""
         yield from (safe(f"! {line}") for line in warnings)
+
+
+def _is_partial(status: Mapping[str, Any]) -> bool:
+    return bool(status.get("placement", {}).get("partial"))  # an older node has no such field
 
 
 def _labelled(label: str, text: str) -> str:
@@ -103,10 +115,22 @@ def _buckets(status: Mapping[str, Any]) -> Iterator[str]:
             safe(name), f"{bucket['events']:,}", f"{bucket['unsynced_events']:,}", f"{bucket['actors']:,}",
             f"{waits.get('rows_waiting', 0):,}", waiting(waits.get("waits_for", {})),
         ])  # fmt: skip
+    columns = ["bucket", "events", "not fsynced", "actors", "tombstones", "gc waiting for"]
+    if _is_partial(status):
+        columns.append("holders")
+        for row, name in zip(rows, status["buckets"], strict=True):
+            row.append(_holders(status["placement"]["buckets"].get(name)))
     if rows:
-        yield from table(rows, ("bucket", "events", "not fsynced", "actors", "tombstones", "gc waiting for"))
+        yield from table(rows, columns)
     else:
         yield "Nothing has been written yet."
+
+
+def _holders(placed: Mapping[str, Any] | None) -> str:
+    if placed is None:  # a reserved bucket
+        return "all"
+    here = "" if placed["access"] == "held" else f" ({placed['access'].replace('_', '-')} here)"
+    return (", ".join(map(safe, placed["holders"])) or "-") + here
 
 
 def consumer_row(consumer: Mapping[str, Any]) -> dict[str, str]:
@@ -145,6 +169,8 @@ def _cluster_warnings(status: Mapping[str, Any]) -> Iterator[str]:
     for name, record in sorted(status["members"].items()):
         if name != status["node"]:
             yield from _member_warnings(name, record, status)
+    if _is_partial(status):
+        yield from placement_report.warnings(status)
     for name, peer in status["peers"].items():
         if peer["skew_alarm"]:
             yield f"The clock of {name} differs by {peer['skew']:+.1f} s. Check time synchronization on both hosts."
@@ -207,20 +233,3 @@ def _count(number: int, noun: str) -> str:
 def events(by_bucket: Mapping[str, int]) -> str:
     """Format the total number of events across buckets."""
     return f"{sum(by_bucket.values()):,}"
-
-
-def duration(seconds: float) -> str:
-    """Format seconds in a suitable unit, such as "12 s" or "3 h"."""
-    for unit, length in (("d", 86400), ("h", 3600), ("min", 60)):
-        if seconds >= 2 * length:
-            return f"{seconds / length:.0f} {unit}"
-    return f"{seconds:.1f} s" if seconds < 10 else f"{seconds:.0f} s"
-
-
-def size(count: float) -> str:
-    """Format a number of bytes in a binary unit, such as "1.5 MiB"."""
-    for unit in ("B", "KiB", "MiB", "GiB"):
-        if count < 1024:
-            return f"{count:,.0f} {unit}" if unit == "B" else f"{count:,.1f} {unit}"
-        count /= 1024
-    return f"{count:,.1f} TiB"

@@ -81,10 +81,10 @@ class AdminClient:
         """Permanently remove a member from the cluster."""
         self._call("Evict", pb.EvictRequest(node=node, force=force), pb.EvictResponse, VOTE_TIMEOUT + BUSY_TIMEOUT)
 
-    def change_buckets(self, add: Sequence[str], drop: Sequence[str], force: bool, timeout: float) -> list[str]:
-        """Change the buckets that the node holds, and return its patterns. After WaitTimeout the change continues."""
-        request = pb.ChangeBucketsRequest(add=add, drop=drop, force=force, timeout_ms=milliseconds(timeout))
-        return list(self._call("ChangeBuckets", request, pb.ChangeBucketsResponse, timeout + BUSY_TIMEOUT).patterns)
+    def change_buckets(self, add: Sequence[str], drop: Sequence[str], force: bool) -> list[str]:
+        """Start a change of the buckets that the node holds, and return its new patterns."""
+        request = pb.ChangeBucketsRequest(add=add, drop=drop, force=force)
+        return list(self._call("ChangeBuckets", request, pb.ChangeBucketsResponse, BUSY_TIMEOUT).patterns)
 
     def rescue(self, contents: bool) -> list[dict[str, Any]]:
         """List the rescue files, with their objects if `contents` is set."""

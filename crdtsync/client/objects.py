@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import base64
 import binascii
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from crdtsync.client.core.decode import plain, read
 from crdtsync.client.core.retry import Call
+from crdtsync.client.core.rpcs import digest_of
 from crdtsync.client.sync.connection import connection_of
 from crdtsync.datatypes.registry import BY_NAME
-from crdtsync.errors import BadFrame, InvalidToken
+from crdtsync.errors import BadFrame, BucketNotHeld, InvalidToken
 from crdtsync.transport.pb import data_pb2 as pb
 
 if TYPE_CHECKING:
     from crdtsync.client.sync.bucket import RemoteBucket
+    from crdtsync.client.sync.client import Client
     from crdtsync.node import Bucket
 
 SETS = ("gset", "orset")
@@ -81,6 +84,25 @@ def _call(bucket: RemoteBucket, call: Call) -> list[bytes]:
     conn = connection_of(bucket)
     _, answers, _ = conn.run(conn.caller.make(call))
     return answers
+
+
+# ---- digests
+
+
+def is_partial(client: Client) -> bool:
+    """Return whether the client's node, or a member of its cluster, holds only some buckets."""
+    return connection_of(client).caller.nodes.current.instance.partial
+
+
+def bucket_digests(client: Client, names: Iterable[str] | None = None) -> dict[str, str]:
+    """Return the digests of those buckets that the client's own node holds. None: all that it has rows of."""
+    conn, found = connection_of(client), {}
+    for wanted in [[]] if names is None else [[name] for name in names]:
+        call = Call("Position", pb.PositionRequest(buckets=wanted).SerializeToString())  # no bucket: not routed
+        with suppress(BucketNotHeld):
+            _, [answer], _ = conn.run(conn.caller.make(call))
+            found |= {each.bucket: digest_of(each) for each in read(pb.PositionResponse, answer).buckets}
+    return found
 
 
 # ---- scans

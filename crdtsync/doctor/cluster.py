@@ -61,6 +61,10 @@ def check_status(status: Status, config: Config, local: bool) -> Iterator[Findin
     yield from _or_ok(_features(status), "version", f"No member lacks a feature of {node}.")
     yield from _or_ok(_collection(status), "gc", f"No member blocks garbage collection on {node}.")
     yield from _or_ok(_storage(status), "storage", f"{node} reports no storage errors.")
+    if status.get("placement", {}).get("partial"):  # an older node has no such field
+        yield from _or_ok(_placement(status), "placement", f"{node} sees enough holders of every bucket.")
+    if status.get("edges"):
+        yield _edges(status)
     if not local and status["path"]:
         yield check_space(node, status["storage"]["disk_free_bytes"], config)
     if tls := status["tls"]:
@@ -107,6 +111,28 @@ def _members(status: Status) -> Iterator[Finding]:
         ):
             message = f"{name} is connected but has lagged behind {node} for {lag:,.0f} s."
             yield Finding(WARNING, "members", message, "Check that node's log, disk and load.")
+
+
+def _placement(status: Status) -> Iterator[Finding]:
+    placement = status["placement"]
+    for name, holders in placement["under_replicated"].items():
+        message = f"{name} has {len(holders)} of {placement['holders_min']} holders: {', '.join(holders) or 'none'}."
+        fix = f"Run `crdtsync buckets add {shlex.quote(name)}` on another member."
+        yield Finding(WARNING, "placement", message, fix)
+    for name, holders in placement["patterns"].items():
+        if holders and all(_is_down(status, holder) for holder in holders):
+            message = f"{status['node']} reaches no holder of {name}: {', '.join(holders)}."
+            yield Finding(ERROR, "placement", message, "Start one of them. Until then those buckets cannot be used.")
+
+
+def _edges(status: Status) -> Finding:
+    edges = status["edges"]
+    offline = [edge for edge in edges if not edge["online"]]
+    message = f"{status['node']} has leases of {len(edges):,} edge nodes; {len(offline):,} are offline."
+    if offline:
+        longest = max(edge["lease_left"] for edge in offline)
+        message += f" Tombstones are kept for them for up to {longest:,.0f} s more."
+    return Finding(OK, "edges", message)
 
 
 def _clocks(status: Status, config: Config) -> Iterator[Finding]:

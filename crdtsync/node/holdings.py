@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from crdtsync.errors import BucketLoading, BucketNotHeld, BucketReadOnly, CrdtsyncError
 from crdtsync.membership.placement import ABSENT, HELD, LOADING, READ_ONLY, Placement, subsumes
+from crdtsync.membership.records import EVERYTHING, Holding
 from crdtsync.replication.peers import MEMBER
 
 if TYPE_CHECKING:
@@ -69,10 +70,12 @@ class Holdings:
 
     def patterns(self) -> tuple[str, ...]:
         """Return the patterns of the buckets of which this node has a complete copy; () stands for all."""
-        if self.all:
-            return ()
-        holding = self.placement().holdings.get(self._store.node)
-        return self._local.config.buckets if holding is None else holding.ready
+        return () if self.all else self.own().ready
+
+    def own(self) -> Holding:
+        """Return the patterns that this node wants to hold, and those that it has copied."""
+        configured = self._local.config.buckets or EVERYTHING
+        return self.placement().holdings.get(self._store.node) or Holding(configured, configured)
 
     def readable(self, bucket: str) -> bool:
         """Return whether this node has a complete copy of a bucket."""

@@ -27,6 +27,7 @@ def placement_status(local: LocalReplica) -> dict[str, Any]:
     return {
         "partial": placement.partial or not holdings.all,
         "holders_min": least,
+        "own": _holding(holdings.own()),
         "members": {name: _holding(holding) for name, holding in placement.holdings.items()},
         "patterns": holders,
         "buckets": {name: {"access": holdings.access(name), "holders": found} for name, found in buckets.items()},

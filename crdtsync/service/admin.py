@@ -20,6 +20,7 @@ from crdtsync.access import ANONYMOUS
 from crdtsync.errors import BadRequest, CrdtsyncError, DiskFull, NotOffered, ValueTooLarge
 from crdtsync.rows import jsonform
 from crdtsync.service.access import AccessAdmin
+from crdtsync.service.buckets import BucketChanges
 from crdtsync.service.gate import ALL_CONTENTS, Gate
 from crdtsync.service.interceptor import Interceptor, confirm, read, read_next, write
 from crdtsync.transport.pb import admin_pb2 as pb
@@ -61,13 +62,14 @@ class Admin:
     ) -> None:
         self._node, self._config, self._calls, self._workers = node, config, calls, workers
         self._on_stop, self._gate = on_stop, Gate(node)
+        self._buckets = BucketChanges(node)
 
     def handlers(self) -> dict[str, Any]:
         """Return {method name: handler}."""
         unary_handlers = {
             "Status": self.status, "Members": self.members, "Join": self.join, "Leave": self.leave,
             "Evict": self.evict, "ListRescue": self.list_rescue, "ReplayRescue": self.replay_rescue,
-            "DropRescue": self.drop_rescue, "Stop": self.stop,
+            "DropRescue": self.drop_rescue, "ChangeBuckets": self.change_buckets, "Stop": self.stop,
             **AccessAdmin(self._gate, self._calls, self._workers).handlers(),
         }  # fmt: skip
         return {
@@ -139,6 +141,16 @@ class Admin:
         with self._gate.recording(context, "cluster.evict", request.node):
             await self._calls.run_detached("Admin.Evict", evicting)
         return pb.EvictResponse().SerializeToString()
+
+    async def change_buckets(self, data: bytes, context: Any) -> bytes:
+        """Start a change of the buckets that this node holds."""
+        request = read(pb.ChangeBucketsRequest, data)
+        add, drop = list(request.add), list(request.drop)
+        target = " ".join([*(f"-{each}" for each in drop), *(f"+{each}" for each in add)])
+        changing = self._workers.run_admin(self._buckets.start, add, drop, request.force)
+        with self._gate.recording(context, "cluster.buckets", f"force {target}" if request.force else target):
+            patterns = await self._calls.run_detached("Admin.ChangeBuckets", changing)
+        return pb.ChangeBucketsResponse(patterns=patterns).SerializeToString()
 
     # -- rescue files
 

@@ -28,6 +28,7 @@ tests:
       - {series: 'crdtsync_engine_snapshot_age_seconds{instance="a"}', values: "0x120"}
       - {series: 'crdtsync_tls_not_after_timestamp_seconds{instance="a", certificate="node"}', values: "7776000x120"}
       - {series: 'crdtsync_tls_reload_failed{instance="a"}', values: "0x120"}
+      - {series: 'crdtsync_buckets_under_replicated{instance="a"}', values: "0x120"}
     alert_rule_test:
       - {eval_time: 2h, alertname: CrdtsyncNodeGone}
       - {eval_time: 2h, alertname: CrdtsyncNodeNotReady}
@@ -36,6 +37,7 @@ tests:
       - {eval_time: 2h, alertname: CrdtsyncPeerUnreachable}
       - {eval_time: 2h, alertname: CrdtsyncPeerLags}
       - {eval_time: 2h, alertname: CrdtsyncCollectionBlocked}
+      - {eval_time: 2h, alertname: CrdtsyncBucketsUnderReplicated}
       - {eval_time: 2h, alertname: CrdtsyncSyncSlow}
       - {eval_time: 2h, alertname: CrdtsyncCheckpointsSlow}
       - {eval_time: 3m, alertname: CrdtsyncCheckpointFails}
@@ -105,6 +107,17 @@ tests:
       - eval_time: 6m
         alertname: CrdtsyncReplicationBusy
         exp_alerts: [{exp_labels: {severity: warning, instance: b}, exp_annotations: {summary: "The replication thread on b has not responded for 40s.", action: "It is applying a large delta, or the machine is overloaded. Peers will suspect that the node has failed.", runbook: "docs/guide/runbooks.md#crdtsyncreplicationbusy"}}]
+
+  - name: placement
+    interval: 1m
+    input_series:
+      - {series: 'crdtsync_buckets_under_replicated{instance="a"}', values: "2x40"}
+      - {series: 'crdtsync_buckets_under_replicated{instance="b"}', values: "1x40"}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: CrdtsyncBucketsUnderReplicated}
+      - eval_time: 31m
+        alertname: CrdtsyncBucketsUnderReplicated
+        exp_alerts: [{exp_labels: {severity: warning}, exp_annotations: {summary: "Bucket patterns with too few holders: 2.", action: "crdtsync buckets show names them. Add each to another member with crdtsync buckets add.", runbook: "docs/guide/runbooks.md#crdtsyncbucketsunderreplicated"}}]
 
   - name: disks
     interval: 1m

@@ -61,6 +61,8 @@ def create(remote: Remote, paths: tuple[Path, ...], since: str | None, force: bo
         summary = _create_remote(remote, file, since, force)
     kind = "incremental" if summary.incremental else "full"
     lines = [f"{file}: {kind} backup {summary.id}, {summary.rows:,} rows, {summary.bytes:,} bytes."]
+    if summary.holds:
+        lines.append(f"It has only the buckets that the node holds: {', '.join(summary.holds)}.")
     remote.printer.one(summary.plain(), [*map(safe, lines), f"token {summary.token}"])
 
 

@@ -27,6 +27,7 @@ def command(remote: Remote, watch: float | None) -> None:
     ACTORS             version vector entries: one per node start that wrote
     TOMBSTONES         deleted rows that cannot be garbage-collected yet
     GC WAITING FOR     members that have not confirmed those deletes
+    HOLDERS            members with the bucket, if members hold different buckets
 
     --output json prints every status field; see "Status" in docs/reference/python-api.md.
     """

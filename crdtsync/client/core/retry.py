@@ -383,7 +383,8 @@ class Caller:
         """Raise a final error, or pin a write that may have been applied."""
         error = failure.error
         # After an unacknowledged attempt, only an error caused by the operations themselves settles the outcome.
-        if error is not None and failure.final and (attempts.sent is None or isinstance(error, Misuse | KeyError)):
+        final = failure.final or (isinstance(error, BucketLoading) and not attempts.route)  # a copy can take hours
+        if error is not None and final and (attempts.sent is None or isinstance(error, Misuse | KeyError)):
             self.unsettled.settle(attempts.call.request_id)
             raise self.counters.of(error)
         if failure.maybe_applied and attempts.instance is not None:

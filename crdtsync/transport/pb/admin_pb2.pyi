@@ -75,16 +75,14 @@ class EvictResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class ChangeBucketsRequest(_message.Message):
-    __slots__ = ("add", "drop", "force", "timeout_ms")
+    __slots__ = ("add", "drop", "force")
     ADD_FIELD_NUMBER: _ClassVar[int]
     DROP_FIELD_NUMBER: _ClassVar[int]
     FORCE_FIELD_NUMBER: _ClassVar[int]
-    TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     add: _containers.RepeatedScalarFieldContainer[str]
     drop: _containers.RepeatedScalarFieldContainer[str]
     force: bool
-    timeout_ms: int
-    def __init__(self, add: _Optional[_Iterable[str]] = ..., drop: _Optional[_Iterable[str]] = ..., force: bool = ..., timeout_ms: _Optional[int] = ...) -> None: ...
+    def __init__(self, add: _Optional[_Iterable[str]] = ..., drop: _Optional[_Iterable[str]] = ..., force: bool = ...) -> None: ...
 
 class ChangeBucketsResponse(_message.Message):
     __slots__ = ("patterns",)

@@ -114,6 +114,18 @@ BUCKETS = (
     ),
 )  # fmt: skip
 
+PLACEMENT = (
+    Metric(
+        "crdtsync_buckets_under_replicated", GAUGE, "Bucket patterns and buckets with fewer holders than holders_min.",
+        samples.under_replicated,
+    ),
+    Metric(
+        "crdtsync_bucket_patterns_changing", GAUGE, "Bucket patterns that this node is loading or dropping.",
+        samples.own_patterns, ("change",),
+    ),
+    Metric("crdtsync_edges", GAUGE, "Edge nodes with a lease on this node, by connection.", samples.edges, ("state",)),
+)  # fmt: skip
+
 STORAGE = (
     Metric("crdtsync_storage_table_bytes", GAUGE, "Bytes in use in the row table.", at("storage", "table_bytes")),
     Metric("crdtsync_storage_cache_bytes", GAUGE, "Size of the row cache.", at("storage", "cache_bytes")),
@@ -202,7 +214,7 @@ COUNTERS = (
     Metric("crdtsync_events_total", COUNTER, "All other counters in status().", samples.events, ("name",)),
 )
 
-METRICS = (*NODE, *PEERS, *BUCKETS, *STORAGE, *TRAFFIC, *COUNTERS)
+METRICS = (*NODE, *PEERS, *BUCKETS, *PLACEMENT, *STORAGE, *TRAFFIC, *COUNTERS)
 HISTOGRAMS = (
     Histogram("crdtsync_journal_sync_seconds", "Duration of WAL fsyncs.", "sync_times"),
     Histogram("crdtsync_checkpoint_seconds", "Duration of checkpoints.", "checkpoint_times"),

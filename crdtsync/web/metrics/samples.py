@@ -128,6 +128,22 @@ def events(status: Status) -> Iterator[Sample]:
         yield (name,), float(status["counters"].get(name, 0))
 
 
+def under_replicated(status: Status) -> Iterator[Sample]:
+    yield (), float(len(status["placement"]["under_replicated"]))
+
+
+def own_patterns(status: Status) -> Iterator[Sample]:
+    for change in ("loading", "dropping"):
+        yield (change,), float(len(status["placement"]["own"][change]))
+
+
+def edges(status: Status) -> Iterator[Sample]:
+    """Yield the numbers of edge nodes with a lease. Their names would be an unbounded label."""
+    online = [edge["online"] for edge in status.get("edges", ())]
+    yield ("online",), float(online.count(True))
+    yield ("offline",), float(online.count(False))
+
+
 def transfers(status: Status) -> Iterator[Sample]:
     for direction in ("in", "out"):
         yield (direction,), float(len(status["transfers"][direction]))

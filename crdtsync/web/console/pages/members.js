@@ -18,6 +18,8 @@ export async function members() {
     blocking.length > 0 && notice("warn", blocking.map(({ name }) =>
       h("p", `Garbage collection is blocked until ${name} returns. If it is lost for good, run `, h("code", `crdtsync evict ${name}`), "."))),
     card("Nodes", table(NODES, rows, (row) => row.name)),
+    status.placement.partial && placement(status.placement),
+    status.edges?.length > 0 && edges(status.edges),
     card("Garbage collection", buckets.length ? table(BUCKETS, buckets, (row) => row.name) : empty("keys", "Nothing has been written yet"),
       h("span.muted", "A tombstone is removed once every member has the deletion on disk.")),
     status.consumers.length > 0 && card("Feed consumers", table(CONSUMERS, status.consumers, (row) => `${row.bucket}/${row.name}`)),
@@ -53,9 +55,43 @@ const NODES = [
   ["Clock skew", (row) => (row.peer?.skew == null ? NONE : milliseconds(1000 * Math.abs(row.peer.skew))), "number"],
 ];
 
+function chips(names) {
+  return names.length ? h("div.chips", names.map((name) => h("span.chip", name))) : NONE;
+}
+
+function placement({ members: holdings, under_replicated: few, holders_min: least }) {
+  const rows = Object.entries(holdings).map(([name, holding]) => ({ name, ...holding }));
+  const warnings = Object.entries(few).map(([name, holders]) =>
+    h("p", `${name} has ${holders.length} of ${least} holders. Add it to another member with `, h("code", "crdtsync buckets add"), "."));
+  return [warnings.length > 0 && notice("warn", warnings), rows.length > 0 && card("Placement", table(HOLDINGS, rows, (row) => row.name))];
+}
+
+const HOLDINGS = [
+  ["Node", (row) => h("strong", row.name)],
+  ["Buckets", (row) => chips(row.buckets), "wide"],
+  ["Loading", (row) => chips(row.loading)],
+  ["Dropping", (row) => chips(row.dropping)],
+];
+
+const EDGES_SHOWN = 100;
+
+function edges(all) {
+  const rows = [...all].sort((a, b) => a.online - b.online || a.lease_left - b.lease_left).slice(0, EDGES_SHOWN);
+  const online = all.filter((edge) => edge.online).length;
+  const cut = all.length > rows.length ? ` The first ${EDGES_SHOWN} are shown.` : "";
+  return card("Edge nodes", table(EDGES, rows, (row) => row.name), h("span.muted", `${number(online)} of ${number(all.length)} are online.${cut}`));
+}
+
+const EDGES = [
+  ["Edge node", (row) => h("strong", row.name)],
+  ["Connection", (row) => (row.online ? "online" : h("span.muted", "offline"))],
+  ["Buckets", (row) => chips(row.buckets), "wide"],
+  ["Lease left", (row) => duration(row.lease_left), "number"],
+];
+
 function waits({ gc }) {
-  const chips = cluster.blockers(gc).map(([name, seconds]) => h("span.chip", name, h("span.muted", duration(seconds))));
-  return chips.length ? h("div.chips", chips) : h("span.muted", "nobody");
+  const blockers = cluster.blockers(gc).map(([name, seconds]) => h("span.chip", name, h("span.muted", duration(seconds))));
+  return blockers.length ? h("div.chips", blockers) : h("span.muted", "nobody");
 }
 
 const BUCKETS = [

@@ -1,0 +1,74 @@
+"""Formats the placement and the edge nodes in `status()`, for `crdtsync status` and `crdtsync buckets`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
+
+from crdtsync.cli.output import table
+from crdtsync.cli.units import duration, size
+from crdtsync.daemon.escape import safe
+
+Status = Mapping[str, Any]
+EDGES_SHOWN = 20  # edge nodes in the table, those whose lease ends soonest; --output json has all
+
+
+def _listed(names: Iterable[str]) -> str:
+    return ", ".join(map(safe, names)) or "-"
+
+
+def overview(status: Status) -> Iterator[str]:
+    """Yield the report of `crdtsync buckets show`."""
+    yield from members(status)
+    if patterns := status["placement"]["patterns"]:
+        yield ""
+        yield from table([[safe(name), _listed(holders)] for name, holders in patterns.items()], ("pattern", "holders"))
+    if found := list(warnings(status)):
+        yield ""
+        yield from (safe(f"! {line}") for line in found)
+
+
+def members(status: Status) -> Iterator[str]:
+    """Yield a table of the buckets of each member."""
+    placement = status["placement"]
+    holdings = placement["members"] | {status["node"]: placement["own"]}
+    rows = [
+        [safe(name), *(_listed(holding[field]) for field in ("buckets", "loading", "dropping"))]
+        for name, holding in sorted(holdings.items())
+    ]
+    yield from table(rows, ("node", "buckets", "loading", "dropping"))
+
+
+def edges(status: Status) -> Iterator[str]:
+    """Yield a summary and a table of the edge nodes that have a lease on this node."""
+    found = sorted(status["edges"], key=lambda edge: (edge["online"], edge["lease_left"], edge["name"]))
+    online = sum(edge["online"] for edge in found)
+    yield f"{'Edges:':<11}{len(found):,} with a lease, {online:,} online"
+    rows = [
+        [safe(edge["name"]), "online" if edge["online"] else "offline", duration(edge["lease_left"]),
+         _listed(edge["buckets"])]
+        for edge in found[:EDGES_SHOWN]
+    ]  # fmt: skip
+    yield from table(rows, ("edge node", "connection", "lease left", "buckets"))
+    if len(found) > EDGES_SHOWN:
+        yield f"and {len(found) - EDGES_SHOWN:,} more; --output json lists all."
+
+
+def warnings(status: Status) -> Iterator[str]:
+    """Yield a warning for each pattern or bucket that has too few holders."""
+    placement = status["placement"]
+    for name, holders in placement["under_replicated"].items():
+        held = f"is held only by {', '.join(holders)}" if holders else "has no holder with a complete copy"
+        fix = "Run `crdtsync buckets add` on another member."
+        yield f"{name} {held}; holders_min is {placement['holders_min']}. {fix}"
+
+
+def progress(status: Status) -> str:
+    """Describe the change of buckets that the node is making, or return "" if there is none."""
+    own, doing = status["placement"]["own"], []
+    if own["loading"]:
+        received = sum(transfer["bytes"] for transfer in status["transfers"]["in"])
+        doing.append(f"copying {', '.join(own['loading'])} ({size(received)} of the current transfers received)")
+    if own["dropping"]:
+        doing.append(f"waiting for another holder to confirm {', '.join(own['dropping'])}")
+    return " and ".join(doing)
