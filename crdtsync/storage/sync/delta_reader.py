@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Generator, Iterable, Iterator
 from contextlib import closing
 
 from crdtsync.clocks.vector import Clock
 from crdtsync.errors import Overloaded
-from crdtsync.kernels import CELL, row_kind
+from crdtsync.kernels import CELL, row_kind, rows_newer
 from crdtsync.rows.keys import after_object, object_prefix
 from crdtsync.rows.packed import NO_ROWS, Delta, PackedRows, Row
 from crdtsync.storage.bucket import Bucket
@@ -18,6 +19,27 @@ from crdtsync.storage.util.timeslice import Sliced, run_to_end, sort_in_slices
 from crdtsync.storage.view import View
 
 LOCKED_SLICES = 8  # a delta of up to this many slices is read under the lock, without a view: pushes are small
+FILTERED_CHUNKS = 16  # snapshot chunks that `scan_changes` examines for one page
+
+
+class SortedDelta:
+    """The rows of a delta in key order, from which pages of any size can be cut."""
+
+    def __init__(self, rows: list[Row], target: Clock, packer: Packer) -> None:
+        self._rows, self._packer = rows, packer
+        self.target, self.bytes = target, size_of(rows)
+
+    def page(self, after: bytes, part_bytes: int) -> tuple[PackedRows, bytes]:
+        """Return the rows after the key `after`, and where any replica can resume (b"" at the end)."""
+        rows = self._rows
+        start = end = bisect_right(rows, after, key=lambda row: row[0])
+        size, resume = 0, b""
+        while end < len(rows) and (size < part_bytes or rows[end][0] <= resume):
+            size += len(rows[end][0]) + len(rows[end][1])
+            if size >= part_bytes:
+                resume = _counter_end(rows[end]) or rows[end][0]
+            end += 1
+        return self._packer.pack(rows[start:end]), resume if end < len(rows) else b""
 
 
 class DeltaReader:
@@ -73,6 +95,23 @@ class DeltaReader:
         if retired.rows:
             clock = retired.expand(clock, among.values() if among else None)
         return held.small_delta(core.actors.to_indexes(clock), LOCKED_SLICES * core.config.slice_rows, bytes_max, among)
+
+    def read_sorted(self, bucket: str, clock: Clock, bytes_max: int) -> Sliced[SortedDelta | None]:
+        """Like `read_sliced`, but leave the rows unpacked. The state that they are from may not be durable yet."""
+        core = self._core
+        core.wal.check_usable()
+        with core.errors:
+            with core.lock:
+                held = core.named.get(bucket)
+                if held is None:
+                    return None
+                refuse_damaged(held)
+                known = core.actors.to_indexes(self._catalog.expand(bucket, clock))
+                view, target = View(held, core.table.snapshot()), self._catalog.clock(bucket)
+            with closing(view):
+                rows = yield from _collect_up_to(view.rows_beyond(known), bytes_max)
+            refuse_damaged(held)
+            return None if rows is None else SortedDelta((yield from sort_in_slices(rows)), target, self._packer)
 
     def stream(self, bucket: str, clock: Clock, part_bytes: int) -> tuple[Clock, Generator[PackedRows, None, None]]:
         """Return the version vector of a durable state, and a lazy generator of its delta against `clock`.
@@ -133,6 +172,25 @@ class DeltaReader:
             chunk, record = self._packer.pack(rows), core.wal.last_record
         core.wal.wait_durable(record)  # after a power cut, a peer would have rows of events that we lost
         return chunk, resume
+
+    def scan_changes(self, bucket: str, clock: Clock, after: bytes, part_bytes: int) -> tuple[PackedRows, bytes]:
+        """Like `scan`, for only the rows beyond `clock`. A page may be empty, and may not be durable yet."""
+        core = self._core
+        core.wal.check_usable()
+        with core.lock, core.errors:
+            held = core.named.get(bucket)
+            if held is None:
+                return NO_ROWS, b""
+            refuse_damaged(held)
+            known = core.actors.to_indexes(self._catalog.expand(bucket, clock))
+        found: list[Row] = []
+        with core.errors:
+            for _ in range(FILTERED_CHUNKS):
+                rows, after = self._scan_rows(held, after, part_bytes)
+                found += rows_newer(rows, known)
+                if not after or 2 * size_of(found) >= part_bytes:
+                    break
+            return self._packer.pack(found), after
 
     def _scan_rows(self, bucket: Bucket, after: bytes, part_bytes: int) -> tuple[list[Row], bytes]:
         """Read slice by slice. Slices may be of different states; each covers the scan's version vector."""

@@ -7,6 +7,7 @@ The hidden bucket's `staged` dict is the state of the transfer. It is stored on 
     most     the events beyond `t0` that the staged rows contain
     finish   (target, floor, stamp floor), set when the last chunk is in; the next open installs such a snapshot
     covered  only in a full resync; see `resync`
+    cursor   only in a transfer to or from an edge node; see `page_spool`
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from crdtsync.storage.wal import record_types
 from crdtsync.storage.wal.record_types import payload, payload_of
 
 BEGINNING = b"\0"  # the resume point before the first complete chunk; it sorts before every row key
+SENDER = "\0"  # in a hidden bucket's name, separates the bucket from the sender of a delta; see `page_spool`
 
 
 class SnapshotStaging:
@@ -73,7 +75,7 @@ class SnapshotStaging:
         staged = staged or NOTHING
         with core.errors:
             check_clock(scan_clock, "snapshot's version vector")
-            self._check_own_events(bucket, staged)
+            self._check_own_events(bucket.partition(SENDER)[0], staged)
             most = staged.most(self._catalog.expand(bucket, scan_clock, None, [staged]))
             hidden = self.begin(bucket, scan_clock, staged)
             keys, images = staged.columns(core.actors.index)

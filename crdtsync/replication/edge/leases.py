@@ -1,0 +1,134 @@
+"""A server's leases, through which it stands in for its edge nodes in causal stability.
+
+The side file `leases` has names, patterns and expiry times, but no version vectors. After a restart, an edge node
+therefore counts as having nothing until it reports again. Losing the file only makes its edge nodes replay.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from crdtsync.clocks.stability import stable
+from crdtsync.clocks.vector import Clock, covers
+from crdtsync.membership.placement import RESERVED, matches
+from crdtsync.replication.store_protocol import ReplicaStore
+
+FILE = "leases"
+
+
+class Lease(msgspec.Struct, frozen=True, array_like=True):
+    """The lease of one edge node."""
+
+    patterns: tuple[str, ...]
+    role: str  # in its certificate; "" if it has no edge certificate
+    length_ms: int
+    expires_ms: int = 0  # Unix time; 0 while it is linked, so that renewing needs no writes
+
+
+class Standing:
+    """What one edge node is known to have on disk of one bucket."""
+
+    __slots__ = ("counted", "waiting")
+
+    def __init__(self) -> None:
+        self.counted: Clock = {}
+        self.waiting: list[Clock] = []  # the oldest and the latest report whose events are not durable here yet
+
+    def promote(self, synced: Clock) -> Clock:
+        """Count the reports that the server's durable vector covers, and return the counted vector."""
+        while self.waiting and all(synced.get(actor, seq) >= seq for actor, seq in self.waiting[0].items()):
+            self.counted = self.waiting.pop(0)
+        return self.counted
+
+
+class Leases:
+    """The leases of one server, indexed by bucket."""
+
+    def __init__(self, store: ReplicaStore) -> None:
+        self._store = store
+        self._file = store.side_file(FILE, dict[str, Lease])
+        self.table: dict[str, Lease] = self._file.read()
+        self._saved = dict(self.table)
+        self._standings: dict[str, dict[str, Standing]] = {}  # bucket -> edge node; built on first use
+
+    # -- granting and ending
+    def grant(self, name: str, lease: Lease) -> None:
+        """Give an edge node a lease, which does not expire until `unlinked` is called."""
+        self.table[name] = lease
+        for bucket, standings in self._standings.items():
+            if _covers_bucket(lease, bucket):
+                standings.setdefault(name, Standing())
+            else:
+                standings.pop(name, None)
+
+    def unlinked(self, name: str, wall_ms: int) -> None:
+        """Start the time to expiry, or shorten it if the clock has been set back."""
+        lease = self.table.get(name)
+        if lease is not None and not 0 < lease.expires_ms <= wall_ms + lease.length_ms:
+            self.table[name] = msgspec.structs.replace(lease, expires_ms=wall_ms + lease.length_ms)
+
+    def end(self, name: str) -> None:
+        """Forget an edge node."""
+        if self.table.pop(name, None) is not None:
+            for standings in self._standings.values():
+                standings.pop(name, None)
+
+    def save(self) -> None:
+        """Write the side file if a lease has changed."""
+        if self.table != self._saved and self._file.write(self.table):
+            self._saved = dict(self.table)
+
+    # -- stability
+    def hear(self, bucket: str, name: str, synced: Clock, writes: bool) -> bool:
+        """Note an edge node's durable vector. Return False if it must wait for events that are not here yet.
+
+        RULE: the vector of an edge node that `writes` counts once this server has all of it on disk. The writes that
+        it made concurrently with a deletion are then part of the server's own announcement.
+        """
+        standing, buckets = self._of(bucket).get(name), self._store.buckets
+        if writes and not buckets.has(bucket, synced):
+            return False
+        if standing is not None:
+            clock = buckets.clock(bucket)
+            full = synced if covers(synced, clock) else buckets.expand(bucket, synced, clock)
+            standing.waiting[1:] = [stable([full, clock], clock)]
+        return True
+
+    def limit(self, bucket: str, synced: Clock) -> Clock | None:
+        """Return the part of the server's durable vector that all its leased edge nodes have; None without any."""
+        standings = self._of(bucket) if self.table else {}
+        if not standings:
+            return None
+        durable = dict.fromkeys(self._store.buckets.clock(bucket), 0) | synced
+        counted = [standing.promote(durable) for standing in standings.values()]
+        return stable([synced, *(vector for vector in counted if not covers(vector, synced))], synced)
+
+    def any_on(self, bucket: str) -> bool:
+        """Return whether some edge node has a lease on a bucket, which need not exist."""
+        return any(_covers_bucket(lease, bucket) for lease in self.table.values())
+
+    def behind(self) -> dict[str, list[str]]:
+        """Return, for each edge node that delays garbage collection, the buckets in which it does."""
+        found: dict[str, list[str]] = {}
+        for bucket in self._store.buckets.names() if self.table else ():
+            synced = self._store.buckets.synced_clock(bucket)
+            for name, standing in self._of(bucket).items():
+                if not covers(standing.counted, synced):
+                    found.setdefault(name, []).append(bucket)
+        return found
+
+    def forget_vectors(self) -> None:
+        """Discard what the edge nodes have reported, because this server may no longer have those events."""
+        self._standings.clear()
+
+    def _of(self, bucket: str) -> dict[str, Standing]:
+        standings = self._standings.get(bucket)
+        if standings is None:
+            standings = {name: Standing() for name, lease in self.table.items() if _covers_bucket(lease, bucket)}
+            if self._store.buckets.clock(bucket):  # otherwise edge nodes could fill the index with invented names
+                self._standings[bucket] = standings
+        return standings
+
+
+def _covers_bucket(lease: Lease, bucket: str) -> bool:
+    return matches(lease.patterns, bucket) and not bucket.startswith(RESERVED)
