@@ -168,7 +168,8 @@ class Context:
     # -- the peers' durable version vectors
     def count_synced(self, author: Peer, bucket: str) -> None:
         """Count a peer's durable vector for GC, if its member list is current and the local vector covers it."""
-        if author.list_is_current() and self.replica.hear(bucket, author.node, author.synced.get(bucket, {})):
+        synced, leased = author.synced.get(bucket, {}), author.leased.get(bucket)
+        if author.list_is_current() and self.replica.hear(bucket, author.node, synced, leased=leased):
             author.uncounted.discard(bucket)
 
     def clock_advanced(self, bucket: str) -> None:

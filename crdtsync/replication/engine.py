@@ -372,7 +372,7 @@ class Engine:
             return
         self.membership.merge(records, link)
         if link.state == states.READY:
-            self.ctx.replica.hear(part.bucket, peer.node, part.synced, records)
+            self.ctx.replica.hear(part.bucket, peer.node, part.synced, records, {} if part.leased else None)
             self.ctx.clock_advanced(part.bucket)
 
     def _on_credit(self, link: Link, peer: Peer, credit: m.Credit) -> None:

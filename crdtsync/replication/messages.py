@@ -19,6 +19,17 @@ class Message(msgspec.Struct, frozen=True, kw_only=True):
     """The base class of all messages."""
 
 
+class EdgeRequest(msgspec.Struct, frozen=True):
+    """What an edge node asks of a server in its Hello. It is fixed for the session; see the package `edge`."""
+
+    session: int  # random; messages of other sessions are dropped
+    patterns: tuple[str, ...]  # the buckets to exchange
+    priorities: dict[str, int]  # by pattern
+    lease_ms: int
+    interval_ms: int  # between the heartbeats of an idle session
+    release: bool = False  # end the lease instead of opening a session
+
+
 class Hello(Message, frozen=True):
     """The first message in each direction. A link carries nothing else until both Hellos are accepted."""
 
@@ -38,6 +49,7 @@ class Hello(Message, frozen=True):
     members_digest: int = 0  # of the sender's list (see membership/records.py); 0 if not given
     zstd: bool = False  # the sender accepts compressed chunks; set and read only by transport/compression.py
     features: tuple[str, ...] = ()  # types and value encodings that the sender can read; see datatypes/features.py
+    edge: EdgeRequest | None = None  # set if the sender is an edge node
 
 
 class Refuse(Message, frozen=True):
@@ -56,6 +68,7 @@ class BucketClocks(msgspec.Struct, frozen=True):
     clock: Clock  # everything the author holds
     synced: Clock  # what is on the author's disk; only this counts for garbage collection
     whole: bool = True
+    leased: Clock | None = None  # if edge nodes have a lease here: what they have of `synced`, which counts instead
 
 
 class FoundingState(msgspec.Struct, frozen=True):
@@ -144,6 +157,7 @@ class Part(Message, frozen=True):
     scan_clock: Clock = {}  # T0, in every snapshot chunk; a snapshot with a `base` has only the changes since then
     scan_next: bytes = b""  # where the snapshot continues after this chunk
     writers: dict[int, str] = {}  # chunk 0 only: actor id -> node name, for the actors that `base` does not have
+    leased: bool = False  # last chunk only: edge nodes have a lease on the bucket, so `synced` does not count for GC
 
 
 class Credit(Message, frozen=True):
@@ -198,7 +212,55 @@ class Bye(Message, frozen=True):
     start: int = 0
 
 
+class EdgeGrant(msgspec.Struct, frozen=True):
+    """A server's terms for an edge session."""
+
+    cluster: int
+    lease_ms: int
+    read: tuple[str, ...]  # patterns of the buckets that the edge node may read
+    write: tuple[str, ...]  # and of those that it may also write
+
+
+class EdgeBucket(msgspec.Struct, frozen=True):
+    """The state of one bucket at one end of an edge session."""
+
+    bucket: str
+    clock: Clock = {}
+    synced: Clock = {}
+    floor: Clock = {}
+    accepts: bool = True  # the author takes deltas
+    offers: bool = False  # the author has more than it will push, so the receiver should fetch
+    lost: bool = False  # from a server: the edge node has events that no server has, and cannot hand them over
+    problem: str = ""  # why the author cannot serve or apply deltas now
+
+
+class EdgeReport(Message, frozen=True):
+    """The heartbeat of an edge session, with everything that has changed and has not been acknowledged."""
+
+    session: int
+    seq: int  # 1, 2, 3 ...; a report older than one already received is dropped
+    answers: int = 0  # acknowledges the receiver's reports up to this seq
+    asks: bool = False  # the receiver should answer at once
+    more: bool = False  # some buckets did not fit
+    actor: int = 0  # that the author writes under
+    buckets: tuple[EdgeBucket, ...] = ()
+    members: tuple[MemberRecord, ...] = ()  # from a server: its member list, if that has changed
+    grant: EdgeGrant | None = None  # from a server, until it is acknowledged
+
+
+class EdgeFetch(Message, frozen=True):
+    """Requests the delta for `since` or, if that exceeds `bytes_max`, one page of it. The reply is Part or Abort."""
+
+    session: int
+    transfer: int
+    bucket: str
+    since: Clock
+    upto: Clock  # with `after`: the version vector at which the pages began
+    after: bytes  # the key after which the page begins; b"" to start
+    bytes_max: int
+
+
 ALL_MESSAGES: tuple[type[Message], ...] = (
     Hello, Refuse, Announce, JoinRequest, JoinAccept, JoinDone, Pull, Part, Credit, Abort, RepairRequest, RepairReply,
-    MembersUpdate, Bye,
+    MembersUpdate, Bye, EdgeReport, EdgeFetch,
 )  # fmt: skip

@@ -63,7 +63,7 @@ class Link:
         self.node = node  # the node name in the peer's certificate; "" without TLS
         self.state = GREETING
         self.peer: Peer | None = None  # set once the link is ready
-        self.sent_clocks: dict[str, tuple[Clock, Clock]] = {}  # bucket -> vectors sent in heartbeats on this link
+        self.sent_clocks: dict[str, tuple[Clock, Clock, Clock | None]] = {}  # bucket -> vectors sent in heartbeats
         # Author -> (its incarnation and epoch, the vectors relayed for those, by bucket).
         self.relayed: dict[str, tuple[tuple[int, int], dict[str, Clock]]] = {}
         self.pulled: dict[str, int] = {}  # bucket -> id of the peer's latest pull
@@ -109,6 +109,7 @@ class Peer:
         self.clocks_as_of = self.list_as_of = (0, 0)  # (incarnation, seq) of its latest vectors and latest list
         self.since = (0, 0)  # of the first heartbeat in its current epoch; older ones may be from another epoch
         self.synced: dict[str, Clock] = {}  # its reported durable version vectors
+        self.leased: dict[str, Clock] = {}  # what its edge nodes have of those, in the buckets that they have leased
         self.uncounted: set[str] = set()  # buckets whose durable vector does not count for GC yet
         self.clock: dict[str, Clock] = {}  # what it is known to hold
         self.silent: set[str] = set()  # buckets for which it reports no vector because they have corrupt rows
@@ -136,13 +137,14 @@ class Peer:
         """Discard what it reported. After a restart or a resync it may hold less."""
         self.clock, self.synced, self.uncounted, self.last_announce = {}, {}, set(), None
         self.clocks_as_of = self.list_as_of = self.since = (0, 0)
-        self.silent = set()
+        self.silent, self.leased = set(), {}
         self.later.clear()
         self.new_session(now)
 
     def reset_clocks(self) -> None:
         """Discard its version vectors, because it is rejoining or has rejoined at a later epoch."""
         self.clock, self.synced, self.uncounted, self.since = {}, {}, set(), (0, 0)
+        self.leased = {}
 
     def note_epoch(self, epoch: int, as_of: tuple[int, int]) -> None:
         """Record the epoch shown by heartbeat `as_of`. Later heartbeats belong to that epoch."""
@@ -193,6 +195,10 @@ class Peer:
             self.silent.add(bucket)
             return
         self.silent.discard(bucket)
+        if clocks.leased is None:
+            self.leased.pop(bucket, None)
+        else:
+            self.leased[bucket] = clocks.leased
         if clocks.whole:
             self.clock[bucket], self.synced[bucket] = clocks.clock, clocks.synced
         else:

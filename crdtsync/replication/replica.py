@@ -26,6 +26,7 @@ from crdtsync.errors import BadTransfer, Overloaded
 from crdtsync.kernels import rows_pack, rows_unpack
 from crdtsync.membership.placement import Placement
 from crdtsync.membership.records import EVICTED, MemberRecord, Roster, join_records
+from crdtsync.replication.edge.leases import Leases
 from crdtsync.replication.messages import Clock, Part
 from crdtsync.replication.store_protocol import ApplyResult, Delta, GcResult, ReplicaStore
 from crdtsync.replication.sync.fragments import FragmentBuffer, fragment, fragment_bytes_max, is_fragment
@@ -153,6 +154,7 @@ class Replica:
         self.frontiers: dict[str, Clock] = {}  # bucket -> stable version vector at the last collection
         self.heard: dict[str, int] = {}  # node -> latest incarnation seen
         self.last_applied = ApplyResult()
+        self.leases = Leases(store)
         self._roster, self._placement = Roster({}), Placement({})
 
     def roster(self) -> Roster:
@@ -207,7 +209,8 @@ class Replica:
     def outgoing(self, bucket: str, their_clock: Clock, transfer: int, push: bool, answer: Delta) -> OutgoingDelta:
         """Wrap a delta that was read for `their_clock` as an outgoing transfer."""
         first = self._part(bucket, transfer, push, dict(their_clock), answer.target)
-        return OutgoingDelta(first, answer.parts, self._final_fields(answer), self.settings)
+        leased = {"leased": not push and self.leases.limit(bucket, answer.synced) not in (None, answer.synced)}
+        return OutgoingDelta(first, answer.parts, self._final_fields(answer) | leased, self.settings)
 
     def push(self, bucket: str, believed: Clock, transfer: int = 0, bytes_max: int = 0) -> Part | None:
         """Return the delta for `believed` as a single chunk, or None if it is too large for a push."""
@@ -411,18 +414,21 @@ class Replica:
         return STAGED
 
     # -- stability and garbage collection
-    def hear(self, bucket: str, node: str, synced: Clock, members: Iterable[MemberRecord] = ()) -> bool:
+    def hear(
+        self, bucket: str, node: str, synced: Clock, members: Iterable[MemberRecord] = (), leased: Clock | None = None
+    ) -> bool:
         """Count the durable vector of `node` for GC if the local vector covers it, and return whether it counts.
 
         Once it is covered, no concurrent event of that node can still arrive. The node's member list is merged first,
-        so a replica that counts the vector also waits for every joiner that the node has admitted.
+        so a replica that counts the vector also waits for every joiner that the node has admitted. If the node has
+        edge nodes, only `leased` counts, which they have too; `synced` includes their concurrent events.
         """
         records = tuple(members)
         self.merge_members(records)
         if self._from_evicted(node, records) or not self.has(bucket, synced):
             return False
         clocks = self.announced.setdefault(bucket, {})
-        clocks[node] = merged(clocks.get(node, {}), synced)
+        clocks[node] = merged(clocks.get(node, {}), synced if leased is None else leased)
         return True
 
     def _from_evicted(self, node: str, theirs: Iterable[MemberRecord]) -> bool:
@@ -457,7 +463,9 @@ class Replica:
         store, announced = self.store, self.announced.get(bucket, {})
         names = {*self.roster().counted, store.node}
         synced = store.buckets.synced_clock(bucket)
-        return stable([synced if name == store.node else announced.get(name, {}) for name in names], synced)
+        leased = self.leases.limit(bucket, synced)
+        own = synced if leased is None else leased
+        return stable([own if name == store.node else announced.get(name, {}) for name in names], synced)
 
     def collect(self, bucket: str, now_stamp: int) -> GcResult:
         """Collect causally stable tombstones. A deleted register also waits until `now_stamp` passes its stamp."""

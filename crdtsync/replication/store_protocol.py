@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Generator, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeVar
 
 from crdtsync.clocks.vector import Clock
 from crdtsync.membership.records import MemberRecord, Members
@@ -16,6 +16,9 @@ from crdtsync.rows.packed import ApplyResult as ApplyResult
 from crdtsync.rows.packed import Delta as Delta
 from crdtsync.rows.packed import GcResult as GcResult
 from crdtsync.rows.packed import PackedRows
+
+T = TypeVar("T")
+Cursor = tuple[Clock, Clock, Clock, bytes]  # the position of a paged transfer; see edge/receiver.py
 
 
 class Identity(Protocol):
@@ -60,8 +63,20 @@ class Buckets(Protocol):
     def damaged(self, bucket: str) -> Sequence[bytes]: ...  # keys of quarantined rows; nothing is served while any
 
 
+class SortedDelta(Protocol):
+    """A delta in memory, in key order."""
+
+    target: Clock
+    bytes: int
+
+    def page(self, after: Any, part_bytes: int) -> tuple[PackedRows, Any]: ...  # as `DeltaSource.scan`
+
+
 class DeltaSource(Protocol):
     """Reads for peers."""
+
+    def read_sorted(self, bucket: str, clock: Clock, bytes_max: int) -> Generator[None, None, SortedDelta | None]: ...
+    def scan_changes(self, bucket: str, clock: Clock, after: bytes, part_bytes: int) -> tuple[PackedRows, bytes]: ...
 
     def read(self, bucket: str, clock: Clock, part_bytes: int, bytes_max: int) -> Delta | None:
         """Return the delta against `clock` with the version vectors of the same state; None beyond `bytes_max`."""
@@ -111,6 +126,25 @@ class SnapshotInstaller(Protocol):
         """Replace the bucket with them. Local rows that `covered` does not cover go to a rescue file."""
 
 
+class PageSpool(Protocol):
+    """Stages the pages of a transfer to or from an edge node. With the sender "", they form a staged snapshot."""
+
+    def names(self) -> list[tuple[str, str]]: ...  # (bucket, sender), except for snapshots
+    def cursor(self, bucket: str, sender: str) -> Cursor | None: ...
+    def add(self, bucket: str, sender: str, staged: Any, cursor: Cursor) -> None: ...
+    def drop(self, bucket: str, sender: str) -> None: ...
+    def apply(
+        self, bucket: str, sender: str, staged: Sequence[Any], target: Clock, floor: Clock, stamp_floor: int
+    ) -> ApplyResult: ...
+
+
+class SideFile(Protocol[T]):
+    """A small table in a file of its own. A missing or corrupt file reads as empty."""
+
+    def read(self) -> dict[str, T]: ...
+    def write(self, table: dict[str, T]) -> bool: ...  # durable at once; False if the disk refuses
+
+
 class Resync(Protocol):
     """Marks buckets for a full resync. They stay readable until `SnapshotInstaller.replace`."""
 
@@ -158,6 +192,7 @@ class ReplicaStore(Protocol):
     @property
     def lock(self) -> AbstractContextManager[Any]: ...  # re-entrant; calls made while holding it see one state
     def flush(self) -> None: ...  # make everything so far durable
+    def side_file(self, name: str, shape: type[dict[str, T]]) -> SideFile[T]: ...
 
     @property
     def identity(self) -> Identity: ...
@@ -171,6 +206,8 @@ class ReplicaStore(Protocol):
     def staging(self) -> SnapshotStaging: ...
     @property
     def installer(self) -> SnapshotInstaller: ...
+    @property
+    def spool(self) -> PageSpool: ...
     @property
     def resync(self) -> Resync: ...
     @property

@@ -111,6 +111,9 @@ def _hello(message: m.Hello, settings: Config) -> None:
         raise BadFrame(f"A Hello has the unknown state {message.state!r}.")
     if len(message.address) > NAME_BYTES_MAX or len(message.kinds) > 256 or len(message.settings) > 256:
         raise BadFrame("A Hello's address, kinds or settings exceed their size limit.")
+    if message.edge is not None:
+        _range(BadFrame, "a session's id", message.edge.session, 1, SEQ_MAX)
+        _patterns((*message.edge.patterns, *message.edge.priorities))
     _members(message.members, settings)
 
 
@@ -136,6 +139,8 @@ def _announce(message: m.Announce, settings: Config) -> None:
         check_name(BadRecord, "a bucket's name", clocks.bucket, BUCKET_BYTES_MAX)
         _clock(BadRecord, "a heartbeat", clocks.clock, settings)
         _clock(BadRecord, "a heartbeat", clocks.synced, settings)
+        if clocks.leased is not None:
+            _clock(BadRecord, "a heartbeat", clocks.leased, settings)
         if clocks.whole and not covers(clocks.clock, clocks.synced):
             raise BadRecord("A heartbeat's durable version vector is ahead of its version vector.")
 
@@ -259,6 +264,35 @@ def _bye(message: m.Bye, settings: Config) -> None:
     _range(BadRecord, "an incarnation", message.start, 0, SEQ_MAX)
 
 
+def _patterns(patterns: Iterable[str]) -> None:
+    for pattern in patterns:
+        check_name(BadFrame, "a bucket pattern", pattern, 2 * NAME_BYTES_MAX)
+
+
+def _edge_report(message: m.EdgeReport, settings: Config) -> None:
+    _range(BadRecord, "a report's seq", message.seq, 1, SEQ_MAX)
+    _members(message.members, settings)
+    if message.grant is not None:
+        _range(BadRecord, "a cluster", message.grant.cluster, 1, ID_MAX)
+        _patterns(message.grant.read + message.grant.write)
+    if len({entry.bucket for entry in message.buckets}) != len(message.buckets):
+        raise BadRecord("A report lists a bucket twice.")
+    for entry in message.buckets:
+        check_name(BadRecord, "a bucket's name", entry.bucket, BUCKET_BYTES_MAX)
+        for clock in (entry.clock, entry.synced, entry.floor):
+            _clock(BadRecord, "a report", clock, settings)
+
+
+def _edge_fetch(message: m.EdgeFetch, settings: Config) -> None:
+    _range(BadTransfer, "a transfer's id", message.transfer, 1, SEQ_MAX)
+    check_name(BadTransfer, "a bucket's name", message.bucket, BUCKET_BYTES_MAX)
+    _clock(BadTransfer, "a fetch", message.since, settings)
+    _clock(BadTransfer, "a fetch", message.upto, settings)
+    _range(BadTransfer, "a page's size", message.bytes_max, 1, SEQ_MAX)
+    if len(message.after) > SCAN_KEY_BYTES_MAX or bool(message.after) != bool(message.upto):
+        raise BadTransfer("A fetch has an invalid resume point.")
+
+
 _CHECKS: dict[type[m.Message], Callable[[Any, Config], None]] = {
     m.Hello: _hello,
     m.Refuse: _refuse,
@@ -274,4 +308,6 @@ _CHECKS: dict[type[m.Message], Callable[[Any, Config], None]] = {
     m.RepairReply: _repair_reply,
     m.MembersUpdate: _members_update,
     m.Bye: _bye,
+    m.EdgeReport: _edge_report,
+    m.EdgeFetch: _edge_fetch,
 }

@@ -31,6 +31,7 @@ from crdtsync.storage.sync.delta_apply import DeltaApplier
 from crdtsync.storage.sync.delta_reader import DeltaReader
 from crdtsync.storage.sync.lww_rebase import LwwRebase
 from crdtsync.storage.sync.packing import Packer
+from crdtsync.storage.sync.page_spool import PageSpool
 from crdtsync.storage.sync.replay import Replay
 from crdtsync.storage.sync.resync import Resync
 from crdtsync.storage.sync.snapshot_install import SnapshotInstaller
@@ -39,6 +40,7 @@ from crdtsync.storage.table.kv import MemoryMap, OrderedMap
 from crdtsync.storage.table.lmdb_kv import LmdbMap
 from crdtsync.storage.txn import Txn
 from crdtsync.storage.util.malloc import malloc_trim
+from crdtsync.storage.util.sidefile import SideFile
 from crdtsync.storage.wal.disk import Disk, MemoryDisk
 from crdtsync.storage.wal.journal import Journal, remove_empty
 from crdtsync.storage.wal.mmap_disk import open_disk
@@ -74,6 +76,7 @@ class Store:
         self.resync = Resync(core, staging, packer)
         self.replay = replay = Replay(core, catalog, identity, staging)
         self.installer = SnapshotInstaller(core, catalog, applier, checkpointer, staging, self.resync, replay, writes)
+        self.spool = PageSpool(core, packer, applier, staging, self.installer)
         self.rebase = LwwRebase(core, writes)
         self.repair = RowRepair(core, applier, packer)
         self.retirements = Retirements(core, catalog, applier)
@@ -146,6 +149,10 @@ class Store:
     def transact(self, bucket: str, ops: Callable[[Txn], T], wait: bool = True) -> T:
         """Run `ops` on a bucket atomically; see `LocalWrites.transact`."""
         return self.writes.transact(bucket, ops, wait)
+
+    def side_file(self, name: str, shape: type[dict[str, T]]) -> SideFile[str, T]:
+        """Return a small table that is kept beside the write-ahead log."""
+        return SideFile(self.core.disk, name, shape, self.counters)
 
     def flush(self) -> None:
         """Make all writes so far durable. Raises JournalFailed, Closed, Forked."""

@@ -11,6 +11,7 @@ from typing import Any
 
 from crdtsync.errors import BadFrame
 from crdtsync.replication import messages as m
+from crdtsync.transport import edge_codecs
 from crdtsync.transport.field_codecs import (
     CODE_BYTES,
     KINDS_MAX,
@@ -54,6 +55,7 @@ def put_hello(x: m.Hello) -> pb.Hello:
         state=NODE_STATES[x.state], protocol_min=x.protocol_min, protocol_max=x.protocol_max, kinds=x.kinds,
         settings=put_settings(x.settings), wall_ms=x.wall_ms, members=put_members(x.members),
         members_digest=x.members_digest, zstd=x.zstd, features=" ".join(x.features),
+        edge=edge_codecs.put_edge_request(x.edge),
     )  # fmt: skip
 
 
@@ -82,6 +84,7 @@ def read_hello(b: pb.Hello, limits: Limits) -> m.Hello:
         members_digest=b.members_digest,
         zstd=b.zstd,
         features=read_features(b.features, "hello.features"),
+        edge=edge_codecs.read_edge_request(b.edge) if b.HasField("edge") else None,
     )
 
 
@@ -102,7 +105,10 @@ def read_refuse(b: pb.Refuse, limits: Limits) -> m.Refuse:
 
 
 def _put_bucket_clocks(x: m.BucketClocks) -> Fields:
-    return {"bucket": x.bucket, "clock": put_clock(x.clock), "synced": put_clock(x.synced), "whole": x.whole}
+    return {
+        "bucket": x.bucket, "clock": put_clock(x.clock), "synced": put_clock(x.synced), "whole": x.whole,
+        "leased": None if x.leased is None else put_clock(x.leased) or {},
+    }  # fmt: skip
 
 
 def _read_bucket_clocks(b: pb.BucketClocks, limits: Limits) -> m.BucketClocks:
@@ -111,6 +117,7 @@ def _read_bucket_clocks(b: pb.BucketClocks, limits: Limits) -> m.BucketClocks:
         clock=read_clock(b.clock, limits, "announce.buckets.clock"),
         synced=read_clock(b.synced, limits, "announce.buckets.synced"),
         whole=b.whole,
+        leased=read_clock(b.leased, limits, "announce.buckets.leased") if b.HasField("leased") else None,
     )
 
 
@@ -219,7 +226,7 @@ def put_part(x: m.Part) -> pb.Part:
         base=put_clock(x.base), last=x.last, target=put_clock(x.target), floor=put_clock(x.floor),
         stamp_floor=x.stamp_floor, synced=put_clock(x.synced), members=put_members(x.members), scan=x.scan,
         scan_clock=put_clock(x.scan_clock), scan_next=x.scan_next, members_digest=x.members_digest,
-        writers=put_writers(x.writers),
+        writers=put_writers(x.writers), leased=x.leased,
     )  # fmt: skip
 
 
@@ -249,6 +256,7 @@ def read_part(b: pb.Part, limits: Limits) -> m.Part:
         scan_clock=read_clock(b.scan_clock, limits, "part.scan_clock"),
         scan_next=b.scan_next,
         writers=read_writers(b.writers, limits, "part.writers") if b.HasField("writers") else {},
+        leased=b.leased,
     )
 
 
@@ -327,7 +335,7 @@ def read_bye(b: pb.Bye, limits: Limits) -> m.Bye:
 
 
 # For each message type: its field in pb.Message, its encoder and its decoder. The signatures use Any because the table
-# mixes fourteen types; each pair is only called with its own.
+# mixes many types; each pair is only called with its own.
 Put = Callable[[Any], Any]
 Read = Callable[[Any, Limits], m.Message]
 
@@ -346,6 +354,8 @@ CODECS: dict[type[m.Message], tuple[str, Put, Read]] = {
     m.RepairReply: ("repair_reply", put_repair_reply, read_repair_reply),
     m.MembersUpdate: ("members_update", put_members_update, read_members_update),
     m.Bye: ("bye", put_bye, read_bye),
+    m.EdgeReport: ("edge_report", edge_codecs.put_edge_report, edge_codecs.read_edge_report),
+    m.EdgeFetch: ("edge_fetch", edge_codecs.put_edge_fetch, edge_codecs.read_edge_fetch),
 }
 NUMBERS = {kind: pb.Message.DESCRIPTOR.fields_by_name[field].number for kind, (field, _, _) in CODECS.items()}
 READERS: dict[str, Read] = {field: read for field, _, read in CODECS.values()}

@@ -251,8 +251,8 @@ def rows_field(number: int, rows: PackedRows, compressed: int) -> list[bytes]:
 
 
 def bytes_field(number: int, *pieces: bytes) -> list[bytes]:
-    """Serialize a length-delimited field as a list of byte strings. `number` must be at most 15."""
-    return [bytes((number << 3 | 2,)), varint(sum(map(len, pieces))), *pieces]
+    """Serialize a length-delimited field as a list of byte strings."""
+    return [varint(number << 3 | 2), varint(sum(map(len, pieces))), *pieces]
 
 
 def varint(number: int) -> bytes:

@@ -54,7 +54,18 @@ def packed_rows(draw: st.DrawFn) -> PackedRows:
 
 
 ROWS = st.just(NO_ROWS) | packed_rows()
-BUCKET_CLOCKS = st.builds(m.BucketClocks, bucket=BUCKET, clock=CLOCK, synced=CLOCK, whole=st.booleans())
+BUCKET_CLOCKS = st.builds(
+    m.BucketClocks, bucket=BUCKET, clock=CLOCK, synced=CLOCK, whole=st.booleans(), leased=st.none() | CLOCK
+)
+EDGE_PATTERNS = st.lists(BUCKET, max_size=3).map(tuple)
+EDGE_REQUEST = st.builds(
+    m.EdgeRequest, session=NUMBER, patterns=EDGE_PATTERNS, lease_ms=NUMBER, interval_ms=NUMBER, release=st.booleans(),
+    priorities=st.dictionaries(BUCKET, st.integers(-(2**31), 2**31 - 1), max_size=3),
+)  # fmt: skip
+EDGE_BUCKET = st.builds(
+    m.EdgeBucket, bucket=BUCKET, clock=CLOCK, synced=CLOCK, floor=CLOCK, accepts=st.booleans(), offers=st.booleans(),
+    lost=st.booleans(), problem=text(64),
+)  # fmt: skip
 
 MESSAGES: dict[type[m.Message], st.SearchStrategy[m.Message]] = {
     m.Hello: st.builds(
@@ -62,7 +73,7 @@ MESSAGES: dict[type[m.Message], st.SearchStrategy[m.Message]] = {
         state=st.sampled_from(["member", "joining", "starting_over"]), protocol_min=st.integers(0, 5),
         protocol_max=st.integers(5, 2**32 - 1), kinds=st.lists(st.integers(0, 255), max_size=64).map(tuple),
         settings=st.dictionaries(text(64, 1), NUMBER, max_size=8), wall_ms=NUMBER, members=MEMBERS,
-        members_digest=U64, features=FEATURES,
+        members_digest=U64, features=FEATURES, edge=st.none() | EDGE_REQUEST,
     ),
     m.Refuse: st.builds(m.Refuse, code=CODE, text=text(4096), hint=text(4096)),
     m.Announce: st.builds(
@@ -93,5 +104,14 @@ MESSAGES: dict[type[m.Message], st.SearchStrategy[m.Message]] = {
     m.RepairReply: st.builds(m.RepairReply, bucket=BUCKET, clock=CLOCK, keys=ROWS, rows=ROWS),
     m.MembersUpdate: st.builds(m.MembersUpdate, members=MEMBERS),
     m.Bye: st.builds(m.Bye, reason=text(4096), epoch=NUMBER, start=NUMBER),
+    m.EdgeReport: st.builds(
+        m.EdgeReport, session=NUMBER, seq=NUMBER, answers=NUMBER, asks=st.booleans(), more=st.booleans(), actor=U64,
+        buckets=st.lists(EDGE_BUCKET, max_size=3).map(tuple), members=MEMBERS,
+        grant=st.none() | st.builds(m.EdgeGrant, cluster=U64, lease_ms=NUMBER, read=EDGE_PATTERNS, write=EDGE_PATTERNS),
+    ),
+    m.EdgeFetch: st.builds(
+        m.EdgeFetch, session=NUMBER, transfer=NUMBER, bucket=BUCKET, since=CLOCK, upto=CLOCK,
+        after=st.binary(max_size=16), bytes_max=NUMBER,
+    ),
 }  # fmt: skip
 ANY_MESSAGE = st.one_of(*MESSAGES.values())

@@ -35,8 +35,9 @@ AUTHORS_MAX = 64  # authors relayed to one peer per round
 ENTRIES_MAX = 512  # vector entries after which a relay round to one peer stops
 ENTRY_BYTES = 20  # maximum encoded size of an actor and its seq
 
-NOTHING: tuple[Clock, Clock] = ({}, {})
-Clocks = dict[str, tuple[Clock, Clock]]  # bucket -> (version vector, durable version vector)
+Vectors = tuple[Clock, Clock, Clock | None]  # version vector, durable version vector, and `BucketClocks.leased`
+NOTHING: Vectors = ({}, {}, None)
+Clocks = dict[str, Vectors]  # by bucket
 
 
 class Heartbeats:
@@ -68,17 +69,17 @@ class Heartbeats:
         if not ctx.is_active():
             return {}
         return {
-            bucket: self._pair(bucket) if ctx.replica.serves(bucket) else ({}, {}) for bucket in store.buckets.names()
+            bucket: self._pair(bucket) if ctx.replica.serves(bucket) else NOTHING for bucket in store.buckets.names()
         }
 
-    def _pair(self, bucket: str) -> tuple[Clock, Clock]:
-        """Return a bucket's version vector and its durable version vector.
+    def _pair(self, bucket: str) -> Vectors:
+        """Return a bucket's version vector, its durable version vector, and what its edge nodes have of that.
 
         The durable one is read first. Writers and the flusher keep running, and peers reject a heartbeat whose durable
         vector is ahead of the other.
         """
         synced = self.ctx.store.buckets.synced_clock(bucket)
-        return self.ctx.store.buckets.clock(bucket), synced
+        return self.ctx.store.buckets.clock(bucket), synced, self.ctx.replica.leases.limit(bucket, synced)
 
     def _announce(self, link: Link, clocks: Clocks, whole: bool) -> None:
         """Send one heartbeat, with the vectors that changed or, if `whole`, all of them."""
@@ -95,10 +96,11 @@ class Heartbeats:
         portions: list[list[BucketClocks]] = [[]]
         entries = 0
         for clocks in changes:
-            entries += len(clocks.clock) + len(clocks.synced)
+            size = len(clocks.clock) + len(clocks.synced) + len(clocks.leased or ())
+            entries += size
             if entries > most and portions[-1]:
                 portions.append([])
-                entries = len(clocks.clock) + len(clocks.synced)
+                entries = size
             portions[-1].append(clocks)
         return portions
 
@@ -120,12 +122,15 @@ class Heartbeats:
         ctx.counters["announcements"] += 1
         ctx.send(link, announce)
 
-    def _change(self, link: Link, bucket: str, clock: Clock, synced: Clock, whole: bool) -> BucketClocks:
+    def _change(
+        self, link: Link, bucket: str, clock: Clock, synced: Clock, leased: Clock | None, whole: bool
+    ) -> BucketClocks:
         if not clock:  # still list the bucket, or a peer could declare lost an event that may be here
             return BucketClocks(bucket, {}, {}, whole=False)
-        if whole or not link.sent_clocks.get(bucket, NOTHING)[0]:
-            return BucketClocks(bucket, clock, synced, whole=True)
-        before, before_synced = link.sent_clocks[bucket]
+        before, before_synced, before_leased = link.sent_clocks.get(bucket, NOTHING)
+        # RULE: `leased` counts once `synced` is covered, so that must not be an underestimate
+        if whole or not before or leased is not None or before_leased is not None:
+            return BucketClocks(bucket, clock, synced, whole=True, leased=leased)
         return BucketClocks(bucket, missing(before, clock), missing(before_synced, synced), whole=False)
 
     def _send_advertisements(self) -> None:
@@ -373,13 +378,15 @@ class Heartbeats:
         if relayed is None or relayed[0] != life:
             relayed = link.relayed[author.node] = life, {}
         sent = relayed[1]
-        news = {bucket: missing(sent.get(bucket, {}), synced) for bucket, synced in author.synced.items()}
-        changes = [BucketClocks(b, synced, synced, whole=False) for b, synced in news.items() if synced]
+        counting = author.synced | author.leased
+        news = {b: new for b, vector in counting.items() if (new := missing(sent.get(b, {}), vector))}
+        news |= {bucket: author.synced.get(bucket, {}) for bucket in news if bucket in author.leased}
+        changes = [BucketClocks(b, new, new, whole=False, leased=author.leased.get(b)) for b, new in news.items()]
         last = author.last_announce
         if not changes or last is None:
             return 0
         for clocks in changes:
-            sent[clocks.bucket] = merged(sent.get(clocks.bucket, {}), author.synced[clocks.bucket])
+            sent[clocks.bucket] = merged(sent.get(clocks.bucket, {}), counting[clocks.bucket])
         members = self.ctx.list_for_link(link, last.members, last.members_digest)
         for portion in self._split(changes):
             self.ctx.counters["announcements_passed_on"] += 1

@@ -50,7 +50,7 @@ class Frame(_message.Message):
     def __init__(self, messages: _Optional[_Iterable[_Union[Message, _Mapping]]] = ...) -> None: ...
 
 class Message(_message.Message):
-    __slots__ = ("hello", "refuse", "announce", "join_request", "join_accept", "join_done", "pull", "part", "credit", "abort", "repair_request", "repair_reply", "members_update", "bye")
+    __slots__ = ("hello", "refuse", "announce", "join_request", "join_accept", "join_done", "pull", "part", "credit", "abort", "repair_request", "repair_reply", "members_update", "bye", "edge_report", "edge_fetch")
     HELLO_FIELD_NUMBER: _ClassVar[int]
     REFUSE_FIELD_NUMBER: _ClassVar[int]
     ANNOUNCE_FIELD_NUMBER: _ClassVar[int]
@@ -65,6 +65,8 @@ class Message(_message.Message):
     REPAIR_REPLY_FIELD_NUMBER: _ClassVar[int]
     MEMBERS_UPDATE_FIELD_NUMBER: _ClassVar[int]
     BYE_FIELD_NUMBER: _ClassVar[int]
+    EDGE_REPORT_FIELD_NUMBER: _ClassVar[int]
+    EDGE_FETCH_FIELD_NUMBER: _ClassVar[int]
     hello: Hello
     refuse: Refuse
     announce: Announce
@@ -79,7 +81,9 @@ class Message(_message.Message):
     repair_reply: RepairReply
     members_update: MembersUpdate
     bye: Bye
-    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., refuse: _Optional[_Union[Refuse, _Mapping]] = ..., announce: _Optional[_Union[Announce, _Mapping]] = ..., join_request: _Optional[_Union[JoinRequest, _Mapping]] = ..., join_accept: _Optional[_Union[JoinAccept, _Mapping]] = ..., join_done: _Optional[_Union[JoinDone, _Mapping]] = ..., pull: _Optional[_Union[Pull, _Mapping]] = ..., part: _Optional[_Union[Part, _Mapping]] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., abort: _Optional[_Union[Abort, _Mapping]] = ..., repair_request: _Optional[_Union[RepairRequest, _Mapping]] = ..., repair_reply: _Optional[_Union[RepairReply, _Mapping]] = ..., members_update: _Optional[_Union[MembersUpdate, _Mapping]] = ..., bye: _Optional[_Union[Bye, _Mapping]] = ...) -> None: ...
+    edge_report: EdgeReport
+    edge_fetch: EdgeFetch
+    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., refuse: _Optional[_Union[Refuse, _Mapping]] = ..., announce: _Optional[_Union[Announce, _Mapping]] = ..., join_request: _Optional[_Union[JoinRequest, _Mapping]] = ..., join_accept: _Optional[_Union[JoinAccept, _Mapping]] = ..., join_done: _Optional[_Union[JoinDone, _Mapping]] = ..., pull: _Optional[_Union[Pull, _Mapping]] = ..., part: _Optional[_Union[Part, _Mapping]] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., abort: _Optional[_Union[Abort, _Mapping]] = ..., repair_request: _Optional[_Union[RepairRequest, _Mapping]] = ..., repair_reply: _Optional[_Union[RepairReply, _Mapping]] = ..., members_update: _Optional[_Union[MembersUpdate, _Mapping]] = ..., bye: _Optional[_Union[Bye, _Mapping]] = ..., edge_report: _Optional[_Union[EdgeReport, _Mapping]] = ..., edge_fetch: _Optional[_Union[EdgeFetch, _Mapping]] = ...) -> None: ...
 
 class Clock(_message.Message):
     __slots__ = ("actors", "seqs")
@@ -164,7 +168,7 @@ class Setting(_message.Message):
     def __init__(self, name: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("node", "cluster", "start", "instance", "actor", "address", "state", "protocol_min", "protocol_max", "kinds", "settings", "wall_ms", "members", "members_digest", "zstd", "features")
+    __slots__ = ("node", "cluster", "start", "instance", "actor", "address", "state", "protocol_min", "protocol_max", "kinds", "settings", "wall_ms", "members", "members_digest", "zstd", "features", "edge")
     NODE_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
@@ -181,6 +185,7 @@ class Hello(_message.Message):
     MEMBERS_DIGEST_FIELD_NUMBER: _ClassVar[int]
     ZSTD_FIELD_NUMBER: _ClassVar[int]
     FEATURES_FIELD_NUMBER: _ClassVar[int]
+    EDGE_FIELD_NUMBER: _ClassVar[int]
     node: str
     cluster: int
     start: int
@@ -197,7 +202,8 @@ class Hello(_message.Message):
     members_digest: int
     zstd: bool
     features: str
-    def __init__(self, node: _Optional[str] = ..., cluster: _Optional[int] = ..., start: _Optional[int] = ..., instance: _Optional[int] = ..., actor: _Optional[int] = ..., address: _Optional[str] = ..., state: _Optional[_Union[NodeState, str]] = ..., protocol_min: _Optional[int] = ..., protocol_max: _Optional[int] = ..., kinds: _Optional[_Iterable[int]] = ..., settings: _Optional[_Iterable[_Union[Setting, _Mapping]]] = ..., wall_ms: _Optional[int] = ..., members: _Optional[_Iterable[_Union[MemberRecord, _Mapping]]] = ..., members_digest: _Optional[int] = ..., zstd: bool = ..., features: _Optional[str] = ...) -> None: ...
+    edge: EdgeRequest
+    def __init__(self, node: _Optional[str] = ..., cluster: _Optional[int] = ..., start: _Optional[int] = ..., instance: _Optional[int] = ..., actor: _Optional[int] = ..., address: _Optional[str] = ..., state: _Optional[_Union[NodeState, str]] = ..., protocol_min: _Optional[int] = ..., protocol_max: _Optional[int] = ..., kinds: _Optional[_Iterable[int]] = ..., settings: _Optional[_Iterable[_Union[Setting, _Mapping]]] = ..., wall_ms: _Optional[int] = ..., members: _Optional[_Iterable[_Union[MemberRecord, _Mapping]]] = ..., members_digest: _Optional[int] = ..., zstd: bool = ..., features: _Optional[str] = ..., edge: _Optional[_Union[EdgeRequest, _Mapping]] = ...) -> None: ...
 
 class Refuse(_message.Message):
     __slots__ = ("code", "text", "hint", "start")
@@ -222,16 +228,18 @@ class Bye(_message.Message):
     def __init__(self, reason: _Optional[str] = ..., epoch: _Optional[int] = ..., start: _Optional[int] = ...) -> None: ...
 
 class BucketClocks(_message.Message):
-    __slots__ = ("bucket", "clock", "synced", "whole")
+    __slots__ = ("bucket", "clock", "synced", "whole", "leased")
     BUCKET_FIELD_NUMBER: _ClassVar[int]
     CLOCK_FIELD_NUMBER: _ClassVar[int]
     SYNCED_FIELD_NUMBER: _ClassVar[int]
     WHOLE_FIELD_NUMBER: _ClassVar[int]
+    LEASED_FIELD_NUMBER: _ClassVar[int]
     bucket: str
     clock: Clock
     synced: Clock
     whole: bool
-    def __init__(self, bucket: _Optional[str] = ..., clock: _Optional[_Union[Clock, _Mapping]] = ..., synced: _Optional[_Union[Clock, _Mapping]] = ..., whole: bool = ...) -> None: ...
+    leased: Clock
+    def __init__(self, bucket: _Optional[str] = ..., clock: _Optional[_Union[Clock, _Mapping]] = ..., synced: _Optional[_Union[Clock, _Mapping]] = ..., whole: bool = ..., leased: _Optional[_Union[Clock, _Mapping]] = ...) -> None: ...
 
 class Announce(_message.Message):
     __slots__ = ("node", "start", "actor", "wall_ms", "seq", "answers", "members", "buckets", "members_digest", "features_digest", "founding")
@@ -320,7 +328,7 @@ class Pull(_message.Message):
     def __init__(self, transfer: _Optional[int] = ..., bucket: _Optional[str] = ..., clock: _Optional[_Union[Clock, _Mapping]] = ..., scan_from: _Optional[bytes] = ..., scan_clock: _Optional[_Union[Clock, _Mapping]] = ...) -> None: ...
 
 class Part(_message.Message):
-    __slots__ = ("transfer", "bucket", "push", "node", "start", "number", "base", "rows", "last", "target", "floor", "stamp_floor", "synced", "members", "scan", "scan_clock", "scan_next", "members_digest", "writers")
+    __slots__ = ("transfer", "bucket", "push", "node", "start", "number", "base", "rows", "last", "target", "floor", "stamp_floor", "synced", "members", "scan", "scan_clock", "scan_next", "members_digest", "writers", "leased")
     TRANSFER_FIELD_NUMBER: _ClassVar[int]
     BUCKET_FIELD_NUMBER: _ClassVar[int]
     PUSH_FIELD_NUMBER: _ClassVar[int]
@@ -340,6 +348,7 @@ class Part(_message.Message):
     SCAN_NEXT_FIELD_NUMBER: _ClassVar[int]
     MEMBERS_DIGEST_FIELD_NUMBER: _ClassVar[int]
     WRITERS_FIELD_NUMBER: _ClassVar[int]
+    LEASED_FIELD_NUMBER: _ClassVar[int]
     transfer: int
     bucket: str
     push: bool
@@ -359,7 +368,8 @@ class Part(_message.Message):
     scan_next: bytes
     members_digest: int
     writers: Writers
-    def __init__(self, transfer: _Optional[int] = ..., bucket: _Optional[str] = ..., push: bool = ..., node: _Optional[str] = ..., start: _Optional[int] = ..., number: _Optional[int] = ..., base: _Optional[_Union[Clock, _Mapping]] = ..., rows: _Optional[_Union[PackedRows, _Mapping]] = ..., last: bool = ..., target: _Optional[_Union[Clock, _Mapping]] = ..., floor: _Optional[_Union[Clock, _Mapping]] = ..., stamp_floor: _Optional[int] = ..., synced: _Optional[_Union[Clock, _Mapping]] = ..., members: _Optional[_Iterable[_Union[MemberRecord, _Mapping]]] = ..., scan: bool = ..., scan_clock: _Optional[_Union[Clock, _Mapping]] = ..., scan_next: _Optional[bytes] = ..., members_digest: _Optional[int] = ..., writers: _Optional[_Union[Writers, _Mapping]] = ...) -> None: ...
+    leased: bool
+    def __init__(self, transfer: _Optional[int] = ..., bucket: _Optional[str] = ..., push: bool = ..., node: _Optional[str] = ..., start: _Optional[int] = ..., number: _Optional[int] = ..., base: _Optional[_Union[Clock, _Mapping]] = ..., rows: _Optional[_Union[PackedRows, _Mapping]] = ..., last: bool = ..., target: _Optional[_Union[Clock, _Mapping]] = ..., floor: _Optional[_Union[Clock, _Mapping]] = ..., stamp_floor: _Optional[int] = ..., synced: _Optional[_Union[Clock, _Mapping]] = ..., members: _Optional[_Iterable[_Union[MemberRecord, _Mapping]]] = ..., scan: bool = ..., scan_clock: _Optional[_Union[Clock, _Mapping]] = ..., scan_next: _Optional[bytes] = ..., members_digest: _Optional[int] = ..., writers: _Optional[_Union[Writers, _Mapping]] = ..., leased: bool = ...) -> None: ...
 
 class Credit(_message.Message):
     __slots__ = ("transfer", "push", "number", "window")
@@ -384,6 +394,98 @@ class Abort(_message.Message):
     code: str
     text: str
     def __init__(self, transfer: _Optional[int] = ..., push: bool = ..., code: _Optional[str] = ..., text: _Optional[str] = ...) -> None: ...
+
+class EdgeRequest(_message.Message):
+    __slots__ = ("session", "patterns", "prioritized", "priorities", "lease_ms", "interval_ms", "release")
+    SESSION_FIELD_NUMBER: _ClassVar[int]
+    PATTERNS_FIELD_NUMBER: _ClassVar[int]
+    PRIORITIZED_FIELD_NUMBER: _ClassVar[int]
+    PRIORITIES_FIELD_NUMBER: _ClassVar[int]
+    LEASE_MS_FIELD_NUMBER: _ClassVar[int]
+    INTERVAL_MS_FIELD_NUMBER: _ClassVar[int]
+    RELEASE_FIELD_NUMBER: _ClassVar[int]
+    session: int
+    patterns: _containers.RepeatedScalarFieldContainer[str]
+    prioritized: _containers.RepeatedScalarFieldContainer[str]
+    priorities: _containers.RepeatedScalarFieldContainer[int]
+    lease_ms: int
+    interval_ms: int
+    release: bool
+    def __init__(self, session: _Optional[int] = ..., patterns: _Optional[_Iterable[str]] = ..., prioritized: _Optional[_Iterable[str]] = ..., priorities: _Optional[_Iterable[int]] = ..., lease_ms: _Optional[int] = ..., interval_ms: _Optional[int] = ..., release: bool = ...) -> None: ...
+
+class EdgeGrant(_message.Message):
+    __slots__ = ("cluster", "lease_ms", "read", "write")
+    CLUSTER_FIELD_NUMBER: _ClassVar[int]
+    LEASE_MS_FIELD_NUMBER: _ClassVar[int]
+    READ_FIELD_NUMBER: _ClassVar[int]
+    WRITE_FIELD_NUMBER: _ClassVar[int]
+    cluster: int
+    lease_ms: int
+    read: _containers.RepeatedScalarFieldContainer[str]
+    write: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, cluster: _Optional[int] = ..., lease_ms: _Optional[int] = ..., read: _Optional[_Iterable[str]] = ..., write: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class EdgeBucket(_message.Message):
+    __slots__ = ("bucket", "clock", "unsynced", "synced", "floor", "refuses", "offers", "lost", "problem")
+    BUCKET_FIELD_NUMBER: _ClassVar[int]
+    CLOCK_FIELD_NUMBER: _ClassVar[int]
+    UNSYNCED_FIELD_NUMBER: _ClassVar[int]
+    SYNCED_FIELD_NUMBER: _ClassVar[int]
+    FLOOR_FIELD_NUMBER: _ClassVar[int]
+    REFUSES_FIELD_NUMBER: _ClassVar[int]
+    OFFERS_FIELD_NUMBER: _ClassVar[int]
+    LOST_FIELD_NUMBER: _ClassVar[int]
+    PROBLEM_FIELD_NUMBER: _ClassVar[int]
+    bucket: str
+    clock: Clock
+    unsynced: bool
+    synced: Clock
+    floor: Clock
+    refuses: bool
+    offers: bool
+    lost: bool
+    problem: str
+    def __init__(self, bucket: _Optional[str] = ..., clock: _Optional[_Union[Clock, _Mapping]] = ..., unsynced: bool = ..., synced: _Optional[_Union[Clock, _Mapping]] = ..., floor: _Optional[_Union[Clock, _Mapping]] = ..., refuses: bool = ..., offers: bool = ..., lost: bool = ..., problem: _Optional[str] = ...) -> None: ...
+
+class EdgeReport(_message.Message):
+    __slots__ = ("session", "seq", "answers", "asks", "more", "actor", "buckets", "members", "grant")
+    SESSION_FIELD_NUMBER: _ClassVar[int]
+    SEQ_FIELD_NUMBER: _ClassVar[int]
+    ANSWERS_FIELD_NUMBER: _ClassVar[int]
+    ASKS_FIELD_NUMBER: _ClassVar[int]
+    MORE_FIELD_NUMBER: _ClassVar[int]
+    ACTOR_FIELD_NUMBER: _ClassVar[int]
+    BUCKETS_FIELD_NUMBER: _ClassVar[int]
+    MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    GRANT_FIELD_NUMBER: _ClassVar[int]
+    session: int
+    seq: int
+    answers: int
+    asks: bool
+    more: bool
+    actor: int
+    buckets: _containers.RepeatedCompositeFieldContainer[EdgeBucket]
+    members: _containers.RepeatedCompositeFieldContainer[MemberRecord]
+    grant: EdgeGrant
+    def __init__(self, session: _Optional[int] = ..., seq: _Optional[int] = ..., answers: _Optional[int] = ..., asks: bool = ..., more: bool = ..., actor: _Optional[int] = ..., buckets: _Optional[_Iterable[_Union[EdgeBucket, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[MemberRecord, _Mapping]]] = ..., grant: _Optional[_Union[EdgeGrant, _Mapping]] = ...) -> None: ...
+
+class EdgeFetch(_message.Message):
+    __slots__ = ("session", "transfer", "bucket", "since", "upto", "after", "bytes_max")
+    SESSION_FIELD_NUMBER: _ClassVar[int]
+    TRANSFER_FIELD_NUMBER: _ClassVar[int]
+    BUCKET_FIELD_NUMBER: _ClassVar[int]
+    SINCE_FIELD_NUMBER: _ClassVar[int]
+    UPTO_FIELD_NUMBER: _ClassVar[int]
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    BYTES_MAX_FIELD_NUMBER: _ClassVar[int]
+    session: int
+    transfer: int
+    bucket: str
+    since: Clock
+    upto: Clock
+    after: bytes
+    bytes_max: int
+    def __init__(self, session: _Optional[int] = ..., transfer: _Optional[int] = ..., bucket: _Optional[str] = ..., since: _Optional[_Union[Clock, _Mapping]] = ..., upto: _Optional[_Union[Clock, _Mapping]] = ..., after: _Optional[bytes] = ..., bytes_max: _Optional[int] = ...) -> None: ...
 
 class RepairRequest(_message.Message):
     __slots__ = ("bucket", "clock", "keys")
