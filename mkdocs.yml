@@ -42,6 +42,7 @@ nav:
       - guide/embedding.md
       - guide/types.md
       - guide/cluster.md
+      - guide/placement.md
       - guide/client.md
       - guide/http-api.md
       - guide/feed.md
