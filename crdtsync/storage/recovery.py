@@ -14,6 +14,7 @@ from crdtsync.storage.checkpointer import IDENTITY, MEMBERS, POSITION
 from crdtsync.storage.core import Core
 from crdtsync.storage.error_counter import log
 from crdtsync.storage.feed.deletion_log import entries_of
+from crdtsync.storage.holdings import apply_drop, apply_keep
 from crdtsync.storage.identity import apply_publish
 from crdtsync.storage.table.encoding import (
     ACTORS,
@@ -204,6 +205,12 @@ class Recovery:
         core = self._core
         core.member_records = join_members(core.member_records, members_of(items))
 
+    def _replay_drop(self, items: list[list[Any]], numbers: list[int]) -> None:
+        apply_drop(self._core, self._catalog, members_of(items), numbers)
+
+    def _replay_keep(self, number: int) -> None:
+        apply_keep(self._core, number)
+
     def _replay_start(self, start: int) -> None:
         core = self._core
         core.start = max(core.start, start)
@@ -244,4 +251,6 @@ _REPLAY: dict[int, Any] = {
     record_types.START: Recovery._replay_start,
     record_types.STAGED: Recovery._replay_staged,
     record_types.ANSWER: Recovery._replay_request,
+    record_types.DROP: Recovery._replay_drop,
+    record_types.KEEP: Recovery._replay_keep,
 }

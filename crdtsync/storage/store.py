@@ -20,6 +20,7 @@ from crdtsync.storage.core import Core, Random
 from crdtsync.storage.directory import Directory
 from crdtsync.storage.error_counter import log
 from crdtsync.storage.gc import GarbageCollector
+from crdtsync.storage.holdings import Holdings
 from crdtsync.storage.idempotency import IdempotentWrites
 from crdtsync.storage.identity import Identity
 from crdtsync.storage.integrity import clean_shutdown
@@ -78,6 +79,7 @@ class Store:
         self.installer = SnapshotInstaller(core, catalog, applier, checkpointer, staging, self.resync, replay, writes)
         self.spool = PageSpool(core, packer, applier, staging, self.installer)
         self.rebase = LwwRebase(core, writes)
+        self.holdings = Holdings(core, catalog)
         self.repair = RowRepair(core, applier, packer)
         self.retirements = Retirements(core, catalog, applier)
 

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from crdtsync.kernels import cell_at, pairs_pack, row_context
-from crdtsync.membership.records import Ballot, MemberRecord
+from crdtsync.membership.records import Ballot, Holding, MemberRecord
 from crdtsync.storage.table.encoding import pack, unpack
 
 WRITE = 1  # bucket, actor, last seq, rows: local events
@@ -25,6 +25,8 @@ START = 10  # the new incarnation number
 STAGED = 11  # number of a hidden bucket, state of its snapshot transfer (None: aborted), rows
 ANSWER = 12  # request, bucket (0: nothing changed), actor, last seq, rows: a write with an idempotency key
 RUN = 13  # bucket, actor, row key, row after the first step; the last step follows in the record's slots
+DROP = 20  # member records, numbers of the buckets that the node no longer holds
+KEEP = 21  # number of a bucket that a full resync does not replace after all
 
 _encoder = msgspec.msgpack.Encoder()
 
@@ -46,9 +48,11 @@ def members_flat(records: list[MemberRecord]) -> list[list[Any]]:
 
 def _member_flat(record: MemberRecord) -> list[Any]:
     flat = [record.node, record.epoch, record.state, record.address, record.start]
-    if record.revision:  # most members have never voted
+    if record.revision or record.holding is not None:  # most members have never voted
         ballot = record.ballot
         flat += [record.revision, None if ballot is None else list(msgspec.structs.astuple(ballot))]
+    if record.holding is not None:
+        flat.append(list(msgspec.structs.astuple(record.holding)))
     return flat
 
 
@@ -58,9 +62,19 @@ def members_of(items: list[list[Any]]) -> list[MemberRecord]:
 
 
 def _member_of(
-    node: str, epoch: int, state: str, address: str, start: int, revision: int = 0, ballot: list[Any] | None = None
-) -> MemberRecord:
-    return MemberRecord(node, epoch, state, address, start, revision, None if ballot is None else Ballot(*ballot))
+    node: str, epoch: int, state: str, address: str, start: int, revision: int = 0, ballot: list[Any] | None = None,
+    holding: list[Any] | None = None,
+) -> MemberRecord:  # fmt: skip
+    vote = None if ballot is None else Ballot(*ballot)
+    return MemberRecord(node, epoch, state, address, start, revision, vote, holding=holding_of(holding))
+
+
+def holding_of(flat: list[Any] | None) -> Holding | None:
+    """Decode the holding of a member record."""
+    if flat is None:
+        return None
+    wanted, ready, serial, drops, lost = flat
+    return Holding(tuple(wanted), tuple(ready), serial, drops, tuple(lost))
 
 
 def run_as_write(data: bytes, step: tuple[int, int, int]) -> bytes:
