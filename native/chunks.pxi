@@ -158,7 +158,7 @@ cdef bint is_clear(
         if row.latest.stamp > stamp_last:
             return False
         return row.latest.deleted or is_plain(row.latest.payload, row.latest.length, bytes_max)
-    return key[place.at] == c"p" or (row.cell.n == 0 and row.cell.base_n == 0)
+    return key[place.at] == c"p" or row.cell.n == 0
 
 
 cdef bint is_plain(const unsigned char* value, Py_ssize_t size, Py_ssize_t bytes_max) noexcept nogil:

@@ -188,10 +188,12 @@ cdef int join_cells(Cell* out, const Cell* cur, const Cell* inc) except -1:
         out.start, out.seq, out.p, out.n = inc.start, inc.seq, inc.p, inc.n
     elif inc.seq == cur.seq:
         out.start, out.p, out.n = max(cur.start, inc.start), max(cur.p, inc.p), max(cur.n, inc.n)
-    if inc.base_seq > cur.base_seq:
-        out.base_seq, out.base_p, out.base_n = inc.base_seq, inc.base_p, inc.base_n
-    elif inc.base_seq == cur.base_seq:
-        out.base_p, out.base_n = max(cur.base_p, inc.base_p), max(cur.base_n, inc.base_n)
-    if out.base_seq < out.start:  # the base predates the cell's re-creation
+    if max(cur.base_seq, cur.start) < out.start:  # the base predates the cell's re-creation
         out.base_seq = out.base_p = out.base_n = 0
+    if max(inc.base_seq, inc.start) < out.start:
+        return 0
+    if inc.base_seq > out.base_seq:
+        out.base_seq, out.base_p, out.base_n = inc.base_seq, inc.base_p, inc.base_n
+    elif inc.base_seq == out.base_seq:
+        out.base_p, out.base_n = max(out.base_p, inc.base_p), max(out.base_n, inc.base_n)
     return 0

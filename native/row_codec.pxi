@@ -256,7 +256,7 @@ cdef int parse_cell(Cursor* cursor, Image* image) except -1:
     take(cursor, &cell.base_seq)
     take(cursor, &cell.base_p)
     take(cursor, &cell.base_n)
-    if not (valid_owner(image) and valid_base(cell)):
+    if not (valid_owner(image) and valid_base(image)):
         return fail(b"cell contradicts itself", body)
     return 0
 
@@ -353,11 +353,12 @@ cdef inline bint valid_owner(const Image* image) noexcept nogil:
     )
 
 
-cdef inline bint valid_base(const Cell* cell) noexcept nogil:
-    if cell.base_seq == 0:
-        return cell.base_p == 0 and cell.base_n == 0
+cdef inline bint valid_base(const Image* image) noexcept nogil:
+    cdef const Cell* cell = &image.cell
     if cell.base_p > COUNT_MAX or cell.base_n > COUNT_MAX:
         return False
+    if cell.base_seq == 0:  # only a carry, which is another actor's event
+        return image.events > 1 or (cell.base_p == 0 and cell.base_n == 0)
     if not cell.start <= cell.base_seq <= cell.seq:
         return False
     return cell.base_seq < cell.seq or (cell.base_p <= cell.p and cell.base_n <= cell.n)

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
 from typing import Any
 
 from crdtsync.datatypes import map, orset, pncounter
+from crdtsync.datatypes.escrow import ACTOR_BYTES
 from crdtsync.errors import InvalidValue
-from crdtsync.kernels import row_dead
+from crdtsync.kernels import CELL, row_dead
 from crdtsync.rows import values
 from crdtsync.rows.keys import Place
+from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import ROW_BYTES, SLICE, VALUE, Txn, Verb, remove_below, remove_row, size_limit
 
 STEP_BYTES = 128 * 1024  # approximate size of the tombstones that one step writes
@@ -26,13 +29,29 @@ def remove_some(txn: Txn, prefix: bytes, cursor: bytes | None) -> bytes | None:
     """Like `delete_step`, for the rows under a prefix."""
     rows, size = txn.scan(prefix, b"" if cursor is None else prefix + cursor, SLICE), 0
     budget = min(STEP_BYTES, size_limit(txn) // 2)
-    for rowkey, image in rows:
+    ends = _step_ends(rows)
+    for at, (rowkey, image) in enumerate(rows[: max(ends, default=-1) + 1]):
         if not row_dead(image):
             remove_row(txn, rowkey, image)
             size += len(rowkey) + len(txn.get(rowkey) or b"") + ROW_BYTES
-            if size > budget:
-                return rowkey[len(prefix) :]
-    return rows[-1][0][len(prefix) :] if len(rows) == SLICE else None
+        if size > (budget if at in ends else 1.5 * budget):
+            return rowkey[len(prefix) :]
+    return rows[max(ends)][0][len(prefix) :] if len(rows) == SLICE else None
+
+
+def _step_ends(rows: list[Row]) -> set[int]:
+    """Return the positions after which a step may end: not within a counter, unless that fills the slice.
+
+    A fold moves amounts between a counter's cells, so it is exact only against a reset of all of them.
+    """
+    ends = {
+        at
+        for at, ((rowkey, image), (following, _)) in enumerate(pairwise(rows))
+        if image[0] != CELL or rowkey[:-ACTOR_BYTES] != following[:-ACTOR_BYTES]
+    }
+    if rows and (len(rows) < SLICE or rows[-1][1][0] != CELL or not ends):
+        ends.add(len(rows) - 1)
+    return ends
 
 
 DELETE = Verb("delete", lambda txn, place, _: remove_below(txn, place.prefix), writes=False, bulk=True)

@@ -16,6 +16,7 @@ import sys
 from typing import TYPE_CHECKING
 
 from crdtsync.kernels.pure.fast_write import BY_ELEMENT, BY_GROWTH, BY_PRESENCE, BY_STEP, BY_VALUE, BY_VALUES, SLOW_PATH
+from crdtsync.kernels.pure.operations import cell_carry
 from crdtsync.kernels.pure.requests import TAKES_GROWTH, TAKES_NOTHING, TAKES_STEP, TAKES_VALUE
 from crdtsync.kernels.pure.table import LENGTH, LOG_KEY, NUMBER, PLAIN, PLAIN_MAX, TableChanges, encode_log, encode_row
 from crdtsync.kernels.pure.wal_tail import RECORD, RUN, SEALED, SLOTS_SIZE, decode_slots
@@ -255,6 +256,7 @@ __all__ = [
     "Writer",
     "cell_add",
     "cell_at",
+    "cell_carry",
     "cell_reset",
     "cells_gather",
     "cells_step",

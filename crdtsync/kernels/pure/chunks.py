@@ -72,7 +72,7 @@ def _needs_no_full_check(key: bytes, image: Image, stamp_last: int, depth_max: i
     if image.kind == LATEST:
         latest = image.latest
         return latest.stamp <= stamp_last and (latest.payload is None or is_plain(latest.payload, bytes_max))
-    return key[at] == ord("p") or image.cell.n == image.cell.base_n == 0
+    return key[at] == ord("p") or image.cell.n == 0
 
 
 def is_plain(value: bytes, bytes_max: int) -> bool:

@@ -108,21 +108,24 @@ def _join_latest(cur: Latest, inc: Latest, ids: Sequence[int]) -> Latest:
 def _join_cell(cur: Cell, inc: Cell) -> Cell:
     """Take the owner's counts from the side with the greater seq, and the base from that with the greater base_seq.
 
-    Correct rows with equal seqs are equal. The componentwise maximum keeps the join sound for incorrect ones.
+    Ties take the componentwise maximum. That keeps a carry, which raises a base without changing its base_seq, and it
+    keeps the join sound for incorrect rows.
     """
     if cur is NO_CELL:
         return inc
     if cur.owner != inc.owner:
         raise ValueError(f"cell owners differ: {cur.owner} and {inc.owner}")
-    _, start, seq, p, n, base_seq, base_p, base_n = cur
+    _, start, seq, p, n, *_ = cur
     if inc.seq > seq:
         _, start, seq, p, n, *_ = inc
     elif inc.seq == seq:
         start, p, n = max(start, inc.start), max(p, inc.p), max(n, inc.n)
-    if inc.base_seq > base_seq:
-        base_seq, base_p, base_n = inc.base_seq, inc.base_p, inc.base_n
-    elif inc.base_seq == base_seq:
-        base_p, base_n = max(base_p, inc.base_p), max(base_n, inc.base_n)
-    if base_seq < start:  # the base predates the cell's re-creation
-        base_seq = base_p = base_n = 0
+    base_seq = base_p = base_n = 0
+    for side in (cur, inc):
+        if max(side.base_seq, side.start) < start:  # the base predates the cell's re-creation
+            continue
+        if side.base_seq > base_seq:
+            base_seq, base_p, base_n = side.base_seq, side.base_p, side.base_n
+        elif side.base_seq == base_seq:
+            base_p, base_n = max(base_p, side.base_p), max(base_n, side.base_n)
     return Cell(cur.owner, start, seq, p, n, base_seq, base_p, base_n)

@@ -98,6 +98,23 @@ def cell_at(image: bytes, actor: int, seq: int, p: int, n: int) -> bytes:
     return encode(Image(CELL, context, cell=cell._replace(seq=seq, p=p, n=n)))
 
 
+def cell_carry(image: bytes, actor: int, seq: int, up: int, down: int) -> bytes:
+    """Add `up` - `down` to the value of another actor's live cell. Raises OverflowError if the base has no room.
+
+    The amounts go into the base, so the owner's later events keep them, and a reset that has seen `cell.seq` drops
+    them. Folding is rare, so the compiled kernels use this function too.
+    """
+    u64(up), u64(down)
+    parsed, context = _before(image, CELL, actor, seq)
+    cell = parsed.cell
+    if cell.owner == actor or cell.base_seq >= cell.seq:
+        raise ValueError("only another actor's live cell takes a carry")
+    cell = cell._replace(base_p=cell.base_p + down, base_n=cell.base_n + up)
+    if max(cell.base_p, cell.base_n) > COUNT_MAX:
+        raise OverflowError("counter cell would pass 2^63 - 1")
+    return encode(Image(CELL, context, cell=cell))
+
+
 def cell_reset(image: bytes, actor: int, seq: int) -> bytes:
     """Set the cell's base to what `actor` has observed, so that concurrent increments survive."""
     if image is None:

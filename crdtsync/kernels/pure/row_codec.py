@@ -7,7 +7,8 @@
     LATEST    varint actor, varint seq, varint stamp, u8 flags (0, or 1 deleted, or 2 expires), [varint expiry],
               varint len, payload (empty when deleted); seq within the context
     CELL      varint owner, start, seq, p, n, base_seq, base_p, base_n; 1 <= start <= seq, within the context; counts
-              below 2^63; the base all zero, or start <= base_seq <= seq (and at seq, within p and n)
+              below 2^63; start <= base_seq <= seq (and at seq, the base within p and n), or base_seq is 0 and the
+              base is zero or a carry, which needs a second actor in the context
 
 Actors are local indexes (in a chunk, positions in its actor table), below 2^32.
 """
@@ -36,7 +37,10 @@ class Latest(NamedTuple):
 
 
 class Cell(NamedTuple):
-    """The body of a counter cell: the owner's counts (start, seq, p, n) and what a reset has observed (base_*)."""
+    """The body of a counter cell: the owner's counts (start, seq, p, n) and what a reset has observed (base_*).
+
+    The base also holds the *carry*: the amounts of retired actors' cells that were folded into this one.
+    """
 
     owner: int
     start: int
@@ -180,7 +184,7 @@ def _decode_cell(image: bytes, at: int, context: Mapping[int, int]) -> tuple[Cel
     owner, start, seq, p, n, base_seq, base_p, base_n = cell
     valid = owner <= ACTOR_MAX and 1 <= start <= seq <= context.get(owner, 0) and max(p, n, base_p, base_n) <= COUNT_MAX
     if base_seq == 0:
-        valid = valid and base_p == base_n == 0
+        valid = valid and (base_p == base_n == 0 or len(context) > 1)
     else:
         valid = valid and start <= base_seq <= seq
         if base_seq == seq:

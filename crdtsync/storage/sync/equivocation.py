@@ -45,9 +45,17 @@ def _cell(mine: bytes, theirs: bytes) -> str:
         return f"event {seq} of its owner has two contents"
     if start == other_start and (other_p < p or other_n < n):
         return "the sums of its owner go down"
-    if base_seq and base_seq == other_base_seq and (base_p, base_n) != (other_base_p, other_base_n):
+    if base_seq == other_base_seq and (
+        ((base_p > other_base_p or base_n > other_base_n) and not _may_carry(older))
+        or ((other_base_p > base_p or other_base_n > base_n) and not _may_carry(newer))
+    ):
         return f"event {base_seq} of its owner has two contents"
     return ""
+
+
+def _may_carry(cell: tuple[int, ...]) -> bool:
+    """Return whether a fold may have raised the cell's base, which it does only to live cells."""
+    return cell[5] < cell[2]
 
 
 def _values(mine: bytes, theirs: bytes) -> str:

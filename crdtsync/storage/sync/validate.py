@@ -163,10 +163,8 @@ def check_row(key: bytes, image: bytes, config: Config) -> None:
         _check_extension(place, decoded)
     elif kind == PRESENCE and place.code != b"f":
         values.decode_element(place.tail, bounds.depth_max, bounds.value_bytes_max)
-    elif place.code == b"g":
-        cell = row_cell(image)
-        if cell[4] or cell[7]:
-            raise ValueError("a gcounter has gone down")
+    elif place.code == b"g" and row_cell(image)[4]:
+        raise ValueError("a gcounter has gone down")
     if len(place.fields) > bounds.depth_max:
         raise ValueError(f"row key nests deeper than {bounds.depth_max} maps")
 
