@@ -14,6 +14,7 @@ from crdtsync.storage.retired import add_entries, walk
 from crdtsync.storage.sync.delta_apply import DeltaApplier
 
 ENTRIES_MAX = 4096  # in one row, which is 64 KiB
+SEALED = 2  # seq of a marker's seal; its next event on its own row marks the end of its fold
 
 
 class Retirements:
@@ -109,6 +110,15 @@ class Retirements:
         with self._core.lock:
             image = self._core.named[bucket].get(retirement.key_of(marker))
             return 0 if image is None else dict(row_context(image)).get(self._core.actors.index[marker], 0)
+
+    def finished(self, bucket: str, marker: int) -> bool:
+        """Return whether a marker's fold is complete."""
+        return self.sealed(bucket, marker) > SEALED
+
+    def was_retired(self, bucket: str, actor: int) -> bool:
+        """Return whether an active retirement lists some events of an actor."""
+        with self._core.lock:
+            return actor in self._catalog.retired(bucket).implied
 
     def write(self, bucket: str, marker: int, rows: list[Row]) -> None:
         """Atomically join rows, with local actor indexes, that each have one new event of this incarnation's marker."""
