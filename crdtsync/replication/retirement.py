@@ -87,9 +87,9 @@ class Retirement:
         """Poll soon after a delta that may have brought a new actor or an event of a marker."""
         bucket, base, watch = part.bucket, part.base, self.watches.get(part.bucket)
         watched = () if watch is None else watch.awaited
-        if any(a not in base or (a in watched and seq > base[a]) for a, seq in part.target.items()):
-            if watch is not None or self._matters(bucket):
-                self.polls[bucket] = min(self.polls.get(bucket, NEVER), self.ctx.now + POLL)
+        news = any(a not in base or (a in watched and seq > base[a]) for a, seq in part.target.items())
+        if news and (watch is not None or self._matters(bucket)):
+            self.polls[bucket] = min(self.polls.get(bucket, NEVER), self.ctx.now + POLL)
 
     def _matters(self, bucket: str) -> bool:
         store, least = self.ctx.store, self.ctx.settings.retire_after
