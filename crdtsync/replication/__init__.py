@@ -52,6 +52,7 @@ Modules
     cluster/            member list, founding, join and full resync, eviction, mixed versions
     sync/               pushes, pulls, snapshot transfers, repair of corrupt rows
     gc, lost_events     garbage collection; detection of tokens that can never be satisfied
+    retirement          when ended actors leave the version vectors, and their counter cells are folded
     store_protocol      what the engine needs from a store
     effects, driver     the engine's output, and the code that carries it out
     status              the status report

@@ -32,6 +32,7 @@ from crdtsync.replication.links.handshake import Handshake
 from crdtsync.replication.links.heartbeat import Heartbeats
 from crdtsync.replication.lost_events import LostEvents
 from crdtsync.replication.peers import BULK, Link, Peer
+from crdtsync.replication.retirement import Retirement
 from crdtsync.replication.status import snapshot
 from crdtsync.replication.store_protocol import ReplicaStore
 from crdtsync.replication.sync.gossip import Gossip
@@ -79,8 +80,10 @@ class Engine:
         self.gc = GarbageCollector(ctx)
         self.repair = Repair(ctx, self.transfers, self.bootstrap)
         self.lost_events = LostEvents(ctx)
+        self.retirement = Retirement(ctx, self.gossip)
         self._components = (
             self.handshake, self.dialer, self.bootstrap, self.membership, self.eviction, self.auto_eviction,
+            self.retirement,  # before gossip and heartbeats, which send what it has written
             self.gossip, self.heartbeats, self.repair, self.gc, self.compatibility, self.founding,
             self.transfers,  # last, so that the other components' messages go out before bulk data
         )  # fmt: skip
@@ -335,7 +338,8 @@ class Engine:
 
     def status(self) -> dict[str, Any]:
         """Return the status report as plain values; see `status.snapshot`."""
-        return snapshot(self.ctx, self.transfers, self.gc, self.bootstrap, self.auto_eviction, self.founding)
+        report = snapshot(self.ctx, self.transfers, self.gc, self.bootstrap, self.auto_eviction, self.founding)
+        return report | {"retirement": self.retirement.status()}
 
     # -- dispatch
     def _set_time(self, now: float, wall_ms: int) -> None:
@@ -364,6 +368,7 @@ class Engine:
             self.gossip.on_push(link, peer, part)
         else:
             self.transfers.on_part(link, peer, part)
+        self.retirement.on_part(part)
 
     def _count_sender(self, part: m.Part, peer: Peer, link: Link) -> None:
         """Process the member list and durable vector in a pull's last chunk, like those of a heartbeat."""

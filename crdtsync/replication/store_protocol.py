@@ -175,6 +175,27 @@ class Collector(Protocol):
     def collect(self, bucket: str, stable: Clock, now_stamp: int) -> GcResult: ...
 
 
+class Retirements(Protocol):
+    """Reads and writes retirements, each of which is named by its marker's actor id."""
+
+    def markers(self, bucket: str) -> list[int]: ...  # those that no retirement lists
+    def pending(self, bucket: str) -> list[int]: ...  # those that are not active
+    def authored(self, bucket: str) -> int: ...  # the marker that this incarnation may write under, or 0
+    def entries(self, bucket: str, marker: int) -> Clock: ...
+    def is_marker(self, bucket: str, actor: int) -> bool: ...
+    def was_retired(self, bucket: str, actor: int) -> bool: ...
+    def finished(self, bucket: str, marker: int) -> bool: ...  # whether its fold is complete
+    def propose(self, bucket: str, entries: Clock) -> int: ...  # also lists `markers`; returns the new marker
+    def activate(self, bucket: str, marker: int) -> None: ...
+    def seal(self, bucket: str, marker: int) -> None: ...
+
+
+class Folder(Protocol):
+    """Merges the counter cells of retired actors."""
+
+    def step(self, bucket: str, marker: int) -> int: ...  # works for a few ms; returns the number of cells removed
+
+
 class RowRepair(Protocol):
     """Replaces quarantined rows with a peer's."""
 
@@ -216,5 +237,9 @@ class ReplicaStore(Protocol):
     def rebase(self) -> Rebase: ...
     @property
     def gc(self) -> Collector: ...
+    @property
+    def retirements(self) -> Retirements: ...
+    @property
+    def folds(self) -> Folder: ...
     @property
     def repair(self) -> RowRepair: ...

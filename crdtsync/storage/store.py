@@ -19,6 +19,7 @@ from crdtsync.storage.checkpointer import Checkpointer
 from crdtsync.storage.core import Core, Random
 from crdtsync.storage.directory import Directory
 from crdtsync.storage.error_counter import log
+from crdtsync.storage.fold import Folder
 from crdtsync.storage.gc import GarbageCollector
 from crdtsync.storage.holdings import Holdings
 from crdtsync.storage.idempotency import IdempotentWrites
@@ -82,6 +83,7 @@ class Store:
         self.holdings = Holdings(core, catalog)
         self.repair = RowRepair(core, applier, packer)
         self.retirements = Retirements(core, catalog, applier)
+        self.folds = Folder(core, catalog, self.retirements)
 
         self.backups = BackupSource(core, checkpointer)
         self.loader = BackupLoader(core, catalog, applier, checkpointer)
