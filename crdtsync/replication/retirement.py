@@ -177,7 +177,10 @@ class Retirement:
         if seq == 1:
             store.retirements.seal(bucket, marker)
         else:
-            ctx.counters["cells_folded"] += store.folds.step(bucket, marker)
+            if cells := store.folds.step(bucket, marker):
+                # RULE: a fold is sent only once it is durable, or a successor could fold the same cells differently
+                ctx.persist()
+            ctx.counters["cells_folded"] += cells
             ctx.counters["retirements_finished"] += store.retirements.finished(bucket, marker)
         return True
 
