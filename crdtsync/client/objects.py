@@ -96,7 +96,7 @@ def is_partial(client: Client) -> bool:
 
 def bucket_digests(client: Client, names: Iterable[str] | None = None) -> dict[str, str]:
     """Return the digests of those buckets that the client's own node holds. None: all that it has rows of."""
-    conn, found = connection_of(client), {}
+    conn, found = connection_of(client), dict[str, str]()
     for wanted in [[]] if names is None else [[name] for name in names]:
         call = Call("Position", pb.PositionRequest(buckets=wanted).SerializeToString())  # no bucket: not routed
         with suppress(BucketNotHeld):

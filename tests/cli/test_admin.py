@@ -22,7 +22,8 @@ import crdtsync
 from crdtsync.cli.commands.status import show
 from crdtsync.cli.commands.stop import wait_for_end
 from crdtsync.cli.options import Remote
-from crdtsync.cli.status_report import duration, lines, size
+from crdtsync.cli.status_report import lines
+from crdtsync.cli.units import duration, size
 from crdtsync.client.admin import AdminClient
 from crdtsync.client.core.failures import CallFailed
 from crdtsync.errors import BadFrame, Unreachable, WaitTimeout

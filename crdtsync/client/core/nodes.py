@@ -67,6 +67,11 @@ class Node:
         """Whether `instance` is still valid. A new connection may lead to a different node."""
         return self.identified and self.connected()
 
+    @property
+    def down(self) -> bool:
+        """Whether its connection has failed, and has not worked since."""
+        return bool(self.trouble) and not self.identified
+
     def __str__(self) -> str:
         return f"{self.name} at {self.address}" if self.name else self.address
 

@@ -324,6 +324,8 @@ class Caller:
         """Move the call's route to the next node, after a backoff if all have been tried; or raise."""
         routes, route = self.routes, attempts.route
         attempts.count += 1
+        if failure.error is None:
+            self.nodes.fail_over(node)  # for the calls that have no route
         if not isinstance(failure.error, OtherInstance) or attempts.count > 1:  # else the same node, identified again
             attempts.tried.add(node)
             if routes.advance(route, attempts.tried, ask_around=not attempts.informed):

@@ -104,7 +104,13 @@ class Routes:
         """Return the node that calls on a route go to."""
         if not self.active or not route:
             return self._nodes.current
-        return self._chosen.get(route) or self._candidates(route, False)[0]
+        node = self._chosen.get(route)
+        if node is None:
+            candidates = self._candidates(route, ask_around=self.holders(route) is None)
+            node = next((each for each in candidates if not each.down), candidates[0])
+            with self._lock:
+                _remember(self._chosen, route, node)
+        return node
 
     def advance(self, route: str, tried: Collection[Node], ask_around: bool) -> bool:
         """Move a route to a node that has not been tried. If there is none, start again and return False.
@@ -112,7 +118,7 @@ class Routes:
         With `ask_around`, members that are not known to be holders are tried too, since they can name the holders.
         """
         candidates = self._candidates(route, ask_around)
-        untried = next((node for node in candidates if node not in tried), None)
+        untried = min((node for node in candidates if node not in tried), key=lambda node: node.down, default=None)
         with self._lock:
             _remember(self._chosen, route, untried or candidates[0])
         return untried is not None

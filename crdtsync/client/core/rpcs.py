@@ -3,15 +3,27 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 from crdtsync.client.core import encode
 from crdtsync.client.core.decode import item_of, plain, value_of
 from crdtsync.client.core.effects import Steps
+from crdtsync.client.core.nodes import Instance
 from crdtsync.client.core.retry import Call, Caller
 from crdtsync.client.core.routes import ANY_MEMBER
+from crdtsync.clocks.tokens import make_token, open_token
 from crdtsync.config import milliseconds
-from crdtsync.errors import BadFrame, BatchTooLarge, CrdtsyncError, Denied, InvalidToken, ValueTooLarge, WaitTimeout
+from crdtsync.errors import (
+    BadFrame,
+    BatchTooLarge,
+    BucketNotHeld,
+    CrdtsyncError,
+    Denied,
+    InvalidToken,
+    ValueTooLarge,
+    WaitTimeout,
+)
 from crdtsync.handles import Item
 from crdtsync.handles.batches import Operation
 from crdtsync.rows.keys import Place
@@ -248,20 +260,33 @@ def digest_of(position: pb.PositionResponse | pb.BucketPosition) -> str:
 
 
 def wait_for(caller: Caller, token: str, timeout: float | None) -> Steps[None]:
-    """Wait until the node has everything that a token covers, and add the token to the session."""
+    """Wait until the node has everything that a token covers, and add the token to the session.
+
+    The node ignores the buckets that it does not hold. The session makes their holders catch up when they are called;
+    without a session, they are waited for now.
+    """
     caller.check_token(token)
     deadline = None if timeout is None else caller.now() + timeout
+    instance = yield from _wait_at(caller, "", token, deadline)
+    if instance.partial and caller.session.mode == "none":
+        origin, clocks = open_token(token)
+        for bucket, clock in clocks.items():
+            with suppress(BucketNotHeld):  # this client cannot read the bucket either
+                yield from _wait_at(caller, bucket, make_token(origin, {bucket: clock}), deadline)
+    yield from caller.note(token, instance, reached=not instance.partial)
+
+
+def _wait_at(caller: Caller, bucket: str, token: str, deadline: float | None) -> Steps[Instance]:
+    """Wait for a token at a holder of `bucket`, or for "" at any node, and return that node."""
     while True:
         left = WAIT_CHUNK if deadline is None else min(WAIT_CHUNK, max(0.001, deadline - caller.now()))
-        request = pb.WaitForRequest(token=token, timeout_ms=milliseconds(left)).SerializeToString()
+        request = pb.WaitForRequest(token=token, timeout_ms=milliseconds(left), bucket=bucket).SerializeToString()
         limit = left + caller.config.timeout
         if deadline is not None:
             limit = min(limit, max(0.0, deadline - caller.now()) + WAIT_SPARE)
         try:
-            instance, _, _ = yield from caller.make(Call("WaitFor", request, patient=True, route=ANY_MEMBER), limit)
+            call = Call("WaitFor", request, bucket=bucket, patient=True, route=ANY_MEMBER)
+            return (yield from caller.make(call, limit)).instance
         except WaitTimeout:
             if deadline is not None and caller.now() >= deadline:
                 raise
-            continue
-        yield from caller.note(token, instance, not instance.partial)  # other holders catch up when they are called
-        return

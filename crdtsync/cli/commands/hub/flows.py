@@ -11,7 +11,7 @@ import click
 from crdtsync.cli.commands.hub.common import Row, lines_of, plural, progress_bar, user, with_hub
 from crdtsync.cli.options import output_option
 from crdtsync.cli.output import Printer, say
-from crdtsync.cli.status_report import duration
+from crdtsync.cli.units import duration
 from crdtsync.daemon.escape import safe
 
 if TYPE_CHECKING:
