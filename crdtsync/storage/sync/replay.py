@@ -10,12 +10,12 @@ docs/design/replay.md gives the rules.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from crdtsync.clocks.vector import Clock, join
 from crdtsync.datatypes import retirement
 from crdtsync.errors import InvariantViolated
-from crdtsync.kernels import CELL, part_rows, row_cell, row_kind
+from crdtsync.kernels import CELL, part_rows, row_cell
 from crdtsync.rows.keys import AFTER_SYSTEM
 from crdtsync.rows.packed import PackedRows
 from crdtsync.storage.bucket import Bucket
@@ -24,13 +24,13 @@ from crdtsync.storage.core import Core
 from crdtsync.storage.identity import Identity
 from crdtsync.storage.retired import add_entries
 from crdtsync.storage.sync.replay_folds import is_late_reset
-from crdtsync.storage.sync.replay_notes import Entry, ReplayNotes
+from crdtsync.storage.sync.replay_notes import DELTAS, Entry, ReplayNotes
 from crdtsync.storage.sync.rescue_file import rescue_name
 from crdtsync.storage.sync.snapshot_staging import SnapshotStaging
 from crdtsync.storage.sync.validate import ValidatedChunk
 
 # Beyond either limit the node takes a new actor. The old one's cells stop changing, so its notes can soon go.
-CELL_ENTRIES_MAX = 1024
+NOTE_ENTRIES_MAX = 1024
 ACTOR_ENTRIES_MAX = 100_000
 
 
@@ -40,7 +40,6 @@ class Replay:
     def __init__(self, core: Core, catalog: Catalog, identity: Identity, staging: SnapshotStaging) -> None:
         self._core, self._catalog, self._identity, self._staging = core, catalog, identity, staging
         self._notes: dict[str, ReplayNotes] = {}
-        self._acknowledged: dict[str, Clock] = {}  # by actor index, for the actors that have notes
         self._waiting: dict[str, Clock] = {}  # an acknowledgement that the bucket does not cover yet
         self._entries: Counter[int] = Counter()  # how many entries each actor of this incarnation has
 
@@ -53,41 +52,54 @@ class Replay:
             if held is not None and held.staged is None:
                 self._staging.put_state(held, {"over": rescue_name(core.start, held.number), "replay": True})
 
-    def note_sent(self, bucket: str, rows: PackedRows) -> None:
-        """Record the counts of this node's cells in a complete chunk, which must not leave before this returns."""
+    def note_sent(self, bucket: str, parts: Sequence[PackedRows], base: Clock, target: Clock) -> None:
+        """Record this node's cells in a delta from `base` to `target`, which must not leave before this returns.
+
+        `parts` are complete chunks, not fragments. A snapshot is noted chunk by chunk, with its own vector as `target`.
+        """
         core = self._core
         core.wal.check_usable()
-        if bool(rows.count) != bool(rows.images):
-            raise InvariantViolated("A chunk must be noted before it is split into fragments.")
-        keys, images = part_rows(rows.count, rows.keys, rows.images, [core.actors.index[a] for a in rows.actors])
-        cells = {key: row_cell(image) for key, image in zip(keys, images, strict=True) if image[0] == CELL}
-        own = {(cell[0], key): cell[2:5] for key, cell in cells.items() if self.is_own(cell[0])}
-        if not own:
-            return
+        sent = {at: entry for part in parts for at, entry in self._own_cells(part)}
         with core.lock, core.errors:
-            held = core.named.get(bucket)
-            if held is None:
+            held, notes = core.named.get(bucket), self.notes(bucket)
+            ids = {actor: core.actors.ids[actor] for actor in {*notes.actors(), *(actor for actor, _ in sent)}}
+            if held is None or not ids:
                 return
-            self._add_entries(bucket, own)
-            overtaken = any(_seq_in(held, key) != sent[0] for (_, key), sent in own.items())
+            base, target = (self._catalog.expand(bucket, vector, ids.values()) for vector in (base, target))
+            for actor, id in ids.items():
+                deltas = notes.get(actor, DELTAS)
+                last, gap, _ = max(deltas, default=(0, 0, 0))
+                if id in target and all(entry[0] != target[id] for entry in deltas):
+                    # RULE: a base beyond the last target shows that a copy of this directory sent the events between
+                    sent[actor, DELTAS] = target[id], base[id] if base.get(id, 0) > last else gap, 0
+            self._add_entries(notes, sent)
+            overtaken = any(held.clock.get(actor, 0) > target.get(id, 0) for actor, id in ids.items())
             record = core.wal.last_record
         # RULE: no power cut may keep a later increment and lose the note. WAL order ensures that, unless the increment
-        # was written after the chunk was read.
+        # was written after the delta was read.
         if overtaken:
             core.wal.wait_durable(record)
 
-    def _add_entries(self, bucket: str, sent: dict[tuple[int, bytes], Entry]) -> None:
-        notes, acknowledged = self.notes(bucket), self._acknowledged.get(bucket, {})
+    def _own_cells(self, part: PackedRows) -> Iterator[tuple[tuple[int, bytes], Entry]]:
+        if bool(part.count) != bool(part.images):
+            raise InvariantViolated("A chunk must be noted before it is split into fragments.")
+        indexes = [self._core.actors.index[actor] for actor in part.actors]
+        for key, image in zip(*part_rows(part.count, part.keys, part.images, indexes), strict=True):
+            if image[0] == CELL and self.is_own((cell := row_cell(image))[0]):
+                yield (cell[0], key), cell[2:5]
+
+    def _add_entries(self, notes: ReplayNotes, sent: dict[tuple[int, bytes], Entry]) -> None:
+        """Add each entry to its note. Of the acknowledged entries only the last one stays."""
         changed: dict[tuple[int, bytes], list[Entry]] = {}
         for (actor, key), entry in sent.items():
             before = notes.get(actor, key)
             if entry not in before:
                 entries = sorted([*before, entry])
-                settled = sum(seq <= acknowledged.get(actor, 0) for seq, _, _ in entries)
+                settled = sum(seq <= notes.acknowledged.get(actor, 0) for seq, _, _ in entries)
                 kept = changed[actor, key] = entries[max(settled - 1, 0) :]
                 if actor == self._core.own_actor:
                     self._entries[actor] += len(kept) - len(before)
-                    if len(kept) >= CELL_ENTRIES_MAX or self._entries[actor] >= ACTOR_ENTRIES_MAX:
+                    if len(kept) >= NOTE_ENTRIES_MAX or self._entries[actor] >= ACTOR_ENTRIES_MAX:
                         self._identity.new_actor()
         notes.put(changed)
 
@@ -108,11 +120,12 @@ class Replay:
     def _trim(self, held: Bucket, durable: Clock) -> None:
         core, notes = self._core, self.notes(held.name)
         ids = {actor: core.actors.ids[actor] for actor in notes.actors()}
-        durable, before = self._catalog.expand(held.name, durable, ids.values()), self._acknowledged.get(held.name, {})
-        known = self._acknowledged[held.name] = {a: max(durable.get(ids[a], 0), before.get(a, 0)) for a in ids}
-        done = [actor for actor, seq in known.items() if actor != core.own_actor and seq >= held.clock.get(actor, 0)]
-        if done:
-            notes.remove(done)
+        durable = self._catalog.expand(held.name, durable, ids.values())
+        for actor, id in ids.items():
+            if durable.get(id, 0) > notes.acknowledged.get(actor, 0):
+                notes.acknowledged[actor] = durable[id]
+            if actor != core.own_actor and notes.acknowledged.get(actor, 0) >= held.clock.get(actor, 0):
+                notes.remove(actor)
 
     def must_send_first(self, bucket: str, staged: Sequence[ValidatedChunk], target: Clock) -> bool:
         """Return whether a delta, with any staged snapshot, retires a cell that has a reset beyond `target`.
@@ -141,8 +154,8 @@ class Replay:
         core.wal.check_usable()
         with core.lock, core.errors:
             self.notes(bucket).clear()
-            for table in (self._notes, self._acknowledged, self._waiting):
-                table.pop(bucket, None)
+            del self._notes[bucket]
+            self._waiting.pop(bucket, None)
 
     def notes(self, bucket: str) -> ReplayNotes:
         """Return a bucket's notes. The caller holds the lock."""
@@ -153,8 +166,3 @@ class Replay:
     def is_own(self, actor: int) -> bool:
         """Return whether an actor index may be this node's. A restored store does not know the names of its actors."""
         return self._identity.node_of(self._core.actors.ids[actor]) in (None, self._core.node)
-
-
-def _seq_in(bucket: Bucket, rowkey: bytes) -> int:
-    image = bucket.peek(rowkey)
-    return row_cell(image)[2] if image is not None and row_kind(image) == CELL else 0

@@ -149,16 +149,18 @@ class ReplayMerge:
         seen = self.known.get(owner, 0)
         if not start <= seen < seq or base_seq >= seen or self._fresh.get(key) is not None:
             return image
+        if not self._replay.is_own(owner) or self._notes.acknowledged.get(owner, 0) > seen:
+            # Another server has the later increments. It had the reset first, unless it was evicted before.
+            if not base_seq:
+                self.inexact[key] = image
+            return image
         # RULE: the cluster has collected this cell, so only the increments after the last state that it saw count
-        sent = [entry for entry in self._notes.get(owner, key) if start <= entry[0] <= seen]
-        if sent:
-            return image if base_seq >= sent[-1][0] else _with_base(image, sent[-1])
-        if not base_seq or self._replay.is_own(owner):  # what another server relayed has the base that it needs
-            self.inexact[key] = image
-        if not base_seq and self._replay.is_own(owner):
-            self._unknown.add(key)
-            return None
-        return image
+        last = self._notes.last_seen(owner, key, seen)
+        if last is not None and last[0] >= start:
+            return image if base_seq >= last[0] else _with_base(image, last)
+        self.inexact[key] = image
+        self._unknown.add(key)
+        return None
 
     def _is_own_late_reset(self, image: bytes) -> bool:
         unsent = (actor for actor, seq in row_context(image) if seq > self.known.get(actor, 0))
