@@ -65,6 +65,7 @@ SECTIONS = {
         "join": "Join a running node to a cluster.",
         "leave": "Remove a running node from its cluster gracefully.",
         "evict": "Remove a permanently lost member from the cluster.",
+        "sync": "Exchange the changes of the stopped node in DIR with its cluster, and exit.",
         "rescue": "Show, replay or drop writes that a node saved before a full resync.",
         "digest": "Print a hash of each node's data, to check that replicas have converged.",
         "token": "Print a consistency token for a node's current state.",

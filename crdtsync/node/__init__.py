@@ -6,6 +6,7 @@
 - `bucket`: the backend of the handles. `large_reads`, `chunked_read` and `bulk_reads` read without blocking writers.
 - `notifier`, `sessions`, `watcher`, `consumers`, `changes`: change notifications, tokens and the change feed.
 - `network` and `engine_thread`: replication and membership.
+- `role`, `rounds` and `exchange`: whether a directory is an edge node's, and `sync_now` with its figures.
 - `maintenance`, with the jobs `reaper` and `escrow`: key expiry and bounded counters.
 - `backups`, `rescue`, `status`, `health`: administration.
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Unpack
 
 import grpc.aio
 
-from crdtsync.config import ServeConfig, make_serve_config, milliseconds
+from crdtsync.config import ServeConfig, check_can_serve, make_serve_config, milliseconds
 from crdtsync.errors import Closed, InvariantViolated
 from crdtsync.keywords import ServeSettings
 from crdtsync.replication import peers as states
@@ -111,6 +111,7 @@ class Server:
 
     async def _listen(self, what: str, address: str, offered: dict[str, dict[str, Any]]) -> str:
         """Start one gRPC server and return the address that it is bound to."""
+        check_can_serve(what, address, self._node.config)
         server = aio.server(
             options=server_options(self.config, what), maximum_concurrent_rpcs=self.config.calls_max + RPCS_BEYOND
         )
