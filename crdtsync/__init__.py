@@ -37,6 +37,7 @@ if TYPE_CHECKING:
         Reservation,
     )
     from crdtsync.node import Bucket, Change, ChangeBatch, Consumer, ConsumerInfo, Item, Node, Watcher, open
+    from crdtsync.node.exchange import SyncProgress
     from crdtsync.rows.columns import Columns, Texts
     from crdtsync.service import Server, serve
     from crdtsync.version import __version__
@@ -72,6 +73,7 @@ __all__ = [
     "Reservation",
     "ServeConfig",
     "Server",
+    "SyncProgress",
     "Texts",
     "Watcher",
     "__version__",
@@ -89,6 +91,7 @@ _HOMES = {
     **dict.fromkeys(("Columns", "Texts"), "crdtsync.rows.columns"),
     **dict.fromkeys(("Client", "connect"), "crdtsync.client"),
     **dict.fromkeys(("Server", "serve"), "crdtsync.service"),
+    "SyncProgress": "crdtsync.node.exchange",
     "__version__": "crdtsync.version",
 }
 

@@ -519,6 +519,15 @@ def check_address(what: str, address: str, anywhere: bool) -> None:
         raise InsecureAddress(f"{what} {address!r} is not a loopback address, and traffic is not encrypted.")
 
 
+def check_can_serve(what: str, address: str, config: Config) -> None:
+    """Raise ConfigError for a TCP listener of an edge node with TLS, whose certificate no client would accept."""
+    if config.is_edge and config.tls_cert and not is_socket(what, address):
+        raise ConfigError(
+            f"{what} is {address!r}, but the certificate of an edge node is not valid for a server.",
+            hint="Set http_cert and http_key." if what == "http" else f"Set {what} to unix:PATH.",
+        )
+
+
 def is_wildcard(host: str) -> bool:
     """Return whether `host` is 0.0.0.0 or ::, which stand for all addresses of a machine."""
     try:

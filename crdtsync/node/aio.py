@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, ParamSpec, Protocol, TypeVar
 
@@ -30,6 +30,7 @@ from crdtsync.threads import to_thread
 
 if TYPE_CHECKING:
     from crdtsync.node.bucket import Bucket
+    from crdtsync.node.exchange import SyncProgress
     from crdtsync.node.local import LocalReplica
     from crdtsync.node.notifier import ChangeNotifier
     from crdtsync.node.sessions import Sessions
@@ -51,7 +52,11 @@ class BlockingNode(Protocol):
 
     def close(self) -> None: ...
 
-    def leave(self, timeout: float | None) -> None: ...
+    def leave(self, timeout: float | None, *, force: bool) -> None: ...
+
+    def sync_now(self, timeout: float | None, *, progress: Callable[[SyncProgress], object] | None) -> SyncProgress: ...
+
+    def set_buckets(self, patterns: str | Sequence[str], *, force: bool, timeout: float | None) -> None: ...
 
     def evict(self, name: str, *, force: bool) -> None: ...
 
@@ -82,9 +87,23 @@ class AioNode:
         """Async variant of Node.close. Cancelling the task does not stop it, even before it has a thread."""
         await asyncio.shield(to_thread(self._node.close))
 
-    async def leave(self, timeout: float | None = None) -> None:
+    async def leave(self, timeout: float | None = None, *, force: bool = False) -> None:
         """Async variant of Node.leave."""
-        await to_thread(self._node.leave, timeout)
+        await to_thread(self._node.leave, timeout, force=force)
+
+    async def sync_now(
+        self, timeout: float | None = None, *, progress: Callable[[SyncProgress], object] | None = None
+    ) -> SyncProgress:
+        """Async variant of Node.sync_now. `progress` is called on the event loop."""
+        loop = asyncio.get_running_loop()
+        report = None if progress is None else partial(loop.call_soon_threadsafe, progress)
+        return await to_thread(self._node.sync_now, timeout, progress=report)
+
+    async def set_buckets(
+        self, patterns: str | Sequence[str], *, force: bool = False, timeout: float | None = None
+    ) -> None:
+        """Async variant of Node.set_buckets."""
+        await to_thread(self._node.set_buckets, patterns, force=force, timeout=timeout)
 
     async def evict(self, name: str, *, force: bool = False) -> None:
         """Async variant of Node.evict."""

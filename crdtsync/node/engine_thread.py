@@ -21,6 +21,7 @@ from crdtsync.replication.driver import Driver
 from crdtsync.replication.messages import Message
 
 if TYPE_CHECKING:
+    from crdtsync.replication.edge.engine import EdgeEngine
     from crdtsync.replication.engine import Engine
     from crdtsync.transport.base import Transport
 
@@ -59,7 +60,7 @@ class EngineLoop:
 
     def __init__(self, transport: Transport, counters: Counter[str]) -> None:
         self._transport, self._counters = transport, counters
-        self._engine: Engine
+        self._engine: Engine | EdgeEngine
         self._driver: Driver
         self._inbox: queue.SimpleQueue[tuple[Any, ...]] = queue.SimpleQueue()
         self._waiting: Counter[int] = Counter()  # messages in the inbox, by link
@@ -70,7 +71,7 @@ class EngineLoop:
         self._stopping = self._exited = False  # not Thread.is_alive(), which is wrong after ^C in Python 3.11
         self._thread = threading.Thread(target=self._run, name="crdtsync-engine", daemon=True)
 
-    def start(self, engine: Engine, driver: Driver) -> None:
+    def start(self, engine: Engine | EdgeEngine, driver: Driver) -> None:
         """Start the thread. It also handles the events that were queued earlier."""
         self._engine, self._driver = engine, driver
         self._thread.start()

@@ -3,6 +3,9 @@
 datatypes/rights.py has the rules; this module schedules them. A counter is checked after a local operation, when
 another member's request changes, and during a walk over all counters. A fast walk runs when the reachable members
 change. A slow one runs after any change to the bucket, and also finds overdrafts.
+
+Only the members that hold a bucket have rights to its counters. An edge node has none: it may vanish at any time, and
+nobody could tell whether it will still spend them.
 """
 
 from __future__ import annotations
@@ -11,7 +14,7 @@ import heapq
 import logging
 import math
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import islice
@@ -23,7 +26,8 @@ from crdtsync.datatypes.bounded import CODE
 from crdtsync.datatypes.escrow import Accounts
 from crdtsync.errors import MembershipMisuse, RightsElsewhere, StoreDamaged
 from crdtsync.kernels import keys_unpack
-from crdtsync.membership.records import MEMBER, counted
+from crdtsync.membership.placement import Placement, matches
+from crdtsync.membership.records import MEMBER
 from crdtsync.node.rescue import FILE
 from crdtsync.rows import values
 from crdtsync.rows.keys import Place, after_object, object_prefix, place_of
@@ -42,7 +46,7 @@ SLOW_WALK = 0.5  # s between two steps of the slow walk
 
 
 class Cluster(NamedTuple):
-    """The members as this node sees them."""
+    """The members that hold a bucket, as this node sees them."""
 
     members: frozenset[str]  # this node included
     reachable: frozenset[str]
@@ -57,6 +61,7 @@ class Agenda:
         # heap of (expiry, row key) of own reservations; None: not loaded
         self.timers: list[tuple[int, bytes]] | None = None
         self.overdrawn: set[bytes] = set()  # counters that have been reported
+        self.stranded: set[bytes] = set()  # likewise
         self.cursor: bytes | None = None  # position of the running walk
         self.fast = False
         self.next_step = 0.0
@@ -69,7 +74,7 @@ class Escrow:
     def __init__(self, local: Replica, alarm: Alarm) -> None:
         self._local, self._store, self._alarm = local, local.store, alarm
         self._agendas: WeakKeyDictionary[Bucket, Agenda] = WeakKeyDictionary()
-        self._leaving = False
+        self._kept: Sequence[str] | None = None  # while buckets are given up: the patterns of those that stay
         self._rescued: tuple[list[str], set[tuple[str, bytes]]] = [], set()  # rescue files, and the counters in them
 
     # -- under the store lock
@@ -77,10 +82,12 @@ class Escrow:
     @contextmanager
     def operation(self, name: str, verb: Verb, place: Place, argument: Any) -> Iterator[None]:
         """Wrap an operation on a bounded counter in the bucket `name`: check it, then schedule rebalancing."""
-        if verb is bounded.RECLAIM and values.load(argument) in (
-            self._store.node,
-            *counted(self._store.identity.members()),
-        ):
+        if verb in bounded.VERBS and self._local.config.is_edge:
+            raise MembershipMisuse(
+                f"An edge node holds no rights, so it cannot change the bounded counter {place.name!r}.",
+                hint="Change it through a server with crdtsync.connect(), or count offline with a pncounter or ledger.",
+            )
+        if verb is bounded.RECLAIM and values.load(argument) in (self._store.node, *self._placement().holders(name)):
             raise MembershipMisuse(
                 f"Node {values.load(argument)!r} is a member and may still spend its rights.", hint="Evict it first."
             )
@@ -163,7 +170,7 @@ class Escrow:
         if agenda is None:
             return math.inf
         with self._store.lock:
-            cluster, timers = self._cluster(), self._timers(bucket, agenda)
+            cluster, timers = self._cluster(bucket.name), self._timers(bucket, agenda)
             self._walk(bucket, agenda, cluster)
             for prefix, (_, tried) in list(agenda.needs.items()):
                 if tried + WITHDRAW_AFTER < time.monotonic():
@@ -179,9 +186,11 @@ class Escrow:
             return 0.0
         return min((timers[0][0] - self._store.core.hybrid.now_us()) / 1e6 if timers else math.inf, WITHDRAW_AFTER / 2)
 
-    def _cluster(self) -> Cluster:
-        records, engine = self._store.identity.members(), self._local.engine
-        members = frozenset(name for name, record in records.items() if record.state == MEMBER) | {self._store.node}
+    def _placement(self) -> Placement:
+        return Placement(self._store.identity.members())
+
+    def _cluster(self, bucket: str) -> Cluster:
+        members, engine = frozenset(self._placement().ready_holders(bucket)) | {self._store.node}, self._local.engine
         peers = {} if engine is None else dict(engine.ctx.peers)
         return Cluster(members, members & {name for name, peer in peers.items() if peer.link is not None})
 
@@ -217,12 +226,25 @@ class Escrow:
         for prefix in list(islice(agenda.dirty, PER_TRANSACTION)):
             del agenda.dirty[prefix]
             expired = bucket.deadlines.around(prefix) <= txn.now_us()
-            if not (self._leaving or expired or self._is_in_rescue(bucket.name, prefix)):
-                self._balance(txn, agenda, place_of(prefix), cluster)
+            if matches(self._kept, bucket.name) and not (expired or self._is_in_rescue(bucket.name, prefix)):
+                accounts = self._balance(txn, agenda, place_of(prefix), cluster)
+                self._report_stranded(bucket.name, agenda, place_of(prefix), accounts, cluster)
 
-    def _balance(self, txn: Txn, agenda: Agenda, place: Place, cluster: Cluster) -> None:
+    def _report_stranded(self, bucket: str, agenda: Agenda, place: Place, accounts: Accounts, cluster: Cluster) -> None:
+        """Warn once about rights that reached a member while it was dropping the bucket."""
+        placement = self._placement()
+        others = [name for name, held in accounts.rights.items() if held > 0 and name not in cluster.members]
+        names = [name for name in others if name in placement.holdings and not placement.holds(name, bucket)]
+        if not names:
+            agenda.stranded.discard(place.prefix)
+        elif place.prefix not in agenda.stranded:
+            agenda.stranded.add(place.prefix)
+            text = "%s: %s dropped bucket %r but still has rights to its bounded counter %r; reclaim() takes them over"
+            log.warning(text, self._store.node, ", ".join(names), bucket, " / ".join((place.name, *place.fields)))
+
+    def _balance(self, txn: Txn, agenda: Agenda, place: Place, cluster: Cluster) -> Accounts:
         me = txn.node
-        if len(cluster.members) == 1:
+        if all(name == me or record.state != MEMBER for name, record in self._store.identity.members().items()):
             self._inherit(txn, place)
         need, _ = agenda.needs.get(place.prefix, (0, 0))
         asked = rights.requests_of(txn, place).get(me, rights.Request()).amount
@@ -241,6 +263,7 @@ class Escrow:
                 " directory, its rights were reclaimed, or the counter was deleted at the same time"
             )
             log.error(text, me, -accounts.rights[me], " / ".join((place.name, *place.fields)))
+        return accounts
 
     def _inherit(self, txn: Txn, place: Place) -> None:
         """Take over the rights of non-members, for a store that was renamed or restored as a new cluster."""
@@ -252,32 +275,38 @@ class Escrow:
 
     def before_joining(self) -> None:
         """Inherit the rights of former names before meeting the first peer, after which that is impossible."""
-        self._for_each_counter(self._inherit)
+        for bucket in list(self._store.core.named.values()):
+            self._for_each_counter(bucket, self._inherit)
 
     @contextmanager
-    def leaving(self) -> Iterator[None]:
-        """Wrap leaving the cluster: first hand all rights to another member, preferably a reachable one."""
-        self._leaving = True
+    def giving_up(self, kept: Sequence[str] = ()) -> Iterator[None]:
+        """Wrap leaving, or dropping the buckets that `kept` does not match.
+
+        First hand the rights in those buckets to another holder, preferably a reachable one.
+        """
+        self._kept = kept
         try:
-            cluster, engine = self._cluster(), self._local.engine
-            heir = min(cluster.reachable or cluster.members - {self._store.node}, default="")
-            if heir and engine is not None and engine.ctx.state == MEMBER:
-                self._for_each_counter(lambda txn, place: rights.hand_over(txn, place, heir))
+            engine, me = self._local.engine, self._store.node
+            active = not self._local.config.is_edge and (engine is None or engine.ctx.state == MEMBER)
+            for bucket in list(self._store.core.named.values()) if active else ():
+                cluster = self._cluster(bucket.name)
+                heir = min(cluster.reachable or cluster.members - {me}, default="")
+                if heir and not matches(kept, bucket.name) and me in self._placement().ready_holders(bucket.name):
+                    self._for_each_counter(bucket, partial(rights.hand_over, receiver=heir))
             yield
         finally:
-            self._leaving = False
+            self._kept = None
 
-    def _for_each_counter(self, change: Callable[[Txn, Place], None]) -> None:
-        def run(name: str, prefixes: list[bytes], txn: Txn) -> None:
+    def _for_each_counter(self, bucket: Bucket, change: Callable[[Txn, Place], None]) -> None:
+        def run(prefixes: list[bytes], txn: Txn) -> None:
             self._local.check_membership()
             for prefix in prefixes:
-                if not self._is_in_rescue(name, prefix):
+                if not self._is_in_rescue(bucket.name, prefix):
                     change(txn, place_of(prefix))
 
-        for bucket in list(self._store.core.named.values()):
-            counters = _counters(bucket, b"") if self.needed(bucket) else iter(())
-            while found := list(islice(counters, PER_TRANSACTION)):
-                self._local.change(bucket.name, partial(run, bucket.name, found))
+        counters = _counters(bucket, b"") if self.needed(bucket) else iter(())
+        while found := list(islice(counters, PER_TRANSACTION)):
+            self._local.change(bucket.name, partial(run, found))
 
 
 def _counters(bucket: Bucket, after: bytes) -> Iterator[bytes]:

@@ -13,7 +13,10 @@ if TYPE_CHECKING:
 
 
 class Health(NamedTuple):
-    """`alive`: the node is working, so a restart would not help. `ready`: it accepts reads and writes."""
+    """`alive`: the node is working, so a restart would not help. `ready`: it accepts reads and writes.
+
+    An edge node is ready while it is offline.
+    """
 
     alive: bool
     ready: bool
@@ -30,13 +33,13 @@ def health(resources: Resources, local: LocalReplica, network: Network | None) -
     unready = []
     if local.write_refusal is not None:
         unready.append("The node is being closed.")
-    if network is None:
+    if network is None or network.first_sync:
         unready.append("The node is still opening.")
     elif (bootstrap := network.bootstrap) is not None:
         unready.append(f"The node has no cluster yet. {bootstrap['waiting_for']}")
     elif network.state != MEMBER:
         unready.append(f"The node's state is {network.state}.")
-    if network is not None and (reason := network.cut_off()):
+    if network is not None and not local.config.is_edge and (reason := network.cut_off()):
         unready.append(reason)
     if resources.store.wal.failure():
         unready.append("The write-ahead log cannot be written.")

@@ -1,6 +1,8 @@
 """The maintenance thread, which removes expired keys, expires reservations and moves rights.
 
 It starts when the store first holds a row that needs it, so a node without deadlines or bounded counters has none.
+An edge node runs no jobs. It hides expired keys and leaves their removal to the servers, because a deadline that it
+last saw before it went offline may have been renewed since.
 """
 
 from __future__ import annotations
@@ -11,6 +13,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Protocol
 
 from crdtsync.errors import CrdtsyncError
+from crdtsync.membership.placement import HELD
 from crdtsync.replication.peers import MEMBER
 from crdtsync.storage.bucket import LIVE, Bucket
 
@@ -96,7 +99,7 @@ class Maintenance:
             return wait
         for bucket in list(self._store.core.named.values()):
             try:
-                if bucket.state == LIVE:
+                if bucket.state == LIVE and engine.access(bucket.name) == HELD:
                     wait = min(wait, job.run(bucket))
             except Exception as error:  # such as a full disk; readers hide expired data until a retry succeeds
                 self._failed(error)

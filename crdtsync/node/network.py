@@ -1,7 +1,7 @@
 """The networked side of a node: the transport, the engine and its thread, and joining, leaving and evicting.
 
 A node without `listen` also has an engine, with no peers, because the engine schedules tombstone garbage collection.
-The transport, and gRPC with it, is imported only if `listen` is set.
+The transport, and gRPC with it, is imported only if `listen` is set or the node is an edge node.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, ExitStack, nullcontext
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from crdtsync.clocks.tokens import Clocks
 from crdtsync.config import Config, check_address
@@ -25,12 +25,16 @@ from crdtsync.errors import (
     CrdtsyncError,
     JoinError,
     MembershipMisuse,
+    Offline,
     QuorumMissing,
     WaitTimeout,
 )
 from crdtsync.kernels import wall_ms
+from crdtsync.node import role
 from crdtsync.node.engine_thread import EngineLoop
+from crdtsync.node.exchange import Exchange, SyncProgress
 from crdtsync.node.local import LocalReplica
+from crdtsync.node.rounds import EdgeRounds, MemberRounds
 from crdtsync.node.sessions import Sessions
 from crdtsync.replication import peers as states
 from crdtsync.replication.cluster import compatibility
@@ -56,6 +60,8 @@ CALL_TIMEOUT = 10.0  # s to wait for a call to the engine, which may be applying
 class Network:
     """The engine and transport of one node."""
 
+    rounds: EdgeRounds | MemberRounds  # set by `start`
+
     def __init__(
         self,
         local: LocalReplica,
@@ -73,6 +79,8 @@ class Network:
         self.refusals: list[dict[str, Any]] = []  # the latest Refuse of each address, for JoinError
         self._incompatible: JoinError | None = None  # set if the current join can never succeed
         self.bootstrap: dict[str, Any] | None = None  # what the node waits for under `bootstrap_expect`
+        self.first_sync = self._config.is_edge and not role.read(self._store).synced  # `start` waits for it
+        self._networked = bool(self._config.listen) or self._config.is_edge
         self._transport = self._make_transport(transport)
         self._loop = EngineLoop(self._transport, self._store.counters)
         self._engine: Engine | None = None
@@ -82,7 +90,7 @@ class Network:
         self.on_state: list[Callable[[str], None]] = []  # called when the state changes
 
     def _make_transport(self, make: Callable[[Config], Transport] | None) -> Transport:
-        if not self._config.listen:
+        if not self._networked:
             return NoTransport()
         if make is not None:
             return make(self._config)
@@ -100,23 +108,49 @@ class Network:
         if self.tls is not None:
             self.tls.start()
         self._transport.start(self._loop)
-        address = self._config.advertise or self._transport.address
-        rng = random.Random(secrets.randbits(128))
-        self._engine = Engine(self._store, self._config, rng, time.monotonic(), wall_ms(), address)
+        self._engine = self._make_engine()
         self._set_state(self._engine.state)
-        self.bootstrap = self._engine.founding.report()
         self._local.engine = self._engine
+        self._local.holdings.refresh()
         self._store.core.writer.engine = self._engine.ctx
         self._loop.start(self._engine, Driver(self._transport, self._store.flush, self._notify))
         self._sessions.lost = self._lost
-        if self._config.listen:
+        if self._networked:
             self._local.on_write(self._loop.written)
+        if self.first_sync:
+            self._sync_first()
         if self.bootstrap is not None:
             with while_waiting():
                 while not self._await(lambda: self.bootstrap is None or self.state != states.JOINING, SIGNAL_POLL):
                     pass
         if self.state == states.JOINING:
             self._wait_to_join(self._engine.transfers.patience())
+
+    def _make_engine(self) -> Engine:
+        """Create the engine of this node's role. An edge node's has all of Engine's methods that apply to it."""
+        store, config, rng = self._store, self._config, random.Random(secrets.randbits(128))
+        if config.is_edge:
+            from crdtsync.replication.edge.engine import EdgeEngine
+
+            edge = EdgeEngine(store, config, rng, time.monotonic(), wall_ms())
+            self.rounds = EdgeRounds(edge)
+            return cast("Engine", edge)
+        engine = Engine(store, config, rng, time.monotonic(), wall_ms(), config.advertise or self._transport.address)
+        self.rounds, self.bootstrap = MemberRounds(engine), engine.founding.report()
+        return engine
+
+    def _sync_first(self) -> None:
+        """Wait for an edge node's first copy of its buckets, without which it could neither read nor write."""
+        try:
+            blocked = Exchange(self, self._config, None).run(None).blocked
+        except (Offline, WaitTimeout) as error:
+            hint = "An edge node needs a server for its first start. Check the addresses in join, and open it again."
+            raise self._local.refused(JoinError(error.message, hint=hint)) from None
+        for bucket, reason in blocked.items():
+            log.warning("%s: cannot hold %r: %s", self._store.node, bucket, reason)
+        self._local.wait_durable()
+        role.update(self._store, synced=True)
+        self.first_sync = False
 
     def _wait_to_join(self, patience: float) -> None:
         """Wait `join_timeout` for a sponsor, and then for as long as its snapshot transfer makes progress.
@@ -159,6 +193,8 @@ class Network:
         if event == "refused" and not self._should_log(details):
             level = logging.DEBUG
         log.log(level, "%s: %s %s", self._store.node, event, details, extra=fields)
+        if event in ("state", "placement"):
+            self._local.holdings.refresh()
         if event == "state":
             self._set_state(details["state"])
         elif event == "bootstrap":
@@ -206,8 +242,61 @@ class Network:
 
     @property
     def address(self) -> str:
-        """The host:port at which peers reach this node; empty without `listen`."""
-        return self._transport.address
+        """The host:port at which peers reach this node; empty without `listen`, and on an edge node."""
+        return "" if self._config.is_edge else self._transport.address
+
+    def call(self, run: Callable[[float, int], Any], timeout: float = CALL_TIMEOUT) -> Any:
+        """Run `run(now, wall_ms)` on the engine's thread and return its result."""
+        return self._call(lambda engine, now, wall: run(now, wall), timeout)
+
+    def transport_stats(self) -> dict[str, Any]:
+        """Return the transport's statistics. Never blocks."""
+        return self._transport.stats()
+
+    def sync_now(self, timeout: float | None, progress: Callable[[SyncProgress], object] | None) -> SyncProgress:
+        """Exchange changes as `Node.sync_now` describes."""
+        try:
+            report = Exchange(self, self._config, timeout).run(progress)
+        except CrdtsyncError as error:
+            raise self._local.refused(error) from None
+        self._local.wait_durable()
+        return report
+
+    def pending(self, bucket: str | None) -> int:
+        """Return the number of local changes that no other node is known to have on disk."""
+        if self._config.is_edge:
+            return self.rounds.pending(bucket)
+        return int(self._ask(lambda engine, now, wall: self.rounds.pending(bucket)))
+
+    def staleness(self, bucket: str) -> float | None:
+        """Return the seconds since a bucket was last known to be current, or None."""
+        if self._config.is_edge:
+            return self.rounds.staleness(bucket, time.monotonic(), wall_ms())
+        return cast("float | None", self._ask(lambda engine, now, wall: self.rounds.staleness(bucket, now, wall)))
+
+    def set_buckets(self, patterns: Sequence[str], force: bool, timeout: float | None) -> None:
+        """Change the buckets that this node holds, and wait until they are loaded and dropped."""
+
+        def begin(engine: Engine, now: float, wall: int) -> None:
+            self._local.holdings.restrict()
+            try:
+                engine.set_buckets(patterns, force, now)
+            finally:
+                self._local.holdings.refresh()
+
+        try:
+            exchange = Exchange(self, self._config, timeout)
+            with self._local.escrow.giving_up(patterns):
+                self._call(begin)
+            if self._config.is_edge:
+                role.update(self._store, settings=role.read(self._store).settings | {"buckets": patterns})
+            try:
+                exchange.until_settled()
+            except Offline as error:
+                changed = "The change continues when the node is online."
+                raise WaitTimeout(error.message, changed=changed, hint=error.hint) from None
+        except CrdtsyncError as error:
+            raise self._local.refused(error) from None
 
     def _call(self, run: Callable[[Engine, float, int], Any], timeout: float = CALL_TIMEOUT) -> Any:
         self._store.core.check_not_reentrant()  # the engine would deadlock on the store lock
@@ -244,15 +333,16 @@ class Network:
             "transport": self._transport.stats(),
         }  # fmt: skip
 
-    def leave(self, timeout: float | None) -> None:
+    def leave(self, timeout: float | None, force: bool = False) -> None:
         """Leave the cluster gracefully."""
         if self.state not in (states.LEAVING, states.LEFT):  # otherwise it has begun, so only wait for it
-            self._ask(lambda engine, now, wall: engine.leave(now))
+            forced = (True,) if force and not self._config.is_edge else ()  # an edge node is never a last holder
+            self._ask(lambda engine, now, wall: engine.leave(now, *forced))
         # The call returns before the state change is notified, so the state may still be MEMBER here.
         if not self._await(lambda: self.state not in (states.MEMBER, states.LEAVING), timeout):
             raise self._local.refused(
                 WaitTimeout(
-                    "No other member has received all of this node's writes yet.",
+                    f"No {'server' if self._config.is_edge else 'other member'} has all of this node's writes yet.",
                     changed="The node is still leaving, and takes no more writes.", hint="Call leave() again.",
                 )
             )  # fmt: skip
@@ -303,7 +393,7 @@ class Network:
 
     def _check_seeds(self, addresses: Sequence[str]) -> None:
         try:
-            if not self._config.listen:
+            if not self._networked:
                 raise MembershipMisuse("The node has no network: it was opened without listen=.")
             if not addresses:
                 raise ConfigError("No address to join through was given.")
@@ -328,7 +418,7 @@ class Network:
     def _expanded(self, addresses: Sequence[str]) -> list[str]:
         """Return the addresses that are dialed for these seeds. This only reads a dict, so any thread may call it."""
         assert self._engine is not None, "started"
-        return self._engine.dialer.names.expand(addresses)
+        return list(addresses) if self._config.is_edge else self._engine.dialer.names.expand(addresses)
 
     def _join_timed_out(self, addresses: Sequence[str], fresh: list[str], seconds: float) -> JoinError:
         """Return the error for a join that timed out. The join is undone unless a sponsor has taken it on."""
@@ -386,6 +476,9 @@ class Network:
             while time.monotonic() < deadline and not self._call(lambda engine, now, wall: engine.drained()):
                 time.sleep(0.005)
             self._call(lambda engine, now, wall: engine.bye(now))
+            if self._config.is_edge and (pending := self.rounds.pending(None)):
+                text = "%s: closed with %d changes that no server has; only its directory, if any, holds them"
+                log.warning(text, self._store.node, pending)
         except Exception:
             log.exception("%s: replication did not stop cleanly; peers will catch up by anti-entropy", self._store.node)
 
@@ -435,5 +528,5 @@ class NoTransport:
 
 _LEVELS = {
     "refused": logging.WARNING, "skew": logging.WARNING, "below_floor": logging.ERROR, "rescued": logging.ERROR,
-    "withstood": logging.ERROR, "bootstrap": logging.DEBUG,
+    "withstood": logging.ERROR, "bootstrap": logging.DEBUG, "placement": logging.DEBUG, "synced": logging.DEBUG,
 }  # fmt: skip

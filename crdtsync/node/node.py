@@ -6,14 +6,14 @@ import os
 import sys
 import threading
 import weakref
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, nullcontext
 from types import FrameType, TracebackType
 from typing import TYPE_CHECKING, Any, Protocol, Unpack
 
-from crdtsync.config import Config, make_config
+from crdtsync.config import Config, check_patterns, make_config
 from crdtsync.datatypes import cursor
-from crdtsync.errors import Closed, CrdtsyncError, Forked, Misuse
+from crdtsync.errors import Closed, ConfigError, CrdtsyncError, Forked, MembershipMisuse, Misuse
 from crdtsync.handles import Item, TypedAccessors
 from crdtsync.handles.batches import DEFAULT_BUCKET, BatchScope
 from crdtsync.handles.bulk import BulkCalls
@@ -22,10 +22,11 @@ from crdtsync.keywords import OpenSettings
 from crdtsync.node.backups import Backups
 from crdtsync.node.bucket import Bucket
 from crdtsync.node.consumers import Consumer, list_consumers
+from crdtsync.node.exchange import SyncProgress
 from crdtsync.node.health import Health, health
 from crdtsync.node.local import LocalReplica
 from crdtsync.node.maintenance import THREAD as MAINTENANCE_THREAD
-from crdtsync.node.maintenance import Maintenance
+from crdtsync.node.maintenance import Job, Maintenance
 from crdtsync.node.reaper import Reaper
 from crdtsync.node.rescue import Rescue
 from crdtsync.node.resources import load_tls, named, open_store
@@ -53,6 +54,9 @@ def open(
     node blocks until a member has admitted it and sent it a snapshot; `join_timeout` limits the wait for admission and
     any stall in the transfer. With `bootstrap_expect` it first waits, without a limit, until it has met a member or
     the expected nodes have founded a cluster. `transport` is a factory for a transport other than gRPC, for tests.
+
+    With `role="edge"` the node only dials the servers in `join`. Its first open waits for a copy of its `buckets`, for
+    `join_timeout` seconds without progress at most. Later ones return at once, also offline.
 
     Raises ConfigError, StoreInUse, StoreDamaged, JoinError, or another EnvironmentFault.
     """
@@ -92,7 +96,8 @@ class Node(TypedAccessors, BulkCalls):
         self._object = self._default._object
         self._network: Network | None = None
         alarm = self.local.alarm
-        self._maintenance = Maintenance(self.local, alarm, [Reaper(self.local, alarm), self.local.escrow])
+        jobs: list[Job] = [] if config.is_edge else [Reaper(self.local, alarm), self.local.escrow]
+        self._maintenance = Maintenance(self.local, alarm, jobs)
         self._aio: AioNode | None = None
         self._rescue = Rescue(self.local)
         self.attached: list[Attached] = []
@@ -101,9 +106,10 @@ class Node(TypedAccessors, BulkCalls):
         try:
             on_open(self)
             self.rescue.settle()
-            if config.listen and not self._store.identity.cluster():
+            if config.listen and not config.is_edge and not self._store.identity.cluster():
                 self.local.escrow.before_joining()
-            self._connect(transport, lambda: while_waiting(self))
+            with self.local.escrow.giving_up(config.buckets or ("*",)):
+                self._connect(transport, lambda: while_waiting(self))
             self._maintenance.start()
         except BaseException:
             self.close()
@@ -126,7 +132,7 @@ class Node(TypedAccessors, BulkCalls):
 
     @property
     def address(self) -> str:
-        """The host:port at which peers reach this node; empty without `listen`."""
+        """The host:port at which peers reach this node; empty without `listen`, and on an edge node."""
         return self._network.address if self._network is not None else ""
 
     @property
@@ -302,25 +308,91 @@ class Node(TypedAccessors, BulkCalls):
         """
         return health(self._resources, self.local, self._network)
 
+    # -- offline use
+
+    @property
+    def online(self) -> bool:
+        """Whether an edge node is linked to a server; for a member, whether it is linked to another or is alone."""
+        return self._net().rounds.online()
+
+    def pending(self, bucket: str | None = None) -> int:
+        """Return the number of local changes, in one bucket or all, that no other node is known to have on disk.
+
+        A write is one change for each row that it sets. Only members that hold the bucket count as other nodes.
+        """
+        return self._net().pending(None if bucket is None else self.bucket(bucket).name)
+
+    def staleness(self, bucket: str = DEFAULT_BUCKET) -> float | None:
+        """Return the seconds since a bucket was last known to have all that a server, or another holder, had.
+
+        None means that this is unknown. An edge node remembers the time across restarts. Raises BucketNotHeld.
+        """
+        network = self._net()
+        if self.local.holdings.absent(self.bucket(bucket).name):
+            raise self.local.holdings.error(bucket)
+        return network.staleness(bucket)
+
+    def sync_now(
+        self, timeout: float | None = None, *, progress: Callable[[SyncProgress], object] | None = None
+    ) -> SyncProgress:
+        """Exchange changes now, and return the final progress.
+
+        On return, the earlier local writes are on another node's disk, and this node has on disk all that its server
+        (on a member: every linked member) had at the call. The exceptions are the buckets in the result's `blocked`.
+        `progress` is called in this thread whenever the figures change.
+
+        Raises Offline if no node is linked after `timeout` seconds, and WaitTimeout if the exchange is still running.
+        With None it gives up after `join_timeout` seconds without progress. Raises ClusterMismatch or Denied if the
+        servers refuse an edge node.
+        """
+        return self._net().sync_now(timeout, progress)
+
+    def set_buckets(self, patterns: str | Sequence[str], *, force: bool = False, timeout: float | None = None) -> None:
+        """Hold exactly the buckets that match these names or "prefix*" patterns, until the node is opened again.
+
+        Returns once new buckets are copied, and dropped ones are handed over and deleted. `force` deletes them even if
+        that loses data. `timeout` is as in `sync_now`; after WaitTimeout the change continues.
+
+        Raises ConfigError, LastHolder, and UnsupportedByMember if a member's version holds only all buckets.
+        """
+        network = self._net()
+        wanted = [patterns] if isinstance(patterns, str) else patterns
+        try:
+            if not isinstance(wanted, Collection) or not all(isinstance(pattern, str) for pattern in wanted):
+                raise ConfigError(f'buckets is {patterns!r}; it must be a list such as ["catalog", "store-17*"].')
+            if self.config.is_edge and not wanted:
+                raise ConfigError("An edge node must hold at least one bucket.", hint="To remove it, call leave().")
+            check_patterns("buckets", wanted)
+        except ConfigError as error:
+            raise self.local.refused(error) from None
+        network.set_buckets(tuple(wanted), force, timeout)
+
     # -- membership
 
     def members(self) -> dict[str, dict[str, Any]]:
-        """Return the cluster's members as known to this node: {node name: {state, epoch, address}}."""
+        """Return the cluster's members as known to this node: {node name: {state, epoch, address}}.
+
+        Edge nodes are not members. On an edge node, these are the servers that it has heard of.
+        """
         self.local.check()
+        if self.config.is_edge:
+            servers = self._net().status()["engine"]["members"]
+            return {name: {key: it[key] for key in ("state", "epoch", "address")} for name, it in servers.items()}
         return {
             name: {"state": record.state, "epoch": record.epoch, "address": record.address}
             for name, record in sorted(self._store.identity.members().items())
         }
 
-    def leave(self, timeout: float | None = None) -> None:
+    def leave(self, timeout: float | None = None, *, force: bool = False) -> None:
         """Leave the cluster gracefully. Returns once another member has all of this node's writes.
 
-        The node takes no more writes. Raises WaitTimeout after `timeout` seconds, Closed if the node is closed
-        meanwhile, and MembershipMisuse if it is the only member.
+        The node takes no more writes, and an edge node's lease ends. Raises WaitTimeout after `timeout` seconds, Closed
+        if the node is closed meanwhile, MembershipMisuse if it is the only member, and LastHolder if no other member
+        holds one of its buckets, unless `force` is set.
         """
         network = self._net()
-        with self.local.escrow.leaving():
-            network.leave(timeout)
+        with self.local.escrow.giving_up():
+            network.leave(timeout, force)
 
     def join(self, addresses: str | Sequence[str], timeout: float | None = None) -> str:
         """Dial these addresses. A node that is in no cluster, or has left one, joins through them as in `open`.
@@ -389,8 +461,10 @@ class Node(TypedAccessors, BulkCalls):
         with byte counts.
 
         Returns the numbers of rows changed, conflicts, registers rewritten and cells deleted again. Raises
-        BackupMismatch, BackupDamaged, and the errors of a write.
+        BackupMismatch, BackupDamaged, MembershipMisuse on an edge node, and the errors of a write.
         """
+        if self.config.is_edge:  # it may send only its own writes
+            raise self.local.refused(MembershipMisuse("An edge node cannot merge a backup.", hint="Use a member."))
         return self.backups.merge(paths, progress)
 
     def _net(self) -> Network:

@@ -11,6 +11,7 @@ import msgspec
 
 from crdtsync.config import Config
 from crdtsync.errors import ConfigError
+from crdtsync.node import role
 from crdtsync.portable import patched_by_gevent
 from crdtsync.storage.background import Background
 from crdtsync.storage.store import Store
@@ -34,13 +35,18 @@ class Resources:
 
 
 def open_store(path: str | os.PathLike[str] | None, config: Config) -> Resources:
-    """Open or create the store and start its threads. Raises the errors of Store.open."""
+    """Open or create the store and start its threads. Raises ConfigError and the errors of Store.open."""
     if patched_by_gevent("queue") and not patched_by_gevent("threading"):
         raise ConfigError(
             "gevent has patched `queue` but not `threading`, so the node's threads could not wake each other.",
             hint="Use patch_all(thread=False, queue=False).",
         )
     store = Store.open(path, config)
+    try:
+        role.claim(store, config)
+    except BaseException:
+        store.close()
+        raise
     resources = Resources(store, None if path is None else str(Path(path).absolute()))
     resources.background.start()
     return resources

@@ -35,6 +35,7 @@ def status(
     return {
         "node": store.node,
         "cluster": f"{store.identity.cluster():016x}" if store.identity.cluster() else None,
+        "role": local.config.role,
         "state": network.state,
         "bootstrap": engine["bootstrap"],
         "address": network.address,
@@ -45,6 +46,8 @@ def status(
         "members": engine["members"],
         "peers": engine["peers"],
         "reachable": engine["reachable"],
+        "edge": engine.get("edge"),
+        "edges": engine.get("edges"),
         "transfers": engine["transfers"],
         "collection": engine["collection"],
         "lateness": engine["lateness"],

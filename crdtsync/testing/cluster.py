@@ -13,13 +13,15 @@ from crdtsync.errors import ConfigError, JoinError, Misuse
 from crdtsync.testing.convergence import converged, differences
 
 if TYPE_CHECKING:
-    from crdtsync import Node
+    from crdtsync import Config, Node
+    from crdtsync.transport.memory import MemoryTransport
 
     Group = Node | int | Iterable[Node | int]
 
 # Short intervals, so that a healed cluster converges in a fraction of a second.
 DEFAULTS: dict[str, Any] = {"reconnect_max": 0.05, "pull_interval": 0.1, "heartbeat_interval": 0.1}
-RESERVED = ("name", "listen", "advertise", "join", "transport")
+RESERVED = ("name", "listen", "advertise", "join", "transport", "role")
+MEMBERS_ONLY = ("bootstrap_expect", "new_cluster", "edge_roles")
 POLL_INTERVAL = 0.005  # s
 
 
@@ -30,22 +32,21 @@ class Cluster(Sequence["Node"]):
     """
 
     def __init__(self, size: int = 3, **settings: Any) -> None:
-        from crdtsync.transport.memory import MemoryNetwork, MemoryTransport
+        from crdtsync.transport.memory import MemoryNetwork
 
         if type(size) is not int or size < 1:
             raise ConfigError(f"The size of a cluster is {size!r}; it must be an integer of at least 1.", hint="")
-        if reserved := [name for name in RESERVED if name in settings]:
-            raise ConfigError(f"A test cluster sets {', '.join(reserved)} itself.", hint="Leave the setting out.")
+        _check_settings(settings)
+        self._settings = DEFAULTS | settings
+        self._transports: dict[Node, MemoryTransport] = {}
         self._network = MemoryNetwork()
         self._nodes: list[Node] = []
         self._groups: list[list[Node]] = []  # the current partition; empty when there is none
-        transport = partial(MemoryTransport, network=self._network)
         with ExitStack() as opened:
             for index in range(size):
                 seeds = [first.address for first in self._nodes[:1]]
                 own: dict[str, Any] = {"name": f"node{index}", "listen": "127.0.0.1:0", "join": seeds}
-                node = crdtsync.open(None, transport=transport, **(DEFAULTS | settings | own))
-                self._nodes.append(opened.enter_context(node))
+                opened.enter_context(self._open(self._settings | own))
             timeout = self[0].config.join_timeout
             if not _wait(self._formed, timeout):
                 raise JoinError(f"The {size} nodes did not form a cluster within {timeout:g} s.")
@@ -65,6 +66,21 @@ class Cluster(Sequence["Node"]):
         partition = f", partitioned into {self._describe_partition()}" if self._groups else ""
         return f"<crdtsync test cluster of {len(self)}{partition}>"
 
+    def add_edge(self, name: str = "", buckets: str | Sequence[str] = (), **settings: Any) -> Node:
+        """Add an edge node that holds `buckets` (default: all) and may use any member, and return it.
+
+        It becomes the last node of the sequence, and is named edge<index> by default. During a partition it joins the
+        first node's group. It has the cluster's settings, except those of members, and `settings` override them.
+        """
+        _check_settings(settings)
+        shared = {key: value for key, value in self._settings.items() if key not in MEMBERS_ONLY}
+        seeds = [node.address for node in self if node.address]
+        own = {"name": name or f"edge{len(self)}", "role": "edge", "join": seeds, "buckets": buckets}
+        node = self._opened.enter_context(self._open(shared | settings | own))
+        if self._groups:
+            self.partition(*([*side, node] if self[0] in side else side for side in self._groups))
+        return node
+
     def partition(self, *groups: Group) -> None:
         """Cut all links between the groups, replacing any earlier partition.
 
@@ -78,7 +94,7 @@ class Cluster(Sequence["Node"]):
         sides = [side for side in [*sides, [node for node in self if node not in named]] if side]
         if len(sides) < 2:
             raise Misuse("A partition needs at least two groups.", hint="partition(0) isolates the first node.")
-        self._network.partition([[node.address for node in side] for side in sides])
+        self._network.partition([[self._transports[node].address for node in side] for side in sides])
         self._groups = sides
 
     def heal(self) -> None:
@@ -87,7 +103,7 @@ class Cluster(Sequence["Node"]):
         self._groups = []
 
     def wait_converged(self, timeout: float = 10.0, *, nodes: Group | None = None) -> None:
-        """Wait until all open nodes, or the given `nodes`, hold the same writes in every bucket.
+        """Wait until all open nodes, or the given `nodes`, have the same writes in the buckets that they hold.
 
         Raises AssertionError after `timeout` seconds, with the nodes that are behind and the keys that differ.
         """
@@ -110,6 +126,20 @@ class Cluster(Sequence["Node"]):
     def __exit__(self, *_: object) -> None:
         self.close()
 
+    def _open(self, settings: dict[str, Any]) -> Node:
+        from crdtsync.transport.memory import MemoryTransport
+
+        made: list[MemoryTransport] = []
+
+        def transport(config: Config) -> MemoryTransport:
+            made.append(MemoryTransport(config, self._network))
+            return made[0]
+
+        node = crdtsync.open(None, transport=transport, **settings)
+        self._nodes.append(node)
+        self._transports[node] = made[0]
+        return node
+
     def _formed(self) -> bool:
         """Whether every node knows all the others as members, so that any side of a partition can link up."""
         states = ([member["state"] for member in node.members().values()] for node in self)
@@ -130,6 +160,11 @@ class Cluster(Sequence["Node"]):
 
     def _describe_partition(self) -> str:
         return " | ".join(", ".join(node.name for node in side) for side in self._groups)
+
+
+def _check_settings(settings: dict[str, Any]) -> None:
+    if reserved := [name for name in RESERVED if name in settings]:
+        raise ConfigError(f"A test cluster sets {', '.join(reserved)} itself.", hint="Leave the setting out.")
 
 
 def _wait(condition: Callable[[], bool], timeout: float) -> bool:

@@ -13,15 +13,20 @@ KEYS_SHOWN = 5  # differing keys listed per bucket
 
 
 def converged(nodes: Sequence[Node]) -> bool:
-    """Whether the nodes have equal contents and have seen the same writes."""
-    states = [(_version_vectors(node), node.digest()) for node in nodes]
-    return all(state == states[0] for state in states)
+    """Whether the nodes that hold a bucket have equal contents and have seen the same writes, for every bucket."""
+    for bucket in {name for node in nodes for name in _buckets(node)}:
+        states = [_state(node, bucket) for node in nodes if node.local.holdings.access(bucket) != "absent"]
+        if any(state is None or state != states[0] for state in states):
+            return False
+    return True
 
 
 def differences(nodes: Sequence[Node]) -> Iterator[str]:
     """Lines for a failure message: the nodes that are behind, and the first keys whose values differ."""
     for bucket in sorted({name for node in nodes for name in _buckets(node)}):
-        lines = [*_lag(nodes, bucket), *_differing_keys(nodes, bucket)]
+        holders = [node for node in nodes if node.local.holdings.readable(bucket)]
+        lines = [f"{node.name} is loading it" for node in nodes if node.local.holdings.access(bucket) == "loading"]
+        lines += [*_lag(holders, bucket), *_differing_keys(holders, bucket)]
         if lines:
             yield f"In bucket {bucket!r}:"
             yield from (f"  {line}" for line in lines)
@@ -33,8 +38,15 @@ def _buckets(node: Node) -> list[str]:
     return node.local.store.buckets.names()
 
 
-def _version_vectors(node: Node) -> dict[str, dict[int, int]]:
-    return {name: clock for name in _buckets(node) if (clock := node.bucket(name).clock())}
+def _state(node: Node, bucket: str) -> tuple[dict[int, int], int] | None:
+    """Return a bucket's version vector and digest, or None while it is loading."""
+    node.local.check()
+    store = node.local.store
+    with store.lock:
+        if not node.local.holdings.readable(bucket):
+            return None
+        rows = store.buckets.get(bucket)
+        return store.buckets.clock(bucket), 0 if rows is None else rows.digest()
 
 
 def _lag(nodes: Sequence[Node], bucket: str) -> Iterator[str]:

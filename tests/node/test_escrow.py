@@ -196,7 +196,7 @@ def test_an_evicted_node_that_returns_does_not_sell_its_rights_again(crdtsync_cl
 def test_a_request_that_cannot_be_met_does_not_drain_the_others(crdtsync_cluster):
     cluster, (a, b, _) = stocked(crdtsync_cluster, 3, 9)
     cluster.partition(2)
-    until(lambda: all(node.local.escrow._cluster().reachable.isdisjoint(["node2"]) for node in cluster[:2]), 30)
+    until(lambda: all("node2" not in node.local.escrow._cluster("default").reachable for node in cluster[:2]), 30)
     with pytest.raises(RightsElsewhere):
         a.decrement(7, timeout=0.3)
     b.decrement(3, timeout=0)

@@ -39,6 +39,9 @@ def command(directory: str | None, config: Path | None, hub_file: Path | None, *
     DIR is created if it does not exist. Without --join, a new node starts a single-node cluster that others can join.
     With --join, it waits until a member admits it. A node that is already a member resumes its membership.
 
+    With --role edge it only dials the servers in --join, and opens no port unless --serve or --http is given. After its
+    first start it also starts offline.
+
     With --http HOST:PORT it also serves the web console, the JSON API, metrics and health checks.
 
     Every setting can be given as a flag, as an environment variable or in a TOML file, in that order of precedence.

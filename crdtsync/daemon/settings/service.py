@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from crdtsync.config import SECONDS_MAX, Config, check_address, is_socket
+from crdtsync.config import SECONDS_MAX, Config, check_address, check_can_serve, is_socket
 from crdtsync.errors import ConfigError
 from crdtsync.web.addresses import check_http, check_metrics
 
@@ -19,7 +19,7 @@ class ServiceSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True, k
 
     # -- process
     directory: str = ""  # data directory; the DIR argument
-    serve: str = SERVE  # address for clients, host:port or unix:PATH; empty disables it
+    serve: str = SERVE  # address for clients, host:port or unix:PATH; empty, as on an edge node, disables it
     admin: str = ""  # address for admin commands, host:port or unix:PATH; empty means unix:DIR/admin.sock
     http: str = ""  # host:port for the console, the JSON API, metrics and health checks, usually port 7420; empty: none
     http_cert: str = ""  # PEM certificate for HTTPS; empty means tls_cert, or plain HTTP without that
@@ -47,11 +47,15 @@ def check_listeners(service: ServiceSettings, config: Config) -> None:
     for what, address in (("serve", service.serve), ("admin", service.admin)):
         if address and not is_socket(what, address):
             check_address(what, address, config.anywhere)
+            check_can_serve(what, address, config)
     if service.metrics:
         check_metrics(service.metrics, config.insecure)
+    if service.http and not service.http_cert:
+        check_can_serve("http", service.http, config)
     if service.http:
         check_http(service.http, config, service.http_cert, service.http_key, config.insecure)
 
 
 # Defaults of `crdtsync start` that differ from those of an embedded node.
 START_DEFAULTS = {"listen": LISTEN}
+EDGE_DEFAULTS = {"listen": "", "serve": ""}  # an edge node opens no port; local commands use its admin socket

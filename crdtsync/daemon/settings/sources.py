@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from crdtsync.config import Config, ServeConfig, make_config, make_serve_config
 from crdtsync.daemon.settings.parse import checked, from_text
-from crdtsync.daemon.settings.service import ServiceSettings, check_listeners
+from crdtsync.daemon.settings.service import EDGE_DEFAULTS, ServiceSettings, check_listeners
 from crdtsync.daemon.settings.table import OTHER_VARIABLES, PREFIX, SERVER, Setting, is_shared, settings
 from crdtsync.errors import ConfigError, CrdtsyncError
 
@@ -62,6 +62,8 @@ def effective(given: Iterable[Given]) -> Effective:
         if each.problem is not None:
             raise each.problem
         values[each.name], origins[each.name] = each.value, each.origin
+    if values["role"] == "edge":
+        values |= {name: value for name, value in EDGE_DEFAULTS.items() if origins[name] == DEFAULT}
     try:
         service = ServiceSettings(**{name: values[name] for name in ServiceSettings.__struct_fields__}).validate()
         config = make_config(_for_node(values))
@@ -131,6 +133,11 @@ def from_file(path: Path) -> Iterator[Given]:
             yield Given(name, value, origin, _unknown(f"{origin}: Unknown setting {name}.", name, settings()))
         else:
             yield _read(setting, value, origin)
+
+
+def from_table(content: Mapping[str, Any], origin: str) -> Iterator[Given]:
+    """Yield the known settings among typed values that have the layout of a settings file."""
+    return (_read(settings()[name], value, origin) for name, value in _flat(content) if name in settings())
 
 
 def _flat(content: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
