@@ -13,7 +13,7 @@ from crdtsync.doctor.findings import ERROR, OK, WARNING, Finding, from_error
 from crdtsync.errors import CertificateError
 from crdtsync.security.algorithms import PEM
 from crdtsync.security.files import DAY, WARN_DAYS
-from crdtsync.security.identity import NODE
+from crdtsync.security.identity import EDGE, NODE
 from crdtsync.security.keypair import Material, Paths, load
 from crdtsync.security.validity import not_after
 
@@ -31,10 +31,11 @@ def check_files(config: Config, for_node: bool) -> tuple[Material | None, list[F
     days = (min(material.not_after, material.ca_not_after) - time.time()) / DAY
     which = "certificate" if material.not_after <= material.ca_not_after else "CA"
     findings = [check_expiry(f"The {which} of {identity}", days)]
-    if for_node and (identity.role != NODE or config.name not in ("", identity.name)):
-        wanted = f"node {config.name!r}" if config.name else "a node"
+    role = EDGE if config.is_edge else NODE
+    if for_node and (identity.role != role or config.name not in ("", identity.name)):
+        wanted = f"{role} {config.name!r}" if config.name else "an edge node" if config.is_edge else "a node"
         message = f"tls_cert: {config.tls_cert!r} is for {identity}, not for {wanted}."
-        findings.append(Finding(ERROR, CHECK, message, "Use this node's files from `crdtsync tls node NAME`."))
+        findings.append(Finding(ERROR, CHECK, message, f"Use this node's files from `crdtsync tls {role} NAME`."))
     if os.stat(config.tls_key).st_mode & stat.S_IROTH:
         message = f"Every user of this machine can read the private key {config.tls_key}."
         findings.append(Finding(WARNING, "permissions", message, "Restrict it with chmod 600."))

@@ -30,7 +30,7 @@ def check_listeners(settings: Effective, admin: str) -> Iterator[Finding]:
     taken: dict[tuple[str, int], str] = {}
     for setting in LISTENERS:
         address = settings.values[setting] or (admin if setting == "admin" else "")
-        if not address:
+        if not address or (setting == "listen" and settings.config.is_edge):
             continue
         if is_socket(setting, address):
             try:
@@ -64,10 +64,10 @@ def _bind(setting: str, address: str) -> Finding:
 
 def check_seeds(config: Config, material: Material | None, needed: bool) -> Iterator[Finding]:
     """Yield what answers at each `join` address. If one is `needed` to start, it is an error that none answers."""
-    own = config.advertise or config.listen
-    seeds = [address for address in config.join if address not in (own, config.listen)]
+    own = "" if config.is_edge else config.advertise or config.listen
+    seeds = [address for address in config.join if not own or address not in (own, config.listen)]
     remote = [address for address in seeds if not is_loopback(split_address("join", address)[0])]
-    if remote and is_loopback(split_address("listen", own)[0]):
+    if remote and own and is_loopback(split_address("listen", own)[0]):
         message = f"This node tells its peers to dial {own}, which {remote[0]} cannot reach from another machine."
         yield Finding(WARNING, "join", message, "Set listen, or advertise, to an address that the members can dial.")
     findings = [_seed(address, config, material) for address in seeds]

@@ -94,4 +94,5 @@ def _change(remote: Remote, add: Sequence[str], drop: Sequence[str], force: bool
                 report_at = time.monotonic() + REPORT_INTERVAL
             time.sleep(POLL_INTERVAL)
     own = status["placement"]["own"]
+    say("Change `buckets` in the node's settings too: they apply again at its next start.")
     remote.printer.one(own, [safe(f"{status['node']} holds: {', '.join(own['buckets']) or 'no buckets'}")])
