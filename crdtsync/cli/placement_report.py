@@ -10,7 +10,7 @@ from crdtsync.cli.units import duration, size
 from crdtsync.daemon.escape import safe
 
 Status = Mapping[str, Any]
-EDGES_SHOWN = 20  # edge nodes in the table, those whose lease ends soonest; --output json has all
+EDGES_SHOWN = 20  # edge nodes in the table, offline ones first; --output json has all
 
 
 def _listed(names: Iterable[str]) -> str:
@@ -41,17 +41,27 @@ def members(status: Status) -> Iterator[str]:
 
 def edges(status: Status) -> Iterator[str]:
     """Yield a summary and a table of the edge nodes that have a lease on this node."""
-    found = sorted(status["edges"], key=lambda edge: (edge["online"], edge["lease_left"], edge["name"]))
+    named = (edge | {"name": name} for name, edge in status["edges"]["nodes"].items())
+    found = sorted(named, key=lambda edge: (edge["online"], edge["expires_in"], edge["name"]))
     online = sum(edge["online"] for edge in found)
     yield f"{'Edges:':<11}{len(found):,} with a lease, {online:,} online"
     rows = [
-        [safe(edge["name"]), "online" if edge["online"] else "offline", duration(edge["lease_left"]),
+        [safe(edge["name"]), "online" if edge["online"] else "offline", duration(edge["expires_in"]),
          _listed(edge["buckets"])]
         for edge in found[:EDGES_SHOWN]
     ]  # fmt: skip
     yield from table(rows, ("edge node", "connection", "lease left", "buckets"))
     if len(found) > EDGES_SHOWN:
         yield f"and {len(found) - EDGES_SHOWN:,} more; --output json lists all."
+
+
+def own_edge(status: Status) -> Iterator[str]:
+    """Yield the connection, unsent changes and lease of this node, which is an edge node."""
+    edge = status["edge"]
+    link = f"online with {_listed(edge['servers'])}" if edge["online"] else "offline"
+    yield f"{'Edge:':<11}{link}; changes pending: {edge['pending']:,}; lease {duration(edge['lease'])}"
+    if refusal := edge["refusal"]:
+        yield safe(f"! {refusal['address']} refuses this node: {refusal['text']} {refusal['hint']}".rstrip())
 
 
 def warnings(status: Status) -> Iterator[str]:

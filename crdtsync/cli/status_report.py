@@ -24,13 +24,15 @@ STATE_WARNINGS = {
 def lines(status: Mapping[str, Any]) -> Iterator[str]:
     """Yield the lines of the report for one status snapshot."""
     yield from _node(status)
+    if status.get("edge"):
+        yield from placement_report.own_edge(status)
     yield ""
     yield from _members(status)
     yield ""
     if _is_partial(status):
         yield from placement_report.members(status)
         yield ""
-    if status.get("edges"):
+    if status.get("edges") and status["edges"]["nodes"]:
         yield from placement_report.edges(status)
         yield ""
     yield from _buckets(status)

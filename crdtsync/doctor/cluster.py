@@ -56,14 +56,17 @@ def compare(nodes: Sequence[Described]) -> Iterator[Finding]:
 def check_status(status: Status, config: Config, local: bool) -> Iterator[Finding]:
     """Yield findings about `Node.status()`. `local`: the node's disk and files were checked directly."""
     node = status["node"]
-    yield from _or_ok(_members(status), "members", f"{node} reaches all members; there are {_size(status)}.")
+    if status.get("edge"):  # it links to one server, not to all members
+        yield _own_edge(status)
+    else:
+        yield from _or_ok(_members(status), "members", f"{node} reaches all members; there are {_size(status)}.")
     yield from _or_ok(_clocks(status, config), "clock", f"{node} sees no clock skew to its peers.")
     yield from _or_ok(_features(status), "version", f"No member lacks a feature of {node}.")
     yield from _or_ok(_collection(status), "gc", f"No member blocks garbage collection on {node}.")
     yield from _or_ok(_storage(status), "storage", f"{node} reports no storage errors.")
-    if status.get("placement", {}).get("partial"):  # an older node has no such field
+    if status.get("placement", {}).get("partial") and not status["edge"]:  # an older node has no such field
         yield from _or_ok(_placement(status), "placement", f"{node} sees enough holders of every bucket.")
-    if status.get("edges"):
+    if status.get("edges") and status["edges"]["nodes"]:
         yield _edges(status)
     if not local and status["path"]:
         yield check_space(node, status["storage"]["disk_free_bytes"], config)
@@ -126,13 +129,26 @@ def _placement(status: Status) -> Iterator[Finding]:
 
 
 def _edges(status: Status) -> Finding:
-    edges = status["edges"]
+    edges = status["edges"]["nodes"].values()
     offline = [edge for edge in edges if not edge["online"]]
     message = f"{status['node']} has leases of {len(edges):,} edge nodes; {len(offline):,} are offline."
     if offline:
-        longest = max(edge["lease_left"] for edge in offline)
+        longest = max(edge["expires_in"] for edge in offline)
         message += f" Tombstones are kept for them for up to {longest:,.0f} s more."
+    if len(edges) >= status["edges"]["max"]:
+        return Finding(ERROR, "edges", f"{message} It admits no more.", "Raise edges_max, or shorten the leases.")
     return Finding(OK, "edges", message)
+
+
+def _own_edge(status: Status) -> Finding:
+    node, edge = status["node"], status["edge"]
+    if edge["online"]:
+        return Finding(OK, "edge", f"The edge node {node} is online; changes pending: {edge['pending']:,}.")
+    if refusal := edge["refusal"]:
+        message = f"{refusal['address']} refuses the edge node {node}: {refusal['text']}"
+        return Finding(ERROR, "edge", message, refusal["hint"] or "Check that server's log.")
+    message = f"The edge node {node} is offline; changes pending: {edge['pending']:,}."
+    return Finding(WARNING, "edge", message, "If that is not expected, check the network and the addresses in join.")
 
 
 def _clocks(status: Status, config: Config) -> Iterator[Finding]:

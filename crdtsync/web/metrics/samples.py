@@ -139,7 +139,7 @@ def own_patterns(status: Status) -> Iterator[Sample]:
 
 def edges(status: Status) -> Iterator[Sample]:
     """Yield the numbers of edge nodes with a lease. Their names would be an unbounded label."""
-    online = [edge["online"] for edge in status["edges"] or ()]
+    online = [edge["online"] for edge in status["edges"]["nodes"].values()] if status["edges"] else []
     yield ("online",), float(online.count(True))
     yield ("offline",), float(online.count(False))
 

@@ -19,7 +19,7 @@ export async function members() {
       h("p", `Garbage collection is blocked until ${name} returns. If it is lost for good, run `, h("code", `crdtsync evict ${name}`), "."))),
     card("Nodes", table(NODES, rows, (row) => row.name)),
     status.placement.partial && placement(status.placement),
-    status.edges?.length > 0 && edges(status.edges),
+    status.edges?.leased > 0 && edges(status.edges.nodes),
     card("Garbage collection", buckets.length ? table(BUCKETS, buckets, (row) => row.name) : empty("keys", "Nothing has been written yet"),
       h("span.muted", "A tombstone is removed once every member has the deletion on disk.")),
     status.consumers.length > 0 && card("Feed consumers", table(CONSUMERS, status.consumers, (row) => `${row.bucket}/${row.name}`)),
@@ -75,8 +75,9 @@ const HOLDINGS = [
 
 const EDGES_SHOWN = 100;
 
-function edges(all) {
-  const rows = [...all].sort((a, b) => a.online - b.online || a.lease_left - b.lease_left).slice(0, EDGES_SHOWN);
+function edges(nodes) {
+  const all = Object.entries(nodes).map(([name, edge]) => ({ name, ...edge }));
+  const rows = all.sort((a, b) => a.online - b.online || a.expires_in - b.expires_in).slice(0, EDGES_SHOWN);
   const online = all.filter((edge) => edge.online).length;
   const cut = all.length > rows.length ? ` The first ${EDGES_SHOWN} are shown.` : "";
   return card("Edge nodes", table(EDGES, rows, (row) => row.name), h("span.muted", `${number(online)} of ${number(all.length)} are online.${cut}`));
@@ -86,7 +87,7 @@ const EDGES = [
   ["Edge node", (row) => h("strong", row.name)],
   ["Connection", (row) => (row.online ? "online" : h("span.muted", "offline"))],
   ["Buckets", (row) => chips(row.buckets), "wide"],
-  ["Lease left", (row) => duration(row.lease_left), "number"],
+  ["Lease left", (row) => duration(row.expires_in), "number"],
 ];
 
 function waits({ gc }) {
