@@ -50,6 +50,7 @@ def status(
         "edges": engine.get("edges"),
         "transfers": engine["transfers"],
         "collection": engine["collection"],
+        "retirement": engine.get("retirement"),
         "lateness": engine["lateness"],
         "engine_age": round(replication["engine_age"], 3),
         "queues": replication["queues"],
