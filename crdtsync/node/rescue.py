@@ -5,8 +5,9 @@ A replay turns the file's contents into new local writes, which replicate like a
 - An LWW register takes the rescued value if its timestamp is later than that of the current value.
 - An MV register gets the rescued values next to its current ones, including those written here since the resync.
 - A deadline is set, unless it would expire data that the cluster holds without a deadline.
-- A counter changes by the difference between the file's cell and the cluster's. A cell that the cluster has deleted
-  since is skipped, because it is unknown how much of it was deleted.
+- A counter changes by the difference between the file's cell and the cluster's. The file keeps the cluster's cell as
+  of the resync, in case it is deleted or folded later. A cell that was gone by then is skipped, because it is unknown
+  how much of it the cluster had seen. So is the reset of a cell that has been folded since.
 
 An actor can have only one value in a register. Several rescued values therefore go in separate chunks (see
 `one_value_each`), and a chunk is written under a new actor if this incarnation already has a value there.
@@ -20,11 +21,12 @@ rewrite it.
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from crdtsync.clocks.hybrid import stamp_of_ms
+from crdtsync.clocks.vector import Clock
 from crdtsync.datatypes import expiry, lwwregister
 from crdtsync.datatypes.registry import TYPES
 from crdtsync.errors import CrdtsyncError, MembershipMisuse
@@ -37,7 +39,6 @@ from crdtsync.kernels import (
     latest_set,
     presence_add,
     row_cell,
-    row_cell_value,
     row_context,
     row_dead,
     row_join,
@@ -52,6 +53,7 @@ from crdtsync.rows import keys
 from crdtsync.rows.keys import Place, parse
 from crdtsync.rows.packed import PackedRows, Row
 from crdtsync.rows.txn import Txn, remove_row, rows_below
+from crdtsync.storage.sync.rescue_cells import as_removed, rescued_amount
 from crdtsync.storage.sync.rescue_file import Rescue as Content
 from crdtsync.storage.sync.rescue_file import decode_rescue, encode_rescue, mark_of, one_value_each
 from crdtsync.storage.sync.validate import check_part
@@ -89,7 +91,7 @@ class Rescue:
         if not left:
             self._store.core.disk.remove(name)
         elif len(left) < len(content.parts):
-            self._store.core.disk.write(name, encode_rescue(content.bucket, content.node, content.covered, left))
+            self._store.core.disk.write(name, encode_rescue(*content._replace(parts=left)))
 
     def names(self) -> list[str]:
         """Return the names of the rescue files, oldest first."""
@@ -126,8 +128,9 @@ class Rescue:
             content = self._read_split(name)
             done, written = {"applied": 0, "skipped": 0}, 0
             try:
+                cells = dict(row for part in content.cells for row in self._checked(part))
                 for part in content.parts:
-                    self._replay_part(name, content, part, done)
+                    self._replay_part(name, content, cells, part, done)
                     written += 1
                 self._local.wait_durable()
                 self._store.core.disk.remove(name)
@@ -174,11 +177,11 @@ class Rescue:
             self._store.core.add_actors(self._store.core.actors.unknown(part.actors))
             return staged.local(self._store.core.actors.index)
 
-    def _replay_part(self, name: str, content: Content, part: PackedRows, done: dict[str, int]) -> None:
+    def _replay_part(
+        self, name: str, content: Content, cells: dict[bytes, bytes], part: PackedRows, done: dict[str, int]
+    ) -> None:
         rows = self._checked(part)
         mark = _mark(name, part)
-        covered = self._store.core.actors.to_indexes(content.covered)
-        ids = self._store.core.actors.ids
         life = stamp_of_ms(int(self._mark_life * 1000))
         applied = 0
 
@@ -189,7 +192,8 @@ class Rescue:
                 return
             actor, seq = txn.next_event()
             txn.put(mark.prefix, latest_set(None, actor, seq, txn.stamp(0) + life, None))
-            applied = sum(_REPLAYS[row_kind(image)](txn, key, image, covered, ids) for key, image in rows)
+            cluster = self._cluster(content, cells)
+            applied = sum(_REPLAYS[row_kind(image)](txn, key, image, cluster) for key, image in rows)
 
         while True:
             try:
@@ -200,6 +204,14 @@ class Rescue:
         done["applied"] += applied
         done["skipped"] += len(rows) - applied
 
+    def _cluster(self, content: Content, cells: dict[bytes, bytes]) -> Cluster:
+        """Call under the store's lock."""
+        actors, bucket = self._store.core.actors, self._store.buckets.get(content.bucket)
+        markers = dict.fromkeys(self._store.buckets.retired(content.bucket).rows, 1)
+        covered, cells_clock = actors.to_indexes(content.covered), actors.to_indexes(content.cells_clock or {})
+        clock = {} if bucket is None else bucket.clock
+        return Cluster(covered, cells, cells_clock, clock, actors.to_indexes(markers), actors.ids)
+
     def _take_new_actor(self) -> None:
         if not self._store.identity.cluster():
             raise self._local.refused(
@@ -209,6 +221,17 @@ class Rescue:
                 )
             )
         self._store.identity.new_actor()
+
+
+class Cluster(NamedTuple):
+    """What the cluster had at the resync (see `rescue_file.Rescue`), and what it has now. Actors are indexes."""
+
+    covered: Clock
+    cells: dict[bytes, bytes]
+    cells_clock: Clock
+    clock: Clock
+    markers: Container[int]
+    ids: list[int]
 
 
 class ActorHasValue(Exception):
@@ -251,20 +274,20 @@ def _replay_removal(txn: Txn, rowkey: bytes, image: bytes) -> bool:
     return True
 
 
-def _replay_presence(txn: Txn, rowkey: bytes, image: bytes, covered: dict[int, int], ids: list[int]) -> bool:
+def _replay_presence(txn: Txn, rowkey: bytes, image: bytes, cluster: Cluster) -> bool:
     if row_dead(image):
         return _replay_removal(txn, rowkey, image)
-    if not _has_new_dot(image, covered):
+    if not _has_new_dot(image, cluster.covered):
         return False
     actor, seq = txn.next_event()
     txn.put(rowkey, presence_add(txn.get(rowkey), actor, seq))
     return True
 
 
-def _replay_values(txn: Txn, rowkey: bytes, image: bytes, covered: dict[int, int], ids: list[int]) -> bool:
+def _replay_values(txn: Txn, rowkey: bytes, image: bytes, cluster: Cluster) -> bool:
     if row_dead(image):
         return _replay_removal(txn, rowkey, image)
-    rescued = row_join(None, image, covered, ids)  # without the values that the cluster knew
+    rescued = row_join(None, image, cluster.covered, cluster.ids)  # without the values that the cluster knew
     if rescued is None or row_dead(rescued):
         return False
     if rowkey.startswith(expiry.HEAD) and _would_expire_others(txn, rowkey):
@@ -276,7 +299,7 @@ def _replay_values(txn: Txn, rowkey: bytes, image: bytes, covered: dict[int, int
     actor, seq = txn.next_event()
     if current is not None and actor in dict(row_live_dots(current)):
         raise ActorHasValue
-    txn.put(rowkey, row_repair(current, values_set(None, actor, seq, payload), ids))
+    txn.put(rowkey, row_repair(current, values_set(None, actor, seq, payload), cluster.ids))
     return True
 
 
@@ -288,11 +311,11 @@ def _would_expire_others(txn: Txn, rowkey: bytes) -> bool:
     return any(actor != own for _, image in rows if not row_dead(image) for actor, _ in row_live_dots(image))
 
 
-def _replay_latest(txn: Txn, rowkey: bytes, image: bytes, covered: dict[int, int], ids: list[int]) -> bool:
+def _replay_latest(txn: Txn, rowkey: bytes, image: bytes, cluster: Cluster) -> bool:
     stamp, _, _, payload, expires = row_latest(image)
     current = txn.get(rowkey)
     current_stamp = -1 if current is None else row_latest(current)[0]
-    if not _has_new_dot(image, covered) or current_stamp >= stamp:
+    if not _has_new_dot(image, cluster.covered) or current_stamp >= stamp:
         return False
     if payload is None and (current is None or row_dead(current)):
         return False
@@ -302,13 +325,15 @@ def _replay_latest(txn: Txn, rowkey: bytes, image: bytes, covered: dict[int, int
     return True
 
 
-def _replay_cell(txn: Txn, rowkey: bytes, image: bytes, covered: dict[int, int], ids: list[int]) -> bool:
-    current = txn.get(rowkey)
+def _replay_cell(txn: Txn, rowkey: bytes, image: bytes, cluster: Cluster) -> bool:
+    theirs = txn.get(rowkey)
     owner, start, *_ = row_cell(image)
-    if current is None and covered.get(owner, 0) >= start:
-        return False
-    has = 0 if current is None else row_cell_value(current)
-    difference = row_cell_value(row_repair(current, image, ids)) - has
+    seen = cluster.clock.get(owner, 0)
+    if theirs is None and max(seen, cluster.covered.get(owner, 0)) >= start:  # reset or folded, and collected
+        if rowkey not in cluster.cells or seen > cluster.cells_clock.get(owner, 0):
+            return False
+        theirs = as_removed(cluster.cells[rowkey])
+    difference = rescued_amount(image, theirs, cluster.markers, cluster.ids)
     if difference == 0 or (difference < 0 and parse(rowkey).code == b"g"):
         return False
     actor, seq = txn.next_event()
@@ -317,7 +342,7 @@ def _replay_cell(txn: Txn, rowkey: bytes, image: bytes, covered: dict[int, int],
     return True
 
 
-Replay = Callable[[Txn, bytes, bytes, dict[int, int], list[int]], bool]
+Replay = Callable[[Txn, bytes, bytes, Cluster], bool]
 _REPLAYS: dict[int, Replay] = {
     PRESENCE: _replay_presence,
     VALUES: _replay_values,

@@ -29,7 +29,7 @@ from crdtsync.storage.core import Core
 from crdtsync.storage.sync.delta_apply import DeltaApplier
 from crdtsync.storage.sync.replay import Replay
 from crdtsync.storage.sync.replay_folds import OWNER_BYTES, LateResets, Verdict, is_late_reset
-from crdtsync.storage.sync.replay_notes import Entry
+from crdtsync.storage.sync.rescue_cells import NO_BASE, with_base
 from crdtsync.storage.sync.snapshot_staging import SnapshotStaging
 from crdtsync.storage.txn import Txn
 from crdtsync.storage.wal import record_types
@@ -144,7 +144,7 @@ class ReplayMerge:
             if not verdict.exact:
                 self.inexact[key] = image
             if key in verdict.withheld:
-                return _with_base(image, (0, 0, 0))
+                return with_base(image, NO_BASE)
         owner, start, seq, _, _, base_seq, _, _ = row_cell(image)
         seen = self.known.get(owner, 0)
         if not start <= seen < seq or base_seq >= seen or self._fresh.get(key) is not None:
@@ -157,7 +157,7 @@ class ReplayMerge:
         # RULE: the cluster has collected this cell, so only the increments after the last state that it saw count
         last = self._notes.last_seen(owner, key, seen)
         if last is not None and last[0] >= start:
-            return image if base_seq >= last[0] else _with_base(image, last)
+            return image if base_seq >= last[0] else with_base(image, last)
         self.inexact[key] = image
         self._unknown.add(key)
         return None
@@ -184,11 +184,6 @@ class ReplayMerge:
         if self._fresh.get(key) is not None and key not in self._verdict(key).withheld:
             self._renewed.add(key)
             self._write(key, _touched)
-
-
-def _with_base(image: bytes, base: Entry) -> bytes:
-    row = decode(image)
-    return encode(row._replace(cell=row.cell._replace(base_seq=base[0], base_p=base[1], base_n=base[2])))
 
 
 def _touched(image: bytes, actor: int, seq: int) -> bytes:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import zlib
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -26,6 +27,9 @@ class Rescue(NamedTuple):
     node: str
     covered: Clock  # {actor id: seq} of the member whose state replaced the bucket
     parts: list[PackedRows]
+    # That member's versions of the rescued cells, which the cluster may collect later, and their owners' last events.
+    cells: Sequence[PackedRows] = ()
+    cells_clock: Clock | None = None
 
 
 def rescue_name(start: int, bucket: int) -> str:
@@ -43,11 +47,22 @@ def is_mark(rowkey: bytes, files: list[str]) -> bool:
     return any(rowkey.startswith(MARK + f"{file}:".encode()) for file in files)
 
 
-def encode_rescue(bucket: str, node: str, covered: Clock, parts: list[PackedRows]) -> bytes:
-    """Encode a rescue file."""
-    columns = [[list(part.actors), part.count, part.keys, part.images] for part in parts]
-    body = pack([bucket, node, flat(covered), columns])
+def encode_rescue(
+    bucket: str,
+    node: str,
+    covered: Clock,
+    parts: list[PackedRows],
+    cells: Sequence[PackedRows] = (),
+    cells_clock: Clock | None = None,
+) -> bytes:
+    """Encode a rescue file from the fields of `Rescue`."""
+    more = [_columns(cells), flat(cells_clock or {})] if cells else []
+    body = pack([bucket, node, flat(covered), _columns(parts), *more])
     return MAGIC + zlib.crc32(body).to_bytes(4, "little") + body
+
+
+def _columns(parts: Iterable[PackedRows]) -> list[_Columns]:
+    return [(part.actors, part.count, part.keys, part.images) for part in parts]
 
 
 def decode_rescue(data: bytes) -> Rescue:
@@ -56,14 +71,26 @@ def decode_rescue(data: bytes) -> Rescue:
     if data[:8] != MAGIC or data[8:12] != zlib.crc32(body).to_bytes(4, "little"):
         raise StoreDamaged("A rescue file fails its checksum.")
     try:
-        bucket, node, covered, columns = _content(body)
-        return Rescue(bucket, node, unflat(covered), [PackedRows(*part) for part in columns])
+        bucket, node, covered, columns, cells, clock = _content(body)
+        parts = [PackedRows(*part) for part in columns]
+        return Rescue(bucket, node, unflat(covered), parts, [PackedRows(*part) for part in cells], unflat([*clock]))
     except (msgspec.DecodeError, ValueError) as error:
         raise StoreDamaged(f"A rescue file cannot be read: {error}.") from error
 
 
 _Columns = tuple[tuple[int, ...], int, bytes, bytes]
-_content = msgspec.msgpack.Decoder(tuple[str, str, list[int], list[_Columns]]).decode
+
+
+class _Content(NamedTuple):
+    bucket: str
+    node: str
+    covered: list[int]
+    parts: list[_Columns]
+    cells: Sequence[_Columns] = ()
+    cells_clock: Sequence[int] = ()
+
+
+_content = msgspec.msgpack.Decoder(_Content).decode
 
 
 def one_value_each(content: Rescue, config: Config) -> Rescue:

@@ -11,10 +11,13 @@ vector that decides which rows are rescued.
 from __future__ import annotations
 
 from crdtsync.clocks.vector import Clock
-from crdtsync.rows.packed import Row
+from crdtsync.kernels import CELL, row_cell, row_kind
+from crdtsync.rows.packed import PackedRows, Row
 from crdtsync.storage.bucket import LIVE, Bucket
 from crdtsync.storage.core import Core
+from crdtsync.storage.retired import add_entries
 from crdtsync.storage.sync.packing import Packer
+from crdtsync.storage.sync.rescue_cells import without_folds
 from crdtsync.storage.sync.rescue_file import encode_rescue, rescue_name
 from crdtsync.storage.sync.snapshot_staging import SnapshotStaging
 
@@ -43,21 +46,31 @@ class Resync:
         held = self._core.named.get(bucket)
         return held is not None and held.state == LIVE and held.staged is not None
 
-    def save_rescue_file(self, old: Bucket, rows: list[Row], covered: Clock) -> None:
-        """Write the rows of `old` that the cluster lacks."""
-        core = self._core
+    def save_rescue_file(self, old: Bucket, fresh: Bucket, rows: list[Row], covered: Clock) -> int:
+        """Save the writes among `rows`, the rows of `old` beyond `covered`. Return how many rows have such a write."""
+        core, retirements, retired = self._core, old.retired.rows, Clock()
         name = old.staged["over"] if old.staged else rescue_name(core.start, old.number)
+        add_entries(retired, retirements, retirements)
+        # RULE: the events of a retirement's marker change no value, so they are never rescued
+        markers = core.actors.to_indexes(dict.fromkeys(retirements, 1))
+        rows = list(without_folds(rows, covered, markers, core.actors.to_indexes(retired)))
         if rows:
-            self.write_rescue_file(name, old.name, rows, covered)
+            self.write_rescue_file(name, fresh, rows, covered)
             core.counters["rows_rescued"] += len(rows)
         elif name in core.disk.list():  # left by an attempt that crashed
             core.disk.remove(name)
+        return len(rows)
 
-    def write_rescue_file(self, name: str, bucket: str, rows: list[Row], covered: Clock) -> None:
-        """Create or replace a rescue file durably. Raises DiskFull."""
-        core, packer = self._core, self._packer
-        chunks = [packer.pack(chunk) for chunk in packer.split(rows, core.config.part_bytes)]
-        core.disk.write(name, encode_rescue(bucket, core.node, core.actors.to_ids(covered), chunks))
+    def write_rescue_file(self, name: str, fresh: Bucket, rows: list[Row], covered: Clock) -> None:
+        """Create or replace a rescue file durably. `fresh` is the cluster's state. Raises DiskFull."""
+        core, outward = self._core, self._core.actors.to_ids
+        cells = [(key, theirs) for key, image in rows if row_kind(image) == CELL and (theirs := fresh.get(key))]
+        owners = {owner: fresh.clock.get(owner, 0) for owner in (row_cell(image)[0] for _, image in cells)}
+        content = outward(covered), self._chunks(rows), self._chunks(cells), outward(owners)
+        core.disk.write(name, encode_rescue(fresh.name, core.node, *content))
+
+    def _chunks(self, rows: list[Row]) -> list[PackedRows]:
+        return [self._packer.pack(chunk) for chunk in self._packer.split(rows, self._core.config.part_bytes)]
 
 
 def is_replaying(bucket: Bucket | None) -> bool:

@@ -150,14 +150,14 @@ class SnapshotInstaller:
             with core.lock, core.errors:
                 latest = [(key, image) for key in touched if (image := live.peek(key)) is not None]
                 lost.update(row for row in latest if not row_covered(row[1], covered))
-                self._resync.save_rescue_file(live, sorted(lost.items()), covered)
+                rescued = self._resync.save_rescue_file(live, hidden, sorted(lost.items()), covered)
                 _mark_unsynced(hidden, {})
                 core.own_actor = None  # before the swap: the new state may lack this actor's last events
                 self._swap(hidden, live.number)
                 hidden.notified_clock = {}
                 core.notify(hidden, removed, False)
         self._announce(hidden, {})
-        return ApplyResult(rows=hidden.count(), rescued=len(lost))
+        return ApplyResult(rows=hidden.count(), rescued=rescued)
 
     def _can_replay(self, bucket: str, target: Clock, staged: Sequence[Any]) -> bool:
         """Return whether a bucket is marked for a replay, and none of its unsent events is in a quarantined row."""
@@ -215,8 +215,8 @@ class SnapshotInstaller:
                         raise RowDamaged(f"An unsent row of bucket {live.name!r} fails its checksum.")
                     if merge.inexact != saved:
                         # Named for this attempt: after a crash, the next one does not find the cells that were reset.
-                        name, saved = rescue_name(core.start, hidden.number), dict(merge.inexact)
-                        self._resync.write_rescue_file(name, live.name, sorted(saved.items()), merge.known)
+                        name, saved = rescue_name(core.start, hidden.number) + "-replay", dict(merge.inexact)
+                        self._resync.write_rescue_file(name, hidden, sorted(saved.items()), merge.known)
                     merge.reset_unknown()
                     if not touched:
                         return self._swap_merged(hidden, merge.changed)

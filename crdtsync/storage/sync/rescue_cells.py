@@ -1,0 +1,49 @@
+"""Counter cells in rescue files. Folds move amounts between cells, and must not be mistaken for writes.
+
+Actors are local indexes. docs/design/retirement.md describes folds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Iterator, Sequence
+
+from crdtsync.clocks.vector import Clock
+from crdtsync.kernels import CELL, row_cell, row_cell_value, row_context, row_kind, row_repair
+from crdtsync.kernels.pure.row_codec import decode, encode
+from crdtsync.rows.packed import Row
+
+NO_BASE = (0, 0, 0)
+
+
+def with_base(image: bytes, base: tuple[int, int, int]) -> bytes:
+    """Return a cell with another (base_seq, base_p, base_n)."""
+    row = decode(image)
+    return encode(row._replace(cell=row.cell._replace(base_seq=base[0], base_p=base[1], base_n=base[2])))
+
+
+def as_removed(image: bytes) -> bytes:
+    """Return a cell of which nothing counts any more, so that a join with it leaves only later increments."""
+    return with_base(image, row_cell(image)[2:5])
+
+
+def without_folds(rows: Iterable[Row], covered: Clock, markers: Container[int], retired: Clock) -> Iterator[Row]:
+    """Yield the rows that have a write beyond `covered`, without what the markers' events beyond it did to them."""
+    for key, image in rows:
+        beyond = {actor for actor, seq in row_context(image) if seq > covered.get(actor, 0)}
+        writers = {actor for actor in beyond if actor not in markers}
+        if writers and writers != beyond and row_kind(image) == CELL:
+            owner, _, _, _, _, base_seq, _, _ = row_cell(image)
+            if writers == {owner} and base_seq <= retired.get(owner, 0):  # no reset has followed the fold
+                image = with_base(image, NO_BASE)
+        if writers:
+            yield key, image
+
+
+def rescued_amount(image: bytes, theirs: bytes | None, markers: Container[int], ids: Sequence[int]) -> int:
+    """Return by how much a rescued cell changes its counter, given the cluster's version of that cell."""
+    if theirs is None:
+        return row_cell_value(image)
+    seen = dict(row_context(image))
+    if any(actor in markers and seq > seen.get(actor, 0) for actor, seq in row_context(theirs)):
+        theirs = as_removed(theirs)  # RULE: a rescued reset must not remove a carry that it has not seen
+    return row_cell_value(row_repair(theirs, image, ids)) - row_cell_value(theirs)
