@@ -20,6 +20,7 @@ from crdtsync.clocks.hybrid import stamp_of_ms
 from crdtsync.clocks.vector import covers
 from crdtsync.datatypes.retirement import NAME as FEATURE
 from crdtsync.errors import EnvironmentFault
+from crdtsync.membership.placement import HELD
 from crdtsync.membership.records import EVICTED, JOINING, missing_features
 from crdtsync.replication import peers as states
 from crdtsync.replication.context import NEVER, Context
@@ -100,6 +101,11 @@ class Retirement:
         held = ctx.is_active() and ctx.replica.placement().has_copy(ctx.store.node, bucket)
         return held and ctx.replica.serves(bucket) and not ctx.store.resync.is_pending(bucket)
 
+    def _may_write(self, bucket: str) -> bool:
+        ctx = self.ctx
+        held = ctx.replica.placement().access(ctx.store.node, bucket) == HELD
+        return held and ctx.state == states.MEMBER and ctx.store.applier.has_room()
+
     def _retire_alone(self) -> None:
         """As a cluster's only member, take all steps in the first tick, because the process may be about to exit."""
         busy = [bucket for bucket in self.watches if self.ctx.members_counted() == 1 and self._may_act(bucket)]
@@ -150,7 +156,7 @@ class Retirement:
         heads = {marker: watch.clock[marker] for marker in markers}
         watch.awaited = ended | heads
         finished = not heads or heads == watch.collected or (len(heads) == 1 and retirements.finished(bucket, *heads))
-        if not finished and markers == [retirements.authored(bucket)]:
+        if not finished and ctx.settings.retire_after and markers == [retirements.authored(bucket)]:
             return self._continue(bucket, watch, markers[0], stable) or bool(activated)
         if finished and heads != watch.collected:
             watch.step = "collecting"
@@ -172,7 +178,7 @@ class Retirement:
         watch.step = "sealing" if stable.get(marker, 0) < 2 else "folding"
         # RULE: the fold waits for the seal to be stable. Every holder then refuses deltas that lack the marker, so any
         # reset that can still arrive has seen all listed events.
-        if ctx.state != states.MEMBER or stable.get(marker, 0) < min(seq, 2) or not store.applier.has_room():
+        if stable.get(marker, 0) < min(seq, 2) or not self._may_write(bucket):
             return False
         if seq == 1:
             store.retirements.seal(bucket, marker)
@@ -200,7 +206,7 @@ class Retirement:
         ctx, store = self.ctx, self.ctx.store
         members = store.identity.members()
         holders = sorted(ctx.replica.placement().ready_holders(bucket), key=lambda name: members[name].start)
-        if ctx.state != states.MEMBER or store.node not in holders:
+        if not self._may_write(bucket):
             return False
         if not self._elapsed(watch.due_since, STEP_IN * holders.index(store.node)):
             return False

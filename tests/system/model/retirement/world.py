@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 from collections import Counter
 from typing import NamedTuple
 
@@ -97,9 +98,7 @@ class World:
 
     def clone(self, replica):
         """Start a copy of the disk while the original runs on."""
-        state, view, epoch = replica.disk
-        twin = Replica(self, replica.name, state, 0 if replica.name in self.lists[0] else view)
-        twin.disk = state, view, epoch
+        twin = copy.copy(replica)
         twin.restart()
         self.forked = True
         self.replicas.append(twin)
