@@ -431,6 +431,16 @@ def test_copies_that_replay_a_reset_before_and_after_a_fold_agree(seed: int) -> 
     assert agree(edge, server)
 
 
+def test_a_fold_that_the_edge_got_from_another_server_is_no_late_reset() -> None:
+    edge, server = shared_counter()
+    marker = server.retire()
+    lagging = server.clone()
+    server.fold(marker)
+    sync(edge, server)
+    expire(lagging)
+    assert refetch(edge, lagging).rescued == 0 and edge.count("c") == 110
+
+
 def test_a_retirement_waits_until_the_reset_of_a_retired_cell_is_sent() -> None:
     edge, server = shared_counter()
 

@@ -50,6 +50,7 @@ class Replay:
         with core.lock, core.errors:
             held = core.named.get(bucket)
             if held is not None and held.staged is None:
+                self._staging.drop(bucket)  # a failed attempt to install it may have merged local rows into it
                 self._staging.put_state(held, {"over": rescue_name(core.start, held.number), "replay": True})
 
     def note_sent(self, bucket: str, parts: Sequence[PackedRows], base: Clock, target: Clock) -> None:

@@ -163,7 +163,8 @@ class ReplayMerge:
         return None
 
     def _is_own_late_reset(self, image: bytes) -> bool:
-        unsent = (actor for actor, seq in row_context(image) if seq > self.known.get(actor, 0))
+        ids, markers = self._core.actors.ids, self._old.retired.rows
+        unsent = (a for a, seq in row_context(image) if seq > self.known.get(a, 0) and ids[a] not in markers)
         return is_late_reset(image, self.known, self._resets.retired) and any(map(self._replay.is_own, unsent))
 
     def _verdict(self, key: bytes) -> Verdict:

@@ -74,6 +74,8 @@ class ReplayNotes:
 
     def actors(self) -> Iterator[int]:
         """Yield the actors that have notes."""
+        if self._held is not None and self._held.damaged:
+            self.clear()
         after = b""
         while self._held is not None and (first := self._held.scan(b"", after, 1, skip_damaged=True)):
             digits = first[0][0][:ACTOR_DIGITS]
