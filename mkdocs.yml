@@ -99,6 +99,7 @@ nav:
       - design/replication.md
       - design/membership.md
       - design/garbage-collection.md
+      - design/replay.md
       - design/transport.md
       - design/access-control.md
       - design/client.md
