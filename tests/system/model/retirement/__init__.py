@@ -11,10 +11,13 @@ must equal the sum of the increments that its replica has and that none of its r
 
 Membership is simpler than in the parent package: member lists are totally ordered, and spread with messages.
 
-One limit
----------
+Limits
+------
 A reset is exact against a fold only if it has seen all the folded cells. One that has not can still reach a fold after
 two faults: its writer loses it or is cut off from the cluster before the proposal, and a replica that holds both the
 reset and the marker does so too. The replicas still converge, but the reset removes all of the folded amount or none.
 The oracle excuses exactly that case (`World.excused`), and a story shows it.
+
+A fold that leaves with a clone, an old copy or an evicted node can overlap its successor's. That is exact unless a
+retired actor has also written again in between. The oracle does not excuse it; it is too rare for 10,000 schedules.
 """
