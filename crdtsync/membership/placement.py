@@ -6,36 +6,53 @@ member record without a `Holding` holds every bucket. Every member holds the res
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from functools import cached_property
+from collections.abc import Iterable, Mapping
+from functools import cached_property, lru_cache
 
-from crdtsync.membership.records import EVERYTHING, JOINING, MEMBER, Holding, Members, Patterns
+import msgspec
+
+from crdtsync.membership.records import EVERYTHING, EVICTED, JOINING, MEMBER, Holding, MemberRecord, Members, Patterns
 
 FEATURE = "placement"
 RESERVED = "~crdtsync-"  # prefix of the buckets that every member holds
 PATTERNS_MAX = 256  # patterns that a user may give one node
-PATTERN_BYTES_MAX = 256
+PATTERN_BYTES_MAX = 64  # without the *
+LOST_MAX = 64  # lost buckets that one record names
+NAMES_SHOWN = 5  # in one message
 HELD, READ_ONLY, LOADING, DROPPING, ABSENT = "held", "read_only", "loading", "dropping", "absent"
 FULL = Holding(EVERYTHING, EVERYTHING)
 
 
 def matches(patterns: Iterable[str] | None, bucket: str) -> bool:
     """Return whether one of the patterns matches a bucket's name. None matches every bucket."""
-    return patterns is None or any(bucket.startswith(p[:-1]) if p.endswith("*") else bucket == p for p in patterns)
+    if patterns is None:
+        return True
+    names, prefixes = _compiled(tuple(patterns))
+    return bucket in names or bucket.startswith(prefixes)
+
+
+@lru_cache(maxsize=2048)
+def _compiled(patterns: Patterns) -> tuple[frozenset[str], tuple[str, ...]]:
+    return frozenset(patterns), tuple(pattern[:-1] for pattern in patterns if pattern.endswith("*"))
 
 
 def subsumes(patterns: Iterable[str], pattern: str) -> bool:
     """Return whether `patterns` match every bucket that `pattern` matches."""
     if not pattern.endswith("*"):
         return matches(patterns, pattern)
-    return any(p.endswith("*") and pattern[:-1].startswith(p[:-1]) for p in patterns)
+    return pattern[:-1].startswith(_compiled(tuple(patterns))[1])
 
 
 def normalized(patterns: Iterable[str]) -> Patterns:
     """Return the patterns sorted, without those that another one subsumes."""
     distinct = set(patterns)
-    wide = {p for p in distinct if p.endswith("*")}
-    return tuple(sorted(p for p in distinct if not subsumes(wide - {p}, p)))
+    return tuple(sorted(p for p in distinct if distinct.isdisjoint(_wider(p))))
+
+
+def _wider(pattern: str) -> list[str]:
+    """Return all other patterns that subsume this one."""
+    longest = len(pattern) - 1 if pattern.endswith("*") else len(pattern) + 1
+    return [pattern[:length] + "*" for length in range(longest)]
 
 
 def intersection(ours: Iterable[str], theirs: Iterable[str]) -> Patterns:
@@ -59,13 +76,34 @@ def check_patterns(patterns: Iterable[str] | None) -> Patterns:
     if len(given) > PATTERNS_MAX:
         raise ValueError(f"{len(given)} bucket patterns are given, and the limit is {PATTERNS_MAX}; use prefixes")
     for pattern in given:
-        if not isinstance(pattern, str) or not pattern or not pattern.isprintable():
+        if not isinstance(pattern, str) or not pattern or any(c == "\0" or "\ud800" <= c <= "\udfff" for c in pattern):
             raise ValueError(f"the bucket pattern {pattern!r} is not a name, or a prefix followed by *")
         if "*" in pattern[:-1]:
             raise ValueError(f"the bucket pattern {pattern!r} has a * that is not at its end")
-        if len(pattern.encode()) > PATTERN_BYTES_MAX:
+        if len(pattern.removesuffix("*").encode()) > PATTERN_BYTES_MAX:
             raise ValueError(f"the bucket pattern {pattern[:40]!r}... is longer than {PATTERN_BYTES_MAX} bytes")
     return normalized(given)
+
+
+def priority(priorities: Mapping[str, int], bucket: str) -> int:
+    """Return the priority of the narrowest pattern that matches a bucket, or 0."""
+    return next((priorities[p] for p in (bucket, *reversed(_wider(bucket))) if p in priorities), 0)
+
+
+def by_priority(priorities: Mapping[str, int], buckets: Iterable[str]) -> list[str]:
+    """Return the buckets sorted by falling priority, and then by name."""
+    return sorted(buckets, key=lambda name: (-priority(priorities, name), name)) if priorities else sorted(buckets)
+
+
+def listing(names: Iterable[str]) -> str:
+    """Format the first few names for a message."""
+    quoted = [repr(name) for name in names]
+    return ", ".join(quoted[:NAMES_SHOWN]) + (f" and {len(quoted) - NAMES_SHOWN} more" if quoted[NAMES_SHOWN:] else "")
+
+
+def is_full(holding: Holding | None) -> bool:
+    """Return whether a member with this holding holds every bucket."""
+    return holding is None or holding.wanted == holding.ready == EVERYTHING
 
 
 def access_of(holding: Holding | None, bucket: str) -> str:
@@ -82,6 +120,7 @@ class Placement:
 
     def __init__(self, members: Members) -> None:
         self.members = members
+        self._groups: dict[str, list[list[str]]] = {}
 
     @cached_property
     def holdings(self) -> dict[str, Holding]:
@@ -91,8 +130,17 @@ class Placement:
 
     @cached_property
     def partial(self) -> bool:
-        """Whether some member or joiner does not hold everything."""
-        return any(one.wanted != EVERYTHING or one.ready != EVERYTHING for one in self.holdings.values())
+        """Whether some member or joiner does not hold everything, or has not at some time since it started."""
+        return any(r.holding is not None and r.state in (JOINING, MEMBER) for r in self.members.values())
+
+    @cached_property
+    def outline(self) -> dict[str, tuple[str, Holding]]:
+        """The state and holding of every member and joiner: all that decides access."""
+        return {name: (self.members[name].state, holding) for name, holding in self.holdings.items()}
+
+    def others(self, node: str) -> dict[str, Holding]:
+        """Return the holdings of all members except `node`, without joiners."""
+        return {name: one for name, (state, one) in self.outline.items() if name != node and state == MEMBER}
 
     def patterns(self, node: str) -> Patterns:
         """Return the patterns that a node wants to hold; () if it is not a member or joiner."""
@@ -121,6 +169,37 @@ class Placement:
     def ready_holders(self, bucket: str) -> list[str]:
         """Return the sorted members that serve reads and writes of a bucket."""
         return [node for node in self.holdings if self.access(node, bucket) == HELD]
+
+    def groups(self, node: str) -> list[list[str]]:
+        """Return the sorted members with a copy of each group of buckets that `node` shares with others."""
+        if node not in self._groups:
+            having: dict[str, list[str]] = {}
+            for name, holding in self.others("").items():
+                for pattern in holding.ready:
+                    having.setdefault(pattern, []).append(name)
+            found = (sorted({name for wide in (p, *_wider(p)) for name in having.get(wide, ())}) for p in having)
+            self._groups[node] = [group for group in found if node in group and len(group) > 1]
+        return self._groups[node]
+
+    def lost(self) -> dict[str, str]:
+        """Return the patterns that lost their last holder, by force or eviction, each with that holder's name."""
+        records = (record for _, record in sorted(self.members.items()) if record.holding is not None)
+        return {p: record.node for record in records for p in self.still_lost(record.node, ())}
+
+    def still_lost(self, node: str, more: Iterable[str]) -> Patterns:
+        """Return `more`, and the patterns that `node` has recorded as lost, without those that a member wants."""
+        wanted = tuple(pattern for holding in self.holdings.values() for pattern in holding.wanted)
+        recorded = (p for p in (self.members[node].holding or FULL).lost if not subsumes(wanted, p))
+        return tuple(dict.fromkeys([*recorded, *more]))[-LOST_MAX:]
+
+    def evicted(self, record: MemberRecord) -> MemberRecord:
+        """Return a member's record as evicted, naming the patterns of which it was the last holder."""
+        holding = record.holding
+        if self.partial and record.state == MEMBER:
+            rest = tuple(pattern for one in self.others(record.node).values() for pattern in one.ready)
+            if last := [pattern for pattern in (holding or FULL).ready if not subsumes(rest, pattern)]:
+                holding = msgspec.structs.replace(holding or FULL, lost=self.still_lost(record.node, last))
+        return msgspec.structs.replace(record, state=EVICTED, holding=holding)
 
     def address(self, node: str) -> str:
         """Return the address that a node advertises to its peers, or "" if it is unknown."""

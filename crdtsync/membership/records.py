@@ -24,7 +24,7 @@ class Holding(msgspec.Struct, frozen=True, order=False):
     ready: Patterns  # the buckets of which the node has a complete copy
     serial: int = 0  # incremented with every change
     drops: int = 0  # incremented when copies are deleted, which invalidates the vectors announced before
-    lost: Patterns = ()  # buckets that the node gave up by force while it was their last holder
+    lost: Patterns = ()  # what the node was the last holder of when it gave it up by force, or was evicted
 
 
 class Ballot(msgspec.Struct, frozen=True, order=False):
@@ -58,6 +58,11 @@ class MemberRecord(msgspec.Struct, frozen=True, order=False):
     # and from the list's digest, because the first release drops them from the records that it relays.
     features: tuple[str, ...] = ()
     holding: Holding | None = None  # None if the node has always held every bucket
+
+    @property
+    def drops(self) -> int:
+        """The number of times that the node has deleted copies of buckets."""
+        return 0 if self.holding is None else self.holding.drops
 
     def version(self) -> tuple[Any, ...]:
         """Return a total-order key. Records with equal versions are equal, except for their features."""

@@ -31,7 +31,7 @@ Each bucket has a version vector. A delta holds the rows that a given vector lac
 1. Push: a writer sends a small delta to its peers right after a write.
 2. Anti-entropy: heartbeats carry version vectors, and a node that is behind pulls the delta, in chunks.
 3. Snapshot transfer: a delta too large for memory is replaced by a scan that the receiver stages on disk.
-4. Garbage collection: a tombstone is dropped once every member has it on disk. This advances the GC horizon.
+4. Garbage collection: a tombstone is dropped once all holders have it on disk. This advances the GC horizon.
 5. Full resync: a node that was evicted, or is behind a GC horizon, replaces its state with a member's.
 
 Rules
@@ -49,7 +49,7 @@ Modules
     messages, validate  the messages and their stateless validation
     peers               per-link and per-peer state, and the link and node state machines
     links/              dialing, handshake, heartbeats, failure detection
-    cluster/            member list, founding, join and full resync, eviction, mixed versions
+    cluster/            member list, founding, join and full resync, eviction, placement, mixed versions
     sync/               pushes, pulls, snapshot transfers, repair of corrupt rows
     gc, lost_events     garbage collection; detection of tokens that can never be satisfied
     retirement          when ended actors leave the version vectors, and their counter cells are folded

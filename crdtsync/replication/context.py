@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Any, Protocol
 
 from crdtsync.config import Config
 from crdtsync.errors import CrdtsyncError
-from crdtsync.membership.records import EVICTED, JOINING, MEMBER, MemberRecord, Roster
+from crdtsync.membership.records import EVICTED, JOINING, LEFT, MEMBER, MemberRecord, Roster
 from crdtsync.replication import peers as states
 from crdtsync.replication.effects import Connect, Disconnect, Effect, Notify, Persist, Resolve, Send
 from crdtsync.replication.links.failure_detector import Lateness
@@ -45,7 +46,7 @@ class Context:
     ) -> None:
         self.store, self.settings, self.rng = store, settings, rng
         self.now, self.wall_ms, self.address = now, wall_ms, address
-        self.replica = Replica(store, settings, on_forget=self._reset_peer_clocks)
+        self.replica = Replica(store, settings, on_forget=self._reset_peer_clocks, on_drops=self._note_drops)
         self.state = states.MEMBER
         self.peers: dict[str, Peer] = {}
         self.links: dict[int, Link] = {}
@@ -134,6 +135,18 @@ class Context:
         """Return the members with a ready link: the candidates for pushes and pulls."""
         return [peer for peer in self.ready_peers() if self.is_member(peer.node)]
 
+    def holders(self, bucket: str) -> list[Peer]:
+        """Return the partners that have a complete copy of a bucket."""
+        placement, partners = self.replica.placement(), self.partners()
+        return [peer for peer in partners if placement.has_copy(peer.node, bucket)] if placement.partial else partners
+
+    def interest(self, node: str) -> Callable[[str], bool] | None:
+        """Return a test for the buckets that a peer holds, or None if all buckets concern it."""
+        record = self.record(node)
+        if record is None or record.holding is None or not self.is_counted(node):
+            return None
+        return partial(self.replica.placement().holds, node)
+
     def peer(self, node: str) -> Peer:
         """Return the peer with this name, creating it on first use."""
         peer = self.peers.get(node)
@@ -156,6 +169,12 @@ class Context:
         peer = self.peers.get(node)
         if peer is not None and peer.epoch < epoch:
             peer.reset_clocks()
+
+    def _note_drops(self, node: str, drops: int) -> None:
+        peer = self.peers.get(node)
+        if peer is not None:
+            peer.note_drops(drops)
+            peer.uncounted.update(peer.synced)
 
     def phi(self, peer: Peer) -> float:
         return peer.detector.phi(self.now, self.lateness.since(peer.detector.last, self.now))
@@ -223,6 +242,9 @@ class Context:
     def broadcast_members(self, records: Iterable[MemberRecord], besides: Link | None = None) -> None:
         """Send member records on every ready link except `besides`."""
         news = tuple(records)
+        # RULE: whoever stops waiting for a holder also learns of the loaders that it has served
+        if self.replica.placement().partial and any(record.drops or record.state == LEFT for record in news):
+            news = self.replica.roster().records
         for link in self.ready_links():
             if link is not besides:
                 self.send(link, MembersUpdate(members=news))

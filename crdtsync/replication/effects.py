@@ -44,7 +44,7 @@ class Notify(msgspec.Struct, frozen=True):
 
     Events and their details: state (state, reason), peer_up (node), peer_down (node, reason), member (node, state),
     skew (node, seconds), refused (address, code, text, hint), below_floor (bucket, node), repaired (bucket, rows),
-    rescued (bucket, rows), eviction (node, refused), withstood (reason), bootstrap (report).
+    rescued (bucket, rows), eviction (node, refused), withstood (reason), bootstrap (report), placement.
     """
 
     event: str

@@ -14,8 +14,8 @@ import msgspec
 from crdtsync.clocks.vector import missing
 from crdtsync.config import Config
 from crdtsync.errors import BadTransfer, EnvironmentFault, MembershipMisuse, PeerFault
-from crdtsync.membership.placement import Placement, access_of, check_patterns
-from crdtsync.membership.records import EVERYTHING, EVICTED, JOINING, LEFT, MEMBER, Ballot, MemberRecord
+from crdtsync.membership.placement import HELD, Placement
+from crdtsync.membership.records import EVICTED, JOINING, LEFT, MEMBER, Ballot, Holding, MemberRecord
 from crdtsync.replication import messages as m
 from crdtsync.replication import peers as states
 from crdtsync.replication.cluster.auto_evict import AutoEviction
@@ -23,7 +23,10 @@ from crdtsync.replication.cluster.bootstrap import Bootstrap
 from crdtsync.replication.cluster.compatibility import Compatibility
 from crdtsync.replication.cluster.eviction import Eviction
 from crdtsync.replication.cluster.founding import Founding
+from crdtsync.replication.cluster.holdings import Holdings
+from crdtsync.replication.cluster.loading import Loader
 from crdtsync.replication.cluster.membership import Membership
+from crdtsync.replication.cluster.queries import Queries
 from crdtsync.replication.context import Context, Random
 from crdtsync.replication.effects import Effect
 from crdtsync.replication.gc import GarbageCollector
@@ -62,6 +65,7 @@ class Engine:
         self.membership = Membership(
             ctx, self.handshake, self.dialer, self.compatibility,
             on_removed=self._removed, on_change=self._members_changed, on_list=self._list_merged,
+            handed_over=self._handed_over,
         )  # fmt: skip
         self.eviction = Eviction(ctx, self.membership, agrees=self._agrees)
         self.transfers = Transfers(
@@ -69,7 +73,7 @@ class Engine:
         )
         self.bootstrap = Bootstrap(
             ctx, self.handshake, self.dialer, self.compatibility, self.membership, self.transfers,
-            on_resync=self._reset_for_bootstrap, on_joined=self._joined,
+            on_resync=self._reset_for_bootstrap, on_joined=self._joined, wanted=self._join_holding,
         )  # fmt: skip
         self.gossip = Gossip(ctx, self.compatibility, self.membership, self.transfers, self.bootstrap)
         self.founding = Founding(ctx, self.dialer, self.membership, self.bootstrap, send=self._send_heartbeat)
@@ -80,11 +84,17 @@ class Engine:
         self.gc = GarbageCollector(ctx)
         self.repair = Repair(ctx, self.transfers, self.bootstrap)
         self.lost_events = LostEvents(ctx)
+        self.queries = Queries(ctx, self.dialer, self.membership, on_answer=self._answered)
+        self.loader = Loader(ctx, self.queries, self.transfers, self.bootstrap)
+        self.holdings = Holdings(
+            ctx, self.membership, self.queries, self.loader, on_ready=self._bucket_loaded, on_dropped=self._dropped
+        )
         self.retirement = Retirement(ctx, self.gossip)
         self._components = (
             self.handshake, self.dialer, self.bootstrap, self.membership, self.eviction, self.auto_eviction,
             self.retirement,  # before gossip and heartbeats, which send what it has written
             self.gossip, self.heartbeats, self.repair, self.gc, self.compatibility, self.founding,
+            self.holdings,
             self.transfers,  # last, so that the other components' messages go out before bulk data
         )  # fmt: skip
         self._dues = [part.due for part in self._components]  # polled after every event
@@ -102,6 +112,8 @@ class Engine:
             m.RepairReply: self.repair.on_reply,
             m.MembersUpdate: self._on_members_update,
             m.Bye: self._on_bye,
+            m.HoldingQuery: self.queries.on_query,
+            m.HoldingAnswer: self.queries.on_holding_answer,
         }
         self._enter_initial_state()
 
@@ -120,6 +132,7 @@ class Engine:
             self.bootstrap.begin(states.STARTING_OVER, "it was evicted, or is behind the GC horizon")
         else:
             self.membership.advertise()
+            self.holdings.start()
 
     def _found_new_cluster(self) -> None:
         """Apply `new_cluster`: found a cluster from a restored backup or a removed node. Other members must rejoin.
@@ -181,6 +194,7 @@ class Engine:
 
     def take_effects(self) -> list[Effect]:
         """Return and clear the pending effects, in order; see `driver.Driver`."""
+        self.holdings.notice()
         effects, self.ctx.effects = self.ctx.effects, []
         return effects
 
@@ -227,8 +241,12 @@ class Engine:
 
         The "placement" notification follows every change of an answer.
         """
-        mine = self.ctx.me()
-        return access_of(mine.holding if mine else None, bucket)
+        return self.ctx.replica.access(bucket)
+
+    @property
+    def holds_all(self) -> bool:
+        """Whether `access` is "held" for every name. This ends only in `set_buckets`, or while bootstrapping."""
+        return self.holdings.holds_all
 
     def placement(self) -> Placement:
         """Return who holds which bucket. Any thread may call this."""
@@ -240,8 +258,7 @@ class Engine:
         Raises LastHolder unless `force` is set, UnsupportedByMember, MembershipMisuse and ValueError.
         """
         self.ctx.now = max(self.ctx.now, now)
-        if check_patterns(patterns) != EVERYTHING:
-            raise MembershipMisuse("This node holds every bucket.")
+        self.holdings.set_buckets(patterns, force)
 
     def leave(self, now: float, force: bool = False) -> None:
         """Begin to leave gracefully, which ends when `state` is "left".
@@ -250,7 +267,7 @@ class Engine:
         """
         self.ctx.now = max(self.ctx.now, now)
         with self.ctx.store.lock:
-            self.membership.leave()
+            self.holdings.leave(force)
         self.gossip.push_all()
 
     def found(self, now: float) -> None:
@@ -312,14 +329,21 @@ class Engine:
         self.gossip.push_all()
 
     def drained(self) -> bool:
-        """Return whether some linked member is known to have all local events, or no member is linked."""
-        store, partners = self.ctx.store, self.ctx.partners()
+        """Return whether some linked holder is known to have all local events, unless no holder is linked."""
+        store, partners, placement = self.ctx.store, self.ctx.partners(), self.placement()
+        if placement.partial:
+            return all(self._drained(bucket, placement) for bucket in self.ctx.replica.copies())
         return not partners or any(
             all(
                 not missing(peer.clock.get(bucket, {}), store.buckets.clock(bucket)) for bucket in store.buckets.names()
             )
             for peer in partners
         )
+
+    def _drained(self, bucket: str, placement: Placement) -> bool:
+        clock = self.ctx.store.buckets.clock(bucket)
+        holders = [peer for peer in self.ctx.partners() if placement.access(peer.node, bucket) == HELD]
+        return not holders or any(not missing(peer.clock.get(bucket, {}), clock) for peer in holders)
 
     def bye(self, now: float) -> None:
         """Send Bye on every link and close it."""
@@ -338,7 +362,9 @@ class Engine:
 
     def status(self) -> dict[str, Any]:
         """Return the status report as plain values; see `status.snapshot`."""
-        report = snapshot(self.ctx, self.transfers, self.gc, self.bootstrap, self.auto_eviction, self.founding)
+        report = snapshot(self.ctx, self.transfers, self.gc, self.bootstrap, self.auto_eviction, self.founding) | {
+            "placement": self.holdings.status()
+        }
         return report | {"retirement": self.retirement.status()}
 
     # -- dispatch
@@ -450,6 +476,10 @@ class Engine:
         if self.transfers.joining:
             self.bootstrap.on_pull_applied(asked, part)
             return
+        if not self.ctx.replica.has_copy(part.bucket):
+            self.loader.on_pull_applied(asked, part)
+            self.holdings.wake()
+            return
         self.gossip.on_pull_applied(asked, part)
         if asked.link.state == states.READY and self.ctx.is_active():
             self._count_sender(part, asked.peer, asked.link)
@@ -457,18 +487,43 @@ class Engine:
     def _pull_failed(self, asked: RequestedPull, code: str) -> None:
         if self.transfers.joining:
             self.bootstrap.on_pull_failed(asked, code)
+        elif not self.ctx.replica.has_copy(asked.pull.bucket):
+            self.loader.on_pull_failed(asked, code)
         else:
             self.repair.on_pull_failed(asked, code)
             self.gossip.on_pull_failed(asked, code)
 
     def _joined(self) -> None:
         self.heartbeats.on_joined()
+        self.holdings.start()
+
+    def _join_holding(self) -> Holding | None:
+        return self.holdings.join_holding()
+
+    def _handed_over(self) -> bool:
+        return self.holdings.handed_over
+
+    def _answered(self) -> None:
+        self.holdings.wake()
+
+    def _bucket_loaded(self, bucket: str) -> None:
+        for peer in self.ctx.peers.values():
+            if bucket in peer.synced:
+                peer.uncounted.add(bucket)
+        self.ctx.clock_advanced(bucket)
+        self.gossip.on_loaded(bucket)
+
+    def _dropped(self, bucket: str) -> None:
+        for part in (self.transfers, self.gossip, self.repair, self.gc):
+            part.on_dropped(bucket)
 
     def _reset_for_bootstrap(self) -> None:
         """Discard peers' version vectors and pending work when a bootstrap begins."""
         self.gossip.reset()
         self.ctx.replica.announced.clear()
         self.gc.reset()
+        self.holdings.reset()
+        self.membership.has_asked_to_leave = False
         self.compatibility.searches.clear()
 
     # -- faults

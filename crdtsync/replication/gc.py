@@ -61,14 +61,14 @@ class GarbageCollector:
         """Record which members have not yet reported everything that is durable here, and since when."""
         ctx = self.ctx
         synced, announced = ctx.store.buckets.synced_clock(bucket), ctx.replica.announced.get(bucket, {})
-        others = [name for name in ctx.replica.roster().counted if name != ctx.store.node]
+        others = [name for name in ctx.replica.counted(bucket) if name != ctx.store.node]
         late = {(bucket, name): ctx.now for name in others if not covers(announced.get(name, {}), synced)}
         self.since = late | {key: at for key, at in self.since.items() if key[0] != bucket or key in late}
 
     def _sample_lag(self) -> None:
         """Sample the local version vectors and update the lag of every peer and bucket."""
         ctx, frontiers = self.ctx, self.ctx.replica.frontiers
-        self.lags.take(ctx.now, {bucket: ctx.store.buckets.clock(bucket) for bucket in ctx.store.buckets.names()})
+        self.lags.take(ctx.now, {bucket: ctx.store.buckets.clock(bucket) for bucket in ctx.replica.copies()})
         followed: set[Key] = {("peer", node) for node in ctx.peers} | {("frontier", name) for name in frontiers}
         self.lags.keep(followed)
         for peer in ctx.peers.values():
@@ -78,7 +78,8 @@ class GarbageCollector:
 
     def lag_of(self, peer: Peer) -> float:
         """Return the seconds for which a peer has continuously lacked some local event."""
-        return self.lags.seconds(("peer", peer.node), self.ctx.now, lambda mark: mark.held_by(peer.clock))
+        holds = self.ctx.interest(peer.node)
+        return self.lags.seconds(("peer", peer.node), self.ctx.now, lambda mark: mark.held_by(peer.clock, holds))
 
     def frontier_age(self, bucket: str) -> float:
         """Return the age in seconds of the oldest event in a bucket that some member may not have on disk."""
@@ -86,6 +87,12 @@ class GarbageCollector:
         return self.lags.seconds(
             ("frontier", bucket), self.ctx.now, lambda mark: covers(stable, mark.clocks.get(bucket, {}))
         )
+
+    def on_dropped(self, bucket: str) -> None:
+        """Discard what is known about a bucket that has been deleted here."""
+        for known in (self.results, self.ctx.replica.frontiers, self.ctx.replica.announced):
+            known.pop(bucket, None)
+        self.since = {key: at for key, at in self.since.items() if key[0] != bucket}
 
     def reset(self) -> None:
         """Discard all results, because this node is beginning a bootstrap."""

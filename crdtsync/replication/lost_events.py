@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from crdtsync.membership.placement import LOADING
 from crdtsync.membership.records import counted
 from crdtsync.replication.context import Context
 from crdtsync.replication.messages import Clock
@@ -29,6 +30,12 @@ class LostEvents:
         That requires that no member still writes under the event's actor, that every member has replied since the first
         query, and that no member covers the event or is withholding its vector until corrupt rows are repaired.
         """
+        replica = self.ctx.replica
+        placement = replica.placement()
+        if not replica.has_copy(bucket):
+            return False
+        if placement.partial and any(placement.access(node, bucket) == LOADING for node in placement.holdings):
+            return False  # a loader reports no vector, and may have the event
         beyond = self.ctx.store.buckets.lacks(bucket, clock)
         return any(self._is_lost(bucket, actor, seq) for actor, seq in beyond.items())
 

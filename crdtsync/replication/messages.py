@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import msgspec
 
-from crdtsync.membership.records import MemberRecord
+from crdtsync.membership.records import Holding, MemberRecord
 from crdtsync.rows.packed import PackedRows
 
 Clock = dict[int, int]
@@ -98,6 +98,7 @@ class Announce(Message, frozen=True):
     buckets: tuple[BucketClocks, ...] = ()
     features_digest: int = 0  # of the nodes whose features the author knows; 0 from a version without features
     founding: FoundingState | None = None  # only while the author waits to found a cluster
+    drops: int = 0  # of the author's holding; vectors from before a drop never count
 
 
 class JoinRequest(Message, frozen=True):
@@ -105,6 +106,7 @@ class JoinRequest(Message, frozen=True):
 
     node: str
     address: str
+    holding: Holding | None = None  # the patterns that it wants, and its `drops`; None for everything
 
 
 class JoinAccept(Message, frozen=True):
@@ -210,6 +212,25 @@ class Bye(Message, frozen=True):
     reason: str
     epoch: int = 0  # of the leaving sender; with `start`, keeps a delayed copy from applying to a later one
     start: int = 0
+    members: tuple[MemberRecord, ...] = ()  # the leaver's list, if it has handed its buckets over one by one
+
+
+class HoldingQuery(Message, frozen=True):
+    """Asks a member which of the buckets that the sender is loading it has, and to confirm those being given up."""
+
+    round: int  # changes whenever earlier answers become useless
+    members: tuple[MemberRecord, ...]  # the sender's list
+    owed: tuple[BucketClocks, ...] = ()  # in `clock`, what another holder must have of each bucket being given up
+    leaving: bool = False
+
+
+class HoldingAnswer(Message, frozen=True):
+    """The reply to HoldingQuery. The sender has the asker's record, and what it confirms, on disk."""
+
+    round: int
+    members: tuple[MemberRecord, ...]  # the sender's list; its own record says which of `buckets` it can serve
+    buckets: tuple[str, ...] = ()
+    confirmed: tuple[str, ...] = ()
 
 
 class EdgeGrant(msgspec.Struct, frozen=True):
@@ -262,5 +283,5 @@ class EdgeFetch(Message, frozen=True):
 
 ALL_MESSAGES: tuple[type[Message], ...] = (
     Hello, Refuse, Announce, JoinRequest, JoinAccept, JoinDone, Pull, Part, Credit, Abort, RepairRequest, RepairReply,
-    MembersUpdate, Bye, EdgeReport, EdgeFetch,
+    MembersUpdate, Bye, EdgeReport, EdgeFetch, HoldingQuery, HoldingAnswer,
 )  # fmt: skip

@@ -12,6 +12,7 @@ are joined with `merged`, and equal ones are shared.
             elected under bootstrap_expect                 joining --> member
             evicted, or behind a GC horizon                starting_over --> member
             member --leave()--> leaving --> left
+            leaving --a bucket has no other holder left--> member
             any --a later incarnation of this node is alive--> superseded
 """
 
@@ -38,7 +39,7 @@ NODE_STATES: dict[str, frozenset[str]] = {
     JOINING: frozenset({MEMBER, STARTING_OVER, SUPERSEDED}),
     STARTING_OVER: frozenset({MEMBER, SUPERSEDED}),
     MEMBER: frozenset({LEAVING, STARTING_OVER, SUPERSEDED}),
-    LEAVING: frozenset({LEFT, STARTING_OVER, SUPERSEDED}),
+    LEAVING: frozenset({LEFT, MEMBER, STARTING_OVER, SUPERSEDED}),
     LEFT: frozenset(),
     SUPERSEDED: frozenset(),
 }
@@ -64,8 +65,8 @@ class Link:
         self.state = GREETING
         self.peer: Peer | None = None  # set once the link is ready
         self.sent_clocks: dict[str, tuple[Clock, Clock, Clock | None]] = {}  # bucket -> vectors sent in heartbeats
-        # Author -> (its incarnation and epoch, the vectors relayed for those, by bucket).
-        self.relayed: dict[str, tuple[tuple[int, int], dict[str, Clock]]] = {}
+        # Author -> (its incarnation, epoch and drops, the vectors relayed for those, by bucket).
+        self.relayed: dict[str, tuple[tuple[int, int, int], dict[str, Clock]]] = {}
         self.pulled: dict[str, int] = {}  # bucket -> id of the peer's latest pull
         self.announcements = 0
         self.members_digest = 0  # of the member list that the peer last reported; 0 if unknown
@@ -112,6 +113,7 @@ class Peer:
         self.leased: dict[str, Clock] = {}  # what its edge nodes have of those, in the buckets that they have leased
         self.uncounted: set[str] = set()  # buckets whose durable vector does not count for GC yet
         self.clock: dict[str, Clock] = {}  # what it is known to hold
+        self.drops = 0  # of its holding when it reported those vectors
         self.silent: set[str] = set()  # buckets for which it reports no vector because they have corrupt rows
         self.announce_seq = 0  # of the latest heartbeat of its current incarnation, on any link
         self.latest_heartbeat = (0, 0)  # (incarnation, seq) of its latest heartbeat, direct or relayed
@@ -145,6 +147,13 @@ class Peer:
         """Discard its version vectors, because it is rejoining or has rejoined at a later epoch."""
         self.clock, self.synced, self.uncounted, self.since = {}, {}, set(), (0, 0)
         self.leased = {}
+
+    def note_drops(self, drops: int) -> None:
+        """Discard its version vectors if it has dropped buckets since it reported them."""
+        if drops != self.drops:
+            self.drops, self.believed, self.silent = drops, {}, set()
+            self.clock, self.synced, self.leased, self.uncounted = {}, {}, {}, set()
+            self.in_flight, self.in_flight_bytes = {}, 0
 
     def note_epoch(self, epoch: int, as_of: tuple[int, int]) -> None:
         """Record the epoch shown by heartbeat `as_of`. Later heartbeats belong to that epoch."""

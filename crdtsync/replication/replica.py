@@ -24,8 +24,8 @@ from crdtsync.clocks.vector import covers, join, merged
 from crdtsync.config import Config
 from crdtsync.errors import BadTransfer, Overloaded
 from crdtsync.kernels import rows_pack, rows_unpack
-from crdtsync.membership.placement import Placement
-from crdtsync.membership.records import EVICTED, MemberRecord, Roster, join_records
+from crdtsync.membership.placement import ABSENT, DROPPING, HELD, Placement, access_of
+from crdtsync.membership.records import EVICTED, Holding, MemberRecord, Roster, join_records
 from crdtsync.replication.edge.leases import Leases
 from crdtsync.replication.messages import Clock, Part
 from crdtsync.replication.store_protocol import ApplyResult, Delta, GcResult, ReplicaStore
@@ -146,15 +146,20 @@ class Replica:
     """The protocol rules over one store. Peers' vectors and incarnations are not persisted; heartbeats restore them."""
 
     def __init__(
-        self, store: ReplicaStore, settings: Config, on_forget: Callable[[str, int], None] | None = None
+        self,
+        store: ReplicaStore,
+        settings: Config,
+        on_forget: Callable[[str, int], None] | None = None,
+        on_drops: Callable[[str, int], None] | None = None,
     ) -> None:
-        """`on_forget` is called with the arguments of every `forget`."""
-        self.store, self.settings, self._on_forget = store, settings, on_forget
+        """`on_forget` gets the arguments of every `forget`, and `on_drops` a member's name and its changed `drops`."""
+        self.store, self.settings, self._on_forget, self._on_drops = store, settings, on_forget, on_drops
         self.announced: dict[str, dict[str, Clock]] = {}  # bucket -> member -> durable vector, once covered here
         self.frontiers: dict[str, Clock] = {}  # bucket -> stable version vector at the last collection
         self.heard: dict[str, int] = {}  # node -> latest incarnation seen
         self.last_applied = ApplyResult()
         self.leases = Leases(store)
+        self.alone: Holding | None = None  # the holding of a store that has no member record
         self._roster, self._placement = Roster({}), Placement({})
 
     def roster(self) -> Roster:
@@ -171,6 +176,29 @@ class Replica:
             placement = self._placement = Placement(members)
         return placement
 
+    def holding(self) -> Holding | None:
+        """Return this node's holding, or None if it holds every bucket. Any thread may call this."""
+        mine = self.store.identity.members().get(self.store.node)
+        return self.alone if mine is None else mine.holding
+
+    def access(self, bucket: str) -> str:
+        """Return HELD, LOADING, DROPPING or ABSENT. Any thread may call this."""
+        return access_of(self.holding(), bucket)
+
+    def has_copy(self, bucket: str) -> bool:
+        """Return whether this node replicates a bucket: it has finished loading it, and has not dropped it."""
+        return self.access(bucket) in (HELD, DROPPING)
+
+    def copies(self) -> list[str]:
+        """Return the sorted local buckets for which `has_copy` is true."""
+        names = self.store.buckets.names()
+        return names if self.holding() is None else [name for name in names if self.has_copy(name)]
+
+    def counted(self, bucket: str) -> list[str]:
+        """Return the sorted members and joiners for which the garbage collection of a bucket waits."""
+        placement = self.placement()
+        return placement.holders(bucket) if placement.partial else self.roster().counted
+
     def has(self, bucket: str, vector: Clock) -> bool:
         """Return whether this replica covers a vector, which may still list actors that are retired here."""
         return self.store.buckets.has(bucket, vector)
@@ -181,8 +209,8 @@ class Replica:
 
     # -- sending
     def serves(self, bucket: str) -> bool:
-        """Return whether a bucket may be sent to peers, which it may not while it has quarantined rows."""
-        return not self.store.buckets.damaged(bucket)
+        """Return whether a bucket may be sent to peers, which needs a complete copy without quarantined rows."""
+        return self.has_copy(bucket) and not self.store.buckets.damaged(bucket)
 
     def open_transfer(
         self, bucket: str, their_clock: Clock, transfer: int = 0, push: bool = False, bytes_max: int = 0
@@ -310,7 +338,8 @@ class Replica:
 
     def takes(self, bucket: str) -> bool:
         """Return whether a bucket accepts transfers. A corrupt one does only if it is marked for replacement."""
-        return self.serves(bucket) or self.store.resync.is_pending(bucket)
+        intact = not self.store.buckets.damaged(bucket) or self.store.resync.is_pending(bucket)
+        return intact and self.access(bucket) != ABSENT
 
     def apply(self, part: Part, staged: Incoming) -> str:
         """Apply a completely staged delta and return the verdict. `part` is its last chunk."""
@@ -425,6 +454,9 @@ class Replica:
         """
         records = tuple(members)
         self.merge_members(records)
+        known = self.store.identity.members().get(node)
+        if known is not None and any(record.node == node and record.drops != known.drops for record in records):
+            return False  # RULE: vectors from before a drop never count; the bucket may have come back with less
         if self._from_evicted(node, records) or not self.has(bucket, synced):
             return False
         clocks = self.announced.setdefault(bucket, {})
@@ -447,6 +479,10 @@ class Replica:
         for record in news:
             if record.node in mine and mine[record.node].epoch < record.epoch:
                 self.forget(record.node, record.epoch)
+            elif record.node in mine and mine[record.node].drops != record.drops:
+                self.forget(record.node)
+            if self._on_drops is not None and record.drops != mine.get(record.node, record).drops:
+                self._on_drops(record.node, record.drops)
         if news:
             self.store.identity.put_members(news)
         return news
@@ -461,7 +497,7 @@ class Replica:
     def stable(self, bucket: str) -> Clock:
         """Return the stable version vector: what every member and joiner is known to have on disk."""
         store, announced = self.store, self.announced.get(bucket, {})
-        names = {*self.roster().counted, store.node}
+        names = {*self.counted(bucket), store.node}
         synced = store.buckets.synced_clock(bucket)
         leased = self.leases.limit(bucket, synced)
         own = synced if leased is None else leased

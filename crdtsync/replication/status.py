@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from crdtsync.clocks.vector import missing
+from crdtsync.membership.placement import ABSENT
 from crdtsync.membership.records import missing_features
 from crdtsync.replication.cluster.auto_evict import AutoEviction
 from crdtsync.replication.cluster.bootstrap import Bootstrap
@@ -58,7 +59,8 @@ def snapshot(
 
 def _peer(ctx: Context, peer: Peer) -> dict[str, Any]:
     store, settings = ctx.store, ctx.settings
-    buckets = sorted({*store.buckets.names(), *peer.clock})
+    holds, known = ctx.interest(peer.node), sorted({*store.buckets.names(), *peer.clock})
+    buckets = [bucket for bucket in known if ctx.replica.access(bucket) != ABSENT and (holds is None or holds(bucket))]
     lag = {bucket: events(missing(peer.clock.get(bucket, {}), c), peer.clock.get(bucket, {})) for bucket in buckets
            if (c := store.buckets.clock(bucket))}  # fmt: skip
     behind = {bucket: events(store.buckets.lacks(bucket, c), store.buckets.clock(bucket)) for bucket in buckets

@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager
 from typing import Any, Protocol, TypeVar
 
 from crdtsync.clocks.vector import Clock
-from crdtsync.membership.records import MemberRecord, Members
+from crdtsync.membership.records import MemberRecord, Members, Patterns
 from crdtsync.rows.packed import ApplyResult as ApplyResult
 from crdtsync.rows.packed import Delta as Delta
 from crdtsync.rows.packed import GcResult as GcResult
@@ -162,6 +162,17 @@ class Replay(Protocol):
     def forget(self, bucket: str) -> None: ...  # the bucket has been dropped
 
 
+class LocalCopies(Protocol):
+    """Deletes and keeps buckets when the node changes what it holds."""
+
+    def drop(self, buckets: Collection[str], record: MemberRecord | None = None) -> None:
+        """Delete buckets and their staged snapshots, store the node's new record, and retire its actor."""
+
+    def keep(self, bucket: str) -> None: ...  # undo `Resync.begin`
+    def saved_patterns(self) -> dict[str, Patterns]: ...
+    def save_patterns(self, lists: dict[str, Patterns]) -> None: ...  # durable at once; raises DiskFull
+
+
 class Rebase(Protocol):
     """Prepares a store that wrote alone for its first cluster."""
 
@@ -235,6 +246,8 @@ class ReplicaStore(Protocol):
     def replay(self) -> Replay: ...
     @property
     def rebase(self) -> Rebase: ...
+    @property
+    def holdings(self) -> LocalCopies: ...
     @property
     def gc(self) -> Collector: ...
     @property

@@ -14,7 +14,7 @@ from crdtsync.clocks.hybrid import STAMP_FLOOR_LAST
 from crdtsync.clocks.vector import covers
 from crdtsync.config import Config
 from crdtsync.errors import BadFrame, BadRecord, BadTransfer, PeerFault
-from crdtsync.membership.records import RANK, Ballot, MemberRecord
+from crdtsync.membership.records import RANK, Ballot, Holding, MemberRecord
 from crdtsync.replication import messages as m
 from crdtsync.replication.sync.fragments import is_fragment
 from crdtsync.rows.packed import PackedRows
@@ -77,9 +77,18 @@ def _members(members: Iterable[MemberRecord], settings: Config) -> None:
             raise BadRecord(f"The record of member {record.node!r} is not well formed.")
         if record.ballot is not None:
             _ballot(record.ballot)
+        _holding(record.holding)
         seen.add(record.node)
     if len(seen) > settings.records_max:
         raise BadRecord(f"A member list has {len(seen)} records, but members_max is {settings.members_max}.")
+
+
+def _holding(holding: Holding | None) -> None:
+    if holding is not None:
+        _range(BadRecord, "a holding's serial", holding.serial, 0, SEQ_MAX // 2)  # so that it can still grow
+        _range(BadRecord, "a holding's drops", holding.drops, 0, SEQ_MAX // 2)
+        for pattern in (*holding.wanted, *holding.ready, *holding.lost):
+            check_name(BadRecord, "a bucket pattern", pattern, BUCKET_BYTES_MAX + 1)
 
 
 def _ballot(ballot: Ballot) -> None:
@@ -157,6 +166,7 @@ def _founding(state: m.FoundingState) -> None:
 def _join_request(message: m.JoinRequest, settings: Config) -> None:
     check_name(BadRecord, "a joiner's name", message.node)
     _text("An address", message.address, NAME_BYTES_MAX)
+    _holding(message.holding)
 
 
 def _join_accept(message: m.JoinAccept, settings: Config) -> None:
@@ -260,8 +270,22 @@ def _members_update(message: m.MembersUpdate, settings: Config) -> None:
 
 def _bye(message: m.Bye, settings: Config) -> None:
     _text("A Bye's reason", message.reason)
+    _members(message.members, settings)
     _range(BadRecord, "an epoch", message.epoch, 0, SEQ_MAX)
     _range(BadRecord, "an incarnation", message.start, 0, SEQ_MAX)
+
+
+def _holding_query(message: m.HoldingQuery, settings: Config) -> None:
+    _members(message.members, settings)
+    for clocks in message.owed:
+        check_name(BadRecord, "a bucket's name", clocks.bucket, BUCKET_BYTES_MAX)
+        _clock(BadRecord, "a handover", clocks.clock, settings)
+
+
+def _holding_answer(message: m.HoldingAnswer, settings: Config) -> None:
+    _members(message.members, settings)
+    for bucket in (*message.buckets, *message.confirmed):
+        check_name(BadRecord, "a bucket's name", bucket, BUCKET_BYTES_MAX)
 
 
 def _patterns(patterns: Iterable[str]) -> None:
@@ -310,4 +334,6 @@ _CHECKS: dict[type[m.Message], Callable[[Any, Config], None]] = {
     m.Bye: _bye,
     m.EdgeReport: _edge_report,
     m.EdgeFetch: _edge_fetch,
+    m.HoldingQuery: _holding_query,
+    m.HoldingAnswer: _holding_answer,
 }

@@ -23,7 +23,7 @@ class Holdings:
         self._core, self._catalog = core, catalog
         self._file = SideFile(core.disk, FILE, dict[str, Patterns], core.counters)
 
-    def drop(self, buckets: Collection[str], record: MemberRecord) -> None:
+    def drop(self, buckets: Collection[str], record: MemberRecord | None = None) -> None:
         """Delete buckets and their staged snapshots, and store this node's new member record, all in one WAL record.
 
         Listeners are not notified, because nothing is deleted from the cluster. Checkpoints free the space.
@@ -31,13 +31,14 @@ class Holdings:
         core = self._core
         core.wal.check_usable()
         with core.lock, core.errors:
+            records = [] if record is None else [record]
             numbers = [b.number for b in core.numbered.values() if b.name in buckets and b.state != DROPPED]
 
             def apply() -> None:
                 core.own_actor = None  # RULE: a bucket may come back without this actor's last events
-                apply_drop(core, self._catalog, [record], numbers)
+                apply_drop(core, self._catalog, records, numbers)
 
-            core.wal.record(payload(record_types.DROP, record_types.members_flat([record]), numbers), apply)
+            core.wal.record(payload(record_types.DROP, record_types.members_flat(records), numbers), apply)
 
     def keep(self, bucket: str) -> None:
         """Remove the mark of a full resync from a bucket, because no other member can supply a replacement."""

@@ -19,6 +19,7 @@ from crdtsync.transport.field_codecs import (
     Fields,
     Limits,
     put_clock,
+    put_holding,
     put_members,
     put_rows,
     put_settings,
@@ -26,8 +27,10 @@ from crdtsync.transport.field_codecs import (
     read_bucket,
     read_clock,
     read_features,
+    read_holding,
     read_members,
     read_name,
+    read_names,
     read_number,
     read_rows,
     read_settings,
@@ -142,7 +145,7 @@ def put_announce(x: m.Announce) -> pb.Announce:
         node=x.node, start=x.start, actor=x.actor, wall_ms=x.wall_ms, seq=x.seq, answers=x.answers,
         members=put_members(x.members), buckets=[_put_bucket_clocks(entry) for entry in x.buckets],
         members_digest=x.members_digest, features_digest=x.features_digest,
-        founding=None if x.founding is None else _put_founding(x.founding),
+        founding=None if x.founding is None else _put_founding(x.founding), drops=x.drops,
     )  # fmt: skip
 
 
@@ -164,16 +167,19 @@ def read_announce(b: pb.Announce, limits: Limits) -> m.Announce:
         buckets=buckets,
         features_digest=b.features_digest,
         founding=_read_founding(b.founding) if b.HasField("founding") else None,
+        drops=read_number(b.drops, "announce.drops"),
     )
 
 
 def put_join_request(x: m.JoinRequest) -> pb.JoinRequest:
-    return pb.JoinRequest(node=x.node, address=x.address)
+    return pb.JoinRequest(node=x.node, address=x.address, holding=None if x.holding is None else put_holding(x.holding))
 
 
 def read_join_request(b: pb.JoinRequest, limits: Limits) -> m.JoinRequest:
     return m.JoinRequest(
-        node=read_name(b.node, "join_request.node"), address=read_text(b.address, "join_request.address", NAME_BYTES)
+        node=read_name(b.node, "join_request.node"),
+        address=read_text(b.address, "join_request.address", NAME_BYTES),
+        holding=read_holding(b.holding, limits, "join_request.holding") if b.HasField("holding") else None,
     )
 
 
@@ -323,7 +329,7 @@ def read_members_update(b: pb.MembersUpdate, limits: Limits) -> m.MembersUpdate:
 
 
 def put_bye(x: m.Bye) -> pb.Bye:
-    return pb.Bye(reason=truncate_text(x.reason), epoch=x.epoch, start=x.start)
+    return pb.Bye(reason=truncate_text(x.reason), epoch=x.epoch, start=x.start, members=put_members(x.members))
 
 
 def read_bye(b: pb.Bye, limits: Limits) -> m.Bye:
@@ -331,6 +337,40 @@ def read_bye(b: pb.Bye, limits: Limits) -> m.Bye:
         reason=read_text(b.reason, "bye.reason"),
         epoch=read_number(b.epoch, "bye.epoch"),
         start=read_number(b.start, "bye.start"),
+        members=read_members(b.members, limits, "bye.members"),
+    )
+
+
+# ---- placement
+
+
+def put_holding_query(x: m.HoldingQuery) -> pb.HoldingQuery:
+    owed = [_put_bucket_clocks(entry) for entry in x.owed]
+    return pb.HoldingQuery(round=x.round, members=put_members(x.members), owed=owed, leaving=x.leaving)
+
+
+def read_holding_query(b: pb.HoldingQuery, limits: Limits) -> m.HoldingQuery:
+    if len(b.owed) > limits.buckets:
+        raise BadFrame(f"holding_query.owed has {len(b.owed)} entries, more than {limits.buckets}.")
+    return m.HoldingQuery(
+        round=b.round,
+        members=read_members(b.members, limits, "holding_query.members"),
+        owed=tuple(_read_bucket_clocks(entry, limits) for entry in b.owed),
+        leaving=b.leaving,
+    )
+
+
+def put_holding_answer(x: m.HoldingAnswer) -> pb.HoldingAnswer:
+    buckets, confirmed = "\0".join(x.buckets), "\0".join(x.confirmed)
+    return pb.HoldingAnswer(round=x.round, members=put_members(x.members), buckets=buckets, confirmed=confirmed)
+
+
+def read_holding_answer(b: pb.HoldingAnswer, limits: Limits) -> m.HoldingAnswer:
+    return m.HoldingAnswer(
+        round=b.round,
+        members=read_members(b.members, limits, "holding_answer.members"),
+        buckets=read_names(b.buckets, limits.buckets, "holding_answer.buckets"),
+        confirmed=read_names(b.confirmed, limits.buckets, "holding_answer.confirmed"),
     )
 
 
@@ -356,6 +396,8 @@ CODECS: dict[type[m.Message], tuple[str, Put, Read]] = {
     m.Bye: ("bye", put_bye, read_bye),
     m.EdgeReport: ("edge_report", edge_codecs.put_edge_report, edge_codecs.read_edge_report),
     m.EdgeFetch: ("edge_fetch", edge_codecs.put_edge_fetch, edge_codecs.read_edge_fetch),
+    m.HoldingQuery: ("holding_query", put_holding_query, read_holding_query),
+    m.HoldingAnswer: ("holding_answer", put_holding_answer, read_holding_answer),
 }
 NUMBERS = {kind: pb.Message.DESCRIPTOR.fields_by_name[field].number for kind, (field, _, _) in CODECS.items()}
 READERS: dict[str, Read] = {field: read for field, _, read in CODECS.values()}

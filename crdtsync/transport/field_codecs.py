@@ -13,9 +13,9 @@ from typing import Any
 
 import msgspec
 
-from crdtsync.config import Config
+from crdtsync.config import PATTERNS_MAX, Config
 from crdtsync.errors import BadFrame
-from crdtsync.membership.records import EVICTED, EXPIRED, JOINING, LEFT, MEMBER, Ballot, MemberRecord
+from crdtsync.membership.records import EVICTED, EXPIRED, JOINING, LEFT, MEMBER, Ballot, Holding, MemberRecord
 from crdtsync.replication.messages import Clock
 from crdtsync.rows.packed import NO_ROWS, PackedRows
 from crdtsync.transport.pb import replication_pb2 as pb
@@ -177,6 +177,8 @@ def put_members(members: Iterable[MemberRecord]) -> list[Fields]:
             "address": record.address, "start": record.start, "revision": record.revision,
             "ballot": None if record.ballot is None else msgspec.structs.asdict(record.ballot),
         }  # fmt: skip
+        if record.holding is not None:
+            fields["holding"] = put_holding(record.holding)
         if record.features and record.features == last_features:
             fields["same_features"] = True
         elif record.features:
@@ -194,13 +196,14 @@ def read_members(members: Sequence[pb.MemberRecord], limits: Limits, what: str) 
     for record in members:
         if record.features:
             last_features = read_features(record.features, f"{what}.features")
-        found.append(_read_member(record, last_features if record.features or record.same_features else (), what))
+        features = last_features if record.features or record.same_features else ()
+        found.append(_read_member(record, features, limits, what))
     if len({record.node for record in found}) != len(found):
         raise BadFrame(f"{what} names a node twice.")
     return tuple(found)
 
 
-def _read_member(record: pb.MemberRecord, features: tuple[str, ...], what: str) -> MemberRecord:
+def _read_member(record: pb.MemberRecord, features: tuple[str, ...], limits: Limits, what: str) -> MemberRecord:
     state = MEMBER_STATE_NAMES.get(record.state)
     if state is None:
         raise BadFrame(f"{what} has a record with state {record.state}, which is not a known state.")
@@ -213,7 +216,32 @@ def _read_member(record: pb.MemberRecord, features: tuple[str, ...], what: str) 
         revision=read_number(record.revision, f"{what}.revision"),
         ballot=_read_ballot(record.ballot, f"{what}.ballot") if record.HasField("ballot") else None,
         features=features,
+        holding=read_holding(record.holding, limits, f"{what}.holding") if record.HasField("holding") else None,
     )
+
+
+def put_holding(holding: Holding) -> Fields:
+    """Encode a member's holding."""
+    lists = {name: "\0".join(getattr(holding, name)) for name in ("wanted", "ready", "lost")}
+    return {**lists, "serial": holding.serial, "drops": holding.drops}
+
+
+def read_holding(holding: pb.Holding, limits: Limits, what: str) -> Holding:
+    """Decode a member's holding. Besides a user's patterns, it may name every bucket of the node."""
+    most = 2 * (limits.buckets + PATTERNS_MAX)
+    wanted, ready, lost = (
+        read_names(getattr(holding, name), most, f"{what}.{name}", BUCKET_BYTES + 1)
+        for name in ("wanted", "ready", "lost")
+    )
+    serial, drops = read_number(holding.serial, f"{what}.serial"), read_number(holding.drops, f"{what}.drops")
+    return Holding(wanted, ready, serial, drops, lost)
+
+
+def read_names(text: str, most: int, what: str, limit: int = BUCKET_BYTES) -> tuple[str, ...]:
+    """Decode at most `most` names that NUL separates."""
+    if text.count("\0") >= most:
+        raise BadFrame(f"{what} has more than {most} entries.")
+    return tuple(read_name(name, what, limit) for name in text.split("\0")) if text else ()
 
 
 def _read_ballot(ballot: pb.Ballot, what: str) -> Ballot:

@@ -88,6 +88,7 @@ class Node:
         for link in list(self.links):
             self.cluster.close(link)
         self.store.abandon()
+        self.cluster.forget_wake(self)
 
     # -- the Network interface, called by the driver
     def connect(self, address: str) -> None:
@@ -102,18 +103,19 @@ class Node:
             self.cluster.close(link, closed_by=self)
 
     # -- user operations
-    def write(self, change: Callable[..., None]) -> None:
+    def write(self, change: Callable[..., None], bucket: str = BUCKET) -> None:
         assert self.engine.writable, f"{self.name} is {self.engine.state}"
-        self.store.transact(BUCKET, change)
+        assert self.engine.access(bucket) == "held", f"{bucket} is {self.engine.access(bucket)} on {self.name}"
+        self.store.transact(bucket, change)
 
-    def add(self, name: str, element: str = "x") -> None:
+    def add(self, name: str, element: str = "x", bucket: str = BUCKET) -> None:
         """Add an element to an OR-Set by writing its row directly."""
         key = row_key(name, element)
-        self.write(lambda txn: txn.put(key, kernels.presence_add(txn.get(key), *txn.next_event())))
+        self.write(lambda txn: txn.put(key, kernels.presence_add(txn.get(key), *txn.next_event())), bucket)
 
-    def remove(self, name: str, element: str = "x") -> None:
+    def remove(self, name: str, element: str = "x", bucket: str = BUCKET) -> None:
         key = row_key(name, element)
-        self.write(lambda txn: txn.put(key, kernels.presence_remove(txn.get(key), *txn.next_event())))
+        self.write(lambda txn: txn.put(key, kernels.presence_remove(txn.get(key), *txn.next_event())), bucket)
 
     def damage(self, name: str, element: str) -> None:
         """Corrupt the row of a set element."""
@@ -134,13 +136,13 @@ class Node:
             return
         raise AssertionError("the corruption was not detected")
 
-    def rows(self) -> list[tuple[bytes, bytes]]:
-        bucket = self.store.buckets.get(BUCKET)
+    def rows(self, name: str = BUCKET) -> list[tuple[bytes, bytes]]:
+        bucket = self.store.buckets.get(name)
         return [] if bucket is None else bucket.scan(b"", b"", 10**6)
 
-    def live(self) -> list[str]:
+    def live(self, bucket: str = BUCKET) -> list[str]:
         """Return the live elements as sorted "set/element" strings."""
-        return sorted(shown(key) for key, image in self.rows() if key[0] and not kernels.row_dead(image))
+        return sorted(shown(key) for key, image in self.rows(bucket) if key[0] and not kernels.row_dead(image))
 
 
 class Cluster:
@@ -201,6 +203,10 @@ class Cluster:
             return
         self._wakes[node.name + str(id(node))] = due
         self.at(due - self.now, lambda: self._tick(node, boots, due))
+
+    def forget_wake(self, node: Node) -> None:
+        """Drop a dead process's timer, which would otherwise hide its successor's timer for the same instant."""
+        self._wakes.pop(node.name + str(id(node)), None)
 
     def _tick(self, node: Node, boots: int, due: float) -> None:
         if node.up and node.boots == boots and self._wakes.get(node.name + str(id(node))) == due:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hypothesis import strategies as st
 
-from crdtsync.membership.records import RANK, Ballot, MemberRecord
+from crdtsync.membership.records import RANK, Ballot, Holding, MemberRecord
 from crdtsync.replication import messages as m
 from crdtsync.rows.packed import NO_ROWS, PackedRows
 
@@ -35,9 +35,11 @@ BALLOT = st.builds(
     config=U64,
     absent=NUMBER,
 )
+NAMES = st.lists(BUCKET, max_size=3).map(tuple)
+HOLDING = st.none() | st.builds(Holding, wanted=NAMES, ready=NAMES, serial=NUMBER, drops=NUMBER, lost=NAMES)
 MEMBER = st.builds(
     MemberRecord, node=NAME, epoch=NUMBER, state=st.sampled_from(sorted(RANK)), address=text(255), start=NUMBER,
-    revision=NUMBER, ballot=st.none() | BALLOT, features=FEATURES,
+    revision=NUMBER, ballot=st.none() | BALLOT, features=FEATURES, holding=HOLDING,
 )  # fmt: skip
 MEMBERS = st.lists(MEMBER, max_size=4, unique_by=lambda record: record.node).map(tuple)
 
@@ -78,13 +80,13 @@ MESSAGES: dict[type[m.Message], st.SearchStrategy[m.Message]] = {
     m.Refuse: st.builds(m.Refuse, code=CODE, text=text(4096), hint=text(4096)),
     m.Announce: st.builds(
         m.Announce, node=NAME, start=NUMBER, actor=U64, wall_ms=NUMBER, seq=NUMBER, answers=NUMBER,
-        members=MEMBERS, members_digest=U64, features_digest=U64,
+        members=MEMBERS, members_digest=U64, features_digest=U64, drops=NUMBER,
         founding=st.none() | st.builds(
             m.FoundingState, expect=NUMBER, proposal=U64, candidate=text(255), vote=U64, withdrawn=U64
         ),
         buckets=st.lists(BUCKET_CLOCKS, max_size=4, unique_by=lambda entry: entry.bucket).map(tuple),
     ),
-    m.JoinRequest: st.builds(m.JoinRequest, node=NAME, address=text(255)),
+    m.JoinRequest: st.builds(m.JoinRequest, node=NAME, address=text(255), holding=HOLDING),
     m.JoinAccept: st.builds(
         m.JoinAccept, cluster=U64, members=MEMBERS, buckets=st.lists(BUCKET, max_size=4, unique=True).map(tuple)
     ),
@@ -103,7 +105,12 @@ MESSAGES: dict[type[m.Message], st.SearchStrategy[m.Message]] = {
     m.RepairRequest: st.builds(m.RepairRequest, bucket=BUCKET, clock=CLOCK, keys=ROWS),
     m.RepairReply: st.builds(m.RepairReply, bucket=BUCKET, clock=CLOCK, keys=ROWS, rows=ROWS),
     m.MembersUpdate: st.builds(m.MembersUpdate, members=MEMBERS),
-    m.Bye: st.builds(m.Bye, reason=text(4096), epoch=NUMBER, start=NUMBER),
+    m.Bye: st.builds(m.Bye, reason=text(4096), epoch=NUMBER, start=NUMBER, members=MEMBERS),
+    m.HoldingQuery: st.builds(
+        m.HoldingQuery, round=U64, members=MEMBERS, owed=st.lists(BUCKET_CLOCKS, max_size=3).map(tuple),
+        leaving=st.booleans(),
+    ),
+    m.HoldingAnswer: st.builds(m.HoldingAnswer, round=U64, members=MEMBERS, buckets=NAMES, confirmed=NAMES),
     m.EdgeReport: st.builds(
         m.EdgeReport, session=NUMBER, seq=NUMBER, answers=NUMBER, asks=st.booleans(), more=st.booleans(), actor=U64,
         buckets=st.lists(EDGE_BUCKET, max_size=3).map(tuple), members=MEMBERS,

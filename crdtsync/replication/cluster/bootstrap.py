@@ -1,8 +1,9 @@
 """Bootstrap: joining a cluster through a sponsor, and the full resync of a node that was removed.
 
-A joiner asks one member after another until one durably records it as joining. It pulls every bucket from that sponsor
-alone and sends JoinDone. It becomes a member when the sponsor has recorded that. Until then it accepts no writes,
-serves nothing and takes no data from other nodes. If the sponsor disappears, it restarts with another.
+A joiner asks one member after another until one durably records it as joining. It pulls every bucket that both hold
+from that sponsor alone and sends JoinDone. It becomes a member when the sponsor has recorded that. Until then it
+accepts no writes, serves nothing and takes no data from other nodes. If the sponsor disappears, it restarts with
+another. The buckets that the sponsor does not hold follow afterwards; see `loading`.
 
 A full resync is a join by a node that has state. Every bucket is marked for replacement, and stays readable until the
 sponsor's copy is complete. Then the rows that the sponsor does not have on disk go to a rescue file, the sponsor's copy
@@ -17,13 +18,16 @@ from collections.abc import Callable, Iterable
 import msgspec
 
 from crdtsync.errors import BadRecord
+from crdtsync.membership.placement import FEATURE, RESERVED, Placement, by_priority
 from crdtsync.membership.records import (
+    EVERYTHING,
     EVICTED,
     EXPIRED,
     JOINING,
     LEFT,
     MEMBER,
     RANK,
+    Holding,
     MemberRecord,
     join_members,
 )
@@ -59,11 +63,15 @@ class Bootstrap:
         *,
         on_resync: Callable[[], None],
         on_joined: Callable[[], None],
+        wanted: Callable[[], Holding | None],
     ) -> None:
-        """`on_resync` is called when a full resync begins, and `on_joined` when this node has become a member."""
+        """`on_resync` is called when a full resync begins, and `on_joined` when this node has become a member.
+
+        `wanted` returns the holding to ask a sponsor for.
+        """
         self.ctx, self.handshake, self.dialer, self.transfers = ctx, handshake, dialer, transfers
         self.compatibility, self.membership = compatibility, membership
-        self.on_resync, self.on_joined = on_resync, on_joined
+        self.on_resync, self.on_joined, self.wanted = on_resync, on_joined, wanted
         self.sponsor = ""  # the member that recorded this node as joining
         self.sponsor_seen = ctx.now
         self.through = ""  # the member to ask first
@@ -164,10 +172,18 @@ class Bootstrap:
         ]  # fmt: skip
         self.asked, self.asked_at = "", NEVER
         for peer in [peer for peer in eligible if peer.node == self.through] or ctx.sample(eligible, 1):
-            if peer.link is not None and (not self._keeps_rows() or self.compatibility.may_bring_rows(peer.link, peer)):
-                self.asked, self.asked_at = peer.node, ctx.now
-                ctx.send(peer.link, JoinRequest(node=ctx.store.node, address=ctx.address))
+            if peer.link is not None:
+                self._ask(peer.link, peer)
         self._last_resort(bool(eligible))
+
+    def _ask(self, link: Link, peer: Peer) -> None:
+        ctx, wanted = self.ctx, self.wanted()
+        if wanted is not None and wanted.wanted != EVERYTHING and FEATURE in peer.lacks:
+            text = f"{ctx.store.node!r} must hold every bucket, because the version of {peer.node!r} requires that"
+            self.handshake.refuse(link, "features", text, "Upgrade crdtsync on every member first.")
+        elif not self._keeps_rows() or self.compatibility.may_bring_rows(link, peer):
+            self.asked, self.asked_at = peer.node, ctx.now
+            ctx.send(link, JoinRequest(node=ctx.store.node, address=ctx.address, holding=wanted))
 
     def _keeps_rows(self) -> bool:
         """Return whether this node brings its rows into the cluster, instead of replacing them with the sponsor's."""
@@ -262,20 +278,28 @@ class Bootstrap:
     def _discard_state(self) -> None:
         """Mark every bucket for replacement. Each stays readable until the sponsor's copy is complete."""
         for bucket in self.ctx.store.buckets.names():
-            self._discard_bucket(bucket)
+            self.discard_bucket(bucket)
         self.ctx.store.identity.new_actor()
         self.ctx.counters["started_over"] += 1
 
-    def _discard_bucket(self, bucket: str) -> None:
+    def discard_bucket(self, bucket: str) -> None:
+        """Mark a bucket for replacement."""
         self.ctx.store.staging.drop(bucket)
         self.ctx.store.resync.begin(bucket)
         self.ctx.replica.announced.pop(bucket, None)
 
+    def discard_if_damaged(self, bucket: str) -> None:
+        """Mark a corrupt bucket for replacement, once, because marking it again drops what is staged."""
+        if self.ctx.store.buckets.damaged(bucket) and not self.ctx.store.resync.is_pending(bucket):
+            self.discard_bucket(bucket)
+
     def _clear_missing_buckets(self) -> None:
-        """Empty the marked buckets that the sponsor does not have."""
-        store = self.ctx.store
-        for bucket in store.buckets.names():
-            if store.resync.is_pending(bucket):
+        """Empty the marked buckets that the sponsor holds and does not have. Those that it does not hold load later."""
+        store, replica = self.ctx.store, self.ctx.replica
+        for bucket in filter(store.resync.is_pending, replica.copies()):
+            if replica.placement().partial and not bucket.startswith(RESERVED):  # this may be the only copy
+                store.holdings.keep(bucket)
+            else:
                 self._replaced(bucket, store.installer.replace(bucket, [], {}, {}, 0, {}).rescued)
 
     def _replaced(self, bucket: str, rows: int) -> None:
@@ -311,11 +335,9 @@ class Bootstrap:
     def _pull_pending(self, sponsor: Peer, epoch: int) -> None:
         ctx = self.ctx
         free = PULLS_AT_ONCE - len(self.transfers.asked)
-        for bucket in sorted(self.pending - set(self.transfers.asked))[: max(free, 0)]:
-            if ctx.store.buckets.damaged(bucket) and not ctx.store.resync.is_pending(
-                bucket
-            ):  # marking twice drops staged data
-                self._discard_bucket(bucket)
+        waiting = by_priority(ctx.settings.bucket_priorities, self.pending - set(self.transfers.asked))
+        for bucket in waiting[: max(free, 0)]:
+            self.discard_if_damaged(bucket)
             self.transfers.pull(bucket, sponsor)
         if not self.pending and sponsor.link is not None and ctx.now >= self.done_at:
             self._clear_missing_buckets()
@@ -323,22 +345,29 @@ class Bootstrap:
             ctx.persist()
             ctx.send(sponsor.link, JoinDone(node=ctx.store.node, epoch=epoch))
 
-    def on_pull_applied(self, asked: RequestedPull, part: Part) -> None:
-        """Handle the completed pull of a bucket."""
+    def finish_copy(self, asked: RequestedPull, part: Part) -> None:
+        """After the first copy of a bucket: report rescued rows, and restamp registers that were written alone."""
         bucket, store = part.bucket, self.ctx.store
         self._replaced(bucket, self.ctx.replica.last_applied.rescued)
-        alone = [actor for actor in asked.pull.clock if actor not in part.target]
+        theirs = store.buckets.expand(bucket, part.target, asked.pull.clock)
+        alone = [actor for actor in asked.pull.clock if actor not in theirs]
         if alone and part.stamp_floor:
             store.rebase.restamp(bucket, alone, part.stamp_floor)
-        self.pending.discard(bucket)
+
+    def on_pull_applied(self, asked: RequestedPull, part: Part) -> None:
+        """Handle the completed pull of a bucket."""
+        self.finish_copy(asked, part)
+        self.pending.discard(part.bucket)
         if not self.pending:
             self.done_at = self.ctx.now
         self.step_at = self.ctx.now
 
     def on_pull_failed(self, asked: RequestedPull, code: str) -> None:
         """Handle a failed pull. A bucket behind the sponsor's GC horizon is marked for replacement."""
-        if code == verdicts.BELOW_FLOOR and self.ctx.store.buckets.clock(asked.pull.bucket):
-            self._discard_bucket(asked.pull.bucket)
+        # With partial replication, no other holder may be left to bring the sponsor up to this node's horizon.
+        stuck = code == verdicts.OLD_NEWS and self.ctx.replica.placement().partial
+        if (code == verdicts.BELOW_FLOOR or stuck) and self.ctx.store.buckets.clock(asked.pull.bucket):
+            self.discard_bucket(asked.pull.bucket)
 
     def on_members_update(self, link: Link, peer: Peer, records: tuple[MemberRecord, ...]) -> None:
         """Handle member records during bootstrap. Only the sponsor's record of this node matters."""
@@ -376,13 +405,18 @@ class Bootstrap:
         if listed is None or listed.epoch != mine.epoch or listed.state in (EXPIRED, LEFT, EVICTED):
             log.warning("%s: the sponsor does not list this node at epoch %d; restarting the join", name, mine.epoch)
             self._restart()
+        elif any(record.node == author and record.holding is not None for record in records):
+            placement = Placement({record.node: record for record in records})
+            if not all(placement.has_copy(author, bucket) for bucket in self.pending):
+                log.warning("%s: the sponsor has dropped a bucket; restarting the join", name)
+                self._restart()
+                if link := self.ctx.peer(author).link:  # a request on the same link would repeat this attempt
+                    self.handshake.drop(link, "join restarted")
 
     def _become_member(self, listed: MemberRecord, records: tuple[MemberRecord, ...]) -> None:
         """Become a member, now that the sponsor has recorded this node as one."""
         ctx, store = self.ctx, self.ctx.store
-        mine = MemberRecord(
-            store.node, listed.epoch, MEMBER, ctx.address, store.identity.start, features=store.identity.features
-        )
+        mine = self.membership.own_record(listed.epoch)
         with store.lock:
             store.identity.put_members([mine])
             ctx.state = states.step(states.NODE_STATES, ctx.state, states.MEMBER)

@@ -185,7 +185,7 @@ class Eviction:
             ctx.counters["absences_evicted"] += 1
             log.warning("%s: %s is evicted: silent for %d s", ctx.store.node, record.node, self.absent)
         ctx.replica.forget(record.node)
-        own, out = ctx.me(), msgspec.structs.replace(record, state=EVICTED)
+        own, out = ctx.me(), ctx.replica.placement().evicted(record)
         if own is not None and record.node == self.proposed_victim():
             self._end(out, with_ballot(own, None))
         else:  # this changes the configuration, so an open proposal is renewed

@@ -16,7 +16,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from crdtsync.membership.records import MEMBER, MemberRecord
 from crdtsync.replication import peers as states
 from crdtsync.replication.cluster.bootstrap import STEP, Bootstrap
 from crdtsync.replication.cluster.membership import Membership
@@ -143,9 +142,7 @@ class Founding:
         """
         ctx, identity = self.ctx, self.ctx.store.identity
         self.elected = True
-        identity.put_members(
-            [MemberRecord(ctx.store.node, 1, MEMBER, ctx.address, identity.start, features=identity.features)]
-        )
+        identity.put_members([self.membership.own_record(1)])
         self.membership.found()
         ctx.persist()
         log.info("%s: founded cluster %016x", ctx.store.node, identity.cluster())

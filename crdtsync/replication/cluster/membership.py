@@ -12,7 +12,18 @@ import msgspec
 
 from crdtsync.clocks.vector import covers
 from crdtsync.errors import BadRecord, MembershipMisuse
-from crdtsync.membership.records import EVICTED, EXPIRED, JOINING, LEFT, MEMBER, MemberRecord, counted
+from crdtsync.membership.placement import FEATURE, FULL, HELD, RESERVED, access_of, intersection, is_full, listing
+from crdtsync.membership.records import (
+    EVICTED,
+    EXPIRED,
+    JOINING,
+    LEFT,
+    MEMBER,
+    Holding,
+    MemberRecord,
+    counted,
+    missing_features,
+)
 from crdtsync.membership.votes import binding, with_ballot
 from crdtsync.replication import peers as states
 from crdtsync.replication.cluster.compatibility import Compatibility
@@ -43,15 +54,20 @@ class Membership:
         on_removed: Callable[[str], None],
         on_change: Callable[[], None],
         on_list: Callable[[str, Iterable[MemberRecord]], None],
+        handed_over: Callable[[], bool],
     ) -> None:
         """Each callback reports one event.
 
         - `on_removed`: peers no longer count this node as a member; the argument is the reason.
         - `on_change`: the member list may have changed.
         - `on_list`: the complete member list of the named node has been merged.
+
+        `handed_over` returns whether other holders have confirmed all buckets of this leaving node.
         """
         self.ctx, self.handshake, self.dialer, self.compatibility = ctx, handshake, dialer, compatibility
         self.on_removed, self.on_change, self.on_list = on_removed, on_change, on_list
+        self.handed_over = handed_over
+        self.has_asked_to_leave = False  # whether a request to leave may be in flight
         self.sponsoring: dict[str, tuple[int, float]] = {}  # joiner -> its epoch, time of its last update
         self.expiry_check_at = ctx.now  # when to check for expired joiners
         self.leavers: dict[str, tuple[int, int]] = {}  # node that asked to leave -> its epoch and incarnation
@@ -127,7 +143,10 @@ class Membership:
         if theirs.version() <= mine.version():
             return
         if theirs.epoch == mine.epoch and theirs.state == MEMBER:
-            return  # written by a later incarnation; the handshake decides which of the two continues
+            # Written by a later incarnation; the handshake decides which of the two continues.
+            if theirs.holding != mine.holding:
+                self.advertise()
+            return
         # RULE: a LEFT record applies to one incarnation. A later one that lost the record may have written since.
         if self.ctx.state == states.LEAVING and (theirs.epoch, theirs.state, theirs.start) == (
             mine.epoch, LEFT, self.ctx.store.identity.start,
@@ -138,7 +157,7 @@ class Membership:
         else:
             self.ctx.counters["told_out"] += 1
             # Store it as EVICTED, the only state from which a restart resumes the full resync.
-            self.ctx.store.identity.put_members([msgspec.structs.replace(theirs, state=EVICTED)])
+            self.ctx.store.identity.put_members([msgspec.structs.replace(theirs, state=EVICTED, holding=mine.holding)])
             self.on_removed(f"other nodes say {theirs.state} at epoch {theirs.epoch}")
 
     def put(self, *records: MemberRecord) -> None:
@@ -159,6 +178,14 @@ class Membership:
         self.dialer.changed()
         self.on_change()
 
+    def own_record(self, epoch: int, revision: int = 0) -> MemberRecord:
+        """Return this node's record as a member at `epoch`."""
+        ctx, identity = self.ctx, self.ctx.store.identity
+        return MemberRecord(
+            ctx.store.node, epoch, MEMBER, ctx.address, identity.start, revision,
+            features=identity.features, holding=ctx.replica.holding(),
+        )  # fmt: skip
+
     def advertise(self) -> None:
         """Write the current incarnation, address and features into this node's record."""
         ctx, mine = self.ctx, self.ctx.me()
@@ -167,6 +194,8 @@ class Membership:
         record = msgspec.structs.replace(mine, address=ctx.address, start=ctx.store.identity.start)
         if mine.start != ctx.store.identity.start and mine.ballot is not None and mine.ballot.proposer == mine.node:
             record = with_ballot(record, None)  # RULE: a proposal does not outlive its incarnation
+        if mine.start != ctx.store.identity.start and is_full(mine.holding):
+            record = msgspec.structs.replace(record, holding=None)  # the new incarnation fences earlier vectors
         record = msgspec.structs.replace(record, features=ctx.store.identity.features)
         if record != mine and record.version() > mine.version():
             ctx.store.identity.put_members([record])
@@ -194,11 +223,7 @@ class Membership:
             return
         log.error("%s: stays a member although it was evicted: %s", ctx.store.node, reason)
         ctx.counters["evictions_withstood"] += 1
-        record = MemberRecord(
-            node=mine.node, epoch=max(epoch, mine.epoch) + 1, state=MEMBER, address=ctx.address,
-            start=ctx.store.identity.start, revision=mine.revision + 1, features=ctx.store.identity.features,
-        )  # fmt: skip
-        ctx.store.identity.put_members([record])
+        ctx.store.identity.put_members([self.own_record(max(epoch, mine.epoch) + 1, mine.revision + 1)])
         ctx.persist()
         ctx.notify("withstood", reason=reason)
         self.dialer.changed()
@@ -234,7 +259,7 @@ class Membership:
             ctx.counters["joins_outdated"] += 1  # a delayed request: a real rejoin starts with a new Hello
             return
         known = ctx.record(peer.node)
-        if not self._may_sponsor() or any(not ctx.replica.serves(bucket) for bucket in store.buckets.names()):
+        if not self._may_sponsor() or any(not ctx.replica.serves(bucket) for bucket in ctx.replica.copies()):
             why = "has corrupt rows" if self._may_sponsor() else f"is {ctx.state}"
             self.handshake.refuse(link, "busy", f"{store.node} {why}", "Ask another member.")
             return
@@ -242,6 +267,8 @@ class Membership:
             count = len(store.identity.members())
             text = f"the cluster has had {count} members, and members_max is {ctx.settings.members_max}"
             self.handshake.refuse(link, "busy", text, "Raise members_max on every member.")
+            return
+        if not self._placement_admits(link, peer, request):
             return
         if not self.compatibility.admits(link, peer, lambda: self.on_join_request(link, peer, request)):
             return
@@ -252,19 +279,39 @@ class Membership:
         # RULE: a request on another link is a new attempt. The joiner may have learned meanwhile that it was removed at
         # the first epoch, and would reject that epoch forever.
         epoch = max(known.epoch if known is not None else 0, peer.epoch) + 1
+        holding = self._joiner_holding(request)
         if known is not None and (known.state, known.epoch) == (JOINING, link.sponsored):
-            epoch = known.epoch
-        record = MemberRecord(peer.node, epoch, JOINING, request.address, peer.start, features=peer.features)
-        self.put(record)
+            epoch, holding = known.epoch, known.holding
+        self.put(MemberRecord(peer.node, epoch, JOINING, request.address, peer.start, 0, None, peer.features, holding))
         self.sponsoring[peer.node] = (epoch, ctx.now)
         peer.epoch = link.sponsored = epoch
         ctx.counters["joins_sponsored"] += 1
         accept = JoinAccept(
             cluster=store.identity.cluster(),
             members=tuple(store.identity.members().values()),
-            buckets=tuple(store.buckets.names()),
+            buckets=tuple(name for name in store.buckets.names() if access_of(holding, name) == HELD),
         )
         ctx.send(link, accept)
+
+    def _placement_admits(self, link: Link, peer: Peer, request: JoinRequest) -> bool:
+        """Refuse a joiner if it, or a member, is of a version that needs every node to hold everything."""
+        store = self.ctx.store
+        if refusal := self.handshake.placement_refusal(peer.node, peer.features):
+            self.handshake.refuse(link, *refusal)
+            return False
+        old = missing_features(store.identity.members().values(), (FEATURE,), peer.node).keys() - {store.node}
+        if old and request.holding is not None and request.holding.wanted != FULL.wanted:
+            text = f"{peer.node!r} must hold every bucket, because the version of {listing(sorted(old))} requires that"
+            self.handshake.refuse(link, "features", text, "Upgrade crdtsync on every member first.")
+            return False
+        return True
+
+    def _joiner_holding(self, request: JoinRequest) -> Holding | None:
+        """RULE: the sponsor supplies what both hold. The joiner loads the rest once it is a member."""
+        mine, theirs = self.ctx.replica.holding() or FULL, request.holding or FULL
+        ready = intersection(theirs.wanted, intersection(mine.wanted, mine.ready))
+        holding = Holding(theirs.wanted, ready, 0, theirs.drops)
+        return None if holding == FULL else holding
 
     def _may_sponsor(self) -> bool:
         """Return whether this node may sponsor. A leaving node does so only if no other member can.
@@ -284,13 +331,7 @@ class Membership:
         if store.identity.cluster() == 0:
             store.identity.publish(ctx.rng.getrandbits(64) | 1)
         if ctx.me() is None:
-            store.identity.put_members(
-                [
-                    MemberRecord(
-                        store.node, 1, MEMBER, ctx.address, store.identity.start, features=store.identity.features
-                    )
-                ]
-            )
+            store.identity.put_members([self.own_record(1)])
 
     def on_join_done(self, link: Link, peer: Peer, done: JoinDone) -> None:
         """Handle JoinDone by recording the joiner as a member. Until then the joiner can still expire."""
@@ -334,8 +375,8 @@ class Membership:
         return 2 * (reached + 1) > len(members) or 0 < ctx.links_wanted() <= reached
 
     # -- leaving
-    def leave(self) -> None:
-        """Begin to leave: stop writes, push until a member has everything on disk, then ask to be removed."""
+    def check_leave(self) -> None:
+        """Raise MembershipMisuse if this node cannot leave."""
         ctx = self.ctx
         if ctx.state == states.MEMBER and ctx.store.identity.cluster() == 0:
             raise MembershipMisuse("There is no cluster to leave: no peer has been met yet.")
@@ -343,10 +384,21 @@ class Membership:
             raise MembershipMisuse(f"{ctx.store.node} is {ctx.state} and cannot leave.")
         if len([name for name in counted(ctx.store.identity.members()) if ctx.is_member(name)]) < 2:
             raise MembershipMisuse("The last member cannot leave.", hint="Close the node instead.")
+
+    def leave(self) -> None:
+        """Begin to leave: stop writes, push until a member has everything on disk, then ask to be removed."""
+        ctx = self.ctx
         ctx.state = states.step(states.NODE_STATES, ctx.state, states.LEAVING)
         ctx.notify("state", state=ctx.state, reason="leave() was called")
         self.ask_at = self.toggle_at = ctx.now
         self.paused, self.pause = False, PAUSE / 2
+
+    def stay(self, reason: str) -> None:
+        """Give up leaving, before any request to leave has been sent."""
+        ctx = self.ctx
+        log.warning("%s: stays a member: %s", ctx.store.node, reason)
+        ctx.state = states.step(states.NODE_STATES, ctx.state, states.MEMBER)
+        ctx.notify("state", state=ctx.state, reason=reason)
 
     def accepts_remote_writes(self) -> bool:
         """Return whether to accept remote writes. A leaving node pauses periodically so that a member can catch up.
@@ -370,14 +422,20 @@ class Membership:
         mine = ctx.me()
         if mine is None or binding(store.identity.members(), store.node) is not None:
             return  # RULE: a node bound by a vote does not leave before it knows the outcome
+        buckets, members = store.buckets.names(), ctx.replica.roster().records if self.handed_over() else ()
+        if members:
+            buckets = [name for name in buckets if name.startswith(RESERVED)]
+        elif ctx.replica.placement().partial:
+            return
         able = [
             peer for peer in ctx.partners()
-            if all(covers(peer.synced.get(bucket, {}), store.buckets.clock(bucket)) for bucket in store.buckets.names())
+            if all(covers(peer.synced.get(bucket, {}), store.buckets.clock(bucket)) for bucket in buckets)
         ]  # fmt: skip
         for peer in ctx.sample(able, 1):
             if peer.link is not None:
-                self.ask_at = ctx.now + ASK_AGAIN
-                ctx.send(peer.link, Bye(reason="leaving", epoch=mine.epoch, start=store.identity.start))
+                self.ask_at, self.has_asked_to_leave = ctx.now + ASK_AGAIN, True
+                bye = Bye(reason="leaving", epoch=mine.epoch, start=store.identity.start, members=members)
+                ctx.send(peer.link, bye)
 
     def on_leave_request(self, link: Link, peer: Peer, bye: Bye) -> None:
         """Handle a member's request to leave.
@@ -389,6 +447,10 @@ class Membership:
         stayed, or complete a later leave before any member has the node's last writes.
         """
         ctx = self.ctx
+        if bye.members:
+            self.merge(bye.members, link)
+        elif ctx.replica.holding() is not None:  # the sender relies on this node to have every bucket
+            return
         record = ctx.record(peer.node)
         if ctx.state not in states.ACTIVE_STATES or record is None or record.epoch != peer.epoch:
             return

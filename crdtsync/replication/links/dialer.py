@@ -360,6 +360,7 @@ class Dialer:
 
         RULE: every node also dials its successor and predecessor in name order, trying all nodes up to the nearest
         linked one. Otherwise partitions in which every node has enough links would never reconnect.
+        RULE: the holders of each bucket form such a ring too, because other members do not pass that bucket on.
         """
         addresses = {address: node for address, node in others.items() if node not in linked}
         self.partial_mesh = len(others) >= ALL_LINKED * self.ctx.settings.full_mesh_max
@@ -367,15 +368,18 @@ class Dialer:
             return addresses
         self.sought = {node: until for node, until in self.sought.items() if until > self.ctx.now}
         few = [address for address, node in addresses.items() if node in self.sought]
-        for way in self._ring_paths({node: address for address, node in addresses.items()}, linked):
-            few += self._least_recent([address for address in way if address not in few], 1)
+        missed, placement = {node: address for address, node in addresses.items()}, self.ctx.replica.placement()
+        groups = placement.groups(self.ctx.store.node) if placement.partial else []
+        for names in (self.ctx.replica.roster().counted, *groups):
+            for way in self._ring_paths(names, missed, linked):
+                few += self._least_recent([address for address in way if address not in few], 1)
         want = LINKS * self.ctx.settings.fan_out - len(linked) - len(few)
         few += self._least_recent([address for address in addresses if address not in few], want, self.ctx.rng.random)
         return {address: addresses[address] for address in few}
 
-    def _ring_paths(self, missed: dict[str, str], linked: set[str]) -> tuple[list[str], list[str]]:
+    def _ring_paths(self, names: list[str], missed: dict[str, str], linked: set[str]) -> tuple[list[str], list[str]]:
         """Return the addresses of this node's ring successors, and of its predecessors, up to the first linked one."""
-        after = [name for name in self._ring() if name in missed or name in linked]
+        after = [name for name in self._ring(names) if name in missed or name in linked]
         before = reversed(after)
         return (
             [missed[name] for name in takewhile(missed.__contains__, after)],
@@ -384,12 +388,11 @@ class Dialer:
 
     def _neighbours(self) -> set[str]:
         """Return this node's two ring neighbours. In a partitioned cluster, some node has one in another partition."""
-        ring = self._ring()
+        ring = self._ring(self.ctx.replica.roster().counted)
         return {*ring[:1], *ring[-1:]}
 
-    def _ring(self) -> list[str]:
-        """Return the other counted nodes in name order, starting after this node and wrapping around."""
-        names = self.ctx.replica.roster().counted
+    def _ring(self, names: list[str]) -> list[str]:
+        """Return the other nodes among the sorted `names`, starting after this node and wrapping around."""
         own = bisect_right(names, self.ctx.store.node)
         return [name for name in names[own:] + names[:own] if name != self.ctx.store.node]
 

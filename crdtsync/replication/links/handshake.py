@@ -24,6 +24,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from crdtsync.membership.placement import FEATURE
 from crdtsync.membership.records import LEFT as RECORD_LEFT
 from crdtsync.membership.records import MemberRecord
 from crdtsync.replication import peers as states
@@ -269,6 +270,17 @@ class Handshake:
             return Refusal("left", f"{hello.node} has left", "It must join again.")
         return None
 
+    def _check_placement(self, link: Link, hello: Hello) -> Refusal | None:
+        return self.placement_refusal(hello.node, hello.features)
+
+    def placement_refusal(self, node: str, features: tuple[str, ...]) -> Refusal | None:
+        """Refuse a version that would assume that every member holds every bucket."""
+        if FEATURE in features or not self.ctx.replica.placement().partial:
+            return None
+        # The advice is in the text: the first release shows no hint in its JoinError.
+        text = f"not every member holds every bucket, which {node!r} does not support: upgrade crdtsync on it"
+        return Refusal("features", text)
+
     # -- accepting and refusing
     def _accept(self, link: Link, hello: Hello) -> None:
         ctx = self.ctx
@@ -427,4 +439,5 @@ _CHECKS: tuple[Callable[[Handshake, Link, Hello], Refusal | None], ...] = (
     Handshake._check_incarnation,
     Handshake._check_membership,
     Handshake._check_actor,
+    Handshake._check_placement,
 )

@@ -3,6 +3,7 @@
 Failure detection, clock skew, lag, anti-entropy and garbage collection all depend on them.
 
 - The member list is replaced by its digest if the peer has reported the same list.
+- A peer gets the vectors of the buckets that it holds.
 - Only changed vector entries are sent. Each entry is absolute, so a lost heartbeat makes the receiver underestimate,
   never overestimate. One heartbeat in `FULL_EVERY` is complete.
 - A heartbeat too large for a frame is split into several messages. A bucket that a message omits is unchanged.
@@ -17,6 +18,7 @@ import msgspec
 
 from crdtsync.clocks.vector import merged, missing
 from crdtsync.errors import BadRecord, EnvironmentFault, PeerFault
+from crdtsync.membership.placement import FULL
 from crdtsync.membership.records import MEMBER, MemberRecord
 from crdtsync.replication import peers as states
 from crdtsync.replication.cluster.bootstrap import Bootstrap
@@ -65,11 +67,11 @@ class Heartbeats:
 
     def _clocks(self) -> Clocks:
         """Return the vectors of all buckets: empty ones for corrupt buckets, and no buckets during bootstrap."""
-        ctx, store = self.ctx, self.ctx.store
+        ctx = self.ctx
         if not ctx.is_active():
             return {}
         return {
-            bucket: self._pair(bucket) if ctx.replica.serves(bucket) else NOTHING for bucket in store.buckets.names()
+            bucket: self._pair(bucket) if ctx.replica.serves(bucket) else NOTHING for bucket in ctx.replica.copies()
         }
 
     def _pair(self, bucket: str) -> Vectors:
@@ -83,6 +85,10 @@ class Heartbeats:
 
     def _announce(self, link: Link, clocks: Clocks, whole: bool) -> None:
         """Send one heartbeat, with the vectors that changed or, if `whole`, all of them."""
+        holds = self.ctx.interest(link.peer.node) if link.peer is not None else None
+        if holds is not None:
+            clocks = {bucket: pair for bucket, pair in clocks.items() if holds(bucket)}
+            link.sent_clocks = {bucket: pair for bucket, pair in link.sent_clocks.items() if holds(bucket)}
         sent = {bucket: pair for bucket, pair in clocks.items() if whole or link.sent_clocks.get(bucket) != pair}
         portions = self._split([self._change(link, bucket, *pair, whole) for bucket, pair in sent.items()])
         link.sent_clocks.update(sent)
@@ -118,6 +124,7 @@ class Heartbeats:
             answers=link.peer.announce_seq if link.peer is not None and last else 0,
             members=() if out else members, members_digest=0 if out else roster.digest, buckets=tuple(changes),
             features_digest=0 if out else roster.features_digest, founding=self.founding.state_for(link),
+            drops=(ctx.replica.holding() or FULL).drops,
         )  # fmt: skip
         ctx.counters["announcements"] += 1
         ctx.send(link, announce)
@@ -322,8 +329,14 @@ class Heartbeats:
 
     def _note(self, author: Peer, announce: Announce) -> None:
         """Record the version vectors of a heartbeat."""
-        if announce.buckets:
-            author.clocks_as_of = max(author.clocks_as_of, (announce.start, announce.seq))
+        if not announce.buckets:
+            return
+        record = self.ctx.record(author.node)
+        drops = announce.drops if record is None else record.drops
+        if record is not None and announce.drops != drops and (announce.start, announce.drops) < (record.start, drops):
+            return  # RULE: vectors from before a drop never count
+        author.note_drops(announce.drops)
+        author.clocks_as_of = max(author.clocks_as_of, (announce.start, announce.seq))
         for clocks in announce.buckets:
             author.note_clocks(clocks)
 
@@ -374,16 +387,19 @@ class Heartbeats:
 
     def _relay_to(self, link: Link, author: Peer) -> int:
         """Relay an author's vector entries that are new on this link, and return their number."""
-        life, relayed = (author.start_heard(), author.epoch), link.relayed.get(author.node)
+        life, relayed = (author.start_heard(), author.epoch, author.drops), link.relayed.get(author.node)
         if relayed is None or relayed[0] != life:
             relayed = link.relayed[author.node] = life, {}
         sent = relayed[1]
         counting = author.synced | author.leased
+        holds = self.ctx.interest(link.peer.node) if link.peer is not None else None
+        if holds is not None:
+            counting = {bucket: vector for bucket, vector in counting.items() if holds(bucket)}
         news = {b: new for b, vector in counting.items() if (new := missing(sent.get(b, {}), vector))}
         news |= {bucket: author.synced.get(bucket, {}) for bucket in news if bucket in author.leased}
         changes = [BucketClocks(b, new, new, whole=False, leased=author.leased.get(b)) for b, new in news.items()]
         last = author.last_announce
-        if not changes or last is None:
+        if not changes or last is None or last.drops != author.drops:
             return 0
         for clocks in changes:
             sent[clocks.bucket] = merged(sent.get(clocks.bucket, {}), counting[clocks.bucket])

@@ -20,6 +20,7 @@ from collections.abc import Iterable
 import msgspec
 
 from crdtsync.clocks.vector import covers, missing
+from crdtsync.membership.placement import by_priority, priority
 from crdtsync.replication import replica as verdicts
 from crdtsync.replication.cluster.bootstrap import Bootstrap
 from crdtsync.replication.cluster.compatibility import Compatibility
@@ -83,8 +84,9 @@ class Gossip:
         dirty, self.dirty = self.dirty, set()
         if not self.ctx.is_active():
             return
-        for bucket in sorted(dirty):
-            self._push(bucket)
+        for bucket in by_priority(self.ctx.settings.bucket_priorities, dirty):
+            if self.ctx.replica.has_copy(bucket):
+                self._push(bucket)
         for peer in self.ctx.partners():
             self.resume_deferred(peer)
 
@@ -92,7 +94,7 @@ class Gossip:
         ctx = self.ctx
         clock = ctx.store.buckets.clock(bucket)
         made: list[tuple[Clock, int, Part | None]] = []  # peers with the same assumed vector share one chunk
-        for peer in self._targets():
+        for peer in self._targets(bucket):
             believed = peer.believed.get(bucket, {})
             if len(believed) > len(clock):
                 believed = peer.believed[bucket] = ctx.store.buckets.shorten(bucket, believed)
@@ -123,8 +125,8 @@ class Gossip:
         own = self.ctx.store.identity.actor()
         return any(actor != own for actor in missing(believed, clock))
 
-    def _targets(self) -> list[Peer]:
-        ready = [peer for peer in self.ctx.partners() if peer.announced]
+    def _targets(self, bucket: str) -> list[Peer]:
+        ready = [peer for peer in self.ctx.holders(bucket) if peer.announced]
         return ready if self.ctx.full_mesh() else self.ctx.sample(ready, self.ctx.settings.fan_out)
 
     def _may_push(self, peer: Peer, bucket: str) -> bool:
@@ -191,6 +193,7 @@ class Gossip:
         if (
             not ctx.is_active()
             or not ctx.is_member(peer.node)
+            or not ctx.replica.has_copy(bucket)
             or too_many
             or not self.membership.accepts_remote_writes()
         ):
@@ -251,7 +254,7 @@ class Gossip:
         ctx, bucket = self.ctx, part.bucket
         source.holds(bucket, part.target)
         mesh = ctx.full_mesh()
-        for peer in ctx.partners():
+        for peer in ctx.holders(bucket):
             if peer is source:
                 continue
             if not (by_push and mesh):
@@ -275,7 +278,7 @@ class Gossip:
         for bucket, source in news.items():
             clock = self.ctx.store.buckets.clock(bucket)
             unaware = [
-                peer for peer in self.ctx.partners()
+                peer for peer in self.ctx.holders(bucket)
                 if peer.node != source and not covers(peer.clock.get(bucket, {}), clock)
             ]  # fmt: skip
             for peer in self.ctx.sample(unaware, self.ctx.settings.fan_out):
@@ -297,8 +300,8 @@ class Gossip:
 
     def schedule_pull(self, bucket: str, peer: Peer, delay: float) -> None:
         """Schedule a pull from `peer` in `delay` seconds. It is skipped if the events arrive before then."""
-        if bucket in self.transfers.asked:
-            return  # the bucket is checked again when that transfer ends
+        if bucket in self.transfers.asked or not self.ctx.replica.has_copy(bucket):
+            return  # the bucket is checked again when that transfer ends, or when it has loaded
         due = max(self.ctx.now + delay, self.pulled_at.get(bucket, float("-inf")) + self._pace())
         before, node = self.behind.get(bucket, (NEVER, ""))
         if due < before or self._should_switch(node, peer.node):
@@ -311,15 +314,29 @@ class Gossip:
 
     def _pull_if_behind(self, bucket: str) -> None:
         """Schedule another pull after a transfer, if some peer is still ahead."""
-        ahead = [peer for peer in self.ctx.partners() if not self.ctx.replica.has(bucket, peer.clock.get(bucket, {}))]
+        ahead = self._ahead(bucket)
         for peer in ahead:
             self.schedule_pull(bucket, peer, self._grace())
         if not ahead and not self.parked.of(bucket):
             self.behind.pop(bucket, None)  # the events have arrived by another route
 
+    def _ahead(self, bucket: str) -> list[Peer]:
+        ctx = self.ctx
+        return [peer for peer in ctx.holders(bucket) if not ctx.replica.has(bucket, peer.clock.get(bucket, {}))]
+
+    def _pulls_in_order(self) -> list[tuple[str, tuple[float, str]]]:
+        """Return the scheduled pulls by priority. One that outranks a pull that is due becomes due as well."""
+        now, priorities, pulls = self.ctx.now, self.ctx.settings.bucket_priorities, list(self.behind.items())
+        if not priorities or all(due > now for _, (due, _) in pulls):
+            return pulls
+        ranks = {bucket: priority(priorities, bucket) for bucket in self.behind}
+        least = min(ranks[bucket] for bucket, (due, _) in pulls if due <= now)
+        pulls.sort(key=lambda pull: -ranks[pull[0]])
+        return [(bucket, (now if ranks[bucket] > least else due, node)) for bucket, (due, node) in pulls]
+
     def _pull_due(self) -> None:
         full = self.transfers.saturated_peers()
-        for bucket, (due, node) in list(self.behind.items()):
+        for bucket, (due, node) in self._pulls_in_order():
             if due > self.ctx.now or node in full:
                 continue
             del self.behind[bucket]
@@ -333,7 +350,7 @@ class Gossip:
         wanted = ctx.is_active() and self.membership.accepts_remote_writes()
         if not wanted or bucket in self.transfers.asked or not ctx.replica.serves(bucket):
             return
-        ahead = [peer for peer in ctx.partners() if not ctx.replica.has(bucket, peer.clock.get(bucket, {}))]
+        ahead = self._ahead(bucket)
         parked = [one.peer for one in self.parked.of(bucket) if not ctx.replica.has(bucket, one.part.target)]
         peers = [peer for peer in [*ahead, *parked] if peer.link is not None]
         full = self.transfers.saturated_peers()
@@ -363,6 +380,17 @@ class Gossip:
             self.bootstrap.behind_horizon(bucket, asked.peer)
         elif self.ctx.is_active():
             self.schedule_pull(bucket, asked.peer, self.ctx.jitter(self.ctx.settings.heartbeat_interval / 4))
+
+    def on_loaded(self, bucket: str) -> None:
+        """Begin to replicate a bucket that has finished loading."""
+        self.local([bucket])
+        self._pull_if_behind(bucket)
+
+    def on_dropped(self, bucket: str) -> None:
+        """Discard the pending work of a bucket that has been deleted here."""
+        self.refuse_parked(bucket)
+        for pending in (self.behind, self.news, self.pulled_at):
+            pending.pop(bucket, None)
 
     def reset(self) -> None:
         """Discard all pending work, because this node is beginning a bootstrap."""

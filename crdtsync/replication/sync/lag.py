@@ -25,11 +25,12 @@ class Mark(NamedTuple):
     at: float
     clocks: Clocks
 
-    def held_by(self, clocks: Clocks) -> bool:
-        """Return whether `clocks` cover this mark."""
+    def held_by(self, clocks: Clocks, only: Callable[[str], bool] | None = None) -> bool:
+        """Return whether `clocks` cover this mark, in all buckets or in those that `only` accepts."""
         for bucket, clock in self.clocks.items():
             held = clocks.get(bucket, {})
-            if held != clock and not covers(held, clock):  # equality is the common case, and cheaper to test
+            # Equality is the common case, and cheaper to test.
+            if held != clock and not covers(held, clock) and (only is None or only(bucket)):
                 return False
         return True
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from crdtsync.clocks.vector import covers
 from crdtsync.errors import BadTransfer, RowDamaged
+from crdtsync.membership.placement import ABSENT
 from crdtsync.replication import peers as states
 from crdtsync.replication import replica as verdicts
 from crdtsync.replication.cluster.bootstrap import Bootstrap
@@ -52,7 +53,7 @@ class Repair:
         self.check_at = ctx.now + CHECK_EVERY
         if not ctx.is_active():
             return
-        for bucket in ctx.store.buckets.names():
+        for bucket in ctx.replica.copies():
             if ctx.store.buckets.damaged(bucket):
                 self._request(bucket)
             elif bucket in self.attempts or bucket in self.unable:
@@ -71,7 +72,8 @@ class Repair:
         for asked in [asked for asked in self.transfers.asked.values() if asked.pull.bucket == bucket]:
             self.transfers.abort_pull(asked, verdicts.DAMAGED)
         unable = self.unable.setdefault(bucket, {})
-        partners = [peer for peer in ctx.ready_peers() if peer.announced and ctx.is_counted(peer.node)]
+        holders = ctx.replica.counted(bucket)
+        partners = [peer for peer in ctx.ready_peers() if peer.announced and peer.node in holders]
         candidates = [peer for peer in partners if peer.node not in unable] or partners
         for peer in ctx.sample(candidates, 1):
             if peer.link is not None:
@@ -92,14 +94,15 @@ class Repair:
         return attempt.reply is not None and asked is not None and asked.link is attempt.link
 
     def _resync_if_hopeless(self, bucket: str, unable: dict[str, float]) -> None:
-        """Begin a full resync if every other member has been asked and none could help.
+        """Begin a full resync if every other holder has been asked and none could help.
 
         In a partial mesh the linked members are enough, because they receive whatever any other member has.
         """
         ctx = self.ctx
-        others = [name for name in ctx.store.identity.members() if ctx.is_member(name) and name != ctx.store.node]
-        linked = [peer.node for peer in ctx.partners()]
-        if 0 < ctx.links_wanted() <= len(linked):
+        placement = ctx.replica.placement()
+        others = [name for name in placement.others(ctx.store.node) if placement.has_copy(name, bucket)]
+        linked = [peer.node for peer in ctx.holders(bucket)]
+        if 0 < ctx.links_wanted() <= len(ctx.partners()):
             others = linked
         if others and all(ctx.now - unable.get(name, ctx.now) > RESYNC_AFTER for name in others):
             self.bootstrap.begin_resync(f"no member can repair the corrupt rows of bucket {bucket!r}")
@@ -110,7 +113,7 @@ class Repair:
         ctx, store = self.ctx, self.ctx.store
         with store.lock:
             clock: Clock = store.buckets.expand(request.bucket, store.buckets.clock(request.bucket), request.clock)
-            able = covers(clock, request.clock)
+            able = covers(clock, request.clock) and ctx.replica.access(request.bucket) != ABSENT
             room = ctx.settings.cluster.part_bytes_max - request.keys.size()
             try:  # even if other rows are corrupt or this node is resyncing, as this may be the only copy
                 rows = store.repair.rows_at(request.bucket, request.keys, room) if able else None
@@ -187,6 +190,11 @@ class Repair:
         if code == verdicts.DAMAGED and attempt is not None and attempt.link is asked.link:
             self.unable.setdefault(asked.pull.bucket, {}).setdefault(attempt.peer.node, self.ctx.now)
             del self.attempts[asked.pull.bucket]
+
+    def on_dropped(self, bucket: str) -> None:
+        """End the repair of a bucket that has been deleted here."""
+        self.attempts.pop(bucket, None)
+        self.unable.pop(bucket, None)
 
     def on_link_lost(self, link: Link) -> None:
         """Drop the attempts that were waiting on a closed link."""

@@ -161,7 +161,7 @@ class Transfers:
 
     def _pull_without_scan(self, bucket: str, peer: Peer, scan_clock: Clock) -> bool:
         """Drop a staged snapshot that `peer` cannot resume and pull again, unless another member can resume it."""
-        others = (other for other in self.ctx.partners() if other is not peer and not self.joining)
+        others = (other for other in self.ctx.holders(bucket) if other is not peer and not self.joining)
         if any(self.ctx.replica.implies(bucket, other.clock.get(bucket, {}), scan_clock) for other in others):
             return False
         self._drop_scan(bucket)
@@ -177,7 +177,7 @@ class Transfers:
         ctx = self.ctx
         assert peer.link is not None
         clock, transfer = ctx.replica.clock(bucket), ctx.next_transfer()
-        incoming = Incoming(self.joining)
+        incoming = Incoming(self.joining or not ctx.replica.has_copy(bucket))
         pull = Pull(transfer=transfer, bucket=bucket, clock=clock)
         if staging is not None and staging[1]:
             pull = Pull(transfer=transfer, bucket=bucket, clock=clock, scan_from=staging[1], scan_clock=staging[0])
@@ -518,6 +518,14 @@ class Transfers:
                 if abort.code == "stale_base" and asked.pull.scan_from is not None:
                     self._drop_scan(asked.pull.bucket)
                 self.abort_pull(asked, abort.code, send_abort=False)
+
+    def on_dropped(self, bucket: str) -> None:
+        """Abort all transfers of a bucket that has been deleted here."""
+        for served in [served for served in self.served.values() if served.bucket == bucket]:
+            self._refuse(served, "gone")
+        if bucket in self.asked:
+            self.abort_pull(self.asked[bucket], "gone")
+        self._furthest.pop(bucket, None)
 
     def serving(self, peer: Peer, bucket: str) -> bool:
         """Return whether a transfer of this bucket is being sent to `peer`."""

@@ -50,7 +50,7 @@ class Frame(_message.Message):
     def __init__(self, messages: _Optional[_Iterable[_Union[Message, _Mapping]]] = ...) -> None: ...
 
 class Message(_message.Message):
-    __slots__ = ("hello", "refuse", "announce", "join_request", "join_accept", "join_done", "pull", "part", "credit", "abort", "repair_request", "repair_reply", "members_update", "bye", "edge_report", "edge_fetch")
+    __slots__ = ("hello", "refuse", "announce", "join_request", "join_accept", "join_done", "pull", "part", "credit", "abort", "repair_request", "repair_reply", "members_update", "bye", "edge_report", "edge_fetch", "holding_query", "holding_answer")
     HELLO_FIELD_NUMBER: _ClassVar[int]
     REFUSE_FIELD_NUMBER: _ClassVar[int]
     ANNOUNCE_FIELD_NUMBER: _ClassVar[int]
@@ -67,6 +67,8 @@ class Message(_message.Message):
     BYE_FIELD_NUMBER: _ClassVar[int]
     EDGE_REPORT_FIELD_NUMBER: _ClassVar[int]
     EDGE_FETCH_FIELD_NUMBER: _ClassVar[int]
+    HOLDING_QUERY_FIELD_NUMBER: _ClassVar[int]
+    HOLDING_ANSWER_FIELD_NUMBER: _ClassVar[int]
     hello: Hello
     refuse: Refuse
     announce: Announce
@@ -83,7 +85,9 @@ class Message(_message.Message):
     bye: Bye
     edge_report: EdgeReport
     edge_fetch: EdgeFetch
-    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., refuse: _Optional[_Union[Refuse, _Mapping]] = ..., announce: _Optional[_Union[Announce, _Mapping]] = ..., join_request: _Optional[_Union[JoinRequest, _Mapping]] = ..., join_accept: _Optional[_Union[JoinAccept, _Mapping]] = ..., join_done: _Optional[_Union[JoinDone, _Mapping]] = ..., pull: _Optional[_Union[Pull, _Mapping]] = ..., part: _Optional[_Union[Part, _Mapping]] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., abort: _Optional[_Union[Abort, _Mapping]] = ..., repair_request: _Optional[_Union[RepairRequest, _Mapping]] = ..., repair_reply: _Optional[_Union[RepairReply, _Mapping]] = ..., members_update: _Optional[_Union[MembersUpdate, _Mapping]] = ..., bye: _Optional[_Union[Bye, _Mapping]] = ..., edge_report: _Optional[_Union[EdgeReport, _Mapping]] = ..., edge_fetch: _Optional[_Union[EdgeFetch, _Mapping]] = ...) -> None: ...
+    holding_query: HoldingQuery
+    holding_answer: HoldingAnswer
+    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., refuse: _Optional[_Union[Refuse, _Mapping]] = ..., announce: _Optional[_Union[Announce, _Mapping]] = ..., join_request: _Optional[_Union[JoinRequest, _Mapping]] = ..., join_accept: _Optional[_Union[JoinAccept, _Mapping]] = ..., join_done: _Optional[_Union[JoinDone, _Mapping]] = ..., pull: _Optional[_Union[Pull, _Mapping]] = ..., part: _Optional[_Union[Part, _Mapping]] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., abort: _Optional[_Union[Abort, _Mapping]] = ..., repair_request: _Optional[_Union[RepairRequest, _Mapping]] = ..., repair_reply: _Optional[_Union[RepairReply, _Mapping]] = ..., members_update: _Optional[_Union[MembersUpdate, _Mapping]] = ..., bye: _Optional[_Union[Bye, _Mapping]] = ..., edge_report: _Optional[_Union[EdgeReport, _Mapping]] = ..., edge_fetch: _Optional[_Union[EdgeFetch, _Mapping]] = ..., holding_query: _Optional[_Union[HoldingQuery, _Mapping]] = ..., holding_answer: _Optional[_Union[HoldingAnswer, _Mapping]] = ...) -> None: ...
 
 class Clock(_message.Message):
     __slots__ = ("actors", "seqs")
@@ -94,7 +98,7 @@ class Clock(_message.Message):
     def __init__(self, actors: _Optional[_Iterable[int]] = ..., seqs: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class MemberRecord(_message.Message):
-    __slots__ = ("node", "epoch", "state", "address", "start", "revision", "ballot", "features", "same_features")
+    __slots__ = ("node", "epoch", "state", "address", "start", "revision", "ballot", "features", "same_features", "holding")
     NODE_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
@@ -104,6 +108,7 @@ class MemberRecord(_message.Message):
     BALLOT_FIELD_NUMBER: _ClassVar[int]
     FEATURES_FIELD_NUMBER: _ClassVar[int]
     SAME_FEATURES_FIELD_NUMBER: _ClassVar[int]
+    HOLDING_FIELD_NUMBER: _ClassVar[int]
     node: str
     epoch: int
     state: MemberState
@@ -113,7 +118,22 @@ class MemberRecord(_message.Message):
     ballot: Ballot
     features: str
     same_features: bool
-    def __init__(self, node: _Optional[str] = ..., epoch: _Optional[int] = ..., state: _Optional[_Union[MemberState, str]] = ..., address: _Optional[str] = ..., start: _Optional[int] = ..., revision: _Optional[int] = ..., ballot: _Optional[_Union[Ballot, _Mapping]] = ..., features: _Optional[str] = ..., same_features: bool = ...) -> None: ...
+    holding: Holding
+    def __init__(self, node: _Optional[str] = ..., epoch: _Optional[int] = ..., state: _Optional[_Union[MemberState, str]] = ..., address: _Optional[str] = ..., start: _Optional[int] = ..., revision: _Optional[int] = ..., ballot: _Optional[_Union[Ballot, _Mapping]] = ..., features: _Optional[str] = ..., same_features: bool = ..., holding: _Optional[_Union[Holding, _Mapping]] = ...) -> None: ...
+
+class Holding(_message.Message):
+    __slots__ = ("wanted", "ready", "serial", "drops", "lost")
+    WANTED_FIELD_NUMBER: _ClassVar[int]
+    READY_FIELD_NUMBER: _ClassVar[int]
+    SERIAL_FIELD_NUMBER: _ClassVar[int]
+    DROPS_FIELD_NUMBER: _ClassVar[int]
+    LOST_FIELD_NUMBER: _ClassVar[int]
+    wanted: str
+    ready: str
+    serial: int
+    drops: int
+    lost: str
+    def __init__(self, wanted: _Optional[str] = ..., ready: _Optional[str] = ..., serial: _Optional[int] = ..., drops: _Optional[int] = ..., lost: _Optional[str] = ...) -> None: ...
 
 class Ballot(_message.Message):
     __slots__ = ("proposer", "epoch", "start", "number", "victim", "victim_epoch", "config", "absent")
@@ -218,14 +238,16 @@ class Refuse(_message.Message):
     def __init__(self, code: _Optional[str] = ..., text: _Optional[str] = ..., hint: _Optional[str] = ..., start: _Optional[int] = ...) -> None: ...
 
 class Bye(_message.Message):
-    __slots__ = ("reason", "epoch", "start")
+    __slots__ = ("reason", "epoch", "start", "members")
     REASON_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
+    MEMBERS_FIELD_NUMBER: _ClassVar[int]
     reason: str
     epoch: int
     start: int
-    def __init__(self, reason: _Optional[str] = ..., epoch: _Optional[int] = ..., start: _Optional[int] = ...) -> None: ...
+    members: _containers.RepeatedCompositeFieldContainer[MemberRecord]
+    def __init__(self, reason: _Optional[str] = ..., epoch: _Optional[int] = ..., start: _Optional[int] = ..., members: _Optional[_Iterable[_Union[MemberRecord, _Mapping]]] = ...) -> None: ...
 
 class BucketClocks(_message.Message):
     __slots__ = ("bucket", "clock", "synced", "whole", "leased")
@@ -242,7 +264,7 @@ class BucketClocks(_message.Message):
     def __init__(self, bucket: _Optional[str] = ..., clock: _Optional[_Union[Clock, _Mapping]] = ..., synced: _Optional[_Union[Clock, _Mapping]] = ..., whole: bool = ..., leased: _Optional[_Union[Clock, _Mapping]] = ...) -> None: ...
 
 class Announce(_message.Message):
-    __slots__ = ("node", "start", "actor", "wall_ms", "seq", "answers", "members", "buckets", "members_digest", "features_digest", "founding")
+    __slots__ = ("node", "start", "actor", "wall_ms", "seq", "answers", "members", "buckets", "members_digest", "features_digest", "founding", "drops")
     NODE_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
     ACTOR_FIELD_NUMBER: _ClassVar[int]
@@ -254,6 +276,7 @@ class Announce(_message.Message):
     MEMBERS_DIGEST_FIELD_NUMBER: _ClassVar[int]
     FEATURES_DIGEST_FIELD_NUMBER: _ClassVar[int]
     FOUNDING_FIELD_NUMBER: _ClassVar[int]
+    DROPS_FIELD_NUMBER: _ClassVar[int]
     node: str
     start: int
     actor: int
@@ -265,7 +288,8 @@ class Announce(_message.Message):
     members_digest: int
     features_digest: int
     founding: FoundingState
-    def __init__(self, node: _Optional[str] = ..., start: _Optional[int] = ..., actor: _Optional[int] = ..., wall_ms: _Optional[int] = ..., seq: _Optional[int] = ..., answers: _Optional[int] = ..., members: _Optional[_Iterable[_Union[MemberRecord, _Mapping]]] = ..., buckets: _Optional[_Iterable[_Union[BucketClocks, _Mapping]]] = ..., members_digest: _Optional[int] = ..., features_digest: _Optional[int] = ..., founding: _Optional[_Union[FoundingState, _Mapping]] = ...) -> None: ...
+    drops: int
+    def __init__(self, node: _Optional[str] = ..., start: _Optional[int] = ..., actor: _Optional[int] = ..., wall_ms: _Optional[int] = ..., seq: _Optional[int] = ..., answers: _Optional[int] = ..., members: _Optional[_Iterable[_Union[MemberRecord, _Mapping]]] = ..., buckets: _Optional[_Iterable[_Union[BucketClocks, _Mapping]]] = ..., members_digest: _Optional[int] = ..., features_digest: _Optional[int] = ..., founding: _Optional[_Union[FoundingState, _Mapping]] = ..., drops: _Optional[int] = ...) -> None: ...
 
 class FoundingState(_message.Message):
     __slots__ = ("expect", "proposal", "candidate", "vote", "withdrawn")
@@ -282,12 +306,14 @@ class FoundingState(_message.Message):
     def __init__(self, expect: _Optional[int] = ..., proposal: _Optional[int] = ..., candidate: _Optional[str] = ..., vote: _Optional[int] = ..., withdrawn: _Optional[int] = ...) -> None: ...
 
 class JoinRequest(_message.Message):
-    __slots__ = ("node", "address")
+    __slots__ = ("node", "address", "holding")
     NODE_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    HOLDING_FIELD_NUMBER: _ClassVar[int]
     node: str
     address: str
-    def __init__(self, node: _Optional[str] = ..., address: _Optional[str] = ...) -> None: ...
+    holding: Holding
+    def __init__(self, node: _Optional[str] = ..., address: _Optional[str] = ..., holding: _Optional[_Union[Holding, _Mapping]] = ...) -> None: ...
 
 class JoinAccept(_message.Message):
     __slots__ = ("cluster", "members", "buckets")
@@ -312,6 +338,30 @@ class MembersUpdate(_message.Message):
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
     members: _containers.RepeatedCompositeFieldContainer[MemberRecord]
     def __init__(self, members: _Optional[_Iterable[_Union[MemberRecord, _Mapping]]] = ...) -> None: ...
+
+class HoldingQuery(_message.Message):
+    __slots__ = ("round", "members", "owed", "leaving")
+    ROUND_FIELD_NUMBER: _ClassVar[int]
+    MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    OWED_FIELD_NUMBER: _ClassVar[int]
+    LEAVING_FIELD_NUMBER: _ClassVar[int]
+    round: int
+    members: _containers.RepeatedCompositeFieldContainer[MemberRecord]
+    owed: _containers.RepeatedCompositeFieldContainer[BucketClocks]
+    leaving: bool
+    def __init__(self, round: _Optional[int] = ..., members: _Optional[_Iterable[_Union[MemberRecord, _Mapping]]] = ..., owed: _Optional[_Iterable[_Union[BucketClocks, _Mapping]]] = ..., leaving: bool = ...) -> None: ...
+
+class HoldingAnswer(_message.Message):
+    __slots__ = ("round", "members", "buckets", "confirmed")
+    ROUND_FIELD_NUMBER: _ClassVar[int]
+    MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    BUCKETS_FIELD_NUMBER: _ClassVar[int]
+    CONFIRMED_FIELD_NUMBER: _ClassVar[int]
+    round: int
+    members: _containers.RepeatedCompositeFieldContainer[MemberRecord]
+    buckets: str
+    confirmed: str
+    def __init__(self, round: _Optional[int] = ..., members: _Optional[_Iterable[_Union[MemberRecord, _Mapping]]] = ..., buckets: _Optional[str] = ..., confirmed: _Optional[str] = ...) -> None: ...
 
 class Pull(_message.Message):
     __slots__ = ("transfer", "bucket", "clock", "scan_from", "scan_clock")

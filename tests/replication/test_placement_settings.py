@@ -1,0 +1,130 @@
+"""The `buckets` setting beside `set_buckets`, stores that wrote alone, and versions without placement."""
+
+from __future__ import annotations
+
+import pytest
+
+from crdtsync.errors import LastHolder, MembershipMisuse, UnsupportedByMember
+from crdtsync.storage.identity import Identity
+
+from .cluster import Cluster
+from .placed import contents, hold, isolate, placed, report, restart, settle
+
+X = ["s/x"]
+
+
+def patterns(node):
+    return node.engine.placement().patterns(node.name)
+
+
+def start_old(monkeypatch, node, **settings):
+    """Start a node that advertises no features, like the first release."""
+    with monkeypatch.context() as patch:
+        patch.setattr(Identity, "features", ())
+        node.start(**settings)
+        node.store.identity.features = ()
+
+
+def refusals(node):
+    return [details["text"] for event, details in node.events if event == "refused"]
+
+
+def test_the_last_change_wins_between_the_setting_and_set_buckets():
+    cluster, (a, b) = placed(a=None, b=["x"])
+    for bucket in "xyz":
+        a.add("s", bucket=bucket)
+    hold(b, ["y"])
+    settle(cluster)
+    for unchanged in (("x",), (), ("x",)):
+        restart(b, buckets=unchanged)
+        cluster.run(2)
+        assert patterns(b) == ("y",) and contents(b) == {"y": X}
+    restart(b, buckets=("z",))
+    assert b.engine.access("z") == "loading"
+    cluster.until(lambda: contents(b) == {"z": X})
+    restart(b, buckets=("*",))
+    settle(cluster)
+    assert b.engine.holds_all and contents(b) == contents(a)
+    restart(b)
+    settle(cluster)
+    assert not a.engine.placement().partial
+
+
+def test_a_narrower_setting_keeps_the_buckets_that_no_other_member_holds():
+    cluster, (a, b) = placed(a=None, b=["x"])
+    a.add("s", bucket="x")
+    a.add("s", bucket="y")
+    isolate(a)
+    restart(a, buckets=("z",))
+    cluster.run(2)
+    assert not a.engine.holds_all and a.engine.access("x") == "held" and report(a)["setting_problem"]
+    cluster.heal()
+    cluster.until(lambda: contents(a) == {"y": X})
+    assert patterns(a) == ("y", "z") and contents(b) == {"x": X} and not report(a)["setting_problem"]
+
+
+def test_a_store_that_wrote_alone_keeps_its_buckets_when_it_joins():
+    cluster, (a, b) = placed(a=["x"], b=["y"])
+    b.add("gone", bucket="y")
+    b.remove("gone", bucket="y")
+    cluster.until(lambda: not b.rows("y"))
+    c = cluster.node("c")
+    c.start()
+    for bucket in "xyz":
+        c.add("s", bucket=bucket)
+    restart(c, buckets=("w",), join=(a.address,))
+    settle(cluster)
+    restart(c)
+    cluster.run(2)
+    assert patterns(c) == ("w", "x", "y", "z") and contents(c) == {"x": X, "y": X, "z": X}
+    assert (contents(a), contents(b)) == ({"x": X}, {"y": X})
+
+
+def test_a_store_without_a_cluster_remembers_its_patterns_and_deletes_nothing():
+    a = Cluster().node("a", buckets=("x",))
+    a.start()
+    a.add("s", bucket="x")
+    assert a.engine.access("y") == "absent"
+    with pytest.raises(LastHolder):
+        hold(a, ["y"])
+    with pytest.raises(MembershipMisuse, match="belongs to no cluster"):
+        hold(a, ["y"], force=True)
+    hold(a, ["x", "y"])
+    restart(a)
+    assert [a.engine.access(bucket) for bucket in "xyz"] == ["held", "held", "absent"]
+
+
+@pytest.mark.parametrize("bad", ["x", [""], ["a*b"], ["x" * 65], [7], ["\0"], [str(n) for n in range(257)]])
+def test_bad_patterns_change_nothing(bad):
+    _, (a,) = placed(a=None)
+    with pytest.raises(ValueError, match="pattern"):
+        hold(a, bad)
+    assert a.engine.holds_all
+
+
+def test_narrowing_waits_until_every_member_supports_it(monkeypatch):
+    cluster, (a,) = placed(a=None)
+    old = cluster.node("old", join=(a.address,))
+    start_old(monkeypatch, old)
+    settle(cluster)
+    with pytest.raises(UnsupportedByMember, match="version of 'old'"):
+        hold(a, ["x"])
+    for seed in (a, old):
+        joiner = cluster.node(f"through-{seed.name}", buckets=("x",), join=(seed.address,))
+        joiner.start()
+        cluster.until(lambda joiner=joiner: any("must hold every bucket" in text for text in refusals(joiner)))
+        joiner.kill()
+    restart(a, buckets=("x",))
+    cluster.until(lambda: "version of 'old'" in report(a)["setting_problem"])
+    assert a.engine.access("y") == "held" and set(a.store.identity.members()) == {"a", "old"}
+    restart(old)
+    cluster.until(lambda: a.engine.access("y") == "absent")
+
+
+def test_a_version_without_placement_cannot_join_a_cluster_that_uses_it(monkeypatch):
+    cluster, (a, _) = placed(a=None, b=["x"])
+    old = cluster.node("old", join=(a.address,))
+    start_old(monkeypatch, old)
+    cluster.until(lambda: any("upgrade crdtsync" in text for text in refusals(old)))
+    cluster.run(3)
+    assert old.engine.state == "joining" and "old" not in a.store.identity.members()
