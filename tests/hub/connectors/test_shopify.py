@@ -397,8 +397,10 @@ def test_a_large_batch_needs_few_requests(shop, connect, monkeypatch):
     assert len(requests) == 2 + 1 + -(-60 // writer.CALLS_PER_REQUEST) + 1
 
 
-def test_throttling_is_waited_out(monkeypatch):
-    now = [time.monotonic()]
+@pytest.mark.parametrize("uptime", [1000.0, 4096.0])
+def test_throttling_is_waited_out(monkeypatch, uptime):
+    """The clock's value decides whether a wait is rounded up or down."""
+    now = [uptime]
     clock = type(
         "Clock", (), {"time": time.time, "monotonic": lambda: now[0], "sleep": lambda s: now.__setitem__(0, now[0] + s)}
     )

@@ -24,6 +24,7 @@ ATTEMPTS = 6  # of a throttled request; the hub's threads share one bucket
 WAIT_MAX = 10  # seconds; a longer wait is left to the hub, which can be stopped meanwhile
 RENEW_EARLY = 300  # seconds before a token expires
 COSTS_MAX = 500
+SPARE_POINTS = 1  # waiting for exactly the cost falls short by any rounding or difference between the clocks
 ADVICE = {
     401: "Check the credentials, and that the app is installed in the shop.",
     402: "The shop is frozen until its bill is paid.",
@@ -91,7 +92,8 @@ class Api:
         return [node for part in chunks(ids, size) for node in self.query(document, ids=part)["nodes"]]
 
     def _pace(self, cost: float) -> None:
-        wait = (cost - self.available) / self.rate - (time.monotonic() - self.reported) if self.rate else 0
+        missing = cost + SPARE_POINTS - self.available
+        wait = missing / self.rate - (time.monotonic() - self.reported) if self.rate else 0
         if wait > WAIT_MAX:
             raise Unavailable("Shopify throttles the app's requests.", retry_after=wait)
         if wait > 0:
