@@ -238,6 +238,19 @@ def test_an_unseen_edit_is_not_overwritten(shop, connect):
     assert (result.status, result.event.data["regular_price"], shop.products()["TEA"]["price"]) == ("stale", "6", 6)
 
 
+def test_a_repeat_leaves_out_what_the_shop_has(shop, connect):
+    """Otherwise it would overwrite an edit that is made between its read and its write."""
+    woo, values = connect(), {"name": "Mug", "regular_price": Decimal("9.0"), "stock_quantity": 4}
+    assert write(woo, "MUG", values, known=values).status == "ok"
+    writes, call = shop.writes, woo.api.call
+    result = write(woo, "MUG", {"regular_price": 9}, known={"regular_price": 8})
+    assert (result.status, result.event.data["regular_price"], shop.writes) == ("ok", "9.0", writes)
+    woo.api.call = lambda *request, **options: shop.edit("MUG", title="1.0") or call(*request, **options)  # the POST
+    assert write(woo, "MUG", values, known=values).event.data["name"] == "1.0"
+    woo.api.call = call
+    assert write(woo, "MUG", {"name": "1.00"}, known={"name": "1.0"}).event.data["name"] == "1.00"
+
+
 def test_a_product_in_the_trash_returns_only_in_a_one_way_flow(shop, connect):
     woo = connect()
     ref = write(woo, "TEA", {"name": "Tea"}).event.ref

@@ -28,7 +28,8 @@ class Writer:
     def write(self, writes: Sequence[Write]) -> list[Result]:
         refs = self._look_up([write.key_data["sku"] for write in writes if write.ref is None])
         placed = [replace(w, ref=refs.get(w.key_data["sku"].casefold())) if w.ref is None else w for w in writes]
-        self._compare([write for write in placed if write.ref and not write.deleted])
+        lacking = self._compare([write for write in placed if write.ref and not write.deleted])
+        placed = [lacking.get(write.key, write) for write in placed]
         groups = defaultdict(list)
         for write in placed:
             if write.key in self.results:
@@ -60,11 +61,13 @@ class Writer:
             for item in self.api.all("products", {"sku": text})
         }
 
-    def _compare(self, writes: list[Write]) -> None:
+    def _compare(self, writes: list[Write]) -> dict[str, Write]:
         """The API has no compare-and-set.  Reading first leaves only a moment in which an edit can be overwritten.
 
-        Stock is left out: a product that sells all the time would never be written.
+        Stock is left out: a product that sells all the time would never be written.  Returns the writes, by key,
+        without the texts that the shop has already, so that a repeat does not open that moment again.
         """
+        lacking = {}
         writes = [write for write in writes if self.two_way and write.known.keys() & TEXT]
         for write, event in zip(writes, reader.fetch(self.api, "products", [w.ref for w in writes]), strict=True):
             if event.deleted or any(
@@ -72,6 +75,11 @@ class Writer:
                 for name in write.known.keys() & TEXT & event.data.keys()
             ):
                 self.results[write.key] = Result("stale", "The product has changed in the shop.", event)
+            elif changed := {name: value for name, value in write.changed.items() if not _has(event.data, name, value)}:
+                lacking[write.key] = replace(write, changed=changed)
+            else:
+                self.results[write.key] = Result(event=event)
+        return lacking
 
     def _delete(self, write: Write) -> Result:
         """One request each, because a batch would bypass the trash.  Variations have no trash."""
@@ -147,6 +155,12 @@ def _current(event: Event) -> Event:
 
 def _text(value: Any) -> str:
     return "" if value is None else format(value, "f") if isinstance(value, Decimal) else str(value)
+
+
+def _has(item: Item, name: str, value: Any) -> bool:
+    if name not in TEXT or name not in item:
+        return False
+    return _same(item[name], value) if name in NUMBERS_AS_TEXT else item[name] == _text(value)
 
 
 def _same(one: Any, other: Any) -> bool:
