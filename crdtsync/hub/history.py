@@ -10,14 +10,18 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from itertools import zip_longest
 from typing import Any
 
 from crdtsync.hub.edits import (
     ACCUMULATING,
     BLANK,
     EXISTS,
+    IGNORED,
     INITIAL,
     NEVER,
+    OLD,
+    TICK,
     TIME,
     VALUE,
     Edit,
@@ -28,6 +32,9 @@ from crdtsync.hub.edits import (
 
 VERSIONS_KEPT = 16  # a snapshot that is later than this is ignored
 SNAPSHOTS_PER_VERSION = 8
+WRITES_KEPT = 32  # more make the history shorter, down to two versions
+WRITES_MAX = 256
+CUMULATIVE = (*ACCUMULATING, "fww")  # policies under which an edit builds on the system's previous one
 
 Snapshot = dict[str, Any]
 
@@ -42,15 +49,27 @@ class Moment:
     seen: list[Snapshot] = field(default_factory=list)
     last: list[Snapshot] = field(default_factory=list)
 
-    def in_order(self, before: Snapshot) -> list[Snapshot]:
-        """The likeliest order: changes add up, and a deletion comes last, so that a late snapshot does not undo it."""
+    def in_order(self, before: Snapshot, writes: list[OwnWrite], following: Moment | None) -> list[Snapshot]:
+        """The likeliest order: changes add up, the hub's `writes` stay, and the last state lasts into `following`.
+
+        A deletion comes last, so that a late snapshot does not undo it.  A value that a repeated write found comes
+        after the system's other edits, since it was the last before the write.
+        """
         if len(self.seen) == 1:
             return self.seen
+        written = {name: write.values[name] for write in writes for name in write.times}
+        found = {n: v for w in writes for n, (_, *values) in w.found.items() for v in values if v != w.values[n]}
+        later = following.seen if following else []
 
-        def progress(snapshot: Snapshot) -> tuple[bool, int]:
-            return not snapshot[EXISTS], sum(before.get(name) != value for name, value in snapshot.items())
+        def progress(snapshot: Snapshot) -> tuple[bool, int, int, int]:
+            changes = sum(before.get(name) != value for name, value in snapshot.items())
+            return not snapshot[EXISTS], changes, _shared(snapshot, found), _shared(snapshot, written)
 
-        final = max(reversed(self.last), key=progress)
+        def continuity(snapshot: Snapshot) -> int:
+            unwritten = (item for item in snapshot.items() if item not in written.items())
+            return sum(any(item in each.items() for each in later) for item in unwritten)
+
+        final = max(reversed(self.last), key=lambda one: (not one[EXISTS], continuity(one), progress(one)))
         return [*sorted((snapshot for snapshot in self.seen if snapshot != final), key=progress), final]
 
 
@@ -66,6 +85,25 @@ class OwnWrite:
     # With EXISTS it is also any default: creating a record can take several steps, each with its own webhook.
     opaque: list[str] = field(default_factory=list)
     restored: list[str] = field(default_factory=list)  # fields whose values the system had itself in version `low`
+    # field -> [the time of its value, then what the last two refused repeats found in place of that value]
+    found: dict[str, list[Any]] = field(default_factory=dict)
+
+    def date(self, name: str, old: Any, new: Any, moment: Moment, time: float) -> float:
+        """Correct the `time` of an edit that the hub did not know of when it planned this write."""
+        if new in self.found.get(name, ())[1:]:
+            written: float = self.found[name][0]
+        elif name in self.times and moment.version > self.low:
+            written = self.times[name]
+        else:
+            return time
+        if self.high == math.inf and _alike(new, self.values[name]):
+            # Probably the system's form of the unanswered write.  It must not beat newer edits until that is known.
+            return min(time, max(written, INITIAL) + TICK)
+        if name != EXISTS and old is not None and old == self.values[name]:  # it has replaced the written value
+            return max(time, written + TICK)
+        # A time in whole seconds does not show whether the edit came before or after a value from the same second.
+        # If it came after, it must win.  If it came before, the two are concurrent and either may.
+        return max(time, written + TICK) if written // 1 == moment.time else time
 
     def explains(self, name: str, value: Any, version: float, settled: bool) -> bool:
         """Whether a change can be this write's doing.  A `settled` snapshot is known to be the last of its version."""
@@ -85,21 +123,25 @@ class Summary:
     edits: dict[str, Edit] = field(default_factory=dict)
     given: dict[str, float] = field(default_factory=dict)  # time of the last value that the hub wrote to each field
 
-    def advance(self, moment: Moment, writes: list[OwnWrite], policies: Mapping[str, str]) -> None:
+    def advance(
+        self, moment: Moment, following: Moment | None, writes: list[OwnWrite], policies: Mapping[str, str]
+    ) -> None:
         """Take the next moment into account."""
         recent = [write for write in writes if write.low <= moment.version and self.version <= write.high]
         record = {name: values[-1] for name, values in self.values.items()}
         created = next((write.values for write in recent if write.values.get(EXISTS)), record)
         edited: set[str] = set()
-        for snapshot in moment.in_order(record if record.get(EXISTS) else created):
+        earlier = dict(self.edits)
+        for snapshot in moment.in_order(record if record.get(EXISTS) else created, recent, following):
             settled = moment.last == [snapshot]
-            for write in recent:
-                if write.high < moment.version or (write.high == moment.version and settled):
-                    self.given |= write.times
+            done = [w for w in recent if w.high < moment.version or (w.high == moment.version and settled)]
+            for write in done:
+                self.given |= write.times
             if not snapshot[EXISTS]:
                 record = {name: value for name, value in record.items() if name == EXISTS}
                 deleted_at = [write.times.get(EXISTS) for write in recent if write.values.get(EXISTS) is False]
                 self.edits = after_deletion(self.edits, deleted_at[-1] if deleted_at else None, policies)
+                earlier = dict(self.edits)
             for name, value in snapshot.items():
                 policy = policies.get(name)
                 if (
@@ -107,9 +149,17 @@ class Summary:
                     and counts(policy, value)
                     and not any(write.explains(name, value, moment.version, settled) for write in recent)
                 ):
-                    self._edit(moment, record, name, value, policy)
+                    if name in edited and name != EXISTS and policy not in CUMULATIVE:
+                        # The time must not depend on how many states of this version have arrived: by now another
+                        # system may have got the value, and made an edit that is dated just after it.
+                        previous = earlier.get(name)
+                    else:
+                        previous = self.edits.get(name)
+                    time, seen = self._date(moment, record, name, value, recent)
+                    self.edits[name] = next_edit(policy, previous, record.get(name), value, time, seen)
                     edited.add(name)
             record |= snapshot
+            self._date_survivors(snapshot, done, recent, policies)
         self.version, self.values = moment.version, {name: [value] for name, value in record.items()}
         if len(moment.last) > 1:
             # An edit that stands has no alternatives: if the order was another one, the next version corrects it.
@@ -125,14 +175,32 @@ class Summary:
             return True
         return record[name] != value and (in_order or value not in self.values.get(name, ()))
 
-    def _edit(self, moment: Moment, record: Snapshot, name: str, value: Any, policy: str | None) -> None:
-        """Note an edit of `record`, which is the state before the snapshot."""
+    def _date_survivors(
+        self, snapshot: Snapshot, done: list[OwnWrite], recent: list[OwnWrite], policies: Mapping[str, str]
+    ) -> None:
+        """An edit that still shows after a write of its field came after it, though they share a version."""
+        for name in {name for write in done for name in write.times} & self.edits.keys() & snapshot.keys():
+            edit, given = self.edits[name], self.given[name]
+            if (
+                edit[VALUE] == snapshot[name]
+                and INITIAL < edit[TIME] <= given
+                and policies.get(name) not in CUMULATIVE
+                and not any(write.values.get(name, write) == edit[VALUE] for write in recent)
+            ):
+                self.edits[name] = [given + TICK, edit[VALUE], edit[OLD], given]
+
+    def _date(
+        self, moment: Moment, record: Snapshot, name: str, value: Any, recent: list[OwnWrite]
+    ) -> tuple[float, float]:
+        """`time` and `seen` for `next_edit`.  `record` is the state before the edit."""
         time, seen = moment.time, self.given.get(name, NEVER)
+        for write in recent:
+            time = write.date(name, record.get(name), value, moment, time)
         if record.get(EXISTS) is False:  # its author has seen the deletion
             seen = max(seen, self.given.get(EXISTS, NEVER), self.edits.get(EXISTS, [NEVER])[TIME])
         elif name not in record:
             time = BLANK if value is None else INITIAL if moment.baseline else time
-        self.edits[name] = next_edit(policy, self.edits.get(name), record.get(name), value, time, seen)
+        return time, seen
 
 
 @dataclass(slots=True)
@@ -194,25 +262,43 @@ class History:
         base = self.base
         summary = Summary(base.version, dict(base.values), dict(base.edits), dict(base.given))
         writes = [*self.writes, unanswered] if unanswered else self.writes
-        for moment in self.moments:
-            summary.advance(moment, writes, policies)
+        for moment, following in zip_longest(self.moments, self.moments[1:]):
+            summary.advance(moment, following, writes, policies)
         return summary
 
     def prune(self, policies: Mapping[str, str], unanswered: OwnWrite | None, keep: int = VERSIONS_KEPT) -> None:
-        """Fold the oldest moments into the base."""
-        while len(self.moments) > keep:
-            self.base.advance(self.moments.pop(0), [*self.writes, unanswered] if unanswered else self.writes, policies)
-        self.writes = [write for write in self.writes if write.high >= self.base.version][-2 * VERSIONS_KEPT :]
+        """Fold the oldest moments into the base.
+
+        A write must stay as long as its moments do, or its echo would turn into an edit.  One version can have many
+        writes, mostly of stock, whose changes are no edits anyway.
+        """
+        self.writes = [w for w in self.writes if any(policies.get(name) != IGNORED for name in w.values)]
+        while len(self.moments) > keep or (len(self.writes) > WRITES_KEPT and len(self.moments) > 2):
+            writes = [*self.writes, unanswered] if unanswered else self.writes
+            self.base.advance(self.moments.pop(0), next(iter(self.moments), None), writes, policies)
+            self.writes = [write for write in self.writes if write.high >= self.base.version]
+        self.writes = [write for write in self.writes if write.high >= self.base.version][-WRITES_MAX:]
 
     def to_row(self) -> list[Any]:
         base = self.base
         return [
             [base.version, base.values, base.edits, base.given],
             [[m.version, m.time, m.baseline, m.seen, None if m.last == m.seen else m.last] for m in self.moments],
-            [[w.low, w.high, w.values, w.times, w.opaque, w.restored] for w in self.writes],
+            [[w.low, w.high, w.values, w.times, w.opaque, w.restored, *filter(None, [w.found])] for w in self.writes],
         ]
 
     @classmethod
     def from_row(cls, row: list[Any]) -> History:
         moments = [Moment(version, at, first, seen, last or list(seen)) for version, at, first, seen, last in row[1]]
         return cls(Summary(*row[0]), moments, [OwnWrite(*write) for write in row[2]])
+
+
+def _alike(one: Any, other: Any) -> bool:
+    """Whether two values are texts that differ only in case, spaces and punctuation."""
+    if not (isinstance(one, str) and isinstance(other, str)):
+        return False
+    return [*filter(str.isalnum, one.casefold())] == [*filter(str.isalnum, other.casefold())]
+
+
+def _shared(snapshot: Snapshot, values: Snapshot) -> int:
+    return sum(item in snapshot.items() for item in values.items())

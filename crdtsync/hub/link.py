@@ -51,6 +51,17 @@ class Intent:
     since: float  # the system's version before the write
     failed: bool = False  # an attempt went unanswered
     restored: list[str] = field(default_factory=list)  # fields in which it writes the system's own last edit back
+    found: dict[str, list[Any]] = field(default_factory=dict)  # see `OwnWrite.found`
+
+    def to_row(self) -> list[Any]:
+        row = [self.id, self.values, self.times, self.known, self.since, self.failed, self.restored]
+        return [*row, self.found] if self.found else row
+
+    def note_refusal(self, state: Snapshot) -> None:
+        """A repeat was refused.  Note the values in `state` that may have replaced those of an earlier attempt."""
+        for name in self.known.keys() & state.keys():
+            if state[name] not in (self.known[name], self.values[name]):
+                self.found[name] = [self.times[name], *self.found.get(name, [])[1:][-1:], state[name]]
 
     def obstacles(self, state: Snapshot, rules: Rules) -> Snapshot:
         """The values that made a repeat stale, if the record may hold the stored form of an earlier attempt."""
@@ -194,6 +205,8 @@ class Link:
         Unless the write was `applied`, only the values that show in `state` are the hub's.  Returns the edited fields.
         """
         after = state or {}
+        if not applied and intent.failed:
+            intent.note_refusal(after)
         if not applied and intent.failed and version is not None and (obstacles := intent.obstacles(after, rules)):
             # Only a repeat that is applied shows whether these are edits.  If they are, they are written back then.
             intent.known |= obstacles
@@ -223,11 +236,16 @@ class Link:
         """Put a write and its response into the history."""
         history, high = self._history(), max(self.version, 0) if version is None else version
         ours = {**intent.values, **stored}  # even if it was refused: an earlier attempt may have been applied
+        if intent.values.get(EXISTS) and state is not None and not state[EXISTS] and version is not None:
+            # Whatever an attempt created is gone, so a record that appears after this version is not the hub's.
+            history.writes.append(OwnWrite(intent.since, math.nextafter(high, -math.inf), ours, {}))
+            history.add_response(high, time, state, {EXISTS: False})
+            return
         if stored.get(EXISTS):
             history.writes.append(OwnWrite(intent.since, high, ours, {}, [EXISTS]))
             ours = {**(state or {}), **ours}  # with the defaults that the system has filled in
         times = {name: intent.times[name] for name in stored}
-        history.writes.append(OwnWrite(intent.since, high, ours, times, [], intent.restored))
+        history.writes.append(OwnWrite(intent.since, high, ours, times, [], intent.restored, intent.found))
         if state is not None and version is not None:
             earlier = {EXISTS: False} if intent.values.get(EXISTS) else {**intent.known, EXISTS: True}
             history.add_response(high, time, state, earlier if len(earlier) > 1 or high <= intent.since else None)
@@ -247,15 +265,30 @@ class Link:
         if rules.history:
             if intent.values.get(EXISTS):  # a repeat must not overwrite edits of what the first attempt created
                 intent.known = {name: value for name, value in intent.values.items() if name != EXISTS}
-            edited = (name for name in intent.values if name in self.edits and rules.policies.get(name) != "sum")
-            intent.restored = [name for name in edited if self.edits[name][VALUE] == intent.values[name]]
+            intent.restored = [name for name, value in intent.values.items() if self._restores(rules, name, value)]
             self.intent = intent
             return True
         new = intent.values.keys() - self.written.keys()
         self.written |= {name: [None, None, NEVER, NEVER] for name in new}
-        if deletes := intent.values.get(EXISTS) is False:
-            self.written[EXISTS] = [False, False, intent.times[EXISTS], self._given(EXISTS)]
-        return deletes or bool(new)
+        if (exists := intent.values.get(EXISTS)) is not None:
+            self.written[EXISTS] = [exists, exists, intent.times[EXISTS], self._given(EXISTS)]
+        return exists is not None or bool(new)
+
+    def _restores(self, rules: Rules, name: str, value: Any) -> bool:
+        """Whether writing a value gives the system its own last edit back."""
+        policy = rules.policies.get(name)
+        if name not in self.edits or policy == "sum":
+            return False
+        if policy == "union":  # its edit lists changes, not the value
+            return any(each.get(name) == value for moment in self._history().moments[-1:] for each in moment.seen)
+        return bool(self.edits[name][VALUE] == value)
+
+    @property
+    def deleted_since_creation(self) -> bool:
+        """Whether the system has deleted the record, and the hub has not set out to create it again."""
+        created = self.written.get(EXISTS)
+        deleted_at = self.edits.get(EXISTS, [NEVER])[TIME]
+        return self.known.get(EXISTS) is False and not (created and created[0] and created[2] >= deleted_at)
 
     def assume(self, name: str, value: Any) -> None:
         """Take it that the system had this value before its first snapshot, so that the value is no edit."""
@@ -272,8 +305,7 @@ class Link:
     def pack(self, rules: Rules) -> bytes:
         row = [self.version, self.known, self.edits, self.ref, self.synced, self.correlation, self.versions]
         if self.written or self.pending or self.refused or self.intent or self.history or self.unmerged:
-            sent = self.intent
-            intent = sent and [sent.id, sent.values, sent.times, sent.known, sent.since, sent.failed, sent.restored]
+            intent = self.intent and self.intent.to_row()
             row += [self.written, self.pending, self.refused, intent, self.history and self.history.to_row()]
             row += [self.unmerged, self.traces] if self.traces else [self.unmerged]
         packed = codec.pack(row)

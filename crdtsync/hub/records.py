@@ -143,7 +143,9 @@ class RecordReader:
         echo = None
         if event.own and link.written:
             # Only what the hub has written is its own.  The system may have computed more, as with a trigger.
-            ours = {name: value for name, value in snapshot.items() if name in link.written or name == EXISTS}
+            # But an update that met a deleted row has inserted all of it, with values from before the deletion.
+            names = snapshot if link.deleted_since_creation else {*link.written, EXISTS}
+            ours = {name: value for name, value in snapshot.items() if name in names}
             echo = link.observe(rules, ours, arrival.version, arrival.time, own=True)
         edited = link.observe(rules, snapshot, arrival.version, arrival.time, current=event.current, baseline=baseline)
         if edited is None and echo is None:

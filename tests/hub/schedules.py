@@ -19,7 +19,7 @@ from crdtsync.hub.pipeline import Pipeline
 
 # Every schedule has late, repeated and reordered webhooks, lost responses, and a shop that normalises text.
 HAZARDS = {
-    "coarse": 0.3,  # the shops' versions have a resolution of several steps
+    "coarse": 0.3,  # the shops' versions and times are whole seconds, and a second has several changes
     "lossy": 0.3,  # webhooks are lost, so only a poll finds the state
     "log": 0.5,  # the ERP has an exact log that marks the hub's writes, in place of webhooks
     "overlap": 0.5,  # other steps come between planning a write, applying it, and its response
@@ -30,12 +30,16 @@ HAZARDS = {
     "restarts": 0.3,
     "compares": 0.3,  # shops refuse a write whose fields have changed; the ERP logs no write without an effect
     "long": 0.08,  # the history is pruned
+    "new": 0.3,  # as "created", but while the hub runs, so that the first values are edits with a time
+    "turns": 0.4,  # people mostly change the title, and only where they see the last one that was entered
+    "kills": 0.3,  # the hub is often killed in the middle of a write
+    "slow reads": 0.3,  # other steps come between a poll's request and the use of its response
 }
 RANKS = ["erp", "shopify", "woo", "store"]
 FIELDS = {"title": "lww", "price": "rank", "peak": "max", "views": "sum", "tags": "union"}
 DEFAULTS = {"title": None, "price": None, "peak": None, "views": 0, "tags": []}
 START = 1_700_000_000
-COARSE_STEPS = 5
+STEP = 1 / 8  # s between changes
 LATENESS_MAX = 8  # versions by which a webhook that is not lost can be late; the history keeps more
 ROUNDS_MAX = 12
 
@@ -53,7 +57,7 @@ class Clock:
         return float(self.now)
 
     def tick(self):
-        self.now += 1
+        self.now += STEP
         return self.time()
 
 
@@ -90,7 +94,9 @@ class System:
     version: float = START
     undelivered: list = field(default_factory=list)  # (number of the change, its event)
     reported: list = field(default_factory=list)  # the events that the hub has got
+    reading: list = field(default_factory=list)  # responses to polls that the hub has not used yet
     changes: int = 0
+    blindly_replaced: list = field(default_factory=list)  # values that a write did not expect; none if it `compares`
     writes: list = field(default_factory=list)  # the hub's: (version it knew, time, stored values)
 
     def stored(self, value):
@@ -103,7 +109,7 @@ class System:
     def change(self, values, *, own=False):
         """None deletes the record."""
         now = self.clock.tick()
-        self.version = now - now % COARSE_STEPS if self.coarse else now
+        self.version = now // 1 if self.coarse else now
         before = self.record or DEFAULTS
         self.record = None if values is None else before | {name: self.stored(v) for name, v in values.items()}
         self.changes += 1
@@ -126,6 +132,8 @@ class System:
                 self.change(None, own=True)
         elif self.record is not None or self.log or write.ref is None:
             values = write.data if self.record is None else write.changed
+            if self.record is not None and not self.log:
+                self.blindly_replaced += [self.record[n] for n in values if self.record[n] != write.known.get(n)]
             self.change(values, own=True)
             stored = {name: self.record[name] for name in values} | ({EXISTS: True} if EXISTS in intent.values else {})
         else:
@@ -138,7 +146,7 @@ class System:
         return not self.log and any(
             stored.get(name, self) == entry.value or (stored.get(EXISTS) and name != EXISTS and not entry.value)
             for since, until, stored in self.writes
-            if since <= entry.time <= until + COARSE_STEPS * self.coarse
+            if since <= entry.time <= until + self.coarse
         )
 
     def overwrote(self, name, entry):
@@ -148,10 +156,11 @@ class System:
 
 
 class Schedule:
-    def __init__(self, node, clock, seed):
+    def __init__(self, node, clock, seed, hazards=None):
         self.node, self.clock, self.key, self.random = node, clock, str(seed), random.Random(seed)
         self.hazards = {name for name, share in HAZARDS.items() if self.random.random() < share}
-        clock.now, log, coarse = START + COARSE_STEPS, "log" in self.hazards, "coarse" in self.hazards
+        self.hazards = self.hazards if hazards is None else hazards
+        clock.now, log, coarse = START + 1 + STEP / 2, "log" in self.hazards, "coarse" in self.hazards
         self.systems = [
             System(name, self.key, clock, log and name == "erp", coarse and name != "erp", "compares" in self.hazards)
             for name in RANKS[:3]
@@ -186,6 +195,10 @@ class Schedule:
 
     def begin(self):
         first = self.random.choice(self.systems)
+        if "new" in self.hazards:
+            self.create_or_delete(first)
+            self.take(first, [first.undelivered.pop()[1]], "stream" if first.log else "inbox")
+            return
         for system in [first] if "created" in self.hazards else self.systems:
             system.record = {"title": "FIRST", "price": None, "peak": 0, "views": 0, "tags": ["first"]}
             for name, value in {**system.record, EXISTS: True}.items():
@@ -194,7 +207,12 @@ class Schedule:
 
     def step(self):
         system, roll = self.random.choice(self.systems), self.random.random()
-        if roll < 0.2:
+        if self.writing and "kills" in self.hazards and self.random.random() < 0.1:
+            self.note("kill")
+            self.restart()
+        elif system.reading and self.random.random() < 0.3:
+            self.take(system, [system.reading.pop()], "poll")
+        elif roll < 0.2:
             self.edit(system)
         elif roll < 0.24 and "api" in self.hazards:
             self.edit_store()
@@ -203,11 +221,13 @@ class Schedule:
         elif 0.29 <= roll < 0.32 and "restarts" in self.hazards:
             self.note("restart")
             self.restart()
+        elif 0.32 <= roll < 0.38 and not system.log and "slow reads" in self.hazards:
+            system.reading = [system.read(current=True)] if system.record is not None or system.changes else []
         elif 0.32 <= roll < 0.34 and not system.log:
             self.poll(system)
         elif roll < 0.65 and system.undelivered:
             self.deliver(system)
-        elif "overlap" in self.hazards:
+        elif self.hazards & {"overlap", "kills"}:
             self.continue_write(system)
         else:
             self.complete_write(system)
@@ -222,7 +242,7 @@ class Schedule:
             for system in self.systems:
                 while system.undelivered:
                     self.deliver(system)
-                if "lossy" in self.hazards and not system.log:
+                if self.hazards & {"lossy", "slow reads"} and not system.log:
                     self.poll(system)
             wrote = [self.complete_write(system, answered=True) for system in self.systems]
             if not (busy or any(wrote) or self.stored != before):
@@ -252,10 +272,15 @@ class Schedule:
     def edit(self, system):
         if system.record is not None:
             name = self.random.choice(list(FIELDS))
+            if "turns" in self.hazards:
+                name = "title" if self.shows_last_title(system) else self.random.choice(list(FIELDS)[1:])
             old = system.record.get(name)
             if (value := system.stored(self.new_value(name, system.name, old))) != old:
                 system.change({name: value})
                 self.enter(system.name, name, value, old)
+
+    def shows_last_title(self, system):
+        return system.record["title"] == system.stored(self.entries["title"][-1].value)
 
     def create_or_delete(self, system):
         if system.record is None:
@@ -385,6 +410,21 @@ class Schedule:
             if not deleted and (exact or len(made) == 1):
                 check = "an edit without a rival is lost" if len(made) == 1 else "the wrong edit wins"
                 self.require(self.right(name, value), check, name, value)
+        if not deleted and self.titles_follow_each_other():
+            last = self.entries["title"][-1].value
+            self.require(stored["title"] == last, "an edit loses to the value that it replaced", stored["title"], last)
+
+    def titles_follow_each_other(self):
+        """Whether each title replaced the one entered before it.  Then the last wins, however coarse the clocks are."""
+        entries = self.entries["title"]
+        made = [entry for entry in entries if entry.time]
+        return (
+            bool(made)
+            and len({entry.value.upper() for entry in made} - {"FIRST"}) == len(made)
+            and all(b.old.upper() == a.value.upper() for a, b in itertools.pairwise(entries) if b.time and b.old)
+            and all(entry.old for entry in entries[1:] if entry.time)
+            and not any(entry.value in system.blindly_replaced for entry in made for system in self.systems)
+        )
 
     def entered(self, name, value):
         entries = self.entries[name]

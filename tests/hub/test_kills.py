@@ -151,7 +151,11 @@ class HubProcess:
 
 
 class Traffic:
-    """Changes the systems, and keeps the products as they should end up.  No two systems edit the same field."""
+    """Changes the systems, and keeps the products as they should end up.
+
+    No two systems edit the same field, and the shop edits a title only once.  WooCommerce has no compare-and-set, so a
+    second edit could fall between the read and the write with which the hub restores the first.
+    """
 
     def __init__(self, erp, shop, till_url, seed):
         self.erp, self.shop, self.till_url, self.random = erp, shop, till_url, random.Random(seed)

@@ -4,22 +4,23 @@ import pytest
 
 import crdtsync
 from crdtsync.hub import history, intake, merge, outbound
-from crdtsync.hub.edits import NEVER
+from crdtsync.hub.edits import EXISTS, IGNORED, NEVER
 from crdtsync.hub.history import History, OwnWrite
-from crdtsync.hub.link import Link
+from crdtsync.hub.link import Intent, Link, Rules
 from tests.hub.schedules import HAZARDS, Clock, Schedule, Violation
 
 SEEDS = 200
+NEW_IN_A_SHOP = {"new", "turns", "coarse", "compares", "log", "kills", "lossy"}
 
 
 @pytest.fixture
 def schedules(monkeypatch):
-    """`schedules(seeds)` makes them one by one, on one node and with a simulated clock."""
+    """`schedules(seeds, hazards)` makes them one by one, on one node and with a simulated clock."""
     clock = Clock()
     for module in (intake, merge, outbound):
         monkeypatch.setattr(module, "time", clock)
     with crdtsync.open(None) as node:
-        yield lambda seeds: (Schedule(node, clock, seed) for seed in seeds)
+        yield lambda seeds, hazards=None: (Schedule(node, clock, seed, hazards) for seed in seeds)
 
 
 @pytest.mark.parametrize(
@@ -33,9 +34,127 @@ def test_every_schedule_ends_as_the_policies_say(schedules, first):
     assert met == set(HAZARDS)
 
 
+def test_a_new_record_keeps_its_edits_through_kills(schedules):
+    """Beyond these seeds, about 3 in 1,000 meet a limit that the guide lists: `sum`, or a crowded second."""
+    for schedule in schedules(range(SEEDS), NEW_IN_A_SHOP):
+        schedule.run()
+
+
+def test_dating_edits_by_their_version_alone_is_found(schedules, monkeypatch):
+    monkeypatch.setattr(OwnWrite, "date", lambda *arguments: arguments[-1])
+    with pytest.raises(Violation, match="an edit loses to the value that it replaced"):
+        for schedule in schedules(range(SEEDS), NEW_IN_A_SHOP):
+            schedule.run()
+
+
+def created_in_the_erp(schedules, title="created"):
+    (schedule,) = schedules([0], {"coarse", "log", "compares"})
+    erp, shop, _ = schedule.systems
+    erp.change({"title": title})
+    schedule.deliver(erp)
+    return schedule, erp, shop
+
+
+def kill_before_the_response(schedule, system):
+    assert schedule.continue_write(system) and schedule.continue_write(system)
+    schedule.restart()
+
+
+@pytest.mark.parametrize("webhooks", ["early", "late", "lost"])
+@pytest.mark.parametrize(("created", "edited"), [("created", "edited"), (1, 2)], ids=["text", "number"])
+def test_an_edit_in_the_second_of_an_unanswered_creation_wins(schedules, webhooks, created, edited):
+    schedule, erp, shop = created_in_the_erp(schedules, created)
+    kill_before_the_response(schedule, shop)
+    shop.change({"title": edited})
+    assert shop.version < erp.version
+    schedule.clock.now += 2
+    while webhooks == "early" and shop.undelivered:
+        schedule.deliver(shop)
+    if webhooks == "lost":
+        shop.undelivered.clear()
+    for _ in range(2):
+        schedule.complete_write(shop, answered=True)
+    schedule.finish()
+    assert schedule.stored["title"] == erp.record["title"] == shop.record["title"] == edited
+
+
+@pytest.mark.parametrize("killed", [False, True])
+def test_an_edit_wins_though_its_version_is_over_before_a_fresh_read(schedules, killed):
+    """The version that the hub knew, its write and the edit are all of one second."""
+    schedule, erp, shop = created_in_the_erp(schedules)
+    schedule.complete_write(shop, answered=True)
+    erp.change({"title": "written"})
+    schedule.deliver(erp)
+    if killed:
+        kill_before_the_response(schedule, shop)
+    else:
+        schedule.complete_write(shop, answered=True)
+    shop.change({"title": "edited"})
+    assert shop.version < erp.version
+    schedule.clock.now += 1
+    shop.change({"peak": 5})
+    schedule.finish()
+    assert schedule.stored["title"] == erp.record["title"] == shop.record["title"] == "edited"
+
+
+def test_a_slow_clock_loses_no_edit_of_an_unanswered_write_whose_echo_came(schedules):
+    schedule, erp, shop = created_in_the_erp(schedules)
+    schedule.clock.now -= 60
+    kill_before_the_response(schedule, shop)
+    schedule.clock.now += 2
+    shop.change({"title": "edited"})
+    schedule.finish()
+    assert schedule.stored["title"] == erp.record["title"] == shop.record["title"] == "edited"
+
+
+def test_a_record_that_a_person_creates_after_deleting_the_hubs_is_kept(schedules):
+    (schedule,) = schedules([0], {"log"})
+    erp, shop, _ = schedule.systems
+    erp.change({"title": "created"})
+    schedule.deliver(erp)
+    kill_before_the_response(schedule, shop)
+    schedule.deliver(shop)
+    schedule.create_or_delete(shop)
+    schedule.complete_write(shop, answered=True)
+    schedule.create_or_delete(shop)
+    title = shop.record["title"]
+    schedule.finish()
+    assert schedule.stored["title"] == erp.record["title"] == shop.record["title"] == title
+
+
+def test_an_update_that_inserts_a_deleted_row_makes_no_edits(schedules):
+    (schedule,) = schedules([0], {"log"})
+    erp, shop, _ = schedule.systems
+    erp.change({"title": "old", "price": "old"})
+    schedule.finish()
+    shop.change({"title": "edited"})
+    schedule.take(shop, [shop.read()], "inbox")
+    for system in (shop, erp, shop):
+        schedule.create_or_delete(system)
+    schedule.complete_write(erp, answered=True)
+    assert erp.record["price"] == "old"
+    price = shop.record["price"]
+    schedule.finish()
+    assert schedule.stored["price"] == erp.record["price"] == shop.record["price"] == price
+
+
+@pytest.mark.parametrize("busy", ["stock", "title"])
+def test_an_echo_stays_one_however_many_writes_follow(busy):
+    """With whole seconds, a history has more writes than versions."""
+    rules, link = Rules({"stock": IGNORED}, history=True), Link()
+    link.observe(rules, {EXISTS: True, "price": 1, busy: 0}, 1, 1)
+    edits = link.edits
+    for number in range(1, 100):
+        values, second = {"price": 2} if number == 1 else {busy: number}, 2 + number // 10
+        intent = Intent("", values, dict.fromkeys(values, 1.5), {n: link.known[n] for n in values}, link.version)
+        link.sending(rules, intent)
+        link.answered(rules, intent, link.known | values, second, second, applied=True)
+        assert link.edits == edits
+
+
 def test_an_edit_that_arrives_between_two_plans_is_not_overwritten(schedules):
     """A shop's coarse clock dates the edit before the value that it replaced.  Only a fresh read shows their order."""
-    schedule = next(each for each in schedules(range(2000)) if each.hazards == {"coarse", "log"})
+    (schedule,) = schedules([0], {"coarse", "log"})
     erp, shop, _ = schedule.systems
     erp.change({"title": "created"})
     schedule.deliver(erp)
