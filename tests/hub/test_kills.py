@@ -11,7 +11,7 @@ import sys
 import threading
 import time
 from collections import deque
-from contextlib import closing
+from contextlib import closing, contextmanager
 from decimal import Decimal
 from functools import partial
 
@@ -238,10 +238,10 @@ def assert_converges(systems, expected):
         assert not wrong, f"{name} (found, expected): {wrong}"
 
 
-def run_with_kills(folder, erp, copy, kills):
-    seed, port = random.randrange(1 << 32), free_port()
-    print("seed", seed)
-    moments = random.Random(seed)
+@contextmanager
+def started(folder, erp, copy, seed):
+    """A hub process and its traffic, once the systems agree.  They must agree again at the end."""
+    port = free_port()
     with WooCommerceStandIn() as shop, closing(HubProcess(folder, port)) as hub:
         tables = {"erp": erp.settings, "shop": shop.settings | {"poll_interval": "1s"}, "copy": copy.settings}
         tables = {name: inline(settings) for name, settings in tables.items()}
@@ -254,6 +254,16 @@ def run_with_kills(folder, erp, copy, kills):
         hub.start()
         until(hub.listens, 60)
         assert_converges(systems, traffic.expected)  # and the second of the opening count is over
+        yield hub, traffic
+        until(traffic.send_from_till, 60)
+        assert_converges(systems, traffic.expected)
+
+
+def run_with_kills(folder, erp, copy, kills):
+    seed = random.randrange(1 << 32)
+    print("seed", seed)
+    moments = random.Random(seed)
+    with started(folder, erp, copy, seed) as (hub, traffic):
         for _ in range(kills):
             killer = threading.Timer(moments.uniform(0.05, 1.2), hub.close)
             killer.start()
@@ -263,8 +273,27 @@ def run_with_kills(folder, erp, copy, kills):
             while not hub.listens():
                 traffic.run(0.01)
                 time.sleep(0.03)
-        until(traffic.send_from_till, 60)
-        assert_converges(systems, traffic.expected)
+
+
+def test_a_product_is_edited_after_a_kill_during_its_creation(tmp_path):
+    with started(tmp_path, sqlite(tmp_path / "erp.db"), sqlite(tmp_path / "copy.db"), 0) as (hub, traffic):
+        shop, handle = traffic.shop, traffic.shop.handle
+
+        def kill_before_the_response(request):
+            response = handle(request)
+            if "N1" in shop.products():
+                shop.handle = handle
+                shop.edit("N1", title="Edited")
+                hub.close()
+            return response
+
+        shop.handle = kill_before_the_response
+        time.sleep(1.05 - time.time() % 1)  # so that all of it falls into one second of the shop's clock
+        traffic.add_product("N1")
+        traffic.expected["N1"]["title"] = "Edited"
+        until(lambda: hub.process.returncode is not None, 60)
+        hub.start()
+        until(hub.listens, 60)
 
 
 @pytest.mark.parametrize("kills", [3, pytest.param(20, marks=pytest.mark.long)])
