@@ -14,7 +14,8 @@ Rules
 
 Modules
 -------
-    session, reports    one end of a session; the acknowledged exchange of version vectors
+    session, rules      one end of a session; what differs between the two ends
+    reports             the acknowledged exchange of version vectors
     sender, receiver    pushes and offers; fetching and applying
     reads               the reads that the sessions of one node share
     server, admission   the server's component of `Engine`; its checks of a device's Hello, and the device's rights

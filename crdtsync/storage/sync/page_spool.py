@@ -4,15 +4,17 @@ A full copy is staged as an ordinary snapshot (`sender` is ""), which `SnapshotI
 into a hidden bucket named "<bucket>\\0<sender>", so several senders can each have one, and none is taken for a
 snapshot. A row of a later page replaces the staged row with the same key.
 
-The hidden bucket's `staged` dict has the transfer's position as `cursor`: three version vectors by actor id, and a key.
+The hidden bucket's `staged` dict has the transfer's position as `cursor`: four version vectors by actor id, and a key.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import takewhile
 
 from crdtsync.clocks.vector import Clock
 from crdtsync.errors import BadTransfer, RowDamaged
+from crdtsync.rows.keys import AFTER_SYSTEM
 from crdtsync.rows.packed import ApplyResult
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.core import Core
@@ -23,7 +25,7 @@ from crdtsync.storage.sync.snapshot_staging import BEGINNING, SENDER, SnapshotSt
 from crdtsync.storage.sync.validate import ValidatedChunk
 from crdtsync.storage.table.encoding import flat, unflat
 
-Cursor = tuple[Clock, Clock, Clock, bytes]  # see replication/edge/receiver.py
+Cursor = tuple[Clock, Clock, Clock, Clock, bytes]  # see replication/edge/receiver.py
 
 
 class PageSpool:
@@ -45,13 +47,13 @@ class PageSpool:
         hidden = self._staging.hidden(_name(bucket, sender))
         if hidden is None or hidden.staged is None or "cursor" not in hidden.staged:
             return None
-        base, since, upto, after = hidden.staged["cursor"]
-        return unflat(base), unflat(since), unflat(upto), after
+        base, origin, since, upto, after = hidden.staged["cursor"]
+        return unflat(base), unflat(origin), unflat(since), unflat(upto), after
 
     def add(self, bucket: str, sender: str, staged: ValidatedChunk | None, cursor: Cursor) -> None:
         """Stage a page, and then record the position after it."""
         core, staging, name = self._core, self._staging, _name(bucket, sender)
-        base, since, upto, after = cursor
+        base, origin, since, upto, after = cursor
         if self.cursor(bucket, sender) is None:
             staging.drop(name)  # it may have rows of another transfer
         t0, resume = staging.progress(name) or ({} if sender else upto or since, BEGINNING)
@@ -59,11 +61,17 @@ class PageSpool:
         with core.lock, core.errors:
             hidden = staging.hidden(name)
             assert hidden is not None and hidden.staged is not None
-            state = hidden.staged | {"cursor": [flat(base), flat(since), flat(upto), after]}
+            state = hidden.staged | {"cursor": [flat(base), flat(origin), flat(since), flat(upto), after]}
             if not sender and not after:
                 core.add_actors(core.actors.unknown(since))
                 state |= {"t0": flat(core.actors.to_indexes(since)), "resume": b""}
             staging.put_state(hidden, state)
+
+    def system_rows(self, bucket: str, sender: str) -> list[ValidatedChunk]:
+        """Return chunks that include all staged system rows, which sort first."""
+        hidden = self._staging.hidden(_name(bucket, sender))
+        chunks = () if hidden is None else self._chunks(bucket, hidden)
+        return list(takewhile(lambda chunk: chunk.first < AFTER_SYSTEM, chunks))
 
     def drop(self, bucket: str, sender: str) -> None:
         """Discard the staged pages."""
