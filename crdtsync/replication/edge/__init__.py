@@ -21,6 +21,7 @@ Modules
     server, admission   the server's component of `Engine`; its checks of a device's Hello, and the device's rights
     leases              the server's leases, and their part in causal stability
     engine              the device's engine
-    routes, uplink      which servers a device dials; its end of one session
+    routes, uplinks     which servers a device dials; the life cycle of its links
+    uplink, status      its end of one session; its status and progress reports
     holdings            the device's persistent state: what it holds, what is pending, how stale it is
 """

@@ -23,6 +23,7 @@ class Lease(msgspec.Struct, frozen=True, array_like=True):
     role: str  # in its certificate; "" if it has no edge certificate
     length_ms: int
     expires_ms: int = 0  # Unix time; 0 while it is linked, so that renewing needs no writes
+    actor: int | None = None  # that it wrote under when its link closed, if that is known
 
 
 class Standing:
@@ -61,11 +62,11 @@ class Leases:
             else:
                 standings.pop(name, None)
 
-    def unlinked(self, name: str, wall_ms: int) -> None:
+    def unlinked(self, name: str, wall_ms: int, actor: int | None = None) -> None:
         """Start the time to expiry, or shorten it if the clock has been set back."""
         lease = self.table.get(name)
         if lease is not None and not 0 < lease.expires_ms <= wall_ms + lease.length_ms:
-            self.table[name] = msgspec.structs.replace(lease, expires_ms=wall_ms + lease.length_ms)
+            self.table[name] = msgspec.structs.replace(lease, expires_ms=wall_ms + lease.length_ms, actor=actor)
 
     def end(self, name: str) -> None:
         """Forget an edge node."""
@@ -73,10 +74,11 @@ class Leases:
             for standings in self._standings.values():
                 standings.pop(name, None)
 
-    def save(self) -> None:
-        """Write the side file if a lease has changed."""
+    def save(self) -> bool:
+        """Write the side file if a lease has changed. Return whether it is up to date."""
         if self.table != self._saved and self._file.write(self.table):
             self._saved = dict(self.table)
+        return self.table == self._saved
 
     # -- stability
     def hear(self, bucket: str, name: str, synced: Clock, writes: bool) -> bool:

@@ -18,7 +18,7 @@ from typing import Any
 
 import msgspec
 
-from crdtsync.errors import BadTransfer, EnvironmentFault, Overloaded, ValueTooLarge
+from crdtsync.errors import BadTransfer, EnvironmentFault, ValueTooLarge
 from crdtsync.replication import replica as verdicts
 from crdtsync.replication.edge.rules import Channel, Rules
 from crdtsync.replication.messages import Abort, Clock, EdgeFetch, Part
@@ -85,9 +85,9 @@ class Receiver:
         replica, theirs, store = self.ctx.replica, self.reports.of(bucket), self.ctx.store
         if not self._takes(bucket):
             return False
-        if store.resync.is_pending(bucket):
-            return True
         floor = store.buckets.floor(bucket)
+        if store.resync.is_pending(bucket):  # a server that is behind this node's horizon does not offer
+            return theirs.offers or theirs.lost or not (theirs.clock or floor)
         if not theirs.offers or not replica.implies(bucket, theirs.clock, floor):
             return False
         if (self.rules.is_server or replica.clock(bucket)) and not replica.has(bucket, theirs.floor):
@@ -132,6 +132,8 @@ class Receiver:
     def on_part(self, part: Part) -> None:
         """Handle a push, or a message of a reply. Raises BadTransfer."""
         ctx, bucket, fetch = self.ctx, part.bucket, self.fetches.get(part.bucket)
+        ctx.counters["rows_arrived"] += part.rows.count
+        ctx.counters["row_bytes_received"] += part.rows.size()
         if not self.rules.accepts(bucket):
             ctx.counters["edge_denied"] += 1
         elif part.push and part.transfer == self.channel.request.session:
@@ -167,7 +169,7 @@ class Receiver:
         ctx, last, bucket = self.ctx, parts[-1], parts[-1].bucket
         try:
             verdict = self._verdict(parts, fetch)
-        except (EnvironmentFault, Overloaded, ValueTooLarge) as error:
+        except (EnvironmentFault, ValueTooLarge) as error:
             self.channel.failed(bucket, error)
             verdict = "failed"
         if verdict == verdicts.APPLIED:
@@ -234,7 +236,6 @@ class Receiver:
         base, origin = fetch.cursor[:2] if fetch.cursor else (request.since, upto)
         position = (request.since, upto, page.scan_next) if page.scan_next else (upto, Clock(), b"")
         ctx.store.spool.add(bucket, fetch.sender, rows[0] if rows else None, (base, origin, *position))
-        ctx.counters["rows_staged"] += page.rows.count
         self._rounds[bucket] = min(self._rounds.get(bucket, 0) + (not page.scan_next), CATCH_UP_GROWTH)
         took, most = ctx.now - fetch.sent_at, ctx.settings.part_bytes
         factor = 2 if took < PAGE_FAST else 0.5 if took > PAGE_SLOW else 1

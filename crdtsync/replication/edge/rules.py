@@ -10,7 +10,7 @@ from crdtsync.membership.placement import matches
 from crdtsync.replication.context import Context
 from crdtsync.replication.edge.reads import Reads
 from crdtsync.replication.edge.reports import Reports
-from crdtsync.replication.messages import EdgeBucket, EdgeRequest, Hello, Part
+from crdtsync.replication.messages import Clock, EdgeBucket, EdgeRequest, Hello, Part
 from crdtsync.replication.peers import Link
 from crdtsync.rows.packed import PackedRows
 
@@ -27,7 +27,7 @@ class Rules(Protocol):
     def accepts(self, bucket: str) -> bool: ...
     def is_lost(self, theirs: EdgeBucket) -> bool: ...  # see `EdgeBucket.lost`
     def spool_sender(self, bucket: str) -> str: ...  # under which name pages are staged; "" for a full copy
-    def sending(self, bucket: str, rows: PackedRows) -> None: ...  # called before rows leave
+    def sending(self, bucket: str, chunks: Sequence[PackedRows], base: Clock, target: Clock) -> None: ...
     def admits(self, last: Part, staged: Sequence[Any]) -> bool: ...  # whether a delta may be applied now
     def applied(self, last: Part) -> None: ...
 

@@ -53,7 +53,7 @@ class Sender:
         latest = self._latest.get(bucket)
         clock, floor = (theirs.clock, theirs.floor) if latest is None else (latest.target, latest.floor)
         ours, horizon = replica.clock(bucket), self.ctx.store.buckets.floor(bucket)
-        able = self.reports.complete and theirs.accepts and self._serves(bucket)
+        able = self.reports.complete and theirs.accepts and self._serves(bucket) and replica.has(bucket, floor)
         if not able or self._has(bucket, clock, floor, ours, horizon):
             self.offered.discard(bucket)
             return True
@@ -61,7 +61,7 @@ class Sender:
             return True
         if self.room <= 0 or self.reports.congested:
             return False
-        compatible = replica.has(bucket, floor) and replica.implies(bucket, clock, horizon)
+        compatible = replica.implies(bucket, clock, horizon)
         priority = self.channel.priority
         in_turn = not any(priority(other) > priority(bucket) for other in self.offered)
         delta = self.channel.reads.push(bucket, clock) if clock and compatible and in_turn else None
@@ -124,7 +124,7 @@ class Sender:
                 self._abort(fetch, "stale_base")
             elif fetch.after or not self._send_whole(fetch, limit):
                 self._send_page(fetch, min(limit, ctx.settings.part_bytes))
-        except (EnvironmentFault, UnsupportedByMember) as error:
+        except EnvironmentFault as error:
             self.channel.failed(bucket, error)
             self._abort(fetch, "busy")
 
@@ -138,7 +138,7 @@ class Sender:
 
     def _send_delta(self, bucket: str, base: Clock, transfer: int, delta: Delta, push: bool) -> None:
         ctx, theirs = self.ctx, self.reports.of(bucket)
-        self._prepare(bucket, delta.parts)
+        self._prepare(bucket, delta.parts, base, delta.target)
         names = ctx.store.identity.node_of
         writers = {actor: node for actor in delta.target.keys() - theirs.clock.keys() if (node := names(actor))}
         last = {"last": True, "target": delta.target, "floor": delta.floor, "stamp_floor": delta.stamp_floor}
@@ -162,20 +162,20 @@ class Sender:
             rows, after = deltas.scan_changes(bucket, fetch.since, fetch.after, size)
         else:
             (rows, after), upto = read.delta.page(fetch.after, size), fetch.upto or read.delta.target
-        self._prepare(bucket, [rows])
+        self._prepare(bucket, [rows], fetch.since, upto)
         ctx.counters["edge_pages"] += 1
         # The horizon is read after the rows, so it covers any tombstone that is missing from them.
         every = {"push": False, "scan": True, "scan_clock": upto, "floor": ctx.store.buckets.floor(bucket)}
         self._send_parts(bucket, fetch.transfer, [rows], {}, every, {"scan_next": after, "last": not after})
 
-    def _prepare(self, bucket: str, chunks: list[PackedRows]) -> None:
+    def _prepare(self, bucket: str, chunks: list[PackedRows], base: Clock, target: Clock) -> None:
         """Do what must happen before rows leave. Raises UnsupportedByMember if the peer could not read them."""
         for rows in chunks:
             need = first_packed_need(rows, self._lacks) if self._lacks else None
             if need is not None:
                 text = f"{self.channel.peer.node!r} cannot read {need.describe()}, so it is not sent {bucket!r}."
                 raise UnsupportedByMember(text, changed="", hint="Upgrade crdtsync on that node.")
-            self.rules.sending(bucket, rows)
+        self.rules.sending(bucket, chunks, base, target)
         self.channel.problems.pop(bucket, None)
         self.channel.reads.persist(bucket)
 

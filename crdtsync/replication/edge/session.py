@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from crdtsync.errors import EnvironmentFault, UnsupportedByMember
+from crdtsync.errors import EnvironmentFault
 from crdtsync.replication import messages as m
 from crdtsync.replication.context import NEVER, Context
 from crdtsync.replication.edge.reads import Reads
@@ -59,6 +59,10 @@ class Session:
         self.interval = request.interval_ms / 1000
         self._dirty: set[str] = set()  # buckets whose state may have changed at either end
         self._deferred: set[str] = set()  # buckets with a push that waits for an answer
+        self._list_buckets()
+
+    def _list_buckets(self) -> None:
+        self.changed(filter(self.rules.shares, self.ctx.store.buckets.names()))
 
     # -- events
     def changed(self, buckets: Iterable[str]) -> None:
@@ -79,7 +83,7 @@ class Session:
         self.heard_at = self.ctx.now
         self.receiver.wanted.update(changed)
         if first and reports.complete:
-            self._dirty.update(bucket for bucket in self.ctx.store.buckets.names() if self.rules.shares(bucket))
+            self._list_buckets()
         deferred, self._deferred = self._deferred, set()
         self.changed([*changed, *self.sender.confirm(), *deferred])
         return changed
@@ -136,14 +140,13 @@ class Session:
         ctx, buckets, theirs = self.ctx, self.ctx.store.buckets, self.reports.of(bucket)
         # The vectors are read before the push, so that the peer has them when the report arrives.
         with ctx.store.lock:
-            replaced = ctx.store.resync.is_pending(bucket)
-            clock = ctx.replica.clock(bucket)
-            synced, floor = ({}, {}) if replaced else (buckets.synced_clock(bucket), buckets.floor(bucket))
+            clock, floor = ctx.replica.clock(bucket), buckets.floor(bucket)
+            synced = buckets.synced_clock(bucket) if clock else {}
         try:
             if not self.sender.send(bucket):
                 self._deferred.add(bucket)
                 self.reports.ask(urgent=False)
-        except (EnvironmentFault, UnsupportedByMember) as error:
+        except EnvironmentFault as error:
             self.channel.failed(bucket, error)
             self.sender.offered.add(bucket)
         if synced != clock:

@@ -1,0 +1,131 @@
+"""The checks of the handshake between a device and a server, and the rights of a device.
+
+A Refuse names the failed check by a stable code:
+
+    protocol, kinds, settings   the nodes are incompatible
+    cluster                     they belong to different clusters
+    identity                    the certificate belongs to another node
+    role                        the server does not know the certificate's role, or the certificate acts as a member
+    edges                       the server, or another member, runs a version without edge nodes
+    name_taken                  a member has this name, or a later incarnation of the device is linked
+    busy                        the server cannot take the device now
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import msgspec
+
+from crdtsync.config import Config
+from crdtsync.membership.placement import normalized
+from crdtsync.membership.records import EVERYTHING, MEMBER, MemberRecord, Patterns, missing_features
+from crdtsync.replication import peers as states
+from crdtsync.replication.context import Context
+from crdtsync.replication.edge.rules import FEATURE
+from crdtsync.replication.links.handshake import KINDS, Refusal
+from crdtsync.replication.messages import PROTOCOL_MAX, PROTOCOL_MIN, Hello
+from crdtsync.replication.peers import Link
+from crdtsync.replication.validate import BUCKET_BYTES_MAX
+
+LEASE_DEFAULT = 86_400.0  # seconds
+LEASE_MIN_MS = 1
+MEMBERS_ONLY = ("evict_after",)  # cluster settings that a device need not share
+
+
+class Rights(NamedTuple):
+    """The patterns of the buckets that a device may use. `read` includes `write`."""
+
+    read: Patterns
+    write: Patterns
+
+
+def rights_of(settings: Config, name: str, role: str | None) -> Rights | None:
+    """Return the rights of a certificate's role, or None if it is unknown. Without an edge certificate, all."""
+    if role is None:
+        return Rights(EVERYTHING, EVERYTHING)
+    if role not in settings.edge_roles or "*" in name:
+        return None
+    given = settings.edge_roles[role]
+    return Rights(_for_name(given.read + given.write, name), _for_name(given.write, name))
+
+
+def _for_name(patterns: Patterns, name: str) -> Patterns:
+    filled = (pattern.replace("{name}", name) for pattern in patterns)
+    return normalized(pattern for pattern in filled if len(pattern.removesuffix("*").encode()) <= BUCKET_BYTES_MAX)
+
+
+def lease_ms(settings: Config, asked_ms: int) -> int:
+    """Return the length of the lease that a server grants."""
+    default = settings.cluster.evict_after or LEASE_DEFAULT
+    return max(min(asked_ms or int(default * 1000), int(settings.edge_lease_max * 1000)), LEASE_MIN_MS)
+
+
+def served_by(record: MemberRecord | None) -> tuple[Patterns, Patterns]:
+    """Return two lists of patterns. A server offers the buckets that match both."""
+    holding = None if record is None else record.holding
+    if record is not None and record.state != MEMBER:
+        return (), ()
+    return (EVERYTHING, EVERYTHING) if holding is None else (holding.wanted, holding.ready)
+
+
+def check_peer(ctx: Context, link: Link, hello: Hello) -> Refusal | None:
+    """Run the checks that both ends make."""
+    if link.node and link.node != hello.node:
+        text = f"the certificate is for node {link.node!r}, but the node calls itself {hello.node!r}"
+        return Refusal("identity", text, "Give every node the certificate that was made for it.")
+    me, them = ctx.store.node, hello.node
+    if hello.protocol_max < PROTOCOL_MIN or hello.protocol_min > PROTOCOL_MAX:
+        return Refusal("protocol", f"{me} speaks protocol {PROTOCOL_MIN} to {PROTOCOL_MAX}", "Upgrade the older one.")
+    if set(hello.kinds) != set(KINDS):
+        return Refusal("kinds", f"{me} holds rows of the kinds {KINDS}", "Run one version of crdtsync on both.")
+    for name, value in sorted(msgspec.structs.asdict(ctx.settings.cluster).items()):
+        if name not in MEMBERS_ONLY and hello.settings.get(name) != value:
+            text = f"cluster.{name} is {value} on {me} and {hello.settings.get(name)} on {them}"
+            return Refusal("settings", text, "Give edge nodes the cluster settings of their servers.")
+    cluster = ctx.store.identity.cluster()
+    if cluster and hello.cluster != cluster and (hello.cluster or hello.edge is None):
+        text = f"{me} belongs to cluster {cluster:016x}, and {them} to {hello.cluster:016x}"
+        return Refusal("cluster", text, "Correct join=, or start the edge node from an empty directory.")
+    return None
+
+
+def check_server(ctx: Context, link: Link, hello: Hello) -> Refusal | None:
+    """Return why a device must not use the node that sent this Hello."""
+    own = next((record for record in hello.members if record.node == hello.node), None)
+    if FEATURE not in hello.features or hello.edge is not None:
+        return Refusal("edges", f"{hello.node} does not support edge nodes", "Upgrade crdtsync on every member.")
+    if hello.state != states.MEMBER or (own is not None and ctx.is_out(hello.node, own.epoch)):
+        return Refusal("busy", f"{hello.node} is not a member of its cluster at the moment")
+    return check_peer(ctx, link, hello)
+
+
+def check_serving(ctx: Context) -> Refusal | None:
+    """Return why a server cannot have devices now."""
+    if ctx.state != states.MEMBER or ctx.may_found():
+        return Refusal("busy", f"{ctx.store.node} is {ctx.state}", "Try another server.")
+    old = missing_features(ctx.store.identity.members().values(), (FEATURE,), ctx.store.node)
+    if old:
+        text = f"the member {next(iter(old))!r} does not support edge nodes"
+        return Refusal("edges", text, "Upgrade crdtsync on every member.")
+    return None
+
+
+def check_device(ctx: Context, link: Link, hello: Hello, role: str | None) -> Refusal | None:
+    """Return why a server must not serve the node that sent this Hello."""
+    if hello.edge is None:
+        text = f"{hello.node} has the certificate of an edge node, so it cannot be a member"
+        return Refusal("role", text, 'Start it with role="edge", or give it the certificate of a member.')
+    refusal = check_peer(ctx, link, hello)
+    if refusal is not None or hello.edge.release:
+        return refusal
+    if rights_of(ctx.settings, hello.node, role) is None:
+        text = f"{ctx.store.node} does not know the role {role!r} of the certificate"
+        return Refusal("role", text, "Add the role to edge_roles on every server.")
+    if hello.node == ctx.store.node or ctx.is_counted(hello.node):
+        return Refusal("name_taken", f"a member is named {hello.node}", "Give every node a name of its own.")
+    leases = ctx.replica.leases.table
+    if hello.node not in leases and len(leases) >= ctx.settings.edges_max:
+        text = f"{len(leases)} edge nodes have a lease on {ctx.store.node}, which is edges_max"
+        return Refusal("busy", text, "Raise edges_max, add servers, or use shorter leases.")
+    return check_serving(ctx)
