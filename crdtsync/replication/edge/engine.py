@@ -8,7 +8,8 @@ from typing import Any
 from crdtsync.clocks.hybrid import stamp_of_ms
 from crdtsync.config import Config
 from crdtsync.errors import ConfigError, EnvironmentFault, MembershipMisuse, PeerFault
-from crdtsync.membership.placement import RESERVED, Placement, check_patterns
+from crdtsync.membership.placement import RESERVED, Placement, check_patterns, normalized
+from crdtsync.membership.records import Holding
 from crdtsync.replication import messages as m
 from crdtsync.replication import peers as states
 from crdtsync.replication.context import Context, Random
@@ -217,6 +218,11 @@ class EdgeEngine:
     def synced_at(self, bucket: str) -> int | None:
         """Return the Unix time in milliseconds at which the node last had all that its server had of a bucket."""
         return self.holdings.synced_at(bucket)
+
+    def holding(self) -> Holding:
+        """Return the patterns that the node wants, and those of which it has a copy."""
+        holdings = self.holdings
+        return Holding(holdings.wanted, normalized([*holdings.saved.loaded, *holdings.dropping]))
 
     def placement(self) -> Placement:
         """Return which server holds which bucket, as last heard."""

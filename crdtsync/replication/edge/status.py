@@ -60,7 +60,7 @@ def snapshot(ctx: Context, uplinks: Uplinks, collected: dict[str, GcResult]) -> 
         "address": "", "sponsor": "", "buckets_to_take": [], "bootstrap": None, "role": "edge",
         "members": {
             name: {"state": record.state, "epoch": record.epoch, "address": record.address}
-            | {"missing_features": sorted(lacking.get(name, ()))}
+            | {"missing_features": sorted(lacking.get(name, ())), "absent": None, "evicted_in": None}
             for name, record in sorted(members.items())
         },
         "peers": {uplink.server: _server(ctx, uplink) for uplink in linked},

@@ -1,0 +1,153 @@
+"""A lease holds back garbage collection on every server. Without one, a device replays its writes exactly once."""
+
+from __future__ import annotations
+
+import pytest
+
+from crdtsync.config import ClusterSettings
+from crdtsync.replication import messages as m
+from tests.replication.edge.fleet import Device, Fleet, elements, fill, tombstones, total, write
+from tests.storage.helpers import add, element, increment, remove, reset
+
+
+def offline_device(fleet: Fleet, **settings: object) -> Device:
+    """Return a device that is cut off, while the last server removes an element that the device has."""
+    device = fleet.device("d", **settings)  # type: ignore[arg-type]
+    write(device, "b", add, "s", "removed")
+    write(device, "b", increment, "c", 10)
+    device.sync()
+    fleet.run(3)
+    fleet.disconnect(device)
+    write(fleet.servers[-1], "b", remove, "s", "removed")
+    return device
+
+
+def test_a_lease_holds_tombstones_on_all_servers_until_the_device_has_them() -> None:
+    fleet = Fleet(3)
+    device = offline_device(fleet)
+    write(device, "b", add, "s", "offline")
+    fleet.run(40)
+    assert [tombstones(server, "b") for server in fleet.servers] == [1, 1, 1]
+    assert fleet.servers[0].engine.status()["edges"]["nodes"]["d"]["delays_collection"] == ["b"]
+    fleet.heal()
+    fleet.until(lambda: not any(tombstones(node, "b") for node in fleet.up()) and fleet.agree("b", device))
+    assert elements(device, "b") == ["offline"] and device.count("replayed") == 0
+
+
+def test_a_lease_counts_in_relayed_heartbeats() -> None:
+    fleet = Fleet(3)
+    fleet.cut("s0", "s2")
+    device = fleet.device("d")
+    fleet.disconnect(device)
+    write(fleet.servers[2], "b", add, "s", 1)
+    write(fleet.servers[2], "b", remove, "s", 1)
+    fleet.run(40)
+    assert tombstones(fleet.servers[2], "b") == 1
+    fleet.cuts.discard(frozenset(("d", "s0")))
+    fleet.until(lambda: tombstones(fleet.servers[2], "b") == 0)
+    assert device.count("replayed") == 0
+
+
+def test_the_durable_vector_of_a_pull_does_not_pass_over_a_lease() -> None:
+    fleet = Fleet(2)
+    first, second = fleet.servers
+    offline_device(fleet)
+    fleet.lose = lambda sender, receiver, message: isinstance(message, m.Part) and message.push
+    fleet.run(5)
+    write(first, "b", add, "s", "pulled")
+    fleet.until(lambda: elements(second, "b") == ["pulled"])
+    fleet.run(5)
+    assert tombstones(second, "b") == 1
+
+
+def test_a_lease_survives_a_restart_of_its_server_and_then_expires() -> None:
+    fleet = Fleet(2)
+    first = fleet.servers[0]
+    offline_device(fleet, lease=30.0)
+    fleet.run(10)
+    first.kill()
+    first.start()
+    fleet.run(15)
+    assert tombstones(first, "b") == 1
+    fleet.until(lambda: not any(tombstones(server, "b") for server in fleet.servers), 15)
+    assert first.engine.status()["edges"]["nodes"] == {} and first.engine.edges.due() == float("inf")
+    first.kill()
+    first.start()
+    assert not first.engine.edges.leases.table
+
+
+def test_a_lease_does_not_expire_while_the_device_is_linked() -> None:
+    fleet = Fleet()
+    fleet.device("d", lease=2.0)
+    fleet.run(30)
+    assert fleet.servers[0].engine.status()["edges"]["nodes"]["d"]["expires_in"] == 2
+
+
+@pytest.mark.parametrize(
+    ("server", "device", "seconds"),
+    [
+        ({}, {}, 86_400),
+        ({"cluster": ClusterSettings(evict_after=600)}, {}, 600),
+        ({"cluster": ClusterSettings(evict_after=600)}, {"lease": 5.0}, 5),
+        ({"edge_lease_max": 100.0}, {"lease": 500.0}, 100),
+    ],
+)
+def test_the_length_of_a_lease(server: dict[str, object], device: dict[str, object], seconds: int) -> None:
+    assert Fleet(1, **server).device("d", **device).engine.status()["edge"]["lease"] == seconds  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize("rows", [0, 300], ids=["one reply", "pages"])
+def test_after_its_lease_a_device_replays_its_writes_once(rows: int) -> None:
+    fleet = Fleet(2, part_bytes=8192)
+    device = offline_device(fleet, lease=5.0)
+    fill(fleet.servers[0], "b", rows)
+    write(fleet.servers[1], "b", reset, "c")
+    write(device, "b", increment, "c", 3)
+    write(device, "b", add, "s", "offline")
+    fleet.run(20)
+    assert not any(tombstones(server, "b") for server in fleet.servers)
+    fleet.heal()
+    device.sync()
+    fleet.until(lambda: fleet.agree("b", device))
+    assert (total(device, "b"), elements(device, "b"), device.count("replayed")) == (3, ["offline"], 1)
+    assert not any(server.engine.ctx.counters["starting_over"] for server in fleet.servers)
+
+
+def test_a_device_with_a_corrupt_row_fetches_its_bucket_again() -> None:
+    fleet = Fleet()
+    device = fleet.device("d")
+    write(device, "default", add, "s", "corrupt")
+    device.sync()
+    fleet.disconnect(device)
+    write(device, "default", add, "s", "unsent")
+    device.damage_row(element("s", "corrupt"))
+    fleet.heal()
+    device.sync()
+    assert elements(fleet.servers[0], "default") == ["corrupt", "unsent"] and fleet.agree("default", device)
+
+
+def test_a_token_with_a_devices_unsent_events_is_not_lost() -> None:
+    fleet = Fleet(2)
+    device = offline_device(fleet, lease=20.0)
+    write(device, "b", add, "s", "unsent")
+    token = {"b": device.store.buckets.clock("b")}
+    for expected, seconds in ((False, 3), (True, 20)):
+        for server in fleet.servers:
+            server.engine.lost(token)
+        fleet.run(seconds)
+        assert [server.engine.lost(token) for server in fleet.servers] == [expected] * 2
+
+
+def test_the_actors_of_devices_that_come_and_go_are_retired() -> None:
+    fleet = Fleet(2, retire_after=2)
+    stays = fleet.device("stays")
+    write(stays, "b", increment, "c", 1)
+    for number in range(6):
+        pod = fleet.device(f"pod{number}", at=number % 2, lease=2.0)
+        write(pod, "b", increment, "c", 1)
+        pod.sync()
+        pod.kill()
+    fleet.until(lambda: len(stays.store.buckets.clock("b")) <= 2 and fleet.agree("b", stays), 120)
+    write(stays, "b", increment, "c", 1)
+    stays.sync()
+    assert total(fleet.servers[0], "b") == 8 and stays.count("replayed") == 0 and stays.engine.pending() == 0
