@@ -157,7 +157,7 @@ class Holdings:
         for bucket, sender in store.spool.names():
             if bucket in gone:
                 store.spool.drop(bucket, sender)
-        store.holdings.drop(gone, None)
+        store.holdings.drop(gone)
         for bucket in gone:
             store.replay.forget(bucket)
             saved.confirmed.pop(bucket, None)

@@ -66,8 +66,8 @@ def snapshot(ctx: Context, uplinks: Uplinks, collected: dict[str, GcResult]) -> 
         "peers": {uplink.server: _server(ctx, uplink) for uplink in linked},
         "reachable": [uplink.server for uplink in linked],
         "collection": {
-            bucket: {"rows_waiting": one.waiting, "rows_in_the_future": one.future, "waits_for": {}, "frontier_age": 0.0}
-            for bucket, one in collected.items()
+            name: {"rows_waiting": one.waiting, "rows_in_the_future": one.future, "waits_for": {}, "frontier_age": 0.0}
+            for name, one in collected.items()
         },
         "transfers": {
             "in": [

@@ -69,7 +69,9 @@ class Uplink:
 
     def admits(self, last: m.Part, staged: Sequence[Any]) -> bool:
         store = self.ctx.store
-        return store.resync.is_pending(last.bucket) or not store.replay.must_send_first(last.bucket, staged, last.target)
+        return store.resync.is_pending(last.bucket) or not store.replay.must_send_first(
+            last.bucket, staged, last.target
+        )
 
     def applied(self, last: m.Part) -> None:
         ctx, bucket = self.ctx, last.bucket

@@ -20,7 +20,6 @@ from tests.replication.cluster import Cluster, Node
 from tests.storage import helpers
 
 
-
 class Device(Node):
     """A machine that runs an edge node. `role` is that of its certificate, or None for a link without TLS."""
 

@@ -62,7 +62,9 @@ def test_pending_and_staleness_survive_restarts() -> None:
         device.store.flush()
         device.kill()
         device.start()
-        assert (device.engine.pending(), device.engine.pending("b"), device.engine.pending("x")) == (expected,) * 2 + (0,)
+        assert (device.engine.pending(), device.engine.pending("b"), device.engine.pending("x")) == (expected,) * 2 + (
+            0,
+        )
         assert device.engine.synced_at("b") == synced and device.engine.access("b") == "held"
     fleet.heal()
     device.sync()
