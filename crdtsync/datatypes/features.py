@@ -16,7 +16,7 @@ from crdtsync.rows.keys import object_prefix, parse
 from crdtsync.rows.packed import PackedRows
 
 _OF_TYPE = {code[0]: info.feature for code, info in TYPES.items() if info.feature}
-SUPPORTED: tuple[str, ...] = tuple(sorted({*_OF_TYPE.values(), *values.FEATURES, "placement"}))
+SUPPORTED: tuple[str, ...] = tuple(sorted({*_OF_TYPE.values(), *values.FEATURES, "placement", "edge"}))
 NAMES_SHOWN = 3  # members named in one message
 _NONE: frozenset[str] = frozenset()
 _SETS = b"so"  # type bytes of the rows whose key ends with an encoded element

@@ -51,6 +51,7 @@ Modules
     links/              dialing, handshake, heartbeats, failure detection
     cluster/            member list, founding, join and full resync, eviction, placement, mixed versions
     sync/               pushes, pulls, snapshot transfers, repair of corrupt rows
+    edge/               edge nodes: their own engine, and the server's side of their sessions
     gc, lost_events     garbage collection; detection of tokens that can never be satisfied
     retirement          when ended actors leave the version vectors, and their counter cells are folded
     store_protocol      what the engine needs from a store

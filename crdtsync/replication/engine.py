@@ -28,6 +28,7 @@ from crdtsync.replication.cluster.loading import Loader
 from crdtsync.replication.cluster.membership import Membership
 from crdtsync.replication.cluster.queries import Queries
 from crdtsync.replication.context import Context, Random
+from crdtsync.replication.edge.server import EdgeServer
 from crdtsync.replication.effects import Effect
 from crdtsync.replication.gc import GarbageCollector
 from crdtsync.replication.links.dialer import Dialer
@@ -89,12 +90,14 @@ class Engine:
         self.holdings = Holdings(
             ctx, self.membership, self.queries, self.loader, on_ready=self._bucket_loaded, on_dropped=self._dropped
         )
-        self.retirement = Retirement(ctx, self.gossip)
+        self.edges = EdgeServer(ctx, self.handshake, self.membership, self.lost_events, on_upload=self._uploaded)
+        self.retirement = Retirement(ctx, self.gossip, self.edges.in_use)
         self._components = (
             self.handshake, self.dialer, self.bootstrap, self.membership, self.eviction, self.auto_eviction,
             self.retirement,  # before gossip and heartbeats, which send what it has written
             self.gossip, self.heartbeats, self.repair, self.gc, self.compatibility, self.founding,
             self.holdings,
+            self.edges,
             self.transfers,  # last, so that the other components' messages go out before bulk data
         )  # fmt: skip
         self._dues = [part.due for part in self._components]  # polled after every event
@@ -161,7 +164,7 @@ class Engine:
         """Handle a message from a link. An invalid message neither raises nor changes replicated state."""
         self._set_time(now, wall_ms)
         known = self.ctx.links.get(link)
-        if known is None:
+        if self.edges.receive(link, message) or known is None:
             return
         try:
             check(message, self.ctx.settings)
@@ -185,7 +188,9 @@ class Engine:
     def local(self, now: float, buckets: Iterable[str] = ()) -> None:
         """Schedule a push after a local write to `buckets`. If none are given, any bucket may have changed."""
         self.ctx.now = max(self.ctx.now, now)
-        self.gossip.local(tuple(buckets) or self.ctx.store.buckets.names())
+        buckets = tuple(buckets)
+        self.gossip.local(buckets or self.ctx.store.buckets.names())
+        self.edges.changed(buckets)
 
     def next_wakeup(self) -> float | None:
         """Return the time by which `tick` must be called next."""
@@ -199,15 +204,22 @@ class Engine:
         return effects
 
     # -- links
-    def link_up(self, link: int, address: str, outgoing: bool, now: float, node: str = "") -> None:
-        """Handle a new connection. `outgoing` means this node dialed; `node` is the name in the peer's certificate."""
+    def link_up(
+        self, link: int, address: str, outgoing: bool, now: float, node: str = "", edge_role: str | None = None
+    ) -> None:
+        """Handle a new connection. `outgoing` means this node dialed.
+
+        `node` is the name in the peer's certificate, and `edge_role` the role in it if it is an edge node's.
+        """
         self.ctx.now = max(self.ctx.now, now)
+        self.edges.link_up(link, edge_role)
         self.handshake.link_up(link, address, outgoing, node)
 
     def link_down(self, link: int, now: float) -> None:
         """Handle a closed connection."""
         self.ctx.now = max(self.ctx.now, now)
         self.handshake.link_down(link)
+        self.edges.link_down(link)
 
     def connect_failed(self, address: str, now: float) -> None:
         """Handle a failed attempt to dial an address."""
@@ -348,24 +360,25 @@ class Engine:
     def bye(self, now: float) -> None:
         """Send Bye on every link and close it."""
         self.ctx.now = max(self.ctx.now, now)
+        self.edges.bye()
         for link in list(self.ctx.links.values()):
             self.ctx.send(link, m.Bye(reason="closing"))
             self.handshake.drop(link, "closing")
 
     def token_lost(self, bucket: str, clock: m.Clock) -> bool:
         """Return whether some event in `clock` is known to be lost; see `lost_events`."""
-        return self.lost_events.lost(bucket, clock)
+        return self.lost_events.lost(bucket, clock) and not self.edges.may_hold_events(bucket)
 
     def lost(self, clocks: Mapping[str, m.Clock]) -> bool:
         """Return whether `token_lost` is true for any of these buckets."""
-        return any(self.lost_events.lost(bucket, clock) for bucket, clock in clocks.items())
+        return any(self.token_lost(bucket, clock) for bucket, clock in clocks.items())
 
     def status(self) -> dict[str, Any]:
         """Return the status report as plain values; see `status.snapshot`."""
         report = snapshot(self.ctx, self.transfers, self.gc, self.bootstrap, self.auto_eviction, self.founding) | {
             "placement": self.holdings.status()
         }
-        return report | {"retirement": self.retirement.status()}
+        return report | {"retirement": self.retirement.status(), "edges": self.edges.status()}
 
     # -- dispatch
     def _set_time(self, now: float, wall_ms: int) -> None:
@@ -395,6 +408,7 @@ class Engine:
         else:
             self.transfers.on_part(link, peer, part)
         self.retirement.on_part(part)
+        self.edges.changed([part.bucket])
 
     def _count_sender(self, part: m.Part, peer: Peer, link: Link) -> None:
         """Process the member list and durable vector in a pull's last chunk, like those of a heartbeat."""
@@ -492,6 +506,10 @@ class Engine:
         else:
             self.repair.on_pull_failed(asked, code)
             self.gossip.on_pull_failed(asked, code)
+
+    def _uploaded(self, bucket: str) -> None:
+        self.gossip.local([bucket])
+        self.ctx.clock_advanced(bucket)
 
     def _joined(self) -> None:
         self.heartbeats.on_joined()

@@ -18,7 +18,7 @@ from crdtsync.rows.packed import GcResult as GcResult
 from crdtsync.rows.packed import PackedRows
 
 T = TypeVar("T")
-Cursor = tuple[Clock, Clock, Clock, bytes]  # the position of a paged transfer; see edge/receiver.py
+Cursor = tuple[Clock, Clock, Clock, Clock, bytes]  # the position of a paged transfer; see edge/receiver.py
 
 
 class Identity(Protocol):
@@ -132,6 +132,7 @@ class PageSpool(Protocol):
     def names(self) -> list[tuple[str, str]]: ...  # (bucket, sender), except for snapshots
     def cursor(self, bucket: str, sender: str) -> Cursor | None: ...
     def add(self, bucket: str, sender: str, staged: Any, cursor: Cursor) -> None: ...
+    def system_rows(self, bucket: str, sender: str) -> list[Any]: ...  # staged chunks that include those rows
     def drop(self, bucket: str, sender: str) -> None: ...
     def apply(
         self, bucket: str, sender: str, staged: Sequence[Any], target: Clock, floor: Clock, stamp_floor: int
