@@ -457,7 +457,7 @@ def check_patterns(what: str, patterns: Collection[str]) -> None:
         raise ConfigError(f"{what} has {len(patterns):,} patterns; it may have {PATTERNS_MAX}.", hint='Use "prefix*".')
     for pattern in patterns:
         size = len(pattern.removesuffix("*").encode(errors="replace"))
-        if not pattern or size > PATTERN_BYTES_MAX or "*" in pattern[:-1] or re.search(r"[\0\ud800-\udfff]", pattern):
+        if not pattern or size > PATTERN_BYTES_MAX or "*" in pattern[:-1] or not pattern.isprintable():
             raise ConfigError(
                 f"{what} has the pattern {pattern!r}; it must be a bucket name of 1 to {PATTERN_BYTES_MAX} bytes, or a "
                 'prefix followed by one "*".'
