@@ -26,7 +26,7 @@ from crdtsync.datatypes.bounded import CODE
 from crdtsync.datatypes.escrow import Accounts
 from crdtsync.errors import MembershipMisuse, RightsElsewhere, StoreDamaged
 from crdtsync.kernels import keys_unpack
-from crdtsync.membership.placement import Placement, matches
+from crdtsync.membership.placement import Placement, matches, normalized
 from crdtsync.membership.records import MEMBER
 from crdtsync.node.rescue import FILE
 from crdtsync.rows import values
@@ -278,24 +278,31 @@ class Escrow:
         for bucket in list(self._store.core.named.values()):
             self._for_each_counter(bucket, self._inherit)
 
+    def before_start(self) -> None:
+        """Give up the rights in the buckets that the engine will drop because the `buckets` setting has changed."""
+        setting = normalized(self._local.config.buckets)
+        if setting and setting != self._store.holdings.saved_patterns().get("setting"):
+            self._hand_over(setting)
+
     @contextmanager
     def giving_up(self, kept: Sequence[str] = ()) -> Iterator[None]:
-        """Wrap leaving, or dropping the buckets that `kept` does not match.
-
-        First hand the rights in those buckets to another holder, preferably a reachable one.
-        """
-        self._kept = kept
+        """Wrap leaving, or dropping the buckets that `kept` does not match: first give up the rights in those."""
         try:
-            engine, me = self._local.engine, self._store.node
-            active = not self._local.config.is_edge and (engine is None or engine.ctx.state == MEMBER)
-            for bucket in list(self._store.core.named.values()) if active else ():
-                cluster = self._cluster(bucket.name)
-                heir = min(cluster.reachable or cluster.members - {me}, default="")
-                if heir and not matches(kept, bucket.name) and me in self._placement().ready_holders(bucket.name):
-                    self._for_each_counter(bucket, partial(rights.hand_over, receiver=heir))
+            self._hand_over(kept)
             yield
         finally:
             self._kept = None
+
+    def _hand_over(self, kept: Sequence[str]) -> None:
+        """Transfer the rights outside `kept` to another holder, preferably a reachable one, and ask for no more."""
+        self._kept, engine, me = kept, self._local.engine, self._store.node
+        if engine is not None and engine.ctx.state != MEMBER:
+            return
+        for bucket in list(self._store.core.named.values()):
+            cluster = self._cluster(bucket.name)
+            heir = min(cluster.reachable or cluster.members - {me}, default="")
+            if heir and not matches(kept, bucket.name) and me in self._placement().ready_holders(bucket.name):
+                self._for_each_counter(bucket, partial(rights.hand_over, receiver=heir))
 
     def _for_each_counter(self, bucket: Bucket, change: Callable[[Txn, Place], None]) -> None:
         def run(prefixes: list[bytes], txn: Txn) -> None:

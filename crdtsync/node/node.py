@@ -108,8 +108,8 @@ class Node(TypedAccessors, BulkCalls):
             self.rescue.settle()
             if config.listen and not config.is_edge and not self._store.identity.cluster():
                 self.local.escrow.before_joining()
-            with self.local.escrow.giving_up(config.buckets or ("*",)):
-                self._connect(transport, lambda: while_waiting(self))
+            self.local.escrow.before_start()
+            self._connect(transport, lambda: while_waiting(self))
             self._maintenance.start()
         except BaseException:
             self.close()
@@ -348,7 +348,9 @@ class Node(TypedAccessors, BulkCalls):
         return self._net().sync_now(timeout, progress)
 
     def set_buckets(self, patterns: str | Sequence[str], *, force: bool = False, timeout: float | None = None) -> None:
-        """Hold exactly the buckets that match these names or "prefix*" patterns, until the node is opened again.
+        """Hold exactly the buckets that match these names or "prefix*" patterns.
+
+        A member keeps them until its `buckets` setting changes, and an edge node until it is opened again.
 
         Returns once new buckets are copied, and dropped ones are handed over and deleted. `force` deletes them even if
         that loses data. `timeout` is as in `sync_now`; after WaitTimeout the change continues.
@@ -375,9 +377,6 @@ class Node(TypedAccessors, BulkCalls):
         Edge nodes are not members. On an edge node, these are the servers that it has heard of.
         """
         self.local.check()
-        if self.config.is_edge:
-            servers = self._net().status()["engine"]["members"]
-            return {name: {key: it[key] for key in ("state", "epoch", "address")} for name, it in servers.items()}
         return {
             name: {"state": record.state, "epoch": record.epoch, "address": record.address}
             for name, record in sorted(self._store.identity.members().items())

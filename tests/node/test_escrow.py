@@ -8,6 +8,7 @@ import pytest
 
 import crdtsync
 from crdtsync.backup import restore
+from crdtsync.datatypes import rights
 from crdtsync.errors import Insufficient, MembershipMisuse, ReservationElsewhere, RightsElsewhere
 from tests.system.integration.waiting import until
 
@@ -108,6 +109,38 @@ def test_a_node_that_leaves_hands_its_rights_over(crdtsync_cluster):
     b.reserve(1)
     cluster[1].leave(30)
     assert a.rights == {"node0": 10}
+
+
+def test_a_node_that_drops_the_bucket_hands_its_rights_over_and_gets_no_more(crdtsync_cluster):
+    cluster, (a, b) = stocked(crdtsync_cluster, 2, 10)
+    b.reserve(1)
+    cluster[1].set_buckets("other")
+    until(lambda: a.rights == {"node0": 10}, 30)
+    until(lambda: cluster[0].local.escrow._cluster("default").members == {"node0"}, 30)
+    cluster[1].set_buckets("*")
+    until(lambda: a.rights == {"node0": 5, "node1": 5}, 30)
+
+
+def test_a_node_that_restarts_without_the_bucket_hands_its_rights_over(tmp_path):
+    settings = {"listen": "127.0.0.1:0", "heartbeat_interval": 0.1}
+    with crdtsync.open(None, name="a", **settings) as a:
+        stock = a.boundedcounter("stock")
+        with crdtsync.open(tmp_path, name="b", join=a.address, **settings) as b:
+            stock.increment(10)
+            until(lambda: b.boundedcounter("stock").rights == {"a": 5, "b": 5}, 30)
+        with crdtsync.open(tmp_path, buckets="other", **settings) as b:
+            until(lambda: b.local.holdings.absent("default"), 30)
+            until(lambda: stock.rights == {"a": 10}, 30)
+
+
+def test_rights_left_with_a_node_that_dropped_the_bucket_are_reported_and_reclaimed(
+    crdtsync_cluster, caplog, monkeypatch
+):
+    cluster, (a, _) = stocked(crdtsync_cluster, 2, 10)
+    monkeypatch.setattr(rights, "hand_over", lambda *_, **__: None)  # as if they had arrived during the drop
+    cluster[1].set_buckets("other")
+    until(lambda: "node1 dropped bucket 'default' but still has rights" in caplog.text, 30)
+    assert (a.reclaim("node1"), a.rights) == (5, {"node0": 10})
 
 
 def test_the_rights_of_an_evicted_node_are_reclaimed_on_request(crdtsync_cluster):
