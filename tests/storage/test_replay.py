@@ -349,6 +349,20 @@ def test_a_restamp_does_not_bring_back_a_value_that_was_delivered_and_deleted() 
     assert register("r") not in server.contents() and agree(edge, server)
 
 
+def test_a_deleted_value_does_not_beat_an_older_tombstone_that_another_edge_has_replayed() -> None:
+    edge, server = pair()
+    other = Machine("other", edge.time)
+    other.write(set_register, "r", None, delete=True)
+    edge.write(set_register, "r", "loses")
+    server.write(set_register, "r", "deleted")
+    gossip(server, edge)
+    server.write(set_register, "r", None, delete=True)
+    server.collect()
+    sync(other, server)
+    sync(edge, server)
+    assert edge.contents() == server.contents() == {}
+
+
 def test_rows_of_other_nodes_are_replayed_without_writing() -> None:
     edge, server = pair()
     other = Machine("other", edge.time)

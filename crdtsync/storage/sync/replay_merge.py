@@ -24,7 +24,7 @@ from crdtsync.kernels import (
     row_latest,
 )
 from crdtsync.kernels.pure.row_codec import decode, encode
-from crdtsync.storage.bucket import Bucket
+from crdtsync.storage.bucket import Bucket, is_beyond
 from crdtsync.storage.core import Core
 from crdtsync.storage.sync.delta_apply import DeltaApplier
 from crdtsync.storage.sync.replay import Replay
@@ -88,8 +88,9 @@ class ReplayMerge:
             self._write(self._unknown.pop(), cell_reset)
 
     def _unsent(self, keys: list[bytes]) -> list[tuple[bytes, bytes]]:
+        """RULE: a register counts only if its winner is unsent. A sent one may have lost to a collected tombstone."""
         rows = ((key, self._old.peek(key)) for key in keys)
-        return [(key, image) for key, image in rows if image is not None and not row_covered(image, self.known)]
+        return [(key, image) for key, image in rows if image is not None and is_beyond(image, self.known)]
 
     def _changes_silently(self, key: bytes) -> bool:
         before, after = self._old.peek(key), self._fresh.get(key)
@@ -116,7 +117,7 @@ class ReplayMerge:
         """Lift an unsent write above the collected tombstones, which other servers may still hold."""
         stamp, actor, seq, value, expiry = row_latest(image)
         theirs, floor = self._fresh.get(key), self._fresh.stamp_floor
-        if value is None or seq <= self.known.get(actor, 0) or not self._replay.is_own(actor):
+        if value is None or not self._replay.is_own(actor):
             return
         if theirs is not None and not row_dead(theirs):  # that value has beaten them all, so its timestamp decides
             return

@@ -95,7 +95,8 @@ class Edge(Replica):
         retired, rows = implied(fresh.markers, fresh.markers), {}
         old = self.state if self.rules.late_writes else earlier
         for key, row in old.rows.items():
-            if covers(fresh.clock, row.ctx) and self.rules.only_unsent:
+            # RULE: a register counts only if its winner is unsent. A sent one may have lost to a collected tombstone.
+            if covers(fresh.clock, row.log_dots() if self.rules.only_winners else row.ctx) and self.rules.only_unsent:
                 continue
             if row.kind == LATEST:
                 self._restamp(key, row, fresh)

@@ -17,6 +17,7 @@ class Rules:
     refuse_behind: bool = True  # a server refuses the delta of an edge that is behind its GC horizon
     refetch: bool = True  # an edge that is behind the horizon fetches the bucket anew
     only_unsent: bool = True  # the fresh copy's vector decides which dots are replayed
+    only_winners: bool = True  # a register whose unsent write has lost is not replayed
     late_writes: bool = True  # writes during the refetch are replayed too
     rebase_cells: bool = True  # a collected own cell gets the last state that the cluster saw as its base
     noted_targets: bool = True  # the notes say which deltas they cover, because a copy of the edge may send others

@@ -139,6 +139,7 @@ NEEDS = {
     "refuse_behind": seed(0),
     "refetch": seed(0),
     "only_unsent": seed(1),
+    "only_winners": seed(3302),
     "late_writes": seed(10),
     "rebase_cells": seed(2),
     "noted_targets": seed(116),
