@@ -65,20 +65,28 @@ def own_edge(status: Status) -> Iterator[str]:
 
 
 def warnings(status: Status) -> Iterator[str]:
-    """Yield a warning for each pattern or bucket that has too few holders."""
+    """Yield a warning for each pattern or bucket that has too few holders, and for a setting not in effect."""
     placement = status["placement"]
     for name, holders in placement["under_replicated"].items():
         held = f"is held only by {', '.join(holders)}" if holders else "has no holder with a complete copy"
         fix = "Run `crdtsync buckets add` on another member."
         yield f"{name} {held}; holders_min is {placement['holders_min']}. {fix}"
+    for name, holder in placement["lost"].items():
+        yield f"{name} lost its last holder, {holder}. Add it to a member, then merge a backup if you have one."
+    if placement["setting_problem"]:
+        yield f"The setting `buckets` is not fully in effect: {placement['setting_problem']}"
 
 
 def progress(status: Status) -> str:
     """Describe the change of buckets that the node is making, or return "" if there is none."""
-    own, doing = status["placement"]["own"], []
-    if own["loading"]:
-        received = sum(transfer["bytes"] for transfer in status["transfers"]["in"])
-        doing.append(f"copying {', '.join(own['loading'])} ({size(received)} of the current transfers received)")
-    if own["dropping"]:
-        doing.append(f"waiting for another holder to confirm {', '.join(own['dropping'])}")
-    return " and ".join(doing)
+    placement = status["placement"]
+    changes = (("copying", placement["own"]["loading"]), ("handing over", placement["own"]["dropping"]))
+    doing = " and ".join(f"{verb} {', '.join(patterns)}" for verb, patterns in changes if patterns)
+    left = len(placement["to_copy"]) + len(placement["to_hand_over"])
+    received = sum(transfer["bytes"] for transfer in status["transfers"]["in"])
+    details = [
+        f"buckets left: {left:,}" * bool(left),
+        f"{size(received)} of the current transfers received" * bool(received),
+        f"waiting for {', '.join(placement['waits_for'])}" * bool(placement["waits_for"]),
+    ]
+    return "; ".join(filter(None, [doing, *details])) if doing else ""

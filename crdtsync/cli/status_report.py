@@ -171,7 +171,7 @@ def _cluster_warnings(status: Mapping[str, Any]) -> Iterator[str]:
     for name, record in sorted(status["members"].items()):
         if name != status["node"]:
             yield from _member_warnings(name, record, status)
-    if _is_partial(status):
+    if "placement" in status:
         yield from placement_report.warnings(status)
     for name, peer in status["peers"].items():
         if peer["skew_alarm"]:

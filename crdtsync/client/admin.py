@@ -72,9 +72,9 @@ class AdminClient:
         request = pb.JoinClusterRequest(addresses=addresses, timeout_ms=milliseconds(timeout))
         return self._call("Join", request, pb.JoinClusterResponse, timeout + BUSY_TIMEOUT).state
 
-    def leave(self, timeout: float) -> None:
+    def leave(self, timeout: float, force: bool = False) -> None:
         """Make the node leave its cluster gracefully."""
-        request = pb.LeaveRequest(timeout_ms=milliseconds(timeout))
+        request = pb.LeaveRequest(timeout_ms=milliseconds(timeout), force=force)
         self._call("Leave", request, pb.LeaveResponse, timeout + BUSY_TIMEOUT)
 
     def evict(self, node: str, force: bool) -> None:

@@ -64,7 +64,8 @@ def check_status(status: Status, config: Config, local: bool) -> Iterator[Findin
     yield from _or_ok(_features(status), "version", f"No member lacks a feature of {node}.")
     yield from _or_ok(_collection(status), "gc", f"No member blocks garbage collection on {node}.")
     yield from _or_ok(_storage(status), "storage", f"{node} reports no storage errors.")
-    if status.get("placement", {}).get("partial") and not status["edge"]:  # an older node has no such field
+    placement = status.get("placement")  # an older node has no such field
+    if placement and (placement["partial"] or placement["setting_problem"]) and not status["edge"]:
         yield from _or_ok(_placement(status), "placement", f"{node} sees enough holders of every bucket.")
     if status.get("edges") and status["edges"]["nodes"]:
         yield _edges(status)
@@ -122,6 +123,11 @@ def _placement(status: Status) -> Iterator[Finding]:
         message = f"{name} has {len(holders)} of {placement['holders_min']} holders: {', '.join(holders) or 'none'}."
         fix = f"Run `crdtsync buckets add {shlex.quote(name)}` on another member."
         yield Finding(WARNING, "placement", message, fix)
+    for name, holder in placement["lost"].items():
+        fix = "Add it to a member, then merge a backup if you have one."
+        yield Finding(WARNING, "placement", f"{name} lost its last holder, {holder}.", fix)
+    if problem := placement["setting_problem"]:
+        yield Finding(WARNING, "placement", f"{status['node']}: {problem}", "Resolve that, or change `buckets`.")
     for name, holders in placement["patterns"].items():
         if holders and all(_is_down(status, holder) for holder in holders):
             message = f"{status['node']} reaches no holder of {name}: {', '.join(holders)}."

@@ -11,8 +11,8 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.errors import BucketLoading, BucketNotHeld, BucketReadOnly, CrdtsyncError
-from crdtsync.membership.placement import ABSENT, HELD, LOADING, READ_ONLY, Placement, subsumes
-from crdtsync.membership.records import EVERYTHING, Holding
+from crdtsync.membership.placement import ABSENT, FULL, HELD, LOADING, READ_ONLY, Placement, subsumes
+from crdtsync.membership.records import Holding
 from crdtsync.replication.peers import MEMBER
 
 if TYPE_CHECKING:
@@ -54,7 +54,7 @@ class Holdings:
                 listener()
 
     def _holds_all(self) -> bool:
-        return bool(getattr(self._local.engine, "holds_all", True))
+        return self._local.engine is None or self._local.engine.holds_all
 
     # -- this node
 
@@ -65,8 +65,8 @@ class Holdings:
 
     def access(self, bucket: str) -> str:
         """Return "held", "read_only", "loading", "dropping" or "absent"."""
-        engine: Any = self._local.engine
-        return HELD if self.all else str(engine.access(bucket))
+        engine = self._local.engine
+        return engine.access(bucket) if self.checked and engine is not None and not engine.holds_all else HELD
 
     def patterns(self) -> tuple[str, ...]:
         """Return the patterns of the buckets of which this node has a complete copy; () stands for all."""
@@ -74,8 +74,11 @@ class Holdings:
 
     def own(self) -> Holding:
         """Return the patterns that this node wants to hold, and those that it has copied."""
-        configured = self._local.config.buckets or EVERYTHING
-        return self.placement().holdings.get(self._store.node) or Holding(configured, configured)
+        engine: Any = self._local.engine
+        if engine is None:
+            return FULL
+        holding: Holding | None = engine.holding() if self._local.config.is_edge else engine.ctx.replica.holding()
+        return holding or FULL
 
     def readable(self, bucket: str) -> bool:
         """Return whether this node has a complete copy of a bucket."""
@@ -132,8 +135,9 @@ class Holdings:
     # -- the cluster
 
     def placement(self) -> Placement:
-        """Return which members hold which buckets. An edge node knows no members."""
-        return Placement({} if self._local.config.is_edge else self._store.identity.members())
+        """Return which members hold which buckets. It is empty on an edge node, which routes no clients."""
+        engine = self._local.engine
+        return Placement({}) if engine is None or self._local.config.is_edge else engine.placement()
 
     def shares(self) -> list[tuple[str, ...]]:
         """Return groups of members, such that one member of each group together hold every bucket of the cluster.

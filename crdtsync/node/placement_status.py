@@ -11,8 +11,11 @@ from crdtsync.rows.keys import RESERVED_BUCKETS
 if TYPE_CHECKING:
     from crdtsync.node.local import LocalReplica
 
+# The fields that a member's engine adds.
+NO_CHANGE: dict[str, Any] = {"to_copy": [], "to_hand_over": [], "waits_for": [], "lost": {}, "setting_problem": ""}
 
-def placement_status(local: LocalReplica) -> dict[str, Any]:
+
+def placement_status(local: LocalReplica, from_engine: dict[str, Any] | None = None) -> dict[str, Any]:
     """Return the section; docs/guide/placement.md lists its fields."""
     holdings, least = local.holdings, local.config.holders_min
     placement = holdings.placement()
@@ -32,6 +35,7 @@ def placement_status(local: LocalReplica) -> dict[str, Any]:
         "patterns": holders,
         "buckets": {name: {"access": holdings.access(name), "holders": found} for name, found in buckets.items()},
         "under_replicated": {name: found for name, found in judged.items() if len(found) < needed},
+        **(NO_CHANGE | (from_engine or {})),
     }
 
 

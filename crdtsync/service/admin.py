@@ -11,6 +11,7 @@ import json
 import os
 import threading
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO
 
@@ -123,7 +124,8 @@ class Admin:
         """Leave the cluster gracefully."""
         request = read(pb.LeaveRequest, data)
         await self._record_request(context, "cluster.leave")
-        leaving = self._workers.run_waiting(self._node.leave, self._timeout(context, request.timeout_ms))
+        leave = partial(self._node.leave, force=request.force)
+        leaving = self._workers.run_waiting(leave, self._timeout(context, request.timeout_ms))
         try:
             await self._calls.run_detached("Admin.Leave", leaving)
         except CrdtsyncError as error:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from crdtsync.datatypes.registry import BY_NAME
-from crdtsync.errors import BadRequest, CrdtsyncError, InvalidToken, ValueTooLarge
+from crdtsync.errors import BadRequest, BucketNotHeld, CrdtsyncError, InvalidToken, ValueTooLarge
 from crdtsync.kernels import row_dead
 from crdtsync.rows.keys import ROW_KEY_MAX, Place, after_name
 from crdtsync.rows.packed import Row
@@ -44,6 +44,8 @@ class QueryRunner:
         for number, query in enumerate(request.queries):
             try:
                 result = self._result(bucket, query, encoder, quick)
+            except BucketNotHeld:  # not about this query, and its holders must reach the client
+                raise
             except CrdtsyncError as error:
                 raise at(f"queries[{number}]", error) from None
             left -= result.ByteSize()

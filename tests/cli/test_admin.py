@@ -238,7 +238,7 @@ def test_timed_out_request_warns_that_it_may_still_complete(tmp_path: Path, monk
     monkeypatch.setattr("crdtsync.client.admin.BUSY_TIMEOUT", 0.5)
     release = threading.Event()
     with crdtsync.open(None) as node, crdtsync.serve(node, serve="", admin=f"unix:{tmp_path}/admin") as server:
-        monkeypatch.setattr(node, "leave", lambda timeout: release.wait(PATIENCE))
+        monkeypatch.setattr(node, "leave", lambda timeout, force: release.wait(PATIENCE))
         try:
             done = call("leave", "--wait", "0.1", "--node", server.admin_address)
         finally:
@@ -250,7 +250,7 @@ def test_interrupted_request_warns_that_it_may_still_complete(tmp_path: Path, mo
     """The command runs in a subprocess because, after Ctrl-C, gRPC may block other work in the same process."""
     release = threading.Event()
 
-    def leave(timeout: float) -> None:
+    def leave(timeout: float, force: bool) -> None:
         process.send_signal(signal.SIGINT)
         release.wait(PATIENCE)
 

@@ -11,7 +11,7 @@ import click
 from crdtsync.cli.options import Function, Remote, operator_options, wait_option
 from crdtsync.cli.output import say
 from crdtsync.daemon.escape import safe
-from crdtsync.errors import NotOffered, WaitTimeout
+from crdtsync.errors import LastHolder, NotOffered, WaitTimeout
 
 POLL_INTERVAL = 0.2  # seconds between status calls while a change is in progress
 REPORT_INTERVAL = 2.0  # seconds between progress lines
@@ -81,7 +81,7 @@ def _change(remote: Remote, add: Sequence[str], drop: Sequence[str], force: bool
 
     with remote.operator() as operator:
         _placement(operator.status())
-        operator.change_buckets(add, drop, force)
+        wanted = operator.change_buckets(add, drop, force)
         deadline, report_at = time.monotonic() + wait, time.monotonic() + REPORT_INTERVAL / 2
         while doing := progress(status := operator.status()):
             if time.monotonic() >= deadline:
@@ -94,5 +94,9 @@ def _change(remote: Remote, add: Sequence[str], drop: Sequence[str], force: bool
                 report_at = time.monotonic() + REPORT_INTERVAL
             time.sleep(POLL_INTERVAL)
     own = status["placement"]["own"]
-    say("Change `buckets` in the node's settings too: they apply again at its next start.")
+    if status["edge"]:
+        say("Change `buckets` in the settings too: an edge node applies them again at its next start.")
+    if kept := [pattern for pattern in own["buckets"] if pattern not in wanted]:
+        text = f"{status['node']} has kept {', '.join(kept)}: the other holders left, or it was changed again."
+        raise LastHolder(text, changed="The rest of the change is complete.")
     remote.printer.one(own, [safe(f"{status['node']} holds: {', '.join(own['buckets']) or 'no buckets'}")])

@@ -53,10 +53,12 @@ class JoinClusterResponse(_message.Message):
     def __init__(self, state: _Optional[str] = ...) -> None: ...
 
 class LeaveRequest(_message.Message):
-    __slots__ = ("timeout_ms",)
+    __slots__ = ("timeout_ms", "force")
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    FORCE_FIELD_NUMBER: _ClassVar[int]
     timeout_ms: int
-    def __init__(self, timeout_ms: _Optional[int] = ...) -> None: ...
+    force: bool
+    def __init__(self, timeout_ms: _Optional[int] = ..., force: bool = ...) -> None: ...
 
 class LeaveResponse(_message.Message):
     __slots__ = ()
