@@ -55,7 +55,7 @@ def status(
         "engine_age": round(replication["engine_age"], 3),
         "queues": replication["queues"],
         "buckets": {name: _bucket(resources, name) for name in sorted(store.buckets.names())},
-        "placement": placement_status(local),
+        "placement": placement_status(local, engine.get("placement")),
         "storage": store.stats(),
         "links": list(transport["links"].values()),
         "encryption": transport.get("encryption"),
