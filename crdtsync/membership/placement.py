@@ -19,6 +19,7 @@ PATTERNS_MAX = 256  # patterns that a user may give one node
 PATTERN_BYTES_MAX = 64  # without the *
 LOST_MAX = 64  # lost buckets that one record names
 NAMES_SHOWN = 5  # in one message
+TOO_MANY = "the members' bucket patterns would make the member list too large for message_bytes_max"
 HELD, READ_ONLY, LOADING, DROPPING, ABSENT = "held", "read_only", "loading", "dropping", "absent"
 FULL = Holding(EVERYTHING, EVERYTHING)
 
@@ -200,6 +201,12 @@ class Placement:
             if last := [pattern for pattern in (holding or FULL).ready if not subsumes(rest, pattern)]:
                 holding = msgspec.structs.replace(holding or FULL, lost=self.still_lost(record.node, last))
         return msgspec.structs.replace(record, state=EVICTED, holding=holding)
+
+    def fits(self, node: str, wanted: Patterns, frame_bytes: int) -> bool:
+        """Return whether all patterns take at most a quarter of a frame, if `node` changes its own to `wanted`."""
+        others = (r.holding for name, r in self.members.items() if name != node and r.holding is not None)
+        patterns = [*wanted, *(pattern for holding in others for pattern in holding.wanted)]
+        return 2 * sum(len(pattern.encode()) + 1 for pattern in patterns) <= frame_bytes // 4  # wanted and ready
 
     def address(self, node: str) -> str:
         """Return the address that a node advertises to its peers, or "" if it is unknown."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from crdtsync.errors import LastHolder, MembershipMisuse, UnsupportedByMember
+from crdtsync.membership.records import LEFT, Holding, MemberRecord
 from crdtsync.storage.identity import Identity
 
 from .cluster import Cluster
@@ -100,6 +101,18 @@ def test_bad_patterns_change_nothing(bad):
     with pytest.raises(ValueError, match="pattern"):
         hold(a, bad)
     assert a.engine.holds_all
+
+
+def test_patterns_that_would_overfill_the_member_list_are_refused():
+    cluster, (a, b) = placed({"message_bytes_max": 8 << 20}, a=None, b=None)
+    many = tuple(f"{number:064}" for number in range(256))
+    a.store.identity.put_members(MemberRecord(f"gone{n}", 1, LEFT, holding=Holding(many, ())) for n in range(63))
+    with pytest.raises(MembershipMisuse, match="member list too large"):
+        hold(a, list(many))
+    b.kill()
+    c = cluster.node("c", buckets=many, join=(a.address,))
+    c.start()
+    cluster.until(lambda: any("member list too large" in text for text in refusals(c)))
 
 
 def test_narrowing_waits_until_every_member_supports_it(monkeypatch):

@@ -22,6 +22,7 @@ from crdtsync.membership.placement import (
     FULL,
     LOADING,
     RESERVED,
+    TOO_MANY,
     access_of,
     check_patterns,
     intersection,
@@ -74,9 +75,10 @@ class Holdings:
         """Resume the changes that are under way, after a start or a bootstrap."""
         self.reset()
         if self.ctx.state == states.MEMBER and self.ctx.me() is not None:
-            wanted = self._holding().wanted
-            if self._setting and normalized([*wanted, *self._setting]) != wanted:  # narrowing waits for a current list
-                self._publish(wanted=normalized([*wanted, *self._setting]))
+            ctx, wanted = self.ctx, self._holding().wanted
+            wider = normalized([*wanted, *(self._setting or ())])  # narrowing waits for a current member list
+            if wider != wanted and ctx.replica.placement().fits(ctx.store.node, wider, ctx.settings.message_bytes_max):
+                self._publish(wanted=wider)
             self._note_owed()
 
     def reset(self) -> None:
@@ -130,7 +132,7 @@ class Holdings:
         ctx, wanted = self.ctx, check_patterns(patterns)
         if ctx.state != states.MEMBER:
             raise MembershipMisuse(f"{ctx.store.node} is {ctx.state} and cannot change its buckets.")
-        self._check_features(wanted)
+        self._check_supported(wanted)
         if ctx.me() is not None:
             self._change(wanted, force)
             return
@@ -154,11 +156,13 @@ class Holdings:
             self.ctx.store.holdings.save_patterns(saved)
         self._saved, self._setting, self.problem = saved, None, ""
 
-    def _check_features(self, wanted: Patterns) -> None:
+    def _check_supported(self, wanted: Patterns) -> None:
         old = missing_features(self.ctx.store.identity.members().values(), (FEATURE,), self.ctx.store.node)
         if old and wanted != EVERYTHING:
             text = f"{self.ctx.store.node} must hold every bucket, because the version of {listing(old)} requires that."
             raise UnsupportedByMember(text, hint="Upgrade crdtsync on every member first.")
+        if not self.ctx.replica.placement().fits(self.ctx.store.node, wanted, self.ctx.settings.message_bytes_max):
+            raise MembershipMisuse(f"The buckets cannot be changed: {TOO_MANY}.", hint='Use "prefix*" patterns.')
 
     def _check_giving_up(self, wanted: Patterns, force: bool) -> None:
         """Raise unless the local buckets outside `wanted` can be handed over, or `force` is set."""
@@ -272,7 +276,7 @@ class Holdings:
             self.problem, self.step_at = "No other member has been reached yet.", ctx.now + STEP
             return
         try:
-            self._check_features(setting)
+            self._check_supported(setting)
             with ctx.store.lock:
                 kept = self._last_held(setting)
                 self._change(normalized([*setting, *kept]), force=False)

@@ -12,7 +12,17 @@ import msgspec
 
 from crdtsync.clocks.vector import covers
 from crdtsync.errors import BadRecord, MembershipMisuse
-from crdtsync.membership.placement import FEATURE, FULL, HELD, RESERVED, access_of, intersection, is_full, listing
+from crdtsync.membership.placement import (
+    FEATURE,
+    FULL,
+    HELD,
+    RESERVED,
+    TOO_MANY,
+    access_of,
+    intersection,
+    is_full,
+    listing,
+)
 from crdtsync.membership.records import (
     EVICTED,
     EXPIRED,
@@ -294,7 +304,7 @@ class Membership:
         ctx.send(link, accept)
 
     def _placement_admits(self, link: Link, peer: Peer, request: JoinRequest) -> bool:
-        """Refuse a joiner if it, or a member, is of a version that needs every node to hold everything."""
+        """Refuse a joiner whose patterns do not fit, or if it or a member needs every node to hold everything."""
         store = self.ctx.store
         if refusal := self.handshake.placement_refusal(peer.node, peer.features):
             self.handshake.refuse(link, *refusal)
@@ -303,6 +313,10 @@ class Membership:
         if old and request.holding is not None and request.holding.wanted != FULL.wanted:
             text = f"{peer.node!r} must hold every bucket, because the version of {listing(sorted(old))} requires that"
             self.handshake.refuse(link, "features", text, "Upgrade crdtsync on every member first.")
+            return False
+        placement, frame_bytes = self.ctx.replica.placement(), self.ctx.settings.message_bytes_max
+        if request.holding is not None and not placement.fits(peer.node, request.holding.wanted, frame_bytes):
+            self.handshake.refuse(link, "busy", TOO_MANY, 'Use "prefix*" patterns.')
             return False
         return True
 
