@@ -104,9 +104,9 @@ def test_bad_patterns_change_nothing(bad):
 
 
 def test_patterns_that_would_overfill_the_member_list_are_refused():
-    cluster, (a, b) = placed({"message_bytes_max": 8 << 20}, a=None, b=None)
+    cluster, (a, b) = placed(a=None, b=None)
     many = tuple(f"{number:064}" for number in range(256))
-    a.store.identity.put_members(MemberRecord(f"gone{n}", 1, LEFT, holding=Holding(many, ())) for n in range(63))
+    a.store.identity.put_members(MemberRecord(f"gone{n}", 1, LEFT, holding=Holding(many, ())) for n in range(126))
     with pytest.raises(MembershipMisuse, match="member list too large"):
         hold(a, list(many))
     b.kill()
