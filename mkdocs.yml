@@ -99,6 +99,7 @@ nav:
       - design/replication.md
       - design/membership.md
       - design/garbage-collection.md
+      - design/placement.md
       - design/retirement.md
       - design/replay.md
       - design/transport.md
