@@ -93,7 +93,7 @@ class Registry:
         """The current policy. It is cached until the bucket's version vector changes."""
         rows = self._buckets.get(POLICY_BUCKET)
         if rows is None or not rows.clock:
-            engine = self._local.engine
+            engine = None if self._local.config.is_edge else self._local.engine  # an edge node never gets the policy
             return LOCKED if engine is not None and POLICY_BUCKET in engine.bootstrap.pending else OFF
         cached_rows, clock, policy = self._cached
         while rows is not cached_rows or rows.clock != clock:

@@ -96,7 +96,11 @@ class AioNode:
     ) -> SyncProgress:
         """Async variant of Node.sync_now. `progress` is called on the event loop."""
         loop = asyncio.get_running_loop()
-        report = None if progress is None else partial(loop.call_soon_threadsafe, progress)
+
+        def report(figures: SyncProgress) -> None:
+            if progress is not None:
+                loop.call_soon_threadsafe(progress, figures)
+
         return await to_thread(self._node.sync_now, timeout, progress=report)
 
     async def set_buckets(

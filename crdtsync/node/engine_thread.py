@@ -94,6 +94,10 @@ class EngineLoop:
 
     # -- from other threads
 
+    def started(self) -> bool:
+        """Return whether `start` has been called."""
+        return self._thread.ident is not None
+
     def ended(self) -> bool:
         """Return whether the thread has ended unexpectedly."""
         return self._exited and not self._stopping
@@ -241,8 +245,7 @@ class EngineLoop:
 
     def _link_up(self, link: int, address: str, outgoing: bool, node: str, edge_role: str | None) -> None:
         self._kicked = False
-        role = () if edge_role is None else (edge_role,)
-        self._engine.link_up(link, address, outgoing, time.monotonic(), node, *role)
+        self._engine.link_up(link, address, outgoing, time.monotonic(), node, edge_role)
 
     def _message(self, link: int, message: Message) -> None:
         with self._links:

@@ -31,7 +31,7 @@ class SyncProgress(NamedTuple):
     online: bool
     pending: int  # as `Node.pending()`
     buckets_left: tuple[str, ...]  # buckets or patterns that still have changes to send or to fetch
-    blocked: dict[str, str]  # bucket or pattern -> why it cannot be exchanged; the call does not wait for these
+    blocked: dict[str, str]  # bucket or pattern -> why it cannot be exchanged
     bytes_sent: int  # on the wire, since the call began
     bytes_received: int
 
@@ -127,7 +127,8 @@ class Exchange:
     def _timed_out(self, report: SyncProgress, seconds: float) -> CrdtsyncError:
         if report.online:
             left = f", in {', '.join(report.buckets_left[:REASONS_SHOWN])}" if report.buckets_left else ""
-            text = f"The exchange has not finished after {seconds:g} s{left}."
+            blocked = [f" {name}: {reason.rstrip('.')}." for name, reason in report.blocked.items()]
+            text = f"The exchange has not finished after {seconds:g} s{left}.{''.join(blocked[:REASONS_SHOWN])}"
             return WaitTimeout(text, changed="It continues in the background.", hint="Wait again with sync_now().")
         reasons = [f"{address} says: {each['text']}" for address, each in self._refusals().items()]
         reasons += [each["reason"] for each in self._network.transport_stats().get("unreachable", {}).values()]

@@ -42,6 +42,7 @@ from crdtsync.replication.cluster.eviction import VOTES_TIMEOUT
 from crdtsync.replication.driver import Driver
 from crdtsync.replication.engine import Engine
 from crdtsync.replication.messages import Message
+from crdtsync.storage.wal.disk import MemoryDisk
 
 if TYPE_CHECKING:
     from crdtsync.security.files import TlsFiles
@@ -125,6 +126,15 @@ class Network:
                     pass
         if self.state == states.JOINING:
             self._wait_to_join(self._engine.transfers.patience())
+            self._wait_for_other_holders()
+
+    def _wait_for_other_holders(self) -> None:
+        """After a join, wait for the buckets that the sponsor does not hold. Without them the node still opens."""
+        try:
+            if not self._local.holdings.all:
+                Exchange(self, self._config, None).until_settled()
+        except (Offline, WaitTimeout) as error:
+            log.warning("%s: some buckets are still loading. %s", self._store.node, error.message)
 
     def _make_engine(self) -> Engine:
         """Create the engine of this node's role. An edge node's has all of Engine's methods that apply to it."""
@@ -464,7 +474,7 @@ class Network:
         """Push unsent writes for up to `close_timeout` seconds, say goodbye to the peers, and stop."""
         with ExitStack() as steps:  # every step runs even if an earlier one raises, including on ^C
             steps.callback(self._transport.stop)
-            if self._engine is not None:
+            if self._loop.started():
                 steps.callback(self._mark_stopped)
                 steps.callback(self._loop.stop)
                 self._drain()
@@ -472,15 +482,34 @@ class Network:
     def _drain(self) -> None:
         deadline = time.monotonic() + self._config.close_timeout
         try:
+            if self._config.is_edge and self.rounds.pending(None):
+                self._dial_once(deadline)
             self._call(lambda engine, now, wall: engine.close(now))
             while time.monotonic() < deadline and not self._call(lambda engine, now, wall: engine.drained()):
                 time.sleep(0.005)
             self._call(lambda engine, now, wall: engine.bye(now))
             if self._config.is_edge and (pending := self.rounds.pending(None)):
-                text = "%s: closed with %d changes that no server has; only its directory, if any, holds them"
-                log.warning(text, self._store.node, pending)
+                lost = isinstance(self._store.core.disk, MemoryDisk)
+                level, fate = (logging.WARNING, "are lost") if lost else (logging.INFO, "stay in its directory")
+                log.log(
+                    level, "%s: closed with changes that no server has (%d); they %s", self._store.node, pending, fate
+                )
         except Exception:
             log.exception("%s: replication did not stop cleanly; peers will catch up by anti-entropy", self._store.node)
+
+    def _dial_once(self, deadline: float) -> None:
+        """Let an edge node that is offline try its servers once more. It may have been open for only a moment."""
+
+        def failures() -> int:
+            return int(self._transport.stats()["counters"].get("connects_failed", 0))
+
+        limit, refusals = failures() + len(self._config.join), self.refusals
+        if not self.rounds.online():
+            self.call(lambda now, wall: self.rounds.begin(now))
+        while not self.rounds.online() and failures() < limit and self.refusals is refusals:
+            if time.monotonic() >= deadline:
+                return
+            time.sleep(JOIN_POLL_INTERVAL)
 
     def _mark_stopped(self) -> None:
         with self._state_lock:

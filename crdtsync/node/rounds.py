@@ -96,7 +96,7 @@ class MemberRounds:
 
     def settled(self) -> bool:
         """Return whether no bucket is being loaded or dropped."""
-        holding = self._engine.placement().holdings.get(self._store.node)
+        holding = self._ctx.replica.holding()
         return holding is None or holding.wanted == holding.ready
 
     def begin(self, now: float) -> Callable[[], RoundState]:
@@ -127,7 +127,7 @@ class MemberRounds:
         return [name for name in held if not self._ctx.replica.has(name, clocks[name])]
 
     def _loading(self) -> list[str]:
-        holding = self._engine.placement().holdings.get(self._store.node)
+        holding = self._ctx.replica.holding()
         return [] if holding is None else [each for each in holding.wanted if not subsumes(holding.ready, each)]
 
     def _other_holders(self, bucket: str) -> list[str]:
