@@ -129,8 +129,9 @@ class Scenario:
         self.say(f"{self.tills[1].name} goes offline, and goes on selling.")
 
     def reconnect_till(self) -> None:
-        self.network.heal(self.tills[1].name)
-        self.say(f"{self.tills[1].name} is online again.")
+        till = self.tills[1]
+        self.say(f"{till.name} is online again, with {till.node.pending():,} changes to send.")
+        self.network.heal(till.name)
 
     def edit_prices(self) -> None:
         editors = {"erp": self.erp.edit, "shopify": self.shopify.edit, "woo": self.woo.edit}

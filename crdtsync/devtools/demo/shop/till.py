@@ -1,4 +1,4 @@
-"""A till: a program that embeds a node and books its sales there, with or without a network."""
+"""A till: a program that embeds an edge node and books its sales there, with or without a network."""
 
 from __future__ import annotations
 
@@ -14,15 +14,8 @@ class Till:
     def __init__(self, name: str, folder: Path, join: str, network: ProxyNetwork) -> None:
         """All its traffic goes through `network`, which can cut it."""
         self.name = name
-        self.node = crdtsync.open(
-            folder / name,
-            name=name,
-            listen="127.0.0.1:0",
-            advertise=network.address(name),
-            connect_proxy=network.outbound_address(name),
-            join=[join],
-        )
-        network.set_target(name, self.node.address)
+        proxy = network.outbound_address(name)
+        self.node = crdtsync.open(folder / name, name=name, role="edge", join=[join], connect_proxy=proxy)
 
     def sell(self, basket: Basket) -> None:
         with self.node.batch():
