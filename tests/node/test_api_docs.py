@@ -22,7 +22,8 @@ ROOT = Path(__file__).parent.parent.parent
 TEXT = (ROOT / "docs/reference/python-api.md").read_text()
 TYPES = (ROOT / "docs/guide/types.md").read_text()
 EMBEDDING = (ROOT / "docs/guide/embedding.md").read_text()
-EXAMPLES = re.findall(r"^```python\n(.*?)^```$", TEXT + EMBEDDING + TYPES, re.MULTILINE | re.DOTALL)
+EDGE = (ROOT / "docs/guide/edge.md").read_text()
+EXAMPLES = re.findall(r"^```python\n(.*?)^```$", TEXT + EMBEDDING + TYPES + EDGE, re.MULTILINE | re.DOTALL)
 CLASSES = [
     crdtsync.Node, crdtsync.Bucket, crdtsync.Watcher, crdtsync.GCounter, crdtsync.PNCounter, crdtsync.GSet,
     crdtsync.ORSet, crdtsync.LWWRegister, crdtsync.MVRegister, crdtsync.Flag, crdtsync.Map, AioNode, Rescue,
