@@ -43,6 +43,7 @@ nav:
       - guide/types.md
       - guide/cluster.md
       - guide/placement.md
+      - guide/edge.md
       - guide/client.md
       - guide/http-api.md
       - guide/feed.md
