@@ -67,6 +67,7 @@ class Receiver:
             if fetch.seq <= self.reports.answered and now >= fetch.sent_at + RETRY_AFTER:
                 self.ctx.counters["transfer_timeouts"] += 1
                 self._end(bucket)
+                self._rounds.pop(bucket, None)  # a reply of one message is more likely to arrive
         if not self.reports.complete or not self.wanted:
             return
         for bucket in sorted(self.wanted - self.fetches.keys(), key=lambda name: (-priority(name), name)):
