@@ -260,8 +260,11 @@ class EdgeEngine:
         """Return the progress of the latest round; see `status.progress`."""
         return {"round": self.round_asked, "done": self.round_done} | status.progress(self.ctx, self.uplinks)
 
-    def leave(self, now: float) -> None:
-        """Stop taking writes, hand over what is pending, and end the leases. `state` is "left" after that."""
+    def leave(self, now: float, force: bool = False) -> None:
+        """Stop taking writes, hand over what is pending, and end the leases. `state` is "left" after that.
+
+        `force` changes nothing, because an edge node is never the last holder of a bucket.
+        """
         ctx = self.ctx
         self._at(now)
         if ctx.state != states.MEMBER:

@@ -67,7 +67,8 @@ class Receiver:
             if fetch.seq <= self.reports.answered and now >= fetch.sent_at + RETRY_AFTER:
                 self.ctx.counters["transfer_timeouts"] += 1
                 self._end(bucket)
-                self._rounds.pop(bucket, None)  # a reply of one message is more likely to arrive
+                self._rounds.pop(bucket, None)
+                self._scale_pages(0.5)  # a smaller reply is more likely to arrive
         if not self.reports.complete or not self.wanted:
             return
         for bucket in sorted(self.wanted - self.fetches.keys(), key=lambda name: (-priority(name), name)):
@@ -113,6 +114,9 @@ class Receiver:
     def _end(self, bucket: str) -> None:
         self._gathering.discard(self.fetches.pop(bucket))
 
+    def _scale_pages(self, factor: float) -> None:
+        self._page_bytes = min(max(int(self._page_bytes * factor), PAGE_BYTES_MIN), self.ctx.settings.part_bytes)
+
     def _put_off(self, bucket: str) -> None:
         self._hold[bucket] = self.ctx.now + self.ctx.jitter(RETRY_AFTER)
 
@@ -137,11 +141,13 @@ class Receiver:
         ctx.counters["row_bytes_received"] += part.rows.size()
         if not self.rules.accepts(bucket):
             ctx.counters["edge_denied"] += 1
-        elif part.push and part.transfer == self.channel.request.session:
+        elif part.transfer == self.channel.request.session:
+            if part.number or not part.last or part.scan:
+                raise BadTransfer("A push must be a single delta chunk.")
             # RULE: only a reply replaces a bucket, since a push may be a delayed one from an older state
             if not ctx.store.resync.is_pending(bucket) and bucket in self.reports.theirs:
                 self._take([part], None)
-        elif part.push or fetch is None or fetch.request.transfer != part.transfer:
+        elif fetch is None or fetch.request.transfer != part.transfer:
             ctx.counters["unknown_transfer"] += 1
         elif self._gather(fetch, part):
             self._end(bucket)
@@ -238,9 +244,8 @@ class Receiver:
         position = (request.since, upto, page.scan_next) if page.scan_next else (upto, Clock(), b"")
         ctx.store.spool.add(bucket, fetch.sender, rows[0] if rows else None, (base, origin, *position))
         self._rounds[bucket] = min(self._rounds.get(bucket, 0) + (not page.scan_next), CATCH_UP_GROWTH)
-        took, most = ctx.now - fetch.sent_at, ctx.settings.part_bytes
-        factor = 2 if took < PAGE_FAST else 0.5 if took > PAGE_SLOW else 1
-        self._page_bytes = min(max(int(self._page_bytes * factor), PAGE_BYTES_MIN), most)
+        took = ctx.now - fetch.sent_at
+        self._scale_pages(2 if took < PAGE_FAST else 0.5 if took > PAGE_SLOW else 1)
         return verdicts.STAGED
 
     def _finish(self, last: Part, incoming: Incoming, sender: str, cursor: Cursor) -> str:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
 from crdtsync.errors import CrdtsyncError
-from crdtsync.membership.placement import matches
+from crdtsync.membership.placement import priority
 from crdtsync.replication.context import Context
 from crdtsync.replication.edge.reads import Reads
 from crdtsync.replication.edge.reports import Reports
@@ -43,14 +43,12 @@ class Channel:
         self.changed = changed
         self.reports = Reports(ctx, request.session)
         self.problems: dict[str, str] = {}  # bucket -> why its latest delta could not be read or applied
-        self._by_length = sorted(request.priorities, key=lambda pattern: (-len(pattern.rstrip("*")), pattern))
         self._priorities: dict[str, int] = {}
 
     def priority(self, bucket: str) -> int:
         """Return the priority of the most specific pattern that matches a bucket."""
         if bucket not in self._priorities:
-            found = (self.request.priorities[p] for p in self._by_length if matches((p,), bucket))
-            self._priorities[bucket] = next(found, 0)
+            self._priorities[bucket] = priority(self.request.priorities, bucket)
         return self._priorities[bucket]
 
     def failed(self, bucket: str, error: CrdtsyncError) -> None:

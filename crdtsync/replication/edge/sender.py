@@ -2,6 +2,7 @@
 
 The sender keeps no state about a transfer. Each fetch names its position, and gets the complete delta or one page.
 A delta counts as lost if the peer still lacks it when it answers the report that followed. It is then offered.
+A push has the session's id as its transfer id. It leaves `Part.push` unset, so that the transport compresses it.
 """
 
 from __future__ import annotations
@@ -70,7 +71,7 @@ class Sender:
         else:
             self.ctx.counters["edge_pushes"] += 1
             self.room -= PUSH_OVERHEAD + sum(rows.size() for rows in delta.parts)
-            self._send_delta(bucket, clock, self.channel.request.session, delta, push=True)
+            self._send_delta(bucket, clock, self.channel.request.session, delta)
         return True
 
     def _serves(self, bucket: str) -> bool:
@@ -131,18 +132,18 @@ class Sender:
     def _send_whole(self, fetch: EdgeFetch, limit: int) -> bool:
         delta = self.ctx.store.deltas.read(fetch.bucket, fetch.since, self.ctx.settings.part_bytes, limit)
         if delta is not None:
-            self._send_delta(fetch.bucket, fetch.since, fetch.transfer, delta, push=False)
+            self._send_delta(fetch.bucket, fetch.since, fetch.transfer, delta)
             self.offered.discard(fetch.bucket)
             self.channel.changed(fetch.bucket)
         return delta is not None
 
-    def _send_delta(self, bucket: str, base: Clock, transfer: int, delta: Delta, push: bool) -> None:
+    def _send_delta(self, bucket: str, base: Clock, transfer: int, delta: Delta) -> None:
         ctx, theirs = self.ctx, self.reports.of(bucket)
         self._prepare(bucket, delta.parts, base, delta.target)
         names = ctx.store.identity.node_of
         writers = {actor: node for actor in delta.target.keys() - theirs.clock.keys() if (node := names(actor))}
         last = {"last": True, "target": delta.target, "floor": delta.floor, "stamp_floor": delta.stamp_floor}
-        self._send_parts(bucket, transfer, delta.parts, {"base": base, "writers": writers}, {"push": push}, last)
+        self._send_parts(bucket, transfer, delta.parts, {"base": base, "writers": writers}, {}, last)
         target = ctx.store.buckets.shorten(bucket, merged(theirs.clock, delta.target))
         self._latest[bucket] = Sent(self.reports.ask(), bucket, target, delta.floor)
         self._in_flight.append(self._latest[bucket])
@@ -165,7 +166,7 @@ class Sender:
         self._prepare(bucket, [rows], fetch.since, upto)
         ctx.counters["edge_pages"] += 1
         # The horizon is read after the rows, so it covers any tombstone that is missing from them.
-        every = {"push": False, "scan": True, "scan_clock": upto, "floor": ctx.store.buckets.floor(bucket)}
+        every = {"scan": True, "scan_clock": upto, "floor": ctx.store.buckets.floor(bucket)}
         self._send_parts(bucket, fetch.transfer, [rows], {}, every, {"scan_next": after, "last": not after})
 
     def _prepare(self, bucket: str, chunks: list[PackedRows], base: Clock, target: Clock) -> None:
@@ -186,7 +187,7 @@ class Sender:
         for number, rows in enumerate(pieces):
             part = Part(
                 transfer=transfer, bucket=bucket, node=ctx.store.node, start=ctx.store.identity.start, number=number,
-                base={}, rows=rows, last=False, **every,
+                base={}, rows=rows, push=False, last=False, **every,
             )  # fmt: skip
             own = ({} if number else first) | (last if number == len(pieces) - 1 else {})
             ctx.counters["rows_sent"] += rows.count

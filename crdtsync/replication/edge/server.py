@@ -28,7 +28,7 @@ from crdtsync.rows.packed import PackedRows
 
 BATCH_DELAY = 0.02  # seconds for which changes are collected before they go to the devices
 INTERVAL_MAX_MS = 600_000  # the longest heartbeat interval that a device may ask for
-SPOOLS_MAX = 256  # partial uploads kept on disk; beyond, those of devices that are offline are dropped
+SPOOLS_MAX = 256  # partial uploads kept on disk; beyond, those that are not under way are dropped
 
 
 class Device:
@@ -40,7 +40,7 @@ class Device:
         self.ctx, self._server, self.link, self.name = server.ctx, server, link, hello.node
         self.incarnation, self.patterns = (hello.start, hello.instance), request.patterns
         self.read, self._write = intersection(request.patterns, rights.read), rights.write
-        self.actor = hello.actor
+        self.actor, self.is_new = hello.actor, hello.node not in server.leases.table
         self.roster: object = None  # the member list that it has been sent
         self.uncounted: set[str] = set()  # buckets whose durable vector does not count for GC yet
         self.ahead: set[str] = set()  # buckets in which it has events that it cannot hand over
@@ -58,7 +58,6 @@ class Device:
     def is_lost(self, theirs: m.EdgeBucket) -> bool:
         bucket = theirs.bucket
         beyond = self.ctx.store.buckets.lacks(bucket, theirs.floor if matches(self._write, bucket) else theirs.clock)
-        beyond = beyond or self.ctx.store.buckets.lacks(bucket, theirs.floor)
         (self.ahead.add if beyond else self.ahead.discard)(bucket)
         return bool(beyond) and self._server.lost_events.lost(bucket, beyond)
 
@@ -104,6 +103,7 @@ class EdgeServer:
         self._seen: dict[str, m.Clock] = {}  # bucket -> its version vector when its devices were last told
         self._horizons: dict[str, tuple[m.Clock, bool]] = {}  # the same for its GC horizon, and whether it is served
         self._touched: set[str] | None = set()  # buckets that may have changed; None for all
+        self._standing = ctx.state, ctx.me()
         self.sweep_at = ctx.now if self.leases.table or ctx.store.spool.names() else NEVER
 
     def holds(self, bucket: str) -> bool:
@@ -232,6 +232,8 @@ class EdgeServer:
         for devices in self._sharing.values():
             devices.pop(device, None)
         self.leases.unlinked(device.name, self.ctx.wall_ms, device.actor)
+        if device.is_new and not device.session.reports.heard:  # it has no data from here, and may not know the lease
+            self.leases.end(device.name)
         self.ctx.notify("edge_down", node=device.name, reason=reason)
 
     def _end_lease(self, name: str, event: str) -> None:
@@ -284,7 +286,9 @@ class EdgeServer:
 
     def tick(self) -> None:
         ctx = self.ctx
-        if self.sweep_at <= ctx.now:
+        standing = ctx.state, ctx.me()
+        changed, self._standing = standing != self._standing, standing
+        if self.sweep_at <= ctx.now or (changed and self.devices):  # no report may show a bucket that is going away
             self.sweep_at = ctx.now + ctx.settings.heartbeat_interval
             self._sweep()
         if self.batches.send_at <= ctx.now:
@@ -345,8 +349,7 @@ class EdgeServer:
             if device is not None and bucket in device.session.receiver.fetches:
                 continue
             useless = cursor is None or self.ctx.replica.has(bucket, cursor[3] or cursor[2])
-            crowded = device is None and len(names) > SPOOLS_MAX
-            if useless or crowded or name not in self.leases.table or not self.holds(bucket):
+            if useless or len(names) > SPOOLS_MAX or name not in self.leases.table or not self.holds(bucket):
                 spool.drop(bucket, name)
 
     # -- for other components

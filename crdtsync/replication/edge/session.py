@@ -93,7 +93,7 @@ class Session:
         if isinstance(message, m.Part):
             self.heard_at = self.ctx.now
             self.receiver.on_part(message)
-            if not message.push:
+            if message.transfer != self.reports.session:
                 self.receiver.fetch()
         elif isinstance(message, m.EdgeFetch):
             self.sender.on_fetch(message)
@@ -152,6 +152,8 @@ class Session:
         if synced != clock:
             self.batches.reads.persist(bucket)
             self.changed([bucket])
+        if not theirs.offers and bucket not in self.sender.offered:
+            self.channel.problems.pop(bucket, None)
         intact = ctx.replica.takes(bucket)
         entry = m.EdgeBucket(
             bucket, clock, synced, floor, accepts=intact and self.rules.accepts(bucket),

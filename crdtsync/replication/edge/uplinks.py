@@ -67,7 +67,9 @@ class Uplinks:
         wanted = self.wanted()
         offers = self.routes.offers(wanted)
         for uplink in list(self.open.values()):
-            if uplink.server not in offers or not all(subsumes(offers[uplink.server], p) for p in uplink.patterns):
+            if uplink.server not in offers:
+                self.close(uplink.link, "no longer a member", failed=True)
+            elif not all(subsumes(offers[uplink.server], p) for p in uplink.patterns):
                 self.close(uplink.link, "buckets changed")
         assigned = self._assigned()
         self.covered = bool(assigned) and not any(adds(offered, assigned) for offered in offers.values())

@@ -46,7 +46,7 @@ def push(device: Device, bucket: str, **fields: Any) -> m.Part:
     assert delta is not None
     plain = {"base": {}, "rows": delta.parts[0] if delta.parts else NO_ROWS, "target": delta.target} | fields
     return m.Part(
-        transfer=session(device), bucket=bucket, push=True, node=device.name, start=1, number=0, last=True, **plain
+        transfer=session(device), bucket=bucket, push=False, node=device.name, start=1, number=0, last=True, **plain
     )
 
 
