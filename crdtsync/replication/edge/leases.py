@@ -14,6 +14,7 @@ from crdtsync.membership.placement import RESERVED, matches
 from crdtsync.replication.store_protocol import ReplicaStore
 
 FILE = "leases"
+STUCK_AFTER_MIN = 3600.0  # seconds that even a short lease allows for one transfer, during which nothing is counted
 
 
 class Lease(msgspec.Struct, frozen=True, array_like=True):
@@ -29,17 +30,20 @@ class Lease(msgspec.Struct, frozen=True, array_like=True):
 class Standing:
     """What one edge node is known to have on disk of one bucket."""
 
-    __slots__ = ("counted", "waiting")
+    __slots__ = ("behind_since", "counted", "stuck", "waiting")
 
     def __init__(self) -> None:
         self.counted: Clock = {}
         self.waiting: list[Clock] = []  # the oldest and the latest report whose events are not durable here yet
+        self.behind_since: float | None = None  # since when it has lacked something, without any progress
+        self.stuck = False  # whether that has lasted longer than its lease, so that it no longer delays collection
 
-    def promote(self, synced: Clock) -> Clock:
-        """Count the reports that the server's durable vector covers, and return the counted vector."""
+    def promote(self, synced: Clock) -> None:
+        """Count the reports that the server's durable vector covers."""
         while self.waiting and all(synced.get(actor, seq) >= seq for actor, seq in self.waiting[0].items()):
-            self.counted = self.waiting.pop(0)
-        return self.counted
+            before, self.counted = self.counted, self.waiting.pop(0)
+            if self.counted != before:
+                self.behind_since, self.stuck = None, False
 
 
 class Leases:
@@ -102,8 +106,25 @@ class Leases:
         if not standings:
             return None
         durable = dict.fromkeys(self._store.buckets.clock(bucket), 0) | synced
-        counted = [standing.promote(durable) for standing in standings.values()]
-        return stable([synced, *(vector for vector in counted if not covers(vector, synced))], synced)
+        for standing in standings.values():
+            standing.promote(durable)
+        return stable([synced, *self._lagging(standings, synced).values()], synced)
+
+    def _lagging(self, standings: dict[str, Standing], synced: Clock) -> dict[str, Clock]:
+        return {name: one.counted for name, one in standings.items() if not (one.stuck or covers(one.counted, synced))}
+
+    def note_stuck(self, now: float) -> list[tuple[str, str]]:
+        """Stop waiting for edge nodes that stay linked but take nothing. Return the new (name, bucket) pairs."""
+        found = []
+        for bucket, standings in self._standings.items():
+            lagging = self._lagging(standings, self._store.buckets.synced_clock(bucket))
+            for name, standing in standings.items():
+                since = now if standing.behind_since is None else standing.behind_since
+                standing.behind_since = since if name in lagging else None
+                if name in lagging and now - since > max(self.table[name].length_ms / 1000, STUCK_AFTER_MIN):
+                    standing.stuck = True
+                    found.append((name, bucket))
+        return found
 
     def any_on(self, bucket: str) -> bool:
         """Return whether some edge node has a lease on a bucket, which need not exist."""
@@ -113,10 +134,8 @@ class Leases:
         """Return, for each edge node that delays garbage collection, the buckets in which it does."""
         found: dict[str, list[str]] = {}
         for bucket in self._store.buckets.names() if self.table else ():
-            synced = self._store.buckets.synced_clock(bucket)
-            for name, standing in self._of(bucket).items():
-                if not covers(standing.counted, synced):
-                    found.setdefault(name, []).append(bucket)
+            for name in self._lagging(self._of(bucket), self._store.buckets.synced_clock(bucket)):
+                found.setdefault(name, []).append(bucket)
         return found
 
     def forget_vectors(self) -> None:

@@ -309,6 +309,9 @@ class EdgeServer:
             if self.leases.table[name].expires_ms <= ctx.wall_ms:
                 log.info("%s: the lease of the edge node %s has expired", ctx.store.node, name)
                 self._end_lease(name, "edge_expired")
+        for name, bucket in self.leases.note_stuck(ctx.now):
+            ctx.counters["edge_stuck"] += 1
+            log.warning("%s: %s has taken nothing of bucket %r for its whole lease", ctx.store.node, name, bucket)
         saved = self.leases.save()
         self.batches.reads.expire()
         self._sweep_buckets()

@@ -152,7 +152,7 @@ class Session:
         if synced != clock:
             self.batches.reads.persist(bucket)
             self.changed([bucket])
-        if not theirs.offers and bucket not in self.sender.offered:
+        if clock and bucket not in self.sender.offered and ctx.replica.has(bucket, theirs.clock):
             self.channel.problems.pop(bucket, None)
         intact = ctx.replica.takes(bucket)
         entry = m.EdgeBucket(

@@ -99,11 +99,13 @@ class Uplink:
 
     def beat(self) -> None:
         """Do the periodic work."""
-        for bucket in self.holdings.names():
-            if self.shares(bucket):
-                self._review(bucket)
         self.holdings.renew(self.server)
         self.session.beat()
+        for bucket in self.holdings.names():
+            if self.shares(bucket):  # again, since a local write or a full disk may have changed the outcome
+                if self.holdings.unconfirmed(bucket):
+                    self.holdings.confirm(bucket, self.reports.of(bucket).synced)
+                self._review(bucket)
 
     def _review(self, bucket: str) -> None:
         """Mark a bucket for replacement if deltas can no longer bring it up to date."""
@@ -165,7 +167,7 @@ class Uplink:
         if not self.loaded and not self._any_uncopied(self.reports.theirs):
             self._note_level()
         if self.round is not None and self._is_done(self.round):
-            self.round, self.round_done = None, self.round.number
+            self.round_done, self.round = self.round.number, None
             self._note_level()
         if self.round is None and self.round_done < asked:
             send = {bucket: self.holdings.own(bucket) for bucket in self.holdings.names() if self.may_send(bucket)}

@@ -5,7 +5,9 @@ from __future__ import annotations
 import pytest
 
 from crdtsync.config import ClusterSettings
+from crdtsync.errors import DiskFull
 from crdtsync.replication import messages as m
+from crdtsync.replication.edge import leases
 from tests.replication.edge.fleet import Device, Fleet, elements, fill, tombstones, total, write
 from tests.storage.helpers import add, element, increment, remove, reset
 
@@ -81,6 +83,25 @@ def test_a_lease_does_not_expire_while_the_device_is_linked() -> None:
     fleet.device("d", lease=2.0)
     fleet.run(30)
     assert fleet.servers[0].engine.status()["edges"]["nodes"]["d"]["expires_in"] == 2
+
+
+def test_a_linked_device_that_takes_nothing_delays_collection_only_for_its_lease(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def full(*arguments: object) -> None:
+        raise DiskFull("No room.")
+
+    monkeypatch.setattr(leases, "STUCK_AFTER_MIN", 1.0)
+    fleet = Fleet()
+    device, server = offline_device(fleet, lease=20.0), fleet.servers[0]
+    with monkeypatch.context() as patch:
+        patch.setattr(device.store.applier, "decode", full)
+        fleet.heal()
+        fleet.run(15)
+        assert tombstones(server, "b") == 1 and device.engine.sync_progress()["blocked"] == {"b": "No room."}
+        fleet.until(lambda: tombstones(server, "b") == 0, 10)
+    device.sync()
+    assert fleet.agree("b", device) and device.engine.sync_progress()["blocked"] == {}
 
 
 @pytest.mark.parametrize(
