@@ -102,6 +102,7 @@ nav:
       - design/garbage-collection.md
       - design/placement.md
       - design/retirement.md
+      - design/edge.md
       - design/replay.md
       - design/transport.md
       - design/access-control.md
