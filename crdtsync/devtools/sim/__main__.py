@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 
 from crdtsync.devtools.sim.campaign import REPORT_FILE, CodeChanged, Report, campaign
-from crdtsync.devtools.sim.plan import ALL_FAULTS, Plan, chosen
+from crdtsync.devtools.sim.plan import ALL_FAULTS, FEATURES, Plan, chosen
 from crdtsync.devtools.sim.plots import save_plots
 from crdtsync.devtools.sim.runner import Verdict, run
 from crdtsync.devtools.sim.scale import SCALE_CONFIG
@@ -34,6 +34,9 @@ def main(arguments: list[str] | None = None, name: str = "python -m crdtsync.sim
     parser.add_argument("--without", action="append", default=[], metavar="FAULT", help="disable a fault (repeatable)")
     parser.add_argument("--only", action="append", default=[], metavar="FAULT", help="disable all other faults")
     parser.add_argument("--basic", action="store_true", help="write no extension types, records or deadlines")
+    parser.add_argument(
+        "--with", dest="features", action="append", choices=FEATURES, help="use exactly these features (repeatable)"
+    )
     parser.add_argument("--shrink", action="store_true", help="reduce a failing seed to a small case and print it")
     parser.add_argument("--nodes", metavar="N,N", help="run the scale study with these cluster sizes")
     parser.add_argument("--loss", metavar="%,%", default="0,5,20,50", help="scale study: message loss in percent")
@@ -62,7 +65,7 @@ def main(arguments: list[str] | None = None, name: str = "python -m crdtsync.sim
         return _print_verdict(case.run(trace=print if options.trace else None), options.trace)
     if options.seeds is not None:
         return _run_campaign(*_range(options.seeds, parser), options, parser)
-    plan = chosen(options.seed, _disabled_faults(options), not options.basic)
+    plan = chosen(options.seed, _disabled_faults(options), not options.basic, options.features)
     return _shrink(options.seed, plan, options.save) if options.shrink else _run_seed(options.seed, plan, options.trace)
 
 
@@ -158,7 +161,7 @@ def _run_campaign(first: int, last: int, options: argparse.Namespace, parser: ar
             report.save(options.report)
             saved_at = time.monotonic()
 
-    planner = partial(chosen, leave_out=_disabled_faults(options), extended=not options.basic)
+    planner = partial(chosen, leave_out=_disabled_faults(options), extended=not options.basic, features=options.features)
     previous = _load_report(first, options.report / REPORT_FILE, parser) if options.resume else None
     try:
         report = campaign(first, last, planner, options.jobs, progress, previous)

@@ -7,14 +7,14 @@ At the end, all replicas must be equal, every lost event must be excused by a fa
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from types import MappingProxyType
 
 from crdtsync import kernels
 from crdtsync.clocks.vector import covers, join
 from crdtsync.datatypes import expiry, ledger
 from crdtsync.devtools.sim.decode import event_of, row_meaning, row_name
-from crdtsync.devtools.sim.history import Change, Clock, History
+from crdtsync.devtools.sim.history import Change, Clock, History, counter_of
 from crdtsync.devtools.sim.indexes import check_deadlines, check_summary
 from crdtsync.devtools.sim.replica import SimReplica
 from crdtsync.devtools.sim.stock import AUDITED, StockAudit
@@ -56,6 +56,8 @@ class Checkers:
         end = max(event.seq for event in events)
         for event in events:
             event.batch_end = end
+            if event.kind == kernels.CELL and event.payload is None:
+                event.seen = node.clock(bucket) | {event.actor: event.seq}
             self.history(bucket).record(event)
         self.stock.written(node, bucket, changes, events)
 
@@ -123,10 +125,27 @@ class Checkers:
         self._check_none_ahead(node, bucket, rows)
         return {row_name(key, image, node.actor_id) for key, image in rows}
 
-    def _check_rows(self, node: SimReplica, bucket: str, clock: Clock, rows: set[bytes]) -> None:
+    def _check_rows(self, node: SimReplica, bucket: str, clock: Clock, rows: Collection[bytes]) -> None:
+        history = self.history(bucket)
+        folded = {row for row in rows if history.is_folded(row, clock)}
+        try:
+            for counter in sorted(set(map(counter_of, folded))):
+                self._check_total(node, bucket, counter, clock)
+        except RowDamaged:
+            self._check_quarantine(node)
         for row in sorted(rows):
-            self._check_row(node, bucket, row, clock)
+            if row not in folded:
+                self._check_row(node, bucket, row, clock)
         self._check_derived(node, bucket, rows)
+
+    def _check_total(self, node: SimReplica, bucket: str, counter: bytes, clock: Clock) -> None:
+        """Check that folding has neither lost, doubled nor brought back an amount."""
+        cells = self.history(bucket).cells(counter)
+        images = [node.row(bucket, cell, True) for cell in cells]
+        found = sum(kernels.row_cell_value(image) for image in images if image is not None)
+        expected = self.history(bucket).total(cells, clock)
+        if found != expected:
+            raise Violation(f"meaning: {bucket} at {node.name}: counter {counter!r} is {found}, should be {expected}")
 
     def _check_derived(self, node: SimReplica, bucket: str, rows: Iterable[bytes]) -> None:
         """Check the multi-row state that depends on `rows`: bounded counters, summaries and deadlines."""
@@ -220,9 +239,7 @@ class Checkers:
         clock, history = node.clock(bucket), self.history(bucket)
         for _ in history.between({}, clock):
             pass
-        for row in history.by_row:
-            self._check_row(node, bucket, row, clock)
-        self._check_derived(node, bucket, history.by_row)
+        self._check_rows(node, bucket, clock, history.by_row)
         rows = node.rows(bucket)
         self._check_none_ahead(node, bucket, rows)
         for key, image in rows:

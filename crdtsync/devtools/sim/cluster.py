@@ -135,7 +135,7 @@ class Cluster:
         operations = self.extended.choose(node, bucket)
         if not operations:
             count = rng.randint(2, 6) if rng.random() < plan.batches else 1
-            operations = [choose(rng, plan.cold) for _ in range(count)]
+            operations = [choose(rng, plan.cold, plan.counting) for _ in range(count)]
         if plan.requests and rng.random() < plan.requests:
             done = self.sessions.request(node, bucket, operations)
         else:

@@ -7,15 +7,19 @@ joins:
 - A presence row holds the adds that no remove or later add has observed. A multi-value row works likewise.
 - A register holds the write with the greatest (stamp, actor).
 - A counter cell is the sum of its owner's updates that no reset has observed.
+- A fold moves amounts between the cells of a counter, so from then on only their total is defined: the sum of the
+  updates that were in the version vector of no client's reset. The events of a fold count for nothing.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import reduce
 from typing import Any
 
 import msgspec
 
+from crdtsync.clocks.vector import join
 from crdtsync.devtools.sim.world import Violation
 from crdtsync.kernels import CELL, LATEST, PRESENCE, VALUES
 
@@ -35,6 +39,8 @@ class RowEvent(msgspec.Struct):
     observed: frozenset[Dot]
     payload: Any  # PRESENCE: is an add; VALUES: bytes | None; LATEST: (stamp, value | None, expiry); CELL: step | None
     batch_end: int = 0  # last seq of the batch it belongs to
+    seen: Clock = {}  # for a client's reset of a cell: the writer's version vector
+    fold: bool = False  # the node wrote it to fold the cells of retired actors
 
 
 class History:
@@ -44,6 +50,7 @@ class History:
         self.bucket = bucket
         self.by_actor: dict[int, list[RowEvent]] = {}
         self.by_row: dict[bytes, list[RowEvent]] = {}
+        self.folds: dict[bytes, list[RowEvent]] = {}  # by counter: see `counter_of`
         self._final_meanings: dict[bytes, Meaning] = {}  # cache: row -> meaning of all its events
         self.excused: dict[int, list[tuple[int, int]]] = {}  # actor -> inclusive ranges of events that may be lost
 
@@ -55,6 +62,8 @@ class History:
         events.append(event)
         self.by_row.setdefault(event.row, []).append(event)
         self._final_meanings.pop(event.row, None)
+        if event.fold:
+            self.folds.setdefault(counter_of(event.row), []).append(event)
 
     def truncate(self, actor: int, above: int) -> None:
         """Drop a private actor's events after `above`. No other node saw them, and their numbers will be reused."""
@@ -78,6 +87,7 @@ class History:
                 if event.actor == old:
                     event.actor = new
                 event.observed = frozenset((new if actor == old else actor, seq) for actor, seq in event.observed)
+                event.seen = {new if actor == old else actor: seq for actor, seq in event.seen.items()}
         if old in self.excused:
             self.excused[new] = self.excused.pop(old)
         self._rename_rows(old, new)
@@ -93,6 +103,21 @@ class History:
         """Return whether a row is a counter cell."""
         events = self.by_row.get(row)
         return events[0].kind == CELL if events else False
+
+    def is_folded(self, row: bytes, clock: Clock) -> bool:
+        """Return whether a row is a cell of a counter that has been folded within `clock`."""
+        folds = self.folds.get(counter_of(row), ())
+        return any(event.seq <= clock.get(event.actor, 0) for event in folds) and self.is_cell(row)
+
+    def cells(self, counter: bytes) -> list[bytes]:
+        """Return the names of all cells that a counter has ever had."""
+        return [row for row in self.by_row if counter_of(row) == counter and self.is_cell(row)]
+
+    def total(self, cells: Iterable[bytes], clock: Clock) -> int:
+        """Return the value of a counter, folded or not, at a replica that holds the events that `clock` covers."""
+        events = [e for row in cells for e in self.by_row[row] if not e.fold and e.seq <= clock.get(e.actor, 0)]
+        reset: Clock = reduce(join, (event.seen for event in events), {})
+        return sum(e.payload for e in events if e.payload is not None and e.seq > reset.get(e.actor, 0))
 
     def excuse(self, actor: int, above: int) -> None:
         """Allow the loss of the events of `actor` after `above` that exist now, because no remaining disk has them."""
@@ -145,6 +170,11 @@ class History:
         if row not in self._final_meanings:  # cached, because every up-to-date replica needs it
             self._final_meanings[row] = meaning_of(events)
         return self._final_meanings[row]
+
+
+def counter_of(cell: bytes) -> bytes:
+    """Return the name of a cell without its owner."""
+    return cell[:-8]
 
 
 def meaning_of(events: list[RowEvent]) -> Meaning:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import random
+from collections.abc import Collection
+from fnmatch import fnmatchcase
 
 import msgspec
 
@@ -21,9 +23,19 @@ DISKS = frozenset((
     "lost disk",
 ))  # fmt: skip
 MEMBERSHIP = frozenset(("join", "leave", "evict", "evict by force"))
+CHURN = frozenset(("restart", "change buckets", "edge offline", "edge joins", "edge leaves", "edge vanishes"))
 # Faults that `faults.Nemesis` injects at random times.
-INJECTED = CUTS | MACHINES | DISKS | MEMBERSHIP | {"break links", "clock step", "clock jump"}
+INJECTED = CUTS | MACHINES | DISKS | MEMBERSHIP | CHURN | {"break links", "clock step", "clock jump"}
 ALL_FAULTS = WEATHER | CLOCKS | INJECTED | {"delay"}
+
+FEATURES = ("retirement", "placement", "edges")
+FEATURES_FROM = 20_000_000  # the first seed that draws features; lower seeds keep their schedules
+SLOWER = 5.0  # factor on the duration of a run with features: a retirement or a lease takes many heartbeats
+BUCKETS = ("default", "shop-1", "shop-2")  # of a run with placement or edge nodes
+Patterns = tuple[str, ...]
+PATTERNS: tuple[Patterns, ...] = (
+    ("*",), ("default",), ("shop-*",), ("shop-1",), ("default", "shop-1"), ("default", "shop-2"), ("default", "shop-*"),
+)  # fmt: skip
 
 
 class Plan(msgspec.Struct):
@@ -46,10 +58,18 @@ class Plan(msgspec.Struct):
     tight: bool = False  # minimal buffers, and one transfer at a time
     stretch: float = 1.0  # factor on all durations, so that temporary faults outlast the nodes' timeouts
     extended: float = 0.0  # share of calls that the extended workload makes: extension types, records, expiry
+    counting: float = 0.0  # share of the basic workload that only updates, resets and removes counters
+    retire_after: int = 0  # the nodes' setting; 0 disables retirement
+    placement: tuple[Patterns, ...] = ()  # the buckets that each initial member holds; empty if all hold everything
+    edges: int = 0  # edge nodes at the start, besides `nodes`
+    lease: float = 0.0  # seconds of an edge node's lease
 
 
-def draw(seed: int) -> Plan:
-    """Return the plan of a seed: at least 300 operations on at least 3 nodes, with a mix of faults."""
+def draw(seed: int, features: Collection[str] | None = None) -> Plan:
+    """Return the plan of a seed: at least 300 operations on at least 3 nodes, with a mix of faults.
+
+    `features` replaces the seed's own choice among `FEATURES`.
+    """
     rng = random.Random(f"plan {seed}")
     nodes = rng.choice((3, 3, 3, 3, 3, 3, 4, 5))
     duration = rng.uniform(1.5, 2.5)
@@ -76,7 +96,50 @@ def draw(seed: int) -> Plan:
         plan.rates["power"] = 1 / duration
     _modes(plan, random.Random(f"modes {seed}"))
     plan.extended = random.Random(f"extended share {seed}").choice((0.2, 0.5, 0.8))
+    _add_features(plan, seed, _features(seed) if features is None else features)
     return plan
+
+
+def _features(seed: int) -> list[str]:
+    """Draw at least one of `FEATURES`, or none for a seed below `FEATURES_FROM`."""
+    subset = random.Random(f"features {seed}").randrange(1, 2 ** len(FEATURES)) if seed >= FEATURES_FROM else 0
+    return [name for bit, name in enumerate(FEATURES) if subset >> bit & 1]
+
+
+def _add_features(plan: Plan, seed: int, features: Collection[str]) -> None:
+    """Lengthen the run, and add each feature with the events that exercise it."""
+    if features and plan.stretch == 1.0:
+        plan.duration *= SLOWER
+        plan.rates = {name: rate / SLOWER for name, rate in plan.rates.items()}
+    counts: dict[str, float] = {}
+    if "retirement" in features:
+        rng = random.Random(f"retirement {seed}")
+        plan.retire_after, plan.counting = rng.randint(1, 4), rng.choice((0.0, 0.5, 0.9))
+        plan.extended = rng.choice((0.0, 0.2, plan.extended))
+        counts["restart"] = rng.choice((3, 6, 10))
+    if "placement" in features:
+        rng = random.Random(f"placement {seed}")
+        plan.buckets, plan.placement = BUCKETS, _placement(rng, plan.nodes)
+        counts["change buckets"] = rng.choice((1, 4, 10))
+    if "edges" in features:
+        rng = random.Random(f"edges {seed}")
+        plan.buckets, plan.edges, plan.lease = BUCKETS, rng.randint(1, 3), rng.choice((1.5, 3.0, 30.0))
+        counts["edge offline"] = rng.choice((1, 3))
+        counts |= {name: rng.choice((0, 1)) for name in ("edge joins", "edge leaves", "edge vanishes")}
+    plan.rates |= {name: count / plan.duration for name, count in counts.items()}
+
+
+def _placement(rng: random.Random, nodes: int) -> tuple[Patterns, ...]:
+    """Draw each member's patterns, such that every bucket has a holder."""
+    while True:
+        placement = tuple(rng.choice(PATTERNS) for _ in range(nodes))
+        if all(any(names(patterns, bucket) for patterns in placement) for bucket in BUCKETS):
+            return placement
+
+
+def names(patterns: Patterns, bucket: str) -> bool:
+    """Return whether one of the patterns matches a bucket. The checkers do not rely on the product's matching."""
+    return any(fnmatchcase(bucket, pattern) for pattern in patterns)
 
 
 def basic(seed: int) -> Plan:
@@ -175,9 +238,13 @@ def without(plan: Plan, fault: str) -> Plan:
     return replace(plan, rates={**plan.rates, fault: 0.0})
 
 
-def chosen(seed: int, leave_out: frozenset[str] = frozenset(), extended: bool = True) -> Plan:
+def chosen(
+    seed: int, leave_out: frozenset[str] = frozenset(), extended: bool = True, features: Collection[str] | None = None
+) -> Plan:
     """Return the plan of a seed with some of `ALL_FAULTS` disabled, with or without the extended workload."""
-    plan = draw(seed) if extended else basic(seed)
+    plan = draw(seed, features)
+    if not extended:
+        plan.extended = 0.0
     for fault in sorted(leave_out):
         plan = without(plan, fault)
     return plan

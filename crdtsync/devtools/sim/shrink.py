@@ -75,6 +75,12 @@ def simpler(plan: Plan) -> Iterator[tuple[str, Plan]]:
         yield "correct clocks", replace(plan, skews=(0.0,) * NODES_MAX)
     if plan.extended:
         yield "the basic workload alone", replace(plan, extended=0.0)
+    if plan.retire_after:
+        yield "no retirement", replace(plan, retire_after=0)
+    if plan.placement:
+        yield "all members hold everything", replace(plan, placement=())
+    if plan.edges:
+        yield f"{plan.edges - 1} edge nodes", replace(plan, edges=plan.edges - 1)
     if plan.batches:
         yield "no batches", replace(plan, batches=0.0)
     if plan.small_parts:

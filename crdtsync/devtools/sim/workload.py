@@ -32,6 +32,7 @@ OPEN, SHOWN = top("open", flag.CODE), SIZES.inside("", flag.CODE)
 PRICE, OWNER = top("price", lwwregister.CODE), top("owner", lwwregister.CODE)
 NAME = PRODUCT.inside("name", lwwregister.CODE)
 NOTE, SIZE = top("note", mvregister.CODE), SIZES.inside("size", mvregister.CODE)
+SHELVES = tuple(top(f"shelf-{number}", pncounter.CODE) for number in range(3))
 ELEMENTS = ("a", "b", "c", 1, 1.0, True)
 
 
@@ -90,6 +91,13 @@ CHOICES = (
     Choice(1, map.CLEAR, (PRODUCT, SIZES), _nothing),
 )
 WEIGHTS = list(accumulate(choice.weight for choice in CHOICES))
+COUNTING = (
+    Choice(4, gcounter.INCREMENT, (VIEWS, VISITS), lambda rng: rng.randint(1, 5)),
+    Choice(20, pncounter.ADD, (STOCK, SOLD, *SHELVES), lambda rng: rng.choice((1, 2, 12, -1, -3))),
+    Choice(3, pncounter.RESET, (STOCK, SOLD, *SHELVES), _nothing),
+    Choice(0.3, map.REMOVE, (PRODUCT,), lambda rng: rng.choice((b"visits", b"sizes"))),
+)
+COUNTING_WEIGHTS = list(accumulate(choice.weight for choice in COUNTING))
 DELETE_SHARE = 0.01
 COLD_KEYS = 200  # number of rarely written keys of each kind
 
@@ -107,9 +115,13 @@ def _delete_key(txn: Txn, place: Place, nothing: None) -> None:
     remove_below(txn, place.name.encode() + b"\0")
 
 
-def choose(rng: random.Random, cold_share: float = 0.0) -> Operation:
-    """Draw an operation on one of the few hot keys or, with probability `cold_share`, on a cold one."""
-    choice = rng.choices(CHOICES, cum_weights=WEIGHTS)[0]
+def choose(rng: random.Random, cold_share: float = 0.0, counting: float = 0.0) -> Operation:
+    """Draw an operation on one of the few hot keys or, with probability `cold_share`, on a cold one.
+
+    With probability `counting` it is an operation on counters.
+    """
+    choices, weights = (COUNTING, COUNTING_WEIGHTS) if counting and rng.random() < counting else (CHOICES, WEIGHTS)
+    choice = rng.choices(choices, cum_weights=weights)[0]
     place = rng.choice(choice.places)
     if cold_share and rng.random() < cold_share:
         place = cold(place, rng.randrange(COLD_KEYS))
