@@ -12,9 +12,9 @@ from types import MappingProxyType
 
 from crdtsync import kernels
 from crdtsync.clocks.vector import covers, join
-from crdtsync.datatypes import expiry, ledger
+from crdtsync.datatypes import expiry, ledger, retirement
 from crdtsync.devtools.sim.decode import event_of, row_meaning, row_name
-from crdtsync.devtools.sim.history import Change, Clock, History, counter_of
+from crdtsync.devtools.sim.history import Change, Clock, History, RowEvent, counter_of
 from crdtsync.devtools.sim.indexes import check_deadlines, check_summary
 from crdtsync.devtools.sim.replica import SimReplica
 from crdtsync.devtools.sim.stock import AUDITED, StockAudit
@@ -69,6 +69,23 @@ class Checkers:
             self.written(node, bucket, changes)
             self.history(bucket).excuse(node.actor_id(own), before)
 
+    def marker_wrote(self, node: SimReplica, bucket: str, marker: int, changes: Sequence[Change]) -> None:
+        """Record a batch that a node has written under a marker: a retirement, its seal, or folded cells."""
+        self._check_owner(marker, node)
+        index, history, events = node.store.core.actors.index[marker], self.history(bucket), []
+        for key, before, after in changes:
+            if kernels.row_kind(after) == kernels.CELL:
+                seq, row = dict(kernels.row_context(after))[index], row_name(key, after, node.actor_id)
+                events.append(RowEvent(marker, seq, row, kernels.CELL, frozenset(), None, fold=True))
+            else:
+                events.append(event_of(key, before, after, index, node.actor_id))
+                history.retirements.setdefault(marker, retirement.entries_of(after))
+            self.world.count("cell folded" if events[-1].fold else "retirement sealed" if before else "retirement")
+        end = max(event.seq for event in events)
+        for event in sorted(events, key=lambda event: event.seq):
+            event.batch_end = end
+            history.record(event)
+
     def _check_owner(self, actor: int, node: SimReplica) -> None:
         """Check that a published actor writes in only one incarnation of one replica."""
         writer = (node.name, node.boots)
@@ -113,11 +130,18 @@ class Checkers:
                 continue
             rows = {event.row for event in self.history(bucket).between(before, clock)}
             verified[bucket] = clock
+            self._check_short_vector(node, bucket, clock)
             touched = node.touched.pop(bucket, set())
             self._check_rows(node, bucket, clock, rows | self._check_touched(node, bucket, touched))
         for bucket, keys in node.touched.items():
             self._check_rows(node, bucket, node.clock(bucket), self._check_touched(node, bucket, keys))
         node.touched.clear()
+
+    def _check_short_vector(self, node: SimReplica, bucket: str, clock: Clock) -> None:
+        """Check that the version vector that a node hands out stands for exactly the events that it has."""
+        history = self.history(bucket)
+        if history.retirements and history.expanded(short := node.store.buckets.clock(bucket)) != clock:
+            raise Violation(f"clock: {bucket} at {node.name} hands out {short} for {clock}")
 
     def _check_touched(self, node: SimReplica, bucket: str, keys: set[bytes]) -> set[bytes]:
         """Check that the changed rows are not ahead of the version vector, and return their names."""
@@ -175,6 +199,8 @@ class Checkers:
         had = node.old_contexts.get(bucket, {})
         unreadable = node.unreadable.get(bucket, set()) | node.flipped_rows(bucket)
         for actor, seq in before.items():
+            if actor in self.history(bucket).retirements:  # a marker's events change no value
+                continue
             for event in self.history(bucket).by_actor.get(actor, [])[top.get(actor, 0) : seq]:
                 gone = had.get(event.row, {}).get(actor, 0) < event.seq <= collected.get(actor, 0)
                 if gone or self.history(bucket).overwritten(event, before):

@@ -12,6 +12,7 @@ from crdtsync.devtools.sim.network import Network
 from crdtsync.devtools.sim.node import SimNode, Written
 from crdtsync.devtools.sim.plan import Plan
 from crdtsync.devtools.sim.replica import SimReplica
+from crdtsync.devtools.sim.retirements import not_shrunk
 from crdtsync.devtools.sim.sessions import Sessions
 from crdtsync.devtools.sim.settings import HEARTBEAT, node_config
 from crdtsync.devtools.sim.workload import LAST, Operation, choose
@@ -392,7 +393,17 @@ class Cluster:
                 return f"{node.name} is {node.state()}"
             if node.engine.eviction.proposed_victim():
                 return f"{node.name} has proposed an eviction"
-        return self.checkers.agreed([node.replica for node in members], collected)
+        replicas = [node.replica for node in members]
+        return self.checkers.agreed(replicas, collected) or (self._not_shrunk(replicas) if collected else "")
+
+    def _not_shrunk(self, replicas: list[SimReplica]) -> str:
+        """Return "" if retirement has nothing left to do, else what remains."""
+        running = {node.actor_id(own) for node in replicas if (own := node.own_index()) is not None}
+        for node in replicas if self.plan.retire_after else ():
+            for bucket in node.buckets():
+                if left := not_shrunk(node, bucket, self.checkers, running, self.plan.retire_after):
+                    return left
+        return ""
 
     def idle_frames(self, time: float) -> int:
         """Return how many messages an idle cluster may send in `time` seconds: heartbeats, direct and forwarded."""
@@ -402,6 +413,7 @@ class Cluster:
     def finish(self) -> None:
         """Run the final checks."""
         self.checkers.stock.acknowledge()
+        self.sessions.check_positions(self.members())
         lost = self.checkers.finish([node.replica for node in self.members()])
         self.world.counters["events lost with their disk"] += lost
         self.world.counters["tokens waited for"] += len(self.sessions.tokens)

@@ -134,6 +134,14 @@ class MachineFaults(FaultInjector):
             self.cluster.kill(node)
         return node is not None
 
+    def _restart(self) -> bool:
+        """Kill a process and start the next at once, which ends an actor and hardly delays the others."""
+        node = self.some_running()
+        if node is not None:
+            node.kill()
+            node.boot()
+        return node is not None
+
     def _pause(self) -> bool:
         node = self.some_running()
         if node is not None:

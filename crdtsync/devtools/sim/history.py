@@ -51,6 +51,7 @@ class History:
         self.by_actor: dict[int, list[RowEvent]] = {}
         self.by_row: dict[bytes, list[RowEvent]] = {}
         self.folds: dict[bytes, list[RowEvent]] = {}  # by counter: see `counter_of`
+        self.retirements: dict[int, Clock] = {}  # marker -> the entries that it lists
         self._final_meanings: dict[bytes, Meaning] = {}  # cache: row -> meaning of all its events
         self.excused: dict[int, list[tuple[int, int]]] = {}  # actor -> inclusive ranges of events that may be lost
 
@@ -118,6 +119,13 @@ class History:
         events = [e for row in cells for e in self.by_row[row] if not e.fold and e.seq <= clock.get(e.actor, 0)]
         reset: Clock = reduce(join, (event.seen for event in events), {})
         return sum(e.payload for e in events if e.payload is not None and e.seq > reset.get(e.actor, 0))
+
+    def expanded(self, clock: Clock) -> Clock:
+        """Return a version vector with the entries that its markers list, directly or through other markers."""
+        listed = clock
+        while listed := reduce(join, (self.retirements.get(actor, {}) for actor in listed), {}):
+            clock = join(clock, listed)
+        return clock
 
     def excuse(self, actor: int, above: int) -> None:
         """Allow the loss of the events of `actor` after `above` that exist now, because no remaining disk has them."""

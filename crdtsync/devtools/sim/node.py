@@ -14,9 +14,11 @@ from crdtsync.devtools.sim.fast_path import FastPath
 from crdtsync.devtools.sim.history import Change
 from crdtsync.devtools.sim.network import Network, SimTransport
 from crdtsync.devtools.sim.replica import SimReplica
+from crdtsync.devtools.sim.retirements import record_marker_events
 from crdtsync.devtools.sim.workload import Operation, perform
 from crdtsync.devtools.sim.world import WALL_START_MS, Event, Violation, World
 from crdtsync.errors import DiskFull, EnvironmentFault, JournalFailed, MembershipMisuse, QuorumMissing, StoreDamaged
+from crdtsync.membership.placement import HELD, READ_ONLY
 from crdtsync.replication import peers as states
 from crdtsync.replication.driver import Driver
 from crdtsync.replication.engine import Engine
@@ -156,6 +158,7 @@ class SimNode:
             self.cluster.wipe(self)
             return
         self.replica.started()
+        record_marker_events(self.replica, self.cluster.checkers)
         self.cluster.sessions.started(self)
         world.note(self.name, f"boot {self.replica.boots} at {self.address}")
         if self.accept_damage or (cut_short and self.replica.lacks_promised()):
@@ -381,6 +384,14 @@ class SimNode:
         if self.engine.state == states.MEMBER and not self.engine.writable:
             raise Violation(f"refused: {self.name} is a member but rejects writes")
         return self.engine.writable
+
+    def holds(self, bucket: str) -> bool:
+        """Return whether the node is running and answers reads of a bucket."""
+        return self.replica.up and self.replica.access(bucket) in (HELD, READ_ONLY)
+
+    def accepts(self, bucket: str) -> bool:
+        """Return whether the node accepts writes to a bucket."""
+        return self.writable() and self.replica.access(bucket) == HELD
 
     def write(self, bucket: str, operations: list[Operation], request: Request | None = None) -> Written | None:
         """Perform operations as one batch. Return None if the store rejected it or the process crashed during it."""

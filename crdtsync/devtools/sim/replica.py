@@ -117,6 +117,10 @@ class SimReplica:
             other.up and other.members().get(self.identity, (0, ""))[1] == "left" for other in self.others()
         )  # fmt: skip
 
+    def access(self, bucket: str) -> str:
+        """Return how the engine holds a bucket: see `membership.placement`."""
+        return "held"
+
     def others(self) -> list[SimReplica]:
         """Return the replicas of all other nodes."""
         return [node for node in self._replicas() if node is not self]

@@ -8,13 +8,12 @@ with their author and every member eventually reports that.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple
 
 import msgspec
 
 from crdtsync.clocks.vector import covers, missing
-from crdtsync.devtools.sim.history import Clock
 from crdtsync.devtools.sim.node import SimNode
+from crdtsync.devtools.sim.positions import Token, check_feed, check_token
 from crdtsync.devtools.sim.target import Target
 from crdtsync.devtools.sim.workload import Operation
 from crdtsync.devtools.sim.world import Violation, World
@@ -23,6 +22,7 @@ from crdtsync.storage.idempotency_table import Request, WriteOutcome
 
 TOKENS_KEPT = 40  # most tokens per run
 TOKEN_SHARE = 0.1  # share of writes after which a token is kept
+FEED_STRIDE = 8  # at the end of a run, each node resumes a feed from every so many tokens
 RETRY_SHARE = 0.5  # share of requests that are retried
 RETRY_AFTER = (0.0, 1.5)  # s
 RETENTION = 80_000  # seconds of wall time for which a node must remember a request id
@@ -34,13 +34,6 @@ class Answered(msgspec.Struct):
     answer: WriteOutcome
     wall_ms: int
     required: bool = True  # whether the node must still remember it
-
-
-class Token(NamedTuple):
-    """A bucket's version vector at one node, right after a write there."""
-
-    bucket: str
-    clock: Clock
 
 
 class Sessions:
@@ -75,7 +68,7 @@ class Sessions:
     def retry(self, node: SimNode, bucket: str, operations: list[Operation], request: Request) -> None:
         """Retry a request, as a client does after a lost response."""
         self.pending_retries -= 1
-        if not node.writable():
+        if not node.accepts(bucket):
             return
         known = self.known.get(node.name, {}).get((bucket, request.id))
         doubt = self.doubts.get(node.name, {}).pop((bucket, request.id), None)
@@ -145,9 +138,9 @@ class Sessions:
     def wrote(self, node: SimNode, bucket: str) -> None:
         """After a write, sometimes keep its token and wait for it at another node."""
         if len(self.tokens) < TOKENS_KEPT and self.world.rng.random() < TOKEN_SHARE and node.replica.published():
-            token = Token(bucket, node.replica.clock(bucket))
+            token = Token(bucket, node.replica.clock(bucket), node.store.buckets.clock(bucket))
             self.tokens.append(token)
-            others = [other for other in self.cluster.writable() if other is not node]
+            others = [other for other in self.cluster.writable() if other is not node and other.holds(bucket)]
             if others:
                 reader = self.world.rng.choice(others)
                 for wait in (0.0, 0.5, 2.0):
@@ -155,13 +148,24 @@ class Sessions:
 
     def _wait(self, node: SimNode, token: Token) -> None:
         """Wait for a token at a node, which must not report events as lost that members still have."""
-        if node.writable():
+        if node.writable() and node.holds(token.bucket):
+            check_token(node.replica, token)
             self._lost(node, token)
+
+    def check_positions(self, nodes: Sequence[SimNode]) -> None:
+        """Check some of the tokens at each node, also as positions in the change feed."""
+        for at, node in enumerate(nodes):
+            for token in self.tokens[at % FEED_STRIDE :: FEED_STRIDE]:
+                if node.holds(token.bucket):
+                    check_token(node.replica, token)
+                    resumed = check_feed(node.replica, token, self.cluster.checkers.history(token.bucket))
+                    self.world.count("feed resumed" if resumed else "feed not resumed")
 
     def _lost(self, node: SimNode, token: Token) -> bool:
         """Return whether a node reports a token as lost. Raises Violation if the report is wrong."""
         beyond = missing(node.replica.clock(token.bucket), token.clock)
-        clocks = {other.name: other.replica.clock(token.bucket) for other in self._members(node)} if beyond else {}
+        members = [other for other in self._members(node) if other.holds(token.bucket)] if beyond else []
+        clocks = {other.name: other.replica.clock(token.bucket) for other in members}
         for actor, seq in beyond.items():
             question = (f"{node.name} {node.replica.boots}", token.bucket, actor, seq)
             holders = {name for name, clock in clocks.items() if clock.get(actor, 0) >= seq}
@@ -207,7 +211,7 @@ class Sessions:
         still, names = "", {node.identity for node in nodes}
         asking = [node for node in nodes if names <= {node.identity, *node.engine.reachable()}]
         for token in self.tokens:
-            for node in asking:
+            for node in filter(lambda node: node.holds(token.bucket), asking):
                 if not covers(node.replica.clock(token.bucket), token.clock) and not self._lost(node, token):
                     still = f"tokens: {missing(node.replica.clock(token.bucket), token.clock)} at {node.name}"
         return still

@@ -16,6 +16,7 @@ HEARTBEAT = 0.8  # s
 BASE = Config(
     listen="127.0.0.1:0",
     cluster=CLUSTER,
+    retire_after=0,
     segment_bytes=4 * KIB,  # small enough that a node fills several per run
     heartbeat_interval=HEARTBEAT,
     pull_interval=0.8,
@@ -36,6 +37,7 @@ def node_config(plan: Plan, name: str, address: str, join: tuple[str, ...], acce
         listen=address,
         join=join,
         accept_damage=accept_damage,
+        retire_after=plan.retire_after,
         part_bytes=512 if plan.small_parts else 16 * KIB,
         transfer_bytes_max=KIB if plan.long_transfers else 64 * KIB,
         credit_parts=2 if plan.small_parts else 4,

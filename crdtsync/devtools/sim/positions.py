@@ -1,0 +1,64 @@
+"""Checks that a token or feed position means the same however many actors have been retired since it was taken."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from crdtsync.clocks.vector import covers, missing
+from crdtsync.devtools.sim.history import Clock, History
+from crdtsync.devtools.sim.replica import SimReplica
+from crdtsync.devtools.sim.world import Violation
+from crdtsync.errors import TokenTooOld
+from crdtsync.kernels import LATEST
+from crdtsync.rows.keys import SYSTEM, object_prefix
+from crdtsync.storage.feed.changes import LogScan
+
+SEEN_MAX = 10_000  # more objects than a run has
+
+
+class Token(NamedTuple):
+    """A bucket's version vector at one node, right after a write there."""
+
+    bucket: str
+    clock: Clock  # complete
+    issued: Clock  # as the node handed it out, without retired actors
+
+
+def check_token(node: SimReplica, token: Token) -> None:
+    """Check that a node accepts a token exactly if it has all the events that the issuer had."""
+    clock = node.clock(token.bucket)
+    if node.store.buckets.has(token.bucket, token.issued) != covers(clock, token.clock):
+        raise Violation(f"tokens: {node.name} misreads {token.issued}, and lacks {missing(clock, token.clock)}")
+
+
+def check_feed(node: SimReplica, token: Token, history: History) -> bool:
+    """Check that a feed resumed from a token reports the objects written since, and no others.
+
+    Return False if the node cannot resume from it. A register write that lost need not be reported.
+    """
+    clock = node.clock(token.bucket)
+    if not covers(clock, token.clock) or node.disk.flipped:
+        return False
+    try:
+        reported = _changed(node, token)
+    except TokenTooOld:
+        return False
+    since = [e for e in history.between(token.clock, clock) if not e.fold and not e.row.startswith(SYSTEM)]
+    where = f"{token.bucket} at {node.name}"
+    if skipped := {object_prefix(event.row) for event in since if event.kind != LATEST} - reported:
+        raise Violation(f"feed: {where} skips the changes of {sorted(skipped)}")
+    if repeated := reported - {object_prefix(event.row) for event in since}:
+        raise Violation(f"feed: {where} reports {sorted(repeated)}, which did not change after the position")
+    return True
+
+
+def _changed(node: SimReplica, token: Token) -> set[bytes]:
+    heads: set[bytes] = set()
+    with node.store.lock:
+        scan = LogScan(node.store, token.bucket, b"", False, token.issued, SEEN_MAX)
+        while not scan.done:
+            scan.fill()
+            if scan.found:
+                heads.update(head for head, _, _ in scan.found)
+                scan.advance(len(scan.found))
+    return heads
