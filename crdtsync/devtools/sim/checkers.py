@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from types import MappingProxyType
 
 from crdtsync import kernels
-from crdtsync.clocks.vector import covers, join
+from crdtsync.clocks.vector import covers, join, missing
 from crdtsync.datatypes import expiry, ledger, retirement
 from crdtsync.devtools.sim.decode import event_of, row_meaning, row_name
 from crdtsync.devtools.sim.history import Change, Clock, History, RowEvent, counter_of
@@ -20,6 +20,7 @@ from crdtsync.devtools.sim.replica import SimReplica
 from crdtsync.devtools.sim.stock import AUDITED, StockAudit
 from crdtsync.devtools.sim.world import Violation, World
 from crdtsync.errors import RowDamaged
+from crdtsync.membership.placement import HELD, READ_ONLY
 from crdtsync.rows.keys import SYSTEM, object_prefix
 from crdtsync.rows.packed import Row
 from crdtsync.rows.txn import rows_below
@@ -36,7 +37,7 @@ class Checkers:
         self.actors: dict[int, tuple[str, int]] = {}  # actor id -> (node, incarnation) that writes under it
         self._verified: dict[str, dict[str, Clock]] = {}
         self.stock = StockAudit(world)
-        self.steps = self.rows = 0
+        self.steps = self.rows = self.marker_writes = 0
         self.may_collect_alone = False  # set by a forced eviction or a lost member list
 
     def history(self, bucket: str) -> History:
@@ -72,6 +73,7 @@ class Checkers:
     def marker_wrote(self, node: SimReplica, bucket: str, marker: int, changes: Sequence[Change]) -> None:
         """Record a batch that a node has written under a marker: a retirement, its seal, or folded cells."""
         self._check_owner(marker, node)
+        self.marker_writes += 1
         index, history, events = node.store.core.actors.index[marker], self.history(bucket), []
         for key, before, after in changes:
             if kernels.row_kind(after) == kernels.CELL:
@@ -111,6 +113,7 @@ class Checkers:
     # -- every step
     def step(self, node: SimReplica) -> None:
         """Check the rows that may have changed since the replica's last step."""
+        self._check_loaded(node)
         moved = node.moved()
         if not moved and not node.touched:
             return
@@ -118,14 +121,15 @@ class Checkers:
         for bucket in moved:
             clock, before = node.clock(bucket), verified.get(bucket, {})
             self.steps += 1
-            went_back = not covers(clock, before)
-            if went_back:
-                if not node.is_resyncing():
-                    raise Violation(f"clock: {bucket} went back at {node.name}: {before} to {clock}")
+            went_back, held = not covers(clock, before), node.store.buckets.get(bucket)
+            if went_back and not clock and node.may_drop(bucket) and not node.is_resyncing():
+                self._dropped(node, bucket)
+            elif went_back and node.is_resyncing():
                 self._check_resync(node, bucket, before)
-            node.discarded_buckets[bucket] = node.store.core.named[
-                bucket
-            ].number  # a restarted resync discards this bucket
+            elif went_back:
+                raise Violation(f"clock: {bucket} went back at {node.name}: {before} to {clock}")
+            if held is not None:
+                node.discarded_buckets[bucket] = held.number  # a restarted resync discards this bucket
             if went_back:
                 continue
             rows = {event.row for event in self.history(bucket).between(before, clock)}
@@ -136,6 +140,21 @@ class Checkers:
         for bucket, keys in node.touched.items():
             self._check_rows(node, bucket, node.clock(bucket), self._check_touched(node, bucket, keys))
         node.touched.clear()
+
+    def _check_loaded(self, node: SimReplica) -> None:
+        """Check that a node answers reads of a bucket only with what its holders had when it began to load it."""
+        for bucket, owed in () if self.stock.lost_state else node.owed.items():
+            readable = node.engine.writable and node.access(bucket) in (HELD, READ_ONLY)
+            if readable and not covers(node.clock(bucket), owed):
+                raise Violation(f"placement: {node.name} serves {bucket} without {missing(node.clock(bucket), owed)}")
+
+    def _dropped(self, node: SimReplica, bucket: str) -> None:
+        """Forget a node's copy of a bucket. That may lose an event only if the node that took it over lost state."""
+        self.world.count("bucket dropped")
+        before = self._verified.get(node.name, {}).pop(bucket, {})
+        if self.stock.lost_state:
+            self._excuse_unreplicated(node, bucket, before)
+        node.forget_promises(bucket)
 
     def _check_short_vector(self, node: SimReplica, bucket: str, clock: Clock) -> None:
         """Check that the version vector that a node hands out stands for exactly the events that it has."""
@@ -151,6 +170,8 @@ class Checkers:
 
     def _check_rows(self, node: SimReplica, bucket: str, clock: Clock, rows: Collection[bytes]) -> None:
         history = self.history(bucket)
+        if history.inexact:
+            rows = [row for row in rows if counter_of(row) not in history.inexact]
         folded = {row for row in rows if history.is_folded(row, clock)}
         try:
             for counter in sorted(set(map(counter_of, folded))):
@@ -212,9 +233,10 @@ class Checkers:
                     raise Violation(f"rescue: {node.name} discarded {lost}, which is in no rescue file")
         self.check_bucket(node, bucket)
 
-    def disk_lost(self, node: SimReplica) -> None:
-        """Excuse the events that only a node's replaced disk held."""
-        self.stock.lost_state.add(node.identity)
+    def disk_lost(self, node: SimReplica, reused: bool = True) -> None:
+        """Excuse the events that only a node's lost disk held. `reused` says that a node with its name continues."""
+        if reused:
+            self.stock.lost_state.add(node.identity)
         verified = self._verified.pop(node.name, {})
         # The node's last write may not have been checked yet.
         own = [actor for actor, (name, _) in self.actors.items() if name == node.name]
@@ -283,6 +305,10 @@ class Checkers:
         self.stock.restarted(node)
         for bucket, history in self.histories.items():
             history.truncate(node.private, node.clock(bucket).get(node.private, 0))
+        for bucket in sorted(node.was_dropping):
+            if not node.was_resyncing and not node.clock(bucket):
+                self._dropped(node, bucket)
+                del promised[bucket]
         verified = self._verified.pop(node.name, {})
         for bucket, clock in promised.items():
             if node.was_resyncing and not covers(node.clock(bucket), clock):
@@ -319,17 +345,20 @@ class Checkers:
     # -- end of the run
     def agreed(self, nodes: Sequence[SimReplica], collected: bool) -> str:
         """Return "" if the replicas have converged, else what is missing. `collected` also requires no tombstones."""
-        first = nodes[0]
-        for node in nodes[1:]:
+        first, *others = (node for node in nodes if not node.edge)
+        for node in others:
             if node.members() != first.members():
                 return f"{node.name} has a different member list than {first.name}"
-            if node.buckets() != first.buckets():
-                return f"buckets of {node.name} differ"
-            for bucket in first.buckets():
-                if node.clock(bucket) != first.clock(bucket):
+        for bucket, holders in self._holders(nodes).items():
+            for node in holders:
+                if node.access(bucket) not in (HELD, READ_ONLY):
+                    return f"{bucket} is {node.access(bucket)} at {node.name}"
+                if node.clock(bucket) != holders[0].clock(bucket):
                     return f"version vector of {bucket} at {node.name} differs"
         for node in nodes:
-            for bucket in first.buckets():
+            for bucket in node.buckets():
+                if not node.wants(bucket):
+                    return f"{node.name} still has {bucket}, which is {node.access(bucket)}"
                 dead = [key for key, image in node.rows(bucket) if kernels.row_dead(image)]
                 if node.holds_damage(bucket):  # the scan above may just have found it
                     return f"corrupt rows of {bucket} at {node.name}"
@@ -337,13 +366,17 @@ class Checkers:
                     return f"{len(dead)} tombstones in {bucket} at {node.name}"
         return ""
 
+    def _holders(self, nodes: Sequence[SimReplica]) -> dict[str, list[SimReplica]]:
+        """Return the nodes that should hold each bucket that has been written to."""
+        return {bucket: [node for node in nodes if node.wants(bucket)] for bucket in sorted(self.histories)}
+
     def finish(self, nodes: Sequence[SimReplica]) -> int:
         """Check the converged state and account for every event. Return the number of excused losses."""
-        for bucket in nodes[0].buckets():
-            digests = {node.name: node.digest(bucket) for node in nodes}
+        for bucket, holders in self._holders(nodes).items():
+            digests = {node.name: node.digest(bucket) for node in holders}
             if len(set(digests.values())) != 1:
                 raise Violation(f"digest: {bucket} differs at equal version vectors: {digests}")
-            for node in nodes:
+            for node in holders:
                 self.check_bucket(node, bucket)
                 live = kernels.rows_digest(list(node.rows(bucket)))
                 if live != digests[node.name]:

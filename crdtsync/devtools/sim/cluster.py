@@ -10,11 +10,12 @@ from crdtsync.devtools.sim.disk import SimDisk
 from crdtsync.devtools.sim.extended import LAST_EXTENDED, ExtendedWorkload
 from crdtsync.devtools.sim.network import Network
 from crdtsync.devtools.sim.node import SimNode, Written
+from crdtsync.devtools.sim.placement import Placer
 from crdtsync.devtools.sim.plan import Plan
 from crdtsync.devtools.sim.replica import SimReplica
 from crdtsync.devtools.sim.retirements import not_shrunk
 from crdtsync.devtools.sim.sessions import Sessions
-from crdtsync.devtools.sim.settings import HEARTBEAT, node_config
+from crdtsync.devtools.sim.settings import HEARTBEAT, node_config, placed
 from crdtsync.devtools.sim.workload import LAST, Operation, choose
 from crdtsync.devtools.sim.world import Violation, World
 from crdtsync.errors import BatchTooLarge
@@ -42,6 +43,7 @@ class Cluster:
         self.evicted: set[str] = set()  # nodes that were ever evicted, or that joined through such a node
         self.asked_to_leave: set[str] = set()  # nodes that were asked to leave or proposed for eviction
         self.rejoining: set[str] = set()  # nodes still in a full resync caused by a duplicated join request
+        self.placer = Placer(world, plan, self.nodes)
         self.away: set[str] = set()  # nodes that stay down long enough to be evicted
         self.clones: list[tuple[SimNode, SimNode]] = []  # pairs of a node and its clone
         self.state_losses = 0  # number of directories that lost state: replaced, copied or truncated
@@ -49,7 +51,7 @@ class Cluster:
         self.ahead = 0.0  # the most seconds by which any clock was ahead of true time
         self.operations = 0
         self._ports = FIRST_PORT
-        self._names = self._placeholder_ids = 0
+        self._names = self._edge_names = self._placeholder_ids = 0
 
     # -- setup and workload
     def found(self) -> None:
@@ -57,16 +59,34 @@ class Cluster:
         first = self.add(None)
         for _ in range(self.plan.nodes - 1):
             self.add(first)
+        for _ in range(self.plan.edges):
+            self.add_edge(first)
 
     def add(self, sponsor: SimNode | None) -> SimNode:
         """Start a new node with an empty disk."""
         name = f"n{self._names}"
-        skew, drift = (of[self._names % len(of)] for of in (self.plan.skews, self.plan.drifts))
-        self._names += 1
         node = SimNode(self, name, SimDisk(self.world.rng), sponsor)
-        node.skew = skew
+        self.placer.place(node, self.plan.placement[self._names] if self._names < len(self.plan.placement) else None)
+        self._names += 1
+        return self._start(node, self._names - 1)
+
+    def add_edge(self, server: SimNode) -> SimNode:
+        """Start a new edge node with an empty disk."""
+        node = SimNode(self, f"e{self._edge_names}", SimDisk(self.world.rng), server)
+        node.replica.edge = True
+        self.equip(node, self._edge_names)
+        self._edge_names += 1
+        return self._start(node, -self._edge_names)
+
+    def equip(self, edge: SimNode, number: int) -> None:
+        """Give a new edge node its buckets. Every second one gets a certificate that limits its writes."""
+        edge.replica.role = "shop" if number % 2 else None
+        self.placer.place(edge)
+
+    def _start(self, node: SimNode, clock: int) -> SimNode:
+        node.skew, drift = (of[clock % len(of)] for of in (self.plan.skews, self.plan.drifts))
         node.set_rate(drift)
-        self.nodes[name] = node
+        self.nodes[node.name] = node
         node.boot()
         return node
 
@@ -82,7 +102,8 @@ class Cluster:
 
     def config(self, node: SimNode) -> Config:
         """Return the settings for a node's next incarnation."""
-        return node_config(self.plan, node.identity, node.address, self.seeds(node.sponsor), node.accept_damage)
+        config = node_config(self.plan, node.identity, node.address, self.seeds(node.sponsor), node.accept_damage)
+        return placed(config, self.plan, node.replica.patterns, node.edge)
 
     def opened(self, node: SimNode) -> None:
         """Let a subclass prepare a node's store after it is opened and before the engine is created."""
@@ -109,6 +130,15 @@ class Cluster:
         """Return the nodes that accept writes, in name order."""
         return [node for node in self.running() if node.writable()]
 
+    def servers(self) -> list[SimNode]:
+        """Return the writable nodes that are not edge nodes."""
+        return [node for node in self.writable() if not node.edge]
+
+    def edges(self) -> list[SimNode]:
+        """Return the writable edge nodes that have no clone."""
+        cloned = {node.identity for node, _ in self.clones}
+        return [node for node in self.writable() if node.edge and node.identity not in cloned]
+
     def work(self) -> None:
         """Turn on the plan's network faults and schedule its operations over its duration."""
         self.network.weather = self.plan.weather
@@ -129,10 +159,16 @@ class Cluster:
         """Return whether the workload has started and not yet finished."""
         return 0 < self.operations < self.plan.operations
 
+    def buckets_for(self, node: SimNode) -> list[str]:
+        """Return the buckets that a node's clients may write to next."""
+        return [bucket for bucket in self.plan.buckets if node.accepts(bucket)]
+
     def operate(self, node: SimNode) -> None:
         """Issue one random client operation or batch at a node."""
         rng, plan = self.world.rng, self.plan
-        bucket = rng.choice(plan.buckets)
+        if not (buckets := self.buckets_for(node)):
+            return
+        bucket = rng.choice(buckets)
         operations = self.extended.choose(node, bucket)
         if not operations:
             count = rng.randint(2, 6) if rng.random() < plan.batches else 1
@@ -178,7 +214,7 @@ class Cluster:
         self.state_losses += 1
         self.checkers.disk_lost(node.replica)
         node.new_disk(disk)
-        others = [other for other in self.writable() if other is not node]
+        others = [other for other in self.servers() if other is not node]
         if others and not disk.files:  # without a sponsor, an empty founder would found a second cluster
             node.sponsor = self.world.rng.choice(others)
         self.boot_later(node)
@@ -191,7 +227,7 @@ class Cluster:
     def wipe(self, node: SimNode) -> None:
         """Replace an unrecoverable disk with an empty one, as soon as another node can sponsor the join."""
         node.disk.unrecoverable = True
-        if any(other is not node for other in self.writable()):
+        if any(other is not node for other in self.servers()):
             self.world.count("damaged disk replaced")
             self.replace_disk(node, SimDisk(self.world.rng))
         else:
@@ -203,14 +239,14 @@ class Cluster:
         This is the operator's decision, never a node's: the member that remains afterwards may hold rows that were
         since removed and garbage-collected. Return False if the cluster is not in this state.
         """
-        left = [node for node in self.members() if node.state() != STARTING_OVER]
+        left = [node for node in self.members() if node.state() != STARTING_OVER and not node.edge]
         if not self.checkers.may_collect_alone or len(left) != 1 or not left[0].writable():
             return False
         last = left[0]
         if not any(map(last.replica.holds_damage, last.replica.buckets())):
             return False
         self.world.count("last member replaced")
-        last.sponsor = next((node for node in self.members() if node is not last), None)
+        last.sponsor = next((node for node in self.members() if node is not last and not node.edge), None)
         self.replace_disk(last, SimDisk(self.world.rng))
         return True
 
@@ -220,6 +256,8 @@ class Cluster:
         copy.copy_from(node.disk)
         clone = SimNode(self, node.name + "'", copy, node.sponsor, identity=node.identity)
         clone.skew = node.skew
+        clone.replica.edge, clone.replica.role = node.edge, node.replica.role
+        clone.replica.patterns = node.replica.patterns
         self.nodes[clone.name] = clone
         self.clones.append((node, clone))
         self.checkers.stock.lost_state.add(node.identity)
@@ -251,7 +289,7 @@ class Cluster:
 
     def _evict_absent(self, node: SimNode) -> None:
         """Evict an absent node, retrying until a member accepts the proposal."""
-        others = [other for other in self.writable() if other is not node]
+        others = [other for other in self.servers() if other is not node]
         if node.name in self.away and not (others and self.world.rng.choice(others).evict(node.identity, False)):
             self.world.after(0.3, lambda: self._evict_absent(node))
 
@@ -301,7 +339,7 @@ class Cluster:
 
     def join(self) -> bool:
         """Add a node that joins through a random member. Return False if there is none."""
-        members = self.writable()
+        members = self.servers()
         if not members:
             return False
         self.add(self.world.rng.choice(members))
@@ -309,8 +347,8 @@ class Cluster:
 
     def leave(self) -> bool:
         """Make a random member leave gracefully. Return False if none can."""
-        members = self.writable()
-        candidates = [node for node in self.movable() if node.state() != SUPERSEDED]
+        members = self.servers()
+        candidates = [node for node in self.movable() if node.state() != SUPERSEDED and not node.edge]
         if not candidates or len(members) < 3:
             return False
         node = self.world.rng.choice(candidates)
@@ -321,7 +359,7 @@ class Cluster:
 
     def evict(self, force: bool = False) -> bool:
         """Evict a random member through another one. Evictions may overlap, each based on its own node's view."""
-        members = self.writable()
+        members = self.servers()
         if len(members) < 3:
             return False
         operator, victim = self.world.rng.sample(members, 2)
@@ -334,6 +372,13 @@ class Cluster:
     def evicts(self, operator: SimNode, victim: str) -> None:
         """Record an eviction. It also covers nodes unknown to `operator`, whose sponsor may be the one evicted."""
         self.evicted |= {victim, *({node.identity for node in self.nodes.values()} - operator.replica.members().keys())}
+
+    def discard(self, edge: SimNode) -> None:
+        """Destroy an edge node with its disk, as happens to a pod."""
+        edge.kill()
+        self.checkers.disk_lost(edge.replica, reused=False)
+        edge.retired = True
+        del self.nodes[edge.name]
 
     # -- end of the run
     def stop_faults(self) -> None:
@@ -365,8 +410,8 @@ class Cluster:
         """Check that every member accepts a write in every bucket after the faults have stopped."""
         last = [LAST, LAST_EXTENDED] if self.plan.extended else [LAST]
         for node in self.members():
-            for bucket in self.plan.buckets:
-                if node.write(bucket, last) is None:
+            for bucket in filter(node.replica.may_write, self.plan.buckets):
+                if not node.accepts(bucket) or node.write(bucket, last) is None:
                     raise Violation(f"refused: {node.name} rejects a write although the faults have stopped")
 
     def waiting(self) -> str:
@@ -391,13 +436,19 @@ class Cluster:
                 node.boot()
             if not node.writable():
                 return f"{node.name} is {node.state()}"
-            if node.engine.eviction.proposed_victim():
+            if not node.edge and node.member.eviction.proposed_victim():
                 return f"{node.name} has proposed an eviction"
-        replicas = [node.replica for node in members]
-        return self.checkers.agreed(replicas, collected) or (self._not_shrunk(replicas) if collected else "")
+        return self.placer.orphaned(members) or self.checkers.agreed([node.replica for node in members], collected)
 
-    def _not_shrunk(self, replicas: list[SimReplica]) -> str:
-        """Return "" if retirement has nothing left to do, else what remains."""
+    def leftovers(self) -> str:
+        """Return "" if the cluster has converged and forgotten all ended actors and edge nodes, else what remains."""
+        if pending := self.settled():
+            return pending
+        members = self.members()
+        for server in (node for node in members if self.plan.edges and not node.edge):
+            if gone := server.member.edges.leases.table.keys() - {node.identity for node in members}:
+                return f"{server.name} still has leases for {sorted(gone)}"
+        replicas = [node.replica for node in members]
         running = {node.actor_id(own) for node in replicas if (own := node.own_index()) is not None}
         for node in replicas if self.plan.retire_after else ():
             for bucket in node.buckets():

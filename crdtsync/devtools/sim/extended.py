@@ -183,7 +183,7 @@ class ExtendedWorkload:
 
     def _submit(self, node: SimNode, bucket: str, operation: Operation) -> None:
         """Issue a write outside the plan's operations. These stop with the plan's, so that the replicas converge."""
-        if self.cluster.working() and node.writable():
+        if self.cluster.working() and node.accepts(bucket):
             self.cluster.write(node, bucket, [operation])
 
     # -- background jobs

@@ -15,6 +15,7 @@ from crdtsync.devtools.sim.plan import NODES_MAX, Plan
 from crdtsync.devtools.sim.world import World
 
 HOUR = 3600.0  # s
+OFFLINE = (1.0, 10.0)  # seconds for which an edge node is cut off; mostly longer than a short lease
 
 
 class FaultInjector:
@@ -155,8 +156,8 @@ class MachineFaults(FaultInjector):
 
     def _absence(self) -> bool:
         """Keep a node down until it is evicted and the others have garbage-collected without it."""
-        victims = self.cluster.movable()
-        if not victims or self.cluster.away or len(self.cluster.writable()) < 3:
+        victims = [node for node in self.cluster.movable() if not node.edge]
+        if not victims or self.cluster.away or len(self.cluster.servers()) < 3:
             return False
         self.cluster.send_away(self.world.rng.choice(victims))
         return True
@@ -207,11 +208,11 @@ class DiskFaults(FaultInjector):
 
     def _flip(self, flip: Callable[[SimDisk], bool]) -> bool:
         """Flip a bit on disk. Only one node at a time has a disk that corrupts data."""
-        intact = [node for node in self.cluster.writable() if not node.disk.flipped]
+        intact = [node for node in self.cluster.servers() if not node.disk.flipped]
         damaged = [node for node in self.cluster.nodes.values() if node.disk.flipped]
         if len(intact) < 3 and not (damaged and len(intact) >= 2):
             return False
-        node = damaged[0] if damaged else self.world.rng.choice(intact)
+        node = damaged[0] if damaged else self.world.rng.choice(intact + self.cluster.edges())
         if not (node.up and node.replica.published() and flip(node.disk)):
             return False
         node.replica.look_for_damage()
@@ -231,7 +232,7 @@ class DiskFaults(FaultInjector):
     def _clone(self) -> bool:
         """Start a second process on a copy of a running node's directory, and shut down one of the two later."""
         victims = [node for node in self.cluster.movable() if node.replica.published()]
-        if not victims or self.cluster.clones or len(self.cluster.writable()) < 3:
+        if not victims or self.cluster.clones or len(self.cluster.servers()) < 3:
             return False
         self.cluster.clone(self.world.rng.choice(victims))
         self.later(self.cluster.end_clone)
@@ -239,7 +240,7 @@ class DiskFaults(FaultInjector):
 
     def _lost_disk(self) -> bool:
         """Give a node an empty disk. It rejoins through a member, so the last node with an intact disk is spared."""
-        intact = [node for node in self.cluster.writable() if not node.disk.flipped]
+        intact = [node for node in self.cluster.servers() if not node.disk.flipped]
         victims = [node for node in self.cluster.movable() if any(other is not node for other in intact)]
         if not victims:
             return False
@@ -251,7 +252,8 @@ class MembershipChanges(FaultInjector):
     """Joins, leaves and evictions."""
 
     def _join(self) -> bool:
-        return len(self.cluster.nodes) < max(NODES_MAX, self.cluster.plan.nodes + 1) and self.cluster.join()
+        members = sum(not node.edge for node in self.cluster.nodes.values())
+        return members < max(NODES_MAX, self.cluster.plan.nodes + 1) and self.cluster.join()
 
     def _leave(self) -> bool:
         return self.cluster.leave()
@@ -263,7 +265,43 @@ class MembershipChanges(FaultInjector):
         return self.cluster.evict(force=True)
 
 
-class Nemesis(NetworkFaults, MachineFaults, DiskFaults, MembershipChanges):
+class DeviceFaults(FaultInjector):
+    """Changes of placement, and edge nodes that come and go."""
+
+    def _change_buckets(self) -> bool:
+        nodes = [node for node in self.cluster.writable() if node.edge or self.cluster.plan.placement]
+        return bool(nodes) and self.cluster.placer.change(self.world.rng.choice(nodes))
+
+    def _edge_offline(self) -> bool:
+        """Cut off an edge node, whose clients continue to write."""
+        edge, offline = self._some_edge(), self.cluster.network.offline
+        if edge is not None:
+            offline.add(edge.name)
+            self.world.after(self.world.rng.uniform(*OFFLINE), lambda: offline.discard(edge.name))
+        return edge is not None
+
+    def _edge_joins(self) -> bool:
+        servers = self.cluster.servers()
+        if servers:
+            self.cluster.add_edge(self.world.rng.choice(servers))
+        return bool(servers)
+
+    def _edge_leaves(self) -> bool:
+        if (edge := self._some_edge()) is not None:
+            edge.leave()
+        return edge is not None
+
+    def _edge_vanishes(self) -> bool:
+        if (edge := self._some_edge()) is not None:
+            self.cluster.discard(edge)
+        return edge is not None
+
+    def _some_edge(self) -> SimNode | None:
+        edges = self.cluster.edges()
+        return self.world.rng.choice(edges) if edges else None
+
+
+class Nemesis(NetworkFaults, MachineFaults, DiskFaults, MembershipChanges, DeviceFaults):
     """Injects the faults of a plan into a cluster until it is stopped."""
 
     def start(self) -> None:

@@ -51,6 +51,7 @@ class History:
         self.by_actor: dict[int, list[RowEvent]] = {}
         self.by_row: dict[bytes, list[RowEvent]] = {}
         self.folds: dict[bytes, list[RowEvent]] = {}  # by counter: see `counter_of`
+        self.inexact: set[bytes] = set()  # counters that an edge node has reported as not replayed exactly
         self.retirements: dict[int, Clock] = {}  # marker -> the entries that it lists
         self._final_meanings: dict[bytes, Meaning] = {}  # cache: row -> meaning of all its events
         self.excused: dict[int, list[tuple[int, int]]] = {}  # actor -> inclusive ranges of events that may be lost
@@ -109,6 +110,11 @@ class History:
         """Return whether a row is a cell of a counter that has been folded within `clock`."""
         folds = self.folds.get(counter_of(row), ())
         return any(event.seq <= clock.get(event.actor, 0) for event in folds) and self.is_cell(row)
+
+    def has_reset(self, cell: bytes, within: Clock, beyond: Clock) -> bool:
+        """Return whether a client's reset of a cell lies between two version vectors."""
+        resets = (event for event in self.by_row.get(cell, ()) if event.seen)
+        return any(beyond.get(event.actor, 0) < event.seq <= within.get(event.actor, 0) for event in resets)
 
     def cells(self, counter: bytes) -> list[bytes]:
         """Return the names of all cells that a counter has ever had."""

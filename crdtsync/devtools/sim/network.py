@@ -62,6 +62,7 @@ class Network:
         self.links: dict[int, Link] = {}
         self.cut: Counter[tuple[str, str]] = Counter()  # (from, to) -> active cuts; frames wait or are lost
         self.stale: list[tuple[SimTransport, SimTransport, bytes]] = []  # copies to deliver hours later
+        self.offline: set[str] = set()  # nodes that are cut off from all others
         self.frames = self.bytes = 0
         self._numbers = 0
 
@@ -78,9 +79,11 @@ class Network:
     def heal(self) -> None:
         """Remove all partitions."""
         self.cut.clear()
+        self.offline.clear()
 
     def passes(self, sender: SimTransport, receiver: SimTransport) -> bool:
-        return self.cut[sender.name, receiver.name] <= 0
+        pair = sender.name, receiver.name
+        return self.cut[pair] <= 0 and self.offline.isdisjoint(pair)
 
     # -- links
     def dial(self, caller: SimTransport, address: str) -> None:
@@ -99,7 +102,7 @@ class Network:
             near, far = self._end(caller), self._end(callee)
             near.far, far.far = far, near
             self.world.note(caller.name, f"link {near.number} to {callee.name} (there {far.number})")
-            callee.linked(far, caller.address, False)
+            callee.linked(far, caller.address, False, caller.certificate)
             caller.linked(near, address, True)
 
     def _end(self, owner: SimTransport) -> Link:
@@ -226,6 +229,7 @@ class SimTransport:
     def __init__(self, network: Network, name: str, address: str) -> None:
         self.network, self.name, self.address = network, name, address
         self.links: dict[int, Link] = {}
+        self.certificate: tuple[str, str] | None = None  # an edge node's name and role
         self.up = False
         self._events: TransportEvents | None = None
 
@@ -266,10 +270,10 @@ class SimTransport:
         self.links.clear()
 
     # -- called by the network
-    def linked(self, link: Link, address: str, outgoing: bool) -> None:
+    def linked(self, link: Link, address: str, outgoing: bool, certificate: tuple[str, str] | None = None) -> None:
         self.links[link.number] = link
         if self._events is not None:
-            self._events.link_up(link.number, address, outgoing)
+            self._events.link_up(link.number, address, outgoing, *(certificate or ()))
 
     def unlinked(self, link: Link, reason: str) -> None:
         if self.links.pop(link.number, None) is not None and self._events is not None:

@@ -13,14 +13,25 @@ from crdtsync.devtools.sim.disk import SimCrash, SimDisk
 from crdtsync.devtools.sim.fast_path import FastPath
 from crdtsync.devtools.sim.history import Change
 from crdtsync.devtools.sim.network import Network, SimTransport
+from crdtsync.devtools.sim.plan import Patterns
+from crdtsync.devtools.sim.replays import ReplayRecorder
 from crdtsync.devtools.sim.replica import SimReplica
 from crdtsync.devtools.sim.retirements import record_marker_events
 from crdtsync.devtools.sim.workload import Operation, perform
 from crdtsync.devtools.sim.world import WALL_START_MS, Event, Violation, World
-from crdtsync.errors import DiskFull, EnvironmentFault, JournalFailed, MembershipMisuse, QuorumMissing, StoreDamaged
+from crdtsync.errors import (
+    DiskFull,
+    EnvironmentFault,
+    JournalFailed,
+    LastHolder,
+    MembershipMisuse,
+    QuorumMissing,
+    StoreDamaged,
+)
 from crdtsync.membership.placement import HELD, READ_ONLY
 from crdtsync.replication import peers as states
 from crdtsync.replication.driver import Driver
+from crdtsync.replication.edge.engine import EdgeEngine
 from crdtsync.replication.engine import Engine
 from crdtsync.replication.messages import Message
 from crdtsync.storage.idempotency_table import Request, WriteOutcome
@@ -104,6 +115,7 @@ class SimNode:
         self.accept_damage = False  # whether the next start sets `accept_damage`
         self.address = cluster.fresh_address()
         self.replica = SimReplica(name, self.identity, disk, cluster.placeholder_id(), cluster.replicas)
+        self.replays = 0  # buckets that an edge node has fetched anew
         self.retired = False  # never started again
         self.driver: Driver
         self.transport: SimTransport
@@ -129,8 +141,18 @@ class SimNode:
         return self.replica.store
 
     @property
-    def engine(self) -> Engine:
+    def engine(self) -> Engine | EdgeEngine:
         return self.replica.engine
+
+    @property
+    def member(self) -> Engine:
+        """The engine of a node that is not an edge node."""
+        assert isinstance(self.replica.engine, Engine)
+        return self.replica.engine
+
+    @property
+    def edge(self) -> bool:
+        return self.replica.edge
 
     # -- process
     def boot(self) -> None:
@@ -152,13 +174,15 @@ class SimNode:
             None, config, disk=self.disk, maps=lambda: self.disk.map, random=rng, now_ms=self.wall_ms
         )
         self.cluster.opened(self)
-        if self.accept_damage and not self.store.identity.cluster():
+        if self.accept_damage and not self.edge and not self.store.identity.cluster():
             # The surviving state predates the node's join. Continuing with it would found a second cluster.
             self.accept_damage = False
             self.cluster.wipe(self)
             return
         self.replica.started()
         record_marker_events(self.replica, self.cluster.checkers)
+        if self.edge:
+            ReplayRecorder(self.replica, self.cluster.checkers).attach()
         self.cluster.sessions.started(self)
         world.note(self.name, f"boot {self.replica.boots} at {self.address}")
         if self.accept_damage or (cut_short and self.replica.lacks_promised()):
@@ -169,11 +193,13 @@ class SimNode:
         else:
             self.cluster.checkers.restarted(self.replica, dict(self.replica.promised))
             self.cluster.sessions.restarted(self)
-        self.replica.engine = Engine(self.store, config, rng, self.time(), self.wall_ms())
+        self.replica.engine = (EdgeEngine if self.edge else Engine)(self.store, config, rng, self.time(), self.wall_ms())
         self._membership_reported = False
         if self.engine.state == states.MEMBER and self._last_sponsor:
             self.cluster.admitted(self, self._last_sponsor)
         self.transport = SimTransport(self.cluster.network, self.name, self.address)
+        if self.replica.role is not None:
+            self.transport.certificate = self.identity, self.replica.role
         self.driver = Driver(self.transport, self.store.flush, self._on_event)
         self.transport.start(self)
         self._step(lambda: None)
@@ -217,7 +243,7 @@ class SimNode:
     def _record_promises(self, power: bool) -> None:
         """Record what the next incarnation must recover, and excuse the loss of the rest."""
         self.replica.stopping(power)
-        self._last_sponsor = "" if self._membership_reported else self.engine.bootstrap.sponsor
+        self._last_sponsor = "" if self._membership_reported or self.edge else self.member.bootstrap.sponsor
         if power:
             self.cluster.sessions.power_lost(self)
             for bucket, synced in self.replica.promised.items():
@@ -447,10 +473,26 @@ class SimNode:
         def act() -> None:
             try:
                 self.engine.leave(self.time())
-            except MembershipMisuse as error:
+            except (LastHolder, MembershipMisuse) as error:
                 self.world.count(f"refused: {error.counter}")
 
         self._step(act)
+
+    def set_buckets(self, patterns: Patterns) -> bool:
+        """Change the buckets that the node holds, now and in its settings. Return False if that is refused."""
+        before = self.replica.patterns
+
+        def act() -> None:
+            self.replica.patterns = patterns
+            try:
+                self.engine.set_buckets(patterns, False, self.time())
+            except (LastHolder, MembershipMisuse) as error:
+                self.replica.patterns = before
+                self.world.count(f"refused: {error.counter}")
+
+        self.world.note(self.name, f"set buckets {patterns}")
+        self._step(act)
+        return self.replica.patterns != before
 
     def evict(self, name: str, force: bool) -> bool:
         """Propose or force the eviction of another node. Return False if that is refused."""
@@ -468,8 +510,8 @@ class SimNode:
         return done
 
     # -- TransportEvents
-    def link_up(self, link: int, address: str, outgoing: bool, node: str = "") -> None:
-        self._step(lambda: self.engine.link_up(link, address, outgoing, self.time(), node))
+    def link_up(self, link: int, address: str, outgoing: bool, node: str = "", edge_role: str | None = None) -> None:
+        self._step(lambda: self.engine.link_up(link, address, outgoing, self.time(), node, edge_role))
 
     def link_down(self, link: int, reason: str) -> None:
         self.world.note(self.name, f"link {link} down: {reason}")
@@ -488,9 +530,13 @@ class SimNode:
         self.world.note(self.name, f"{event} {details}")
         if event == "below_floor":
             self.cluster.check_behind_horizon(self, details["node"])
-        elif event == "state" and details["state"] == states.MEMBER:
+        elif event == "replayed":
+            self.world.count("bucket replayed")
+            self.replays += 1
+            self.cluster.checkers.check_bucket(self.replica, details["bucket"])
+        elif event == "state" and details["state"] == states.MEMBER and not self.edge:
             self._membership_reported = True
-            self.cluster.admitted(self, self.engine.bootstrap.sponsor)
+            self.cluster.admitted(self, self.member.bootstrap.sponsor)
         elif event == "eviction" and not details["refused"]:
             self.cluster.evicts(self, details["node"])
         elif event == "state" and details["state"] == states.STARTING_OVER:

@@ -33,8 +33,10 @@ FEATURES_FROM = 20_000_000  # the first seed that draws features; lower seeds ke
 SLOWER = 5.0  # factor on the duration of a run with features: a retirement or a lease takes many heartbeats
 BUCKETS = ("default", "shop-1", "shop-2")  # of a run with placement or edge nodes
 Patterns = tuple[str, ...]
+EVERYTHING: Patterns = ("*",)
 PATTERNS: tuple[Patterns, ...] = (
-    ("*",), ("default",), ("shop-*",), ("shop-1",), ("default", "shop-1"), ("default", "shop-2"), ("default", "shop-*"),
+    EVERYTHING, ("default",), ("shop-*",), ("shop-1",), ("default", "shop-1"), ("default", "shop-2"),
+    ("default", "shop-*"),
 )  # fmt: skip
 
 
@@ -125,6 +127,7 @@ def _add_features(plan: Plan, seed: int, features: Collection[str]) -> None:
         rng = random.Random(f"edges {seed}")
         plan.buckets, plan.edges, plan.lease = BUCKETS, rng.randint(1, 3), rng.choice((1.5, 3.0, 30.0))
         counts["edge offline"] = rng.choice((1, 3))
+        counts.setdefault("change buckets", rng.choice((0, 2)))
         counts |= {name: rng.choice((0, 1)) for name in ("edge joins", "edge leaves", "edge vanishes")}
     plan.rates |= {name: count / plan.duration for name, count in counts.items()}
 

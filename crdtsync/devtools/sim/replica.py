@@ -9,8 +9,12 @@ from crdtsync.datatypes import bounded, gcounter, pncounter
 from crdtsync.devtools.sim.decode import actor_bytes, row_name
 from crdtsync.devtools.sim.disk import SimDisk
 from crdtsync.devtools.sim.history import Clock
+from crdtsync.devtools.sim.plan import EVERYTHING, names
+from crdtsync.devtools.sim.settings import BASE
 from crdtsync.kernels import row_context, rows_unpack
+from crdtsync.membership.placement import ABSENT, DROPPING, LOADING
 from crdtsync.replication import peers as states
+from crdtsync.replication.edge.engine import EdgeEngine
 from crdtsync.replication.engine import Engine
 from crdtsync.replication.sync.reorder_buffer import PARKED_MAX
 from crdtsync.rows.keys import parse
@@ -34,10 +38,14 @@ class SimReplica:
         self.name, self.identity, self.disk = name, identity, disk
         self.private = private  # placeholder id of the private actor until it is published
         self._replicas = replicas  # all replicas of the cluster
+        self.patterns = EVERYTHING  # the buckets that the operator wants it to hold
+        self.edge = False
+        self.role: str | None = None  # in an edge node's certificate
+        self.owed: dict[str, Clock] = {}  # by bucket: what it must have loaded before it answers a read
         self.boots = 0
         self.up = False
         self.store: Store
-        self.engine: Engine
+        self.engine: Engine | EdgeEngine
         self.touched: dict[str, set[bytes]] = {}  # keys of the rows that changed since the last check
         self._last_seen: dict[str, dict[int, int]] = {}  # version vectors by actor index, as of the last check
 
@@ -46,6 +54,7 @@ class SimReplica:
         self._last_held: dict[str, Clock] = {}  # at the moment of a crash within a disk operation
         self.promised: dict[str, Clock] = {}  # what the next incarnation must recover
         self.checkpointed: dict[str, Clock] = {}  # what the last checkpoint wrote to the row table
+        self.was_dropping: set[str] = set()  # the buckets that the last process had been told to give up
         self.was_resyncing = False  # whether the last process ended during a join or full resync
 
         # The state at the beginning of the last full resync, by bucket.
@@ -66,6 +75,7 @@ class SimReplica:
         """Record what the next incarnation must recover: after a power cut, only what was synced."""
         self.promised = {}
         self.was_resyncing = self.is_resyncing()
+        self.was_dropping = {bucket for bucket in self.buckets() if self.may_drop(bucket)}
         for bucket in self.buckets():
             synced = self._durable[bucket] = join(self._durable.get(bucket, {}), self.synced_clock(bucket))
             held = self._last_held.get(bucket, {}) if self.disk.gone else self.clock(bucket)
@@ -82,6 +92,7 @@ class SimReplica:
         """Continue with the directory of a clone, as its process left it."""
         self.disk, self._durable, self.promised = clone.disk, clone._durable, clone.promised
         self.checkpointed, self.was_resyncing = clone.checkpointed, clone.was_resyncing
+        self.was_dropping, self.patterns, self.owed = clone.was_dropping, clone.patterns, clone.owed
         self.boots += clone.boots
 
     # -- membership
@@ -103,6 +114,8 @@ class SimReplica:
 
     def is_resyncing(self) -> bool:
         """Return whether the version vector may go back, because the node is replacing its state with a member's."""
+        if self.edge:  # it cannot replay from corrupt rows
+            return bool(self.disk.flipped)
         return self.engine.state in (states.STARTING_OVER, states.JOINING)
 
     @property
@@ -119,7 +132,20 @@ class SimReplica:
 
     def access(self, bucket: str) -> str:
         """Return how the engine holds a bucket: see `membership.placement`."""
-        return "held"
+        return self.engine.access(bucket)
+
+    def wants(self, bucket: str) -> bool:
+        """Return whether the operator wants the node to hold a bucket."""
+        return names(self.patterns, bucket)
+
+    def may_write(self, bucket: str) -> bool:
+        """Return whether the node should hold a bucket, and its role allows writing to it."""
+        allowed = EVERYTHING if self.role is None else BASE.edge_roles[self.role].write
+        return self.wants(bucket) and names(tuple(each.format(name=self.identity) for each in allowed), bucket)
+
+    def may_drop(self, bucket: str) -> bool:
+        """Return whether the node has a reason to delete its copy of a bucket."""
+        return not self.wants(bucket) or self.access(bucket) in (ABSENT, LOADING, DROPPING)
 
     def others(self) -> list[SimReplica]:
         """Return the replicas of all other nodes."""
@@ -128,6 +154,8 @@ class SimReplica:
     def queues(self) -> dict[str, tuple[int, int]]:
         """Return the size and the limit of each of the engine's queues, by name."""
         engine, settings = self.engine, self.engine.ctx.settings
+        if isinstance(engine, EdgeEngine):
+            return {"effects": (len(engine.ctx.effects), 0)}
         parked = engine.gossip.parked
         flights = [flight for peer in engine.ctx.peers.values() for flight in peer.in_flight.values()]
         return {
@@ -177,28 +205,30 @@ class SimReplica:
 
     def clock(self, bucket: str) -> Clock:
         """Return a bucket's version vector, keyed by actor id."""
-        return self._by_actor_id(self.local_clock(bucket))
+        return self.actor_ids(self.local_clock(bucket))
 
     def synced_clock(self, bucket: str) -> Clock:
         """Return the version vector that the store reports as synced."""
         held = self.store.buckets.get(bucket)
-        return self._by_actor_id(held.synced) if held is not None else {}
+        return self.actor_ids(held.synced) if held is not None else {}
 
-    def _by_actor_id(self, clock: dict[int, int]) -> Clock:
-        ids, private = (
-            self.store.core.actors.ids,
-            self.private,
-        )  # inlines `actor_id`, whose calls would dominate the cost
+    def actor_ids(self, clock: dict[int, int]) -> Clock:
+        """Convert a version vector from local indexes to actor ids."""
+        ids, private = self.store.core.actors.ids, self.private  # inlines `actor_id`, whose calls would dominate
         return {ids[index] or private: seq for index, seq in clock.items()}
 
     def moved(self) -> list[str]:
         """Return the buckets whose version vector has changed since the last call."""
         moved = []
         with self.store.lock:
-            for name, bucket in self.store.core.named.items():
+            named = self.store.core.named
+            for name, bucket in named.items():
                 if self._last_seen.get(name) != bucket.clock:
                     self._last_seen[name] = dict(bucket.clock)
                     moved.append(name)
+            if len(self._last_seen) > len(named):
+                moved += [name for name in self._last_seen if name not in named]
+                self._last_seen = {name: clock for name, clock in self._last_seen.items() if name in named}
         return moved
 
     def _touch(self, bucket: str, keys: list[bytes], local: bool) -> None:

@@ -37,7 +37,7 @@ def not_shrunk(node: SimReplica, bucket: str, checkers: Checkers, running: set[i
     `running` are the actors of the running processes.
     """
     markers, listed = checkers.history(bucket).retirements.keys(), node.store.buckets.clock(bucket).keys()
-    if len(ended := listed - running - markers) >= retire_after:
+    if len(ended := listed - running - markers) >= (1 if listed & markers else retire_after):
         return f"{len(ended)} ended actors in the version vector of {bucket} at {node.name}"
     if len(listed & markers) > 1:
         return f"{len(listed & markers)} markers in the version vector of {bucket} at {node.name}"

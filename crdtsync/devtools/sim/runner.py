@@ -24,6 +24,8 @@ SETTLE_MAX = 90.0  # seconds from the end of the faults until the replicas conve
 # to a node while its link to their author was dead are resent one author at a time.
 SPARSE_COLLECT_MAX = 600.0
 ANSWER_MAX = 10.0  # seconds until a wait for a lost token is answered
+CLEANUP_SOON, CLEANUP_LATE = 45.0, 600.0  # seconds in which retirement usually ends, and after a wrong guess
+RETIREMENTS_MAX = 8  # retirement steps that may interrupt the idle time
 IDLE_TIME = 0.9  # idle seconds at the end of a run
 TAIL = 60  # lines of the trace that a failure shows
 
@@ -144,14 +146,30 @@ def _settle(world: World, cluster: Cluster, plan: Plan, what: str) -> float:
 
 
 def _check_idle(world: World, cluster: Cluster) -> None:
-    """Check that an idle cluster stays converged and sends only heartbeats."""
-    before = cluster.network.frames
-    world.run_until(world.now + IDLE_TIME)
+    """Check that an idle cluster forgets what has ended, stays converged and sends only heartbeats."""
+    for _ in range(RETIREMENTS_MAX):
+        _await_cleanup(world, cluster)
+        before, marker_writes = cluster.network.frames, cluster.checkers.marker_writes
+        world.run_until(world.now + IDLE_TIME)
+        if cluster.checkers.marker_writes == marker_writes:
+            break
+    else:
+        raise Violation("liveness: the idle cluster does not stop retiring actors")
     if pending := cluster.settled():
         raise Violation(f"liveness: the cluster did not stay converged: {pending}")
     sent, limit = cluster.network.frames - before, cluster.idle_frames(IDLE_TIME)
     if sent > limit:
         raise Violation(f"liveness: {sent} messages in {IDLE_TIME} s while idle, the limit is {limit}")
+
+
+def _await_cleanup(world: World, cluster: Cluster) -> None:
+    """Advance time until ended actors are retired and leases have expired. The longest timeouts are slept through."""
+    try:
+        _wait(world, cluster.leftovers, CLEANUP_SOON, "no cleanup")
+    except Overdue:
+        world.count("slow cleanup")
+        cluster.sleep(CLEANUP_LATE)
+        _wait(world, cluster.leftovers, SPARSE_COLLECT_MAX if cluster.plan.sparse else SETTLE_MAX, "no cleanup")
 
 
 def _wait(world: World, missing: Callable[[], str], limit: float, what: str, started: float | None = None) -> None:

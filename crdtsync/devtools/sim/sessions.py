@@ -208,8 +208,8 @@ class Sessions:
 
         Nodes that lack a link to some member, as in a large cluster, cannot detect a loss and are skipped.
         """
-        still, names = "", {node.identity for node in nodes}
-        asking = [node for node in nodes if names <= {node.identity, *node.engine.reachable()}]
+        still, names = "", {node.identity for node in nodes if not node.edge}
+        asking = [node for node in nodes if not node.edge and names <= {node.identity, *node.engine.reachable()}]
         for token in self.tokens:
             for node in filter(lambda node: node.holds(token.bucket), asking):
                 if not covers(node.replica.clock(token.bucket), token.clock) and not self._lost(node, token):

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
-from crdtsync.config import KIB, ClusterSettings, Config
-from crdtsync.devtools.sim.plan import Plan
+from crdtsync.config import KIB, ClusterSettings, Config, EdgeRole
+from crdtsync.devtools.sim.plan import Patterns, Plan
 
 CLUSTER = ClusterSettings(
     value_bytes_max=KIB, key_bytes_max=255, depth_max=16, part_bytes_max=64 * KIB, batch_bytes_max=2 * KIB
@@ -17,6 +17,10 @@ BASE = Config(
     listen="127.0.0.1:0",
     cluster=CLUSTER,
     retire_after=0,
+    edge_roles={
+        "shop": EdgeRole(read=("default",), write=("shop-*",)),
+        "till": EdgeRole(read=("catalog",), write=("store-{name}",)),
+    },
     segment_bytes=4 * KIB,  # small enough that a node fills several per run
     heartbeat_interval=HEARTBEAT,
     pull_interval=0.8,
@@ -27,6 +31,13 @@ BASE = Config(
     join_timeout=30.0,
     joining_expiry=20.0,
 ).validate()
+
+
+def placed(config: Config, plan: Plan, patterns: Patterns, edge: bool) -> Config:
+    """Return a node's Config with its role and buckets."""
+    if edge:
+        return msgspec.structs.replace(config, role="edge", listen="", lease=plan.lease, buckets=patterns)
+    return msgspec.structs.replace(config, buckets=patterns) if plan.placement else config
 
 
 def node_config(plan: Plan, name: str, address: str, join: tuple[str, ...], accept_damage: bool = False) -> Config:

@@ -1,0 +1,72 @@
+"""The simulator's view of an edge node's replay: the events that it writes, and the counters that it reports."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from crdtsync import kernels
+from crdtsync.devtools.sim.checkers import Checkers
+from crdtsync.devtools.sim.decode import row_name
+from crdtsync.devtools.sim.disk import SimCrash
+from crdtsync.devtools.sim.history import Change, Clock, counter_of
+from crdtsync.devtools.sim.replica import SimReplica
+from crdtsync.devtools.sim.workload import RecordingTxn
+from crdtsync.devtools.sim.world import Violation
+from crdtsync.rows.packed import Row
+from crdtsync.storage.sync.resync import is_replaying
+
+
+class ReplayRecorder:
+    """Reports to the checkers what one process of an edge node does during replays."""
+
+    def __init__(self, node: SimReplica, checkers: Checkers) -> None:
+        self._node, self._checkers = node, checkers
+        self._transact, self._write_rescue_file = node.store.writes.transact, node.store.resync.write_rescue_file
+
+    def attach(self) -> None:
+        """Intercept the store's writes and rescue files."""
+        store: Any = self._node.store
+        store.writes.transact, store.resync.write_rescue_file = self.transact, self.write_rescue_file
+
+    def transact(self, bucket: str, ops: Callable[[Any], Any], wait: bool = True, **options: bool) -> Any:
+        """Record a transaction of the replay. Clients pass no options, and `SimNode` records their writes."""
+        if not options:
+            return self._transact(bucket, ops, wait)
+        changes: list[Change] = []
+        try:
+            result = self._transact(bucket, lambda txn: ops(RecordingTxn(txn, changes)), wait, **options)
+        except SimCrash:
+            self._checkers.in_doubt(self._node, bucket, changes)
+            raise
+        self._checkers.written(self._node, bucket, changes)
+        for key, before, after in changes:
+            self._check_rewrite(bucket, key, before or b"", after)
+        return result
+
+    def _check_rewrite(self, bucket: str, key: bytes, before: bytes, after: bytes) -> None:
+        """Check that a replay invents no value, and changes a counter only after reporting it."""
+        node = self._node
+        if kernels.row_kind(after) == kernels.LATEST:
+            self._checkers.world.count("register restamped")
+            allowed = kernels.row_latest(after)[3] in (kernels.row_latest(before)[3], None)
+        else:
+            reported = counter_of(row_name(key, after, node.actor_id)) in self._checkers.history(bucket).inexact
+            allowed = reported or kernels.row_cell_value(after) == kernels.row_cell_value(before)
+        if not allowed:
+            raise Violation(f"replay: {node.name} changed the value of {key!r} in {bucket}")
+
+    def write_rescue_file(self, name: str, bucket: str, rows: list[Row], covered: Clock) -> None:
+        """Accept any value for the counters in a rescue file, if there is a documented cause."""
+        node, checkers = self._node, self._checkers
+        history = checkers.history(bucket)
+        if not node.disk.flipped and is_replaying(node.store.buckets.get(bucket)):
+            for key, image in rows:
+                cell = row_name(key, image, node.actor_id)
+                late = history.retirements and history.has_reset(cell, node.clock(bucket), node.actor_ids(covered))
+                if not (history.is_cell(cell) and (late or checkers.stock.lost_state)):
+                    raise Violation(f"replay: {node.name} gave up on {key!r} in {bucket} without cause")
+        self._write_rescue_file(name, bucket, rows, covered)
+        checkers.world.count("replay inexact")
+        cells = (row_name(key, image, node.actor_id) for key, image in rows if kernels.row_kind(image) == kernels.CELL)
+        history.inexact.update(map(counter_of, cells))
