@@ -1,4 +1,4 @@
-"""The simulator's command line: run seeds, shrink a failing one, or run the scale study."""
+"""The simulator's command line: run seeds, shrink a failing one, or run the scale study or the fleet scenario."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from pathlib import Path
 import msgspec
 
 from crdtsync.devtools.sim.campaign import REPORT_FILE, CodeChanged, Report, campaign
+from crdtsync.devtools.sim.fleet import DEVICES_MAX, DEVICES_MIN, HEADER, SEED, SIZES, run_fleet, superlinear
 from crdtsync.devtools.sim.plan import ALL_FAULTS, FEATURES, Plan, chosen
 from crdtsync.devtools.sim.plots import save_plots
 from crdtsync.devtools.sim.runner import Verdict, run
@@ -39,6 +40,10 @@ def main(arguments: list[str] | None = None, name: str = "python -m crdtsync.sim
     )
     parser.add_argument("--shrink", action="store_true", help="reduce a failing seed to a small case and print it")
     parser.add_argument("--nodes", metavar="N,N", help="run the scale study with these cluster sizes")
+    parser.add_argument(
+        "--fleet", nargs="?", const=",".join(map(str, SIZES)), metavar="N,N",
+        help="run 3 servers with this many edge nodes, under the faults of --seed (default: %(const)s)",
+    )  # fmt: skip
     parser.add_argument("--loss", metavar="%,%", default="0,5,20,50", help="scale study: message loss in percent")
     parser.add_argument("--seconds", type=float, default=3.0, help="scale study: write time per scenario")
     parser.add_argument("--save", type=Path, metavar="FILE", help="where --shrink saves the case")
@@ -56,6 +61,8 @@ def main(arguments: list[str] | None = None, name: str = "python -m crdtsync.sim
             options.report.mkdir(parents=True, exist_ok=True)
         except OSError as error:
             parser.error(f"--report {options.report}: {error.strerror}")
+    if options.fleet is not None:
+        return _fleet(options, parser)
     if options.nodes is not None:
         return _study(options, parser)
     if [options.seed, options.seeds, options.case].count(None) != 2:
@@ -101,6 +108,23 @@ def _study(options: argparse.Namespace, parser: argparse.ArgumentParser) -> int:
     if options.report is not None and (why := save_plots(found, options.report)):
         print(why, file=sys.stderr)
     return 0 if all(run.agreed for run in found.runs) else 1
+
+
+def _fleet(options: argparse.Namespace, parser: argparse.ArgumentParser) -> int:
+    """Run the fleet scenario at each size, and compare the servers' traffic."""
+    sizes = [int(size) if size.isdecimal() else 0 for size in options.fleet.split(",")]
+    if not all(DEVICES_MIN <= size <= DEVICES_MAX for size in sizes):
+        parser.error(f"--fleet takes comma-separated numbers of devices from {DEVICES_MIN} to {DEVICES_MAX:,}")
+    print(HEADER)
+    results = []
+    for size in sizes:
+        results.append(run_fleet(SEED if options.seed is None else options.seed, size, print if options.trace else None))
+        print(results[-1].line(), flush=True)
+        if not results[-1].verdict.ok:
+            return _print_verdict(results[-1].verdict, options.trace)
+    too_fast = superlinear(results)
+    print(too_fast or "A server's traffic grows no faster than the number of devices.")
+    return 1 if too_fast else 0
 
 
 def _disabled_faults(options: argparse.Namespace) -> frozenset[str]:

@@ -165,10 +165,12 @@ class Cluster:
 
     def operate(self, node: SimNode) -> None:
         """Issue one random client operation or batch at a node."""
+        if buckets := self.buckets_for(node):
+            self.operate_on(node, self.world.rng.choice(buckets))
+
+    def operate_on(self, node: SimNode, bucket: str) -> None:
+        """Issue one random client operation or batch on a bucket that the node accepts writes to."""
         rng, plan = self.world.rng, self.plan
-        if not (buckets := self.buckets_for(node)):
-            return
-        bucket = rng.choice(buckets)
         operations = self.extended.choose(node, bucket)
         if not operations:
             count = rng.randint(2, 6) if rng.random() < plan.batches else 1

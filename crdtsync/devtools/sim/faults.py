@@ -21,9 +21,18 @@ OFFLINE = (1.0, 10.0)  # seconds for which an edge node is cut off; mostly longe
 class FaultInjector:
     """State and helpers shared by all kinds of fault."""
 
-    def __init__(self, world: World, cluster: Cluster, plan: Plan) -> None:
+    def __init__(self, world: World, cluster: Cluster, plan: Plan, targets: frozenset[str] | None = None) -> None:
+        """`targets` names the only nodes that are cut off or lose their processes and disks."""
         self.world, self.cluster, self.rates = world, cluster, plan.rates
-        self.stretch, self.stopped = plan.stretch, False
+        self.stretch, self.stopped, self._targets = plan.stretch, False, targets
+
+    def among(self, nodes: Iterable[SimNode]) -> list[SimNode]:
+        """Return those of the nodes that are targets."""
+        return [node for node in nodes if self._targets is None or node.identity in self._targets]
+
+    def names(self) -> list[str]:
+        """Return the sorted names of the targets, running or not."""
+        return sorted(node.name for node in self.among(self.cluster.nodes.values()))
 
     def later(self, action: Callable[[], None]) -> None:
         """Schedule the end of a temporary fault."""
@@ -31,11 +40,11 @@ class FaultInjector:
 
     def some_node(self) -> SimNode:
         """Return a random node, running or not."""
-        return self.world.rng.choice(sorted(self.cluster.nodes.values(), key=lambda node: node.name))
+        return self.cluster.nodes[self.world.rng.choice(self.names())]
 
     def some_running(self) -> SimNode | None:
         """Return a random running node, or None if all are down."""
-        victims = self.cluster.running()
+        victims = self.among(self.cluster.running())
         return self.world.rng.choice(victims) if victims else None
 
 
@@ -43,7 +52,7 @@ class NetworkFaults(FaultInjector):
     """Network partitions. Each heals only the links that it cut."""
 
     def _shuffled(self) -> list[str]:
-        names = sorted(self.cluster.nodes)
+        names = self.names()
         self.world.rng.shuffle(names)
         return names
 
@@ -79,11 +88,11 @@ class NetworkFaults(FaultInjector):
         ])  # fmt: skip
 
     def _isolate(self) -> bool:
-        name = self.world.rng.choice(sorted(self.cluster.nodes))
-        return self._split([name], [other for other in sorted(self.cluster.nodes) if other != name])
+        name = self.world.rng.choice(self.names())
+        return self._split([name], [other for other in self.names() if other != name])
 
     def _one_way(self) -> bool:
-        sender, receiver = self.world.rng.sample(sorted(self.cluster.nodes), 2)
+        sender, receiver = self.world.rng.sample(self.names(), 2)
         return self._cut([(sender, receiver)])
 
     def _swizzle(self) -> bool:
@@ -101,8 +110,9 @@ class NetworkFaults(FaultInjector):
         return True
 
     def _break_links(self) -> bool:
+        names = set(self.names())
         for link in list(self.cluster.network.links.values()):
-            if self.world.rng.random() < 0.4:
+            if link.owner.name in names and self.world.rng.random() < 0.4:
                 self.cluster.network.break_link(link, "reset by peer")
         return True
 
@@ -111,7 +121,7 @@ class MachineFaults(FaultInjector):
     """Killed or paused processes, power cuts and wrong clocks."""
 
     def _power(self) -> bool:
-        victims = self.cluster.running()
+        victims = self.among(self.cluster.running())
         for node in self.world.rng.sample(victims, min(len(victims), self.world.rng.choice((1, 1, 2, len(victims))))):
             self.cluster.power_off(node)
         return bool(victims)
@@ -156,7 +166,7 @@ class MachineFaults(FaultInjector):
 
     def _absence(self) -> bool:
         """Keep a node down until it is evicted and the others have garbage-collected without it."""
-        victims = [node for node in self.cluster.movable() if not node.edge]
+        victims = [node for node in self.among(self.cluster.movable()) if not node.edge]
         if not victims or self.cluster.away or len(self.cluster.servers()) < 3:
             return False
         self.cluster.send_away(self.world.rng.choice(victims))
@@ -212,7 +222,7 @@ class DiskFaults(FaultInjector):
         damaged = [node for node in self.cluster.nodes.values() if node.disk.flipped]
         if len(intact) < 3 and not (damaged and len(intact) >= 2):
             return False
-        node = damaged[0] if damaged else self.world.rng.choice(intact + self.cluster.edges())
+        node = damaged[0] if damaged else self.world.rng.choice(intact + self.among(self.cluster.edges()))
         if not (node.up and node.replica.published() and flip(node.disk)):
             return False
         node.replica.look_for_damage()
@@ -220,7 +230,7 @@ class DiskFaults(FaultInjector):
 
     def _old_copy(self) -> bool:
         """Copy a node's directory now and restore the node from that copy later."""
-        victims = [node for node in self.cluster.running() if node.replica.published()]
+        victims = [node for node in self.among(self.cluster.running()) if node.replica.published()]
         if victims:
             node = self.world.rng.choice(victims)
             copy = SimDisk(self.world.rng)
@@ -231,7 +241,7 @@ class DiskFaults(FaultInjector):
 
     def _clone(self) -> bool:
         """Start a second process on a copy of a running node's directory, and shut down one of the two later."""
-        victims = [node for node in self.cluster.movable() if node.replica.published()]
+        victims = [node for node in self.among(self.cluster.movable()) if node.replica.published()]
         if not victims or self.cluster.clones or len(self.cluster.servers()) < 3:
             return False
         self.cluster.clone(self.world.rng.choice(victims))
@@ -241,7 +251,7 @@ class DiskFaults(FaultInjector):
     def _lost_disk(self) -> bool:
         """Give a node an empty disk. It rejoins through a member, so the last node with an intact disk is spared."""
         intact = [node for node in self.cluster.servers() if not node.disk.flipped]
-        victims = [node for node in self.cluster.movable() if any(other is not node for other in intact)]
+        victims = [node for node in self.among(self.cluster.movable()) if any(other is not node for other in intact)]
         if not victims:
             return False
         self.cluster.replace_disk(self.world.rng.choice(victims), SimDisk(self.world.rng))
@@ -297,7 +307,7 @@ class DeviceFaults(FaultInjector):
         return edge is not None
 
     def _some_edge(self) -> SimNode | None:
-        edges = self.cluster.edges()
+        edges = self.among(self.cluster.edges())
         return self.world.rng.choice(edges) if edges else None
 
 

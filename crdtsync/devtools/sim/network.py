@@ -6,8 +6,8 @@ receiver in the real wire format.
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Callable, Iterable
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Sized
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -41,6 +41,17 @@ class NetworkConditions(msgspec.Struct):
         return NetworkConditions(delay=self.delay)
 
 
+class Traffic(msgspec.Struct):
+    """What a node has sent and received. Frames are counted before compression."""
+
+    messages: float = 0
+    bytes: float = 0
+
+    def add(self, frame: Sized) -> None:
+        self.messages += 1
+        self.bytes += len(frame)
+
+
 class Link:
     """One end of a connection. Its owner identifies it by number."""
 
@@ -64,6 +75,7 @@ class Network:
         self.stale: list[tuple[SimTransport, SimTransport, bytes]] = []  # copies to deliver hours later
         self.offline: set[str] = set()  # nodes that are cut off from all others
         self.frames = self.bytes = 0
+        self.traffic: defaultdict[str, Traffic] = defaultdict(Traffic)  # by node
         self._numbers = 0
 
     # -- partitions
@@ -158,6 +170,7 @@ class Network:
         frame = encode(message)
         self.frames += 1
         self.bytes += len(frame)
+        self.traffic[link.owner.name].add(frame)
         rng, weather = self.world.rng, self.weather
         if weather.loss and rng.random() < weather.loss:
             self.world.count("message lost")
@@ -281,6 +294,7 @@ class SimTransport:
 
     def arrived(self, link: Link, frame: bytes) -> None:
         if self._events is not None:
+            self.network.traffic[self.name].add(frame)
             self._events.message(link.number, decode(frame))
 
     def failed(self, address: str, reason: str) -> None:

@@ -115,7 +115,7 @@ class SimNode:
         self.accept_damage = False  # whether the next start sets `accept_damage`
         self.address = cluster.fresh_address()
         self.replica = SimReplica(name, self.identity, disk, cluster.placeholder_id(), cluster.replicas)
-        self.replays = 0  # buckets that an edge node has fetched anew
+        self.replays: Counter[str] = Counter()  # how often an edge node has fetched each bucket anew
         self.retired = False  # never started again
         self.driver: Driver
         self.transport: SimTransport
@@ -532,7 +532,7 @@ class SimNode:
             self.cluster.check_behind_horizon(self, details["node"])
         elif event == "replayed":
             self.world.count("bucket replayed")
-            self.replays += 1
+            self.replays[details["bucket"]] += 1
             self.cluster.checkers.check_bucket(self.replica, details["bucket"])
         elif event == "state" and details["state"] == states.MEMBER and not self.edge:
             self._membership_reported = True

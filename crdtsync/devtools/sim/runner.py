@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
+from typing import TypeVar
 
 import msgspec
 
@@ -28,6 +29,7 @@ CLEANUP_SOON, CLEANUP_LATE = 45.0, 600.0  # seconds in which retirement usually 
 RETIREMENTS_MAX = 8  # retirement steps that may interrupt the idle time
 IDLE_TIME = 0.9  # idle seconds at the end of a run
 TAIL = 60  # lines of the trace that a failure shows
+C = TypeVar("C", bound=Cluster)
 
 
 class Overdue(Violation):
@@ -82,17 +84,15 @@ def run(seed: int, trace: Callable[[str], None] | None = None, plan: Plan | None
 
     A failure of the system under test is reported in the verdict and never raised.
     """
-    with undisturbed():
-        return _run(seed, trace, plan or draw(seed))
+    with undisturbed():  # the run's objects are unreferenced by the time that the collector is re-enabled
+        return run_scenario(Cluster(World(seed, trace), plan or draw(seed)), _run_phases)
 
 
-def _run(seed: int, trace: Callable[[str], None] | None, plan: Plan) -> Verdict:
-    """Run the seed in a separate frame, so that its objects are unreferenced when the collector is re-enabled."""
-    world = World(seed, trace)
-    cluster = Cluster(world, plan)
-    problem, settled_in = "", 0.0
+def run_scenario(cluster: C, phases: Callable[[World, C], float]) -> Verdict:
+    """Take a new cluster through `phases`, which returns the seconds that it took to converge."""
+    world, problem, settled_in = cluster.world, "", 0.0
     try:
-        settled_in = _run_phases(world, cluster, plan)
+        settled_in = phases(world, cluster)
     except Violation as violation:
         problem = str(violation)
     except Exception as error:
@@ -100,7 +100,7 @@ def _run(seed: int, trace: Callable[[str], None] | None, plan: Plan) -> Verdict:
     finally:
         cluster.close()
     return Verdict(
-        seed=seed,
+        seed=world.seed,
         ok=not problem,
         problem=problem,
         trace_hash=world.trace_hash(),
@@ -114,17 +114,24 @@ def _run(seed: int, trace: Callable[[str], None] | None, plan: Plan) -> Verdict:
     )
 
 
-def _run_phases(world: World, cluster: Cluster, plan: Plan) -> float:
+def _run_phases(world: World, cluster: Cluster) -> float:
+    plan = cluster.plan
     cluster.found()
-    _wait(world, cluster.formed, FORMING_MAX, "the initial nodes did not form a cluster")
+    wait(world, cluster.formed, FORMING_MAX, "the initial nodes did not form a cluster")
     nemesis = Nemesis(world, cluster, plan)
     nemesis.start()
     cluster.work()
-    _wait(world, lambda: "" if cluster.operations >= plan.operations else "too slow", WORKING_MAX, "no progress")
+    wait(world, lambda: "" if cluster.operations >= plan.operations else "too slow", WORKING_MAX, "no progress")
     nemesis.stopped = True
     cluster.stop_faults()
+    return finish_run(world, cluster)
+
+
+def finish_run(world: World, cluster: Cluster) -> float:
+    """Require convergence now that the faults have stopped, and run the final checks. Return the seconds it took."""
+    plan = cluster.plan
     settled_in = _settle(world, cluster, plan, "no convergence after the faults")
-    _wait(world, cluster.waiting, ANSWER_MAX, "a wait for a token got no answer")
+    wait(world, cluster.waiting, ANSWER_MAX, "a wait for a token got no answer")
     cluster.check_writable()
     _settle(world, cluster, plan, "no convergence after the final writes")
     _check_idle(world, cluster)
@@ -136,12 +143,12 @@ def _settle(world: World, cluster: Cluster, plan: Plan, what: str) -> float:
     """Advance time until the replicas converge and hold no tombstones. Return the seconds that it took."""
     started = world.awake
     try:
-        _wait(world, partial(cluster.settled, collected=False), SETTLE_MAX, what)
+        wait(world, partial(cluster.settled, collected=False), SETTLE_MAX, what)
     except Overdue:
         if not cluster.replace_last_member():
             raise
         _settle(world, cluster, plan, what)
-    _wait(world, cluster.settled, SPARSE_COLLECT_MAX if plan.sparse else SETTLE_MAX, what, started)
+    wait(world, cluster.settled, SPARSE_COLLECT_MAX if plan.sparse else SETTLE_MAX, what, started)
     return world.awake - started
 
 
@@ -165,14 +172,14 @@ def _check_idle(world: World, cluster: Cluster) -> None:
 def _await_cleanup(world: World, cluster: Cluster) -> None:
     """Advance time until ended actors are retired and leases have expired. The longest timeouts are slept through."""
     try:
-        _wait(world, cluster.leftovers, CLEANUP_SOON, "no cleanup")
+        wait(world, cluster.leftovers, CLEANUP_SOON, "no cleanup")
     except Overdue:
         world.count("slow cleanup")
         cluster.sleep(CLEANUP_LATE)
-        _wait(world, cluster.leftovers, SPARSE_COLLECT_MAX if cluster.plan.sparse else SETTLE_MAX, "no cleanup")
+        wait(world, cluster.leftovers, SPARSE_COLLECT_MAX if cluster.plan.sparse else SETTLE_MAX, "no cleanup")
 
 
-def _wait(world: World, missing: Callable[[], str], limit: float, what: str, started: float | None = None) -> None:
+def wait(world: World, missing: Callable[[], str], limit: float, what: str, started: float | None = None) -> None:
     """Advance time until `missing` returns "". Raises Overdue `limit` seconds after `started` (default: now)."""
     end = (world.awake if started is None else started) + limit
     while pending := missing():
