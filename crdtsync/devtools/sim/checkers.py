@@ -7,7 +7,7 @@ At the end, all replicas must be equal, every lost event must be excused by a fa
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from types import MappingProxyType
 
 from crdtsync import kernels
@@ -38,6 +38,7 @@ class Checkers:
         self._verified: dict[str, dict[str, Clock]] = {}
         self.stock = StockAudit(world)
         self.steps = self.rows = self.marker_writes = 0
+        self.on_marker_write: Callable[[str], None] = lambda bucket: None
         self.may_collect_alone = False  # set by a forced eviction or a lost member list
 
     def history(self, bucket: str) -> History:
@@ -74,6 +75,7 @@ class Checkers:
         """Record a batch that a node has written under a marker: a retirement, its seal, or folded cells."""
         self._check_owner(marker, node)
         self.marker_writes += 1
+        self.on_marker_write(bucket)
         index, history, events = node.store.core.actors.index[marker], self.history(bucket), []
         for key, before, after in changes:
             if kernels.row_kind(after) == kernels.CELL:

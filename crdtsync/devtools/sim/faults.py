@@ -7,14 +7,17 @@ injected in the cluster's current state.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from functools import partial
 
 from crdtsync.devtools.sim.cluster import Cluster
 from crdtsync.devtools.sim.disk import SimDisk
 from crdtsync.devtools.sim.node import SimNode
 from crdtsync.devtools.sim.plan import NODES_MAX, Plan
+from crdtsync.devtools.sim.workload import count_or_reset
 from crdtsync.devtools.sim.world import World
 
 HOUR = 3600.0  # s
+AMBUSH_WRITES = 3
 OFFLINE = (1.0, 10.0)  # seconds for which an edge node is cut off; mostly longer than a short lease
 
 
@@ -318,17 +321,39 @@ class Nemesis(NetworkFaults, MachineFaults, DiskFaults, MembershipChanges, Devic
         """Schedule the first occurrence of every fault."""
         for name, rate in sorted(self.rates.items()):
             if rate > 0:
-                self._schedule(rate, getattr(self, "_" + name.replace(" ", "_")), name)
+                self._schedule(rate, name)
+        if self.cluster.plan.ambush:
+            self.cluster.checkers.on_marker_write = self._ambush
 
-    def _schedule(self, rate: float, inject: Callable[[], bool], name: str) -> None:
+    def _schedule(self, rate: float, name: str) -> None:
         def strike() -> None:
-            if self.stopped:
-                return
-            self.world.note("----", name)
-            if inject():
-                self.world.count(name)
-            else:
-                self.world.note("----", f"no occasion for {name}")
-            self._schedule(rate, inject, name)
+            if not self.stopped:
+                self._strike(name)
+                self._schedule(rate, name)
 
         self.world.after(self.world.rng.expovariate(rate), strike)
+
+    def _strike(self, name: str) -> None:
+        if self.stopped:
+            return
+        self.world.note("----", name)
+        if getattr(self, "_" + name.replace(" ", "_"))():
+            self.world.count(name)
+        else:
+            self.world.note("----", f"no occasion for {name}")
+
+    def _ambush(self, bucket: str) -> None:
+        """Race a step of a retirement with a fault and with writes to counters, which random times rarely achieve."""
+        rng, plan = self.world.rng, self.cluster.plan
+        faults = sorted(name for name, rate in self.rates.items() if rate)
+        if self.stopped or not faults or rng.random() >= plan.ambush:
+            return
+        soon = partial(rng.uniform, 0.0, 3 * plan.weather.delay[1])
+        self.world.after(soon(), partial(self._strike, rng.choice(faults)))
+        for _ in range(AMBUSH_WRITES):
+            self.world.after(soon(), partial(self._count_or_reset, bucket))
+
+    def _count_or_reset(self, bucket: str) -> None:
+        rng, nodes = self.world.rng, [node for node in self.cluster.running() if node.accepts(bucket)]
+        if nodes and not self.stopped:
+            self.cluster.write(rng.choice(nodes), bucket, [count_or_reset(rng)])

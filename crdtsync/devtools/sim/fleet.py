@@ -143,7 +143,7 @@ def fleet_plan(seed: int, devices: int) -> Plan:
     buckets = (CATALOG, *(bucket_of(f"e{number}") for number in range(devices)))
     return msgspec.structs.replace(
         plan, nodes=SERVERS, edges=devices, lease=LEASE, buckets=buckets, rates=rates, duration=FAULTY, stretch=1.0,
-        extended=0.0, counting=0.5, sparse=False, tight=False,
+        extended=0.0, counting=0.5, ambush=0.0, sparse=False, tight=False,
     )  # fmt: skip
 
 

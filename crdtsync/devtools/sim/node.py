@@ -13,7 +13,7 @@ from crdtsync.devtools.sim.disk import SimCrash, SimDisk
 from crdtsync.devtools.sim.fast_path import FastPath
 from crdtsync.devtools.sim.history import Change
 from crdtsync.devtools.sim.network import Network, SimTransport
-from crdtsync.devtools.sim.plan import Patterns
+from crdtsync.devtools.sim.plan import Patterns, Plan
 from crdtsync.devtools.sim.replays import ReplayRecorder
 from crdtsync.devtools.sim.replica import SimReplica
 from crdtsync.devtools.sim.retirements import record_marker_events
@@ -42,7 +42,6 @@ FLUSH_EVERY = (0.01, 0.2)  # seconds between WAL flushes
 CHECKPOINT_EVERY = (0.3, 1.5)  # seconds between checkpoints
 MODEL_CHECK_SHARE = 0.15  # share of writes whose effect on the value is compared with a plain Python model
 FULL_CHECK_SHARE = 0.05  # share of checkpoints after which every row is checked
-CONCURRENT_WRITE_SHARE = 0.5  # share of syncs and commits during which clients write
 CONCURRENT_WRITES = (1, 1, 3, 9)  # number of client operations during such a sync or commit
 
 
@@ -68,6 +67,7 @@ class Host(Protocol):
     """What a node needs from its surroundings. `cluster.Cluster` implements and documents it."""
 
     world: World
+    plan: Plan
     checkers: Checkers
     totals: Counter[str]
     state_losses: int
@@ -327,7 +327,7 @@ class SimNode:
         """Issue client writes while a thread that does not hold the store's lock waits for the disk."""
         if self._concurrent or not self.writable() or self.store.lock._is_owned():
             return
-        if not self.cluster.working() or self.world.rng.random() >= CONCURRENT_WRITE_SHARE:
+        if not self.cluster.working() or self.world.rng.random() >= self.cluster.plan.overlap:
             return
         self.world.count("written during a sync or commit")
         self._concurrent = True

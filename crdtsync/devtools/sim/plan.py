@@ -31,6 +31,7 @@ ALL_FAULTS = WEATHER | CLOCKS | INJECTED | {"delay"}
 FEATURES = ("retirement", "placement", "edges")
 FEATURES_FROM = 20_000_000  # the first seed that draws features; lower seeds keep their schedules
 SLOWER = 5.0  # factor on the duration of a run with features: a retirement or a lease takes many heartbeats
+MILD_SHARE = 0.7  # of those runs lose few messages; in the others, little becomes stable before the faults stop
 BUCKETS = ("default", "shop-1", "shop-2")  # of a run with placement or edge nodes
 Patterns = tuple[str, ...]
 EVERYTHING: Patterns = ("*",)
@@ -60,8 +61,10 @@ class Plan(msgspec.Struct):
     tight: bool = False  # minimal buffers, and one transfer at a time
     stretch: float = 1.0  # factor on all durations, so that temporary faults outlast the nodes' timeouts
     extended: float = 0.0  # share of calls that the extended workload makes: extension types, records, expiry
+    overlap: float = 0.5  # share of syncs and commits during which clients write
     counting: float = 0.0  # share of the basic workload that only updates, resets and removes counters
     retire_after: int = 0  # the nodes' setting; 0 disables retirement
+    ambush: float = 0.0  # share of the steps of retirements that meet a fault and counter resets at once
     placement: tuple[Patterns, ...] = ()  # the buckets that each initial member holds; empty if all hold everything
     edges: int = 0  # edge nodes at the start, besides `nodes`
     lease: float = 0.0  # seconds of an edge node's lease
@@ -113,12 +116,17 @@ def _add_features(plan: Plan, seed: int, features: Collection[str]) -> None:
     if features and plan.stretch == 1.0:
         plan.duration *= SLOWER
         plan.rates = {name: rate / SLOWER for name, rate in plan.rates.items()}
+    if features:
+        plan.overlap /= SLOWER  # otherwise these writes would use up the operations in a fraction of the time
+    if features and random.Random(f"mild {seed}").random() < MILD_SHARE:
+        plan.weather.loss = min(plan.weather.loss, 0.05)
     counts: dict[str, float] = {}
     if "retirement" in features:
         rng = random.Random(f"retirement {seed}")
-        plan.retire_after, plan.counting = rng.randint(1, 4), rng.choice((0.0, 0.5, 0.9))
+        plan.retire_after, plan.counting = rng.choice((1, 1, 1, 2, 2, 3, 4)), rng.choice((0.0, 0.5, 0.9))
         plan.extended = rng.choice((0.0, 0.2, plan.extended))
-        counts["restart"] = rng.choice((3, 6, 10))
+        plan.ambush = rng.choice((0.0, 0.2, 0.5))
+        counts["restart"] = rng.choice((4, 6, 8)) + plan.retire_after
     if "placement" in features:
         rng = random.Random(f"placement {seed}")
         plan.buckets, plan.placement = BUCKETS, _placement(rng, plan.nodes)

@@ -130,6 +130,12 @@ def choose(rng: random.Random, cold_share: float = 0.0, counting: float = 0.0) -
     return Operation(choice.verb.name, place, choice.argument(rng), choice.verb.run, choice.verb)
 
 
+def count_or_reset(rng: random.Random) -> Operation:
+    """Draw an update or, equally often, a reset of one of the hot counters."""
+    verb, argument = rng.choice(((pncounter.ADD, rng.randint(1, 99)), (pncounter.RESET, None)))
+    return Operation(verb.name, rng.choice((STOCK, SOLD, *SHELVES)), argument, verb.run, verb)
+
+
 LAST = Operation("increment", VIEWS, 1, gcounter.INCREMENT.run)  # the final write that every member must accept
 
 
