@@ -34,8 +34,8 @@ def retire_without_stability(patch: Patch) -> None:
     """Every step of a retirement is taken as soon as the author has the previous one on disk."""
     propose, proceed = Retirement._propose, Retirement._continue
 
-    def hasty_propose(self: Retirement, bucket: str, watch: Any, entries: Any, preferred: str) -> bool:
-        return propose(self, bucket, watch, self._observe(bucket, watch, []), preferred)
+    def hasty_propose(self: Retirement, bucket: str, watch: Any, entries: Any) -> bool:
+        return propose(self, bucket, watch, self._observe(bucket, watch, []))
 
     def hasty_continue(self: Retirement, bucket: str, watch: Any, marker: int, stable: Any) -> bool:
         return proceed(self, bucket, watch, marker, self.ctx.store.buckets.synced_clock(bucket))
