@@ -117,8 +117,9 @@ def _fleet(options: argparse.Namespace, parser: argparse.ArgumentParser) -> int:
         parser.error(f"--fleet takes comma-separated numbers of devices from {DEVICES_MIN} to {DEVICES_MAX:,}")
     print(HEADER)
     results = []
+    seed = SEED if options.seed is None else options.seed
     for size in sizes:
-        results.append(run_fleet(SEED if options.seed is None else options.seed, size, print if options.trace else None))
+        results.append(run_fleet(seed, size, print if options.trace else None))
         print(results[-1].line(), flush=True)
         if not results[-1].verdict.ok:
             return _print_verdict(results[-1].verdict, options.trace)
@@ -185,7 +186,8 @@ def _run_campaign(first: int, last: int, options: argparse.Namespace, parser: ar
             report.save(options.report)
             saved_at = time.monotonic()
 
-    planner = partial(chosen, leave_out=_disabled_faults(options), extended=not options.basic, features=options.features)
+    disabled = _disabled_faults(options)
+    planner = partial(chosen, leave_out=disabled, extended=not options.basic, features=options.features)
     previous = _load_report(first, options.report / REPORT_FILE, parser) if options.resume else None
     try:
         report = campaign(first, last, planner, options.jobs, progress, previous)

@@ -116,6 +116,10 @@ class Checkers:
     def step(self, node: SimReplica) -> None:
         """Check the rows that may have changed since the replica's last step."""
         self._check_loaded(node)
+        self._check_changes(node)
+        node.note_marks()
+
+    def _check_changes(self, node: SimReplica) -> None:
         moved = node.moved()
         if not moved and not node.touched:
             return
@@ -124,9 +128,9 @@ class Checkers:
             clock, before = node.clock(bucket), verified.get(bucket, {})
             self.steps += 1
             went_back, held = not covers(clock, before), node.store.buckets.get(bucket)
-            if went_back and not clock and node.may_drop(bucket) and not node.is_resyncing():
+            if went_back and not clock and node.may_drop(bucket) and not node.is_replacing(bucket):
                 self._dropped(node, bucket)
-            elif went_back and node.is_resyncing():
+            elif went_back and node.is_replacing(bucket):
                 self._check_resync(node, bucket, before)
             elif went_back:
                 raise Violation(f"clock: {bucket} went back at {node.name}: {before} to {clock}")
@@ -213,6 +217,8 @@ class Checkers:
     def _check_resync(self, node: SimReplica, bucket: str, before: Clock) -> None:
         """Check that a full resync saved the events that no other node holds in a rescue file."""
         self.world.count("started over")
+        if node.edge and not (self.stock.lost_state or self.may_collect_alone or node.disk.flipped):
+            raise Violation(f"started over: {node.name} replaced {bucket} without a replay, and without cause")
         self.stock.lost_state.add(node.identity)
         # The node's new version vector counts too: the source of its state may have crashed or lost its disk since.
         top = self._excuse_unreplicated(node, bucket, before, node.clock(bucket))
@@ -308,12 +314,12 @@ class Checkers:
         for bucket, history in self.histories.items():
             history.truncate(node.private, node.clock(bucket).get(node.private, 0))
         for bucket in sorted(node.was_dropping):
-            if not node.was_resyncing and not node.clock(bucket):
+            if bucket not in node.was_resyncing and not node.clock(bucket):
                 self._dropped(node, bucket)
                 del promised[bucket]
         verified = self._verified.pop(node.name, {})
         for bucket, clock in promised.items():
-            if node.was_resyncing and not covers(node.clock(bucket), clock):
+            if bucket in node.was_resyncing and not covers(node.clock(bucket), clock):
                 self._check_resync(node, bucket, verified.get(bucket, {}))
             elif not covers(node.clock(bucket), clock):
                 raise Violation(f"lost: {bucket} at {node.name} restarted at {node.clock(bucket)}, promised {clock}")

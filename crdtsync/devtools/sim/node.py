@@ -193,7 +193,8 @@ class SimNode:
         else:
             self.cluster.checkers.restarted(self.replica, dict(self.replica.promised))
             self.cluster.sessions.restarted(self)
-        self.replica.engine = (EdgeEngine if self.edge else Engine)(self.store, config, rng, self.time(), self.wall_ms())
+        kind = EdgeEngine if self.edge else Engine
+        self.replica.engine = kind(self.store, config, rng, self.time(), self.wall_ms())
         self._membership_reported = False
         if self.engine.state == states.MEMBER and self._last_sponsor:
             self.cluster.admitted(self, self._last_sponsor)
@@ -489,6 +490,9 @@ class SimNode:
             except (LastHolder, MembershipMisuse) as error:
                 self.replica.patterns = before
                 self.world.count(f"refused: {error.counter}")
+            else:
+                if set(self.replica.wanted()) != set(patterns):
+                    raise Violation(f"placement: {self.name} wants {self.replica.wanted()} instead of {patterns}")
 
         self.world.note(self.name, f"set buckets {patterns}")
         self._step(act)

@@ -43,8 +43,14 @@ class Placer:
         return reduce(_meet, clocks) if clocks else {}
 
     def orphaned(self, members: Sequence[SimNode]) -> str:
-        """Return a bucket that no member wants any more, after giving all buckets to one of them; else ""."""
+        """Return a bucket that no member wants any more, after giving all buckets to one of them; else "".
+
+        The operator first accepts what each member wants. That can differ from its setting: it keeps the buckets that
+        nobody else holds, and a change may have been lost in a crash.
+        """
         servers = [node for node in members if not node.edge]
+        for node in servers if self.plan.placement else ():
+            node.replica.patterns = node.replica.wanted()
         for bucket in self.plan.buckets if self.plan.placement else ():
             if not any(node.replica.wants(bucket) for node in servers):
                 self.world.count("bucket without a holder")

@@ -9,7 +9,7 @@ from crdtsync.datatypes import bounded, gcounter, pncounter
 from crdtsync.devtools.sim.decode import actor_bytes, row_name
 from crdtsync.devtools.sim.disk import SimDisk
 from crdtsync.devtools.sim.history import Clock
-from crdtsync.devtools.sim.plan import EVERYTHING, names
+from crdtsync.devtools.sim.plan import EVERYTHING, Patterns, names
 from crdtsync.devtools.sim.settings import BASE
 from crdtsync.kernels import row_context, rows_unpack
 from crdtsync.membership.placement import ABSENT, DROPPING, LOADING
@@ -21,6 +21,7 @@ from crdtsync.rows.keys import parse
 from crdtsync.rows.packed import Row
 from crdtsync.storage.store import Store
 from crdtsync.storage.sync.rescue_file import decode_rescue
+from crdtsync.storage.sync.resync import is_replaying
 from crdtsync.storage.table.encoding import ROWS, physical
 
 CELLS = (gcounter.CODE, pncounter.CODE, bounded.CODE)  # types with one row per actor
@@ -55,7 +56,8 @@ class SimReplica:
         self.promised: dict[str, Clock] = {}  # what the next incarnation must recover
         self.checkpointed: dict[str, Clock] = {}  # what the last checkpoint wrote to the row table
         self.was_dropping: set[str] = set()  # the buckets that the last process had been told to give up
-        self.was_resyncing = False  # whether the last process ended during a join or full resync
+        self.was_resyncing: set[str] = set()  # the buckets that it was replacing, in a join or full resync
+        self._marked: set[str] = set()
 
         # The state at the beginning of the last full resync, by bucket.
         self.old_horizons: dict[str, Clock] = {}  # GC horizons
@@ -68,13 +70,14 @@ class SimReplica:
         """Mark the replica as running, and begin to track changes to its newly opened store."""
         self.up, self._last_seen, self.touched = True, {}, {}
         self.store.core.on_change.append(self._touch)
+        self.note_marks()
         if self.disk.flipped:
             self.look_for_damage()
 
     def stopping(self, power: bool) -> None:
         """Record what the next incarnation must recover: after a power cut, only what was synced."""
         self.promised = {}
-        self.was_resyncing = self.is_resyncing()
+        self.was_resyncing = set(filter(self.is_replacing, self.buckets()))
         self.was_dropping = {bucket for bucket in self.buckets() if self.may_drop(bucket)}
         for bucket in self.buckets():
             synced = self._durable[bucket] = join(self._durable.get(bucket, {}), self.synced_clock(bucket))
@@ -114,9 +117,16 @@ class SimReplica:
 
     def is_resyncing(self) -> bool:
         """Return whether the version vector may go back, because the node is replacing its state with a member's."""
-        if self.edge:  # it cannot replay from corrupt rows
-            return bool(self.disk.flipped)
         return self.engine.state in (states.STARTING_OVER, states.JOINING)
+
+    def is_replacing(self, bucket: str) -> bool:
+        """Return whether a bucket was marked for a resync at the last check. The mark can outlast a member's resync."""
+        return self.is_resyncing() or bucket in self._marked
+
+    def note_marks(self) -> None:
+        """Record which buckets will be replaced without a replay. An edge node cannot replay from corrupt rows."""
+        named = self.store.core.named.items()
+        self._marked = {name for name, held in named if held.staged and (self.disk.flipped or not is_replaying(held))}
 
     @property
     def has_left(self) -> bool:
@@ -137,6 +147,11 @@ class SimReplica:
     def wants(self, bucket: str) -> bool:
         """Return whether the operator wants the node to hold a bucket."""
         return names(self.patterns, bucket)
+
+    def wanted(self) -> Patterns:
+        """Return the patterns that the engine wants to hold."""
+        holding = self.engine.holding() if isinstance(self.engine, EdgeEngine) else self.engine.ctx.replica.holding()
+        return EVERYTHING if holding is None else holding.wanted
 
     def may_write(self, bucket: str) -> bool:
         """Return whether the node should hold a bucket, and its role allows writing to it."""
