@@ -206,12 +206,15 @@ class Sessions:
     def waiting(self, nodes: Sequence[SimNode]) -> str:
         """Return "" if every member either covers each token or reports it as lost, else an unanswered wait.
 
-        Nodes that lack a link to some member, as in a large cluster, cannot detect a loss and are skipped.
+        Nodes that lack a link to some member, as in a large cluster, cannot detect a loss and are skipped. Neither can
+        edge nodes, or any node while an edge node has a lease on the bucket.
         """
         still, names = "", {node.identity for node in nodes if not node.edge}
         asking = [node for node in nodes if not node.edge and names <= {node.identity, *node.engine.reachable()}]
         for token in self.tokens:
-            for node in filter(lambda node: node.holds(token.bucket), asking):
+            for node in asking:
+                if not node.holds(token.bucket) or node.member.edges.may_hold_events(token.bucket):
+                    continue
                 if not covers(node.replica.clock(token.bucket), token.clock) and not self._lost(node, token):
                     still = f"tokens: {missing(node.replica.clock(token.bucket), token.clock)} at {node.name}"
         return still
