@@ -96,11 +96,12 @@ class Link(NamedTuple):
     id: str
     token: str
     parent: str  # id of the parent; "" if unknown or if there is none
-    base: str  # token of the parent; "" for a full backup
+    base: str  # `state` of the parent; "" for a full backup
+    state: str  # as `token`, but with the entries of retired actors
 
     def follows(self, other: Link) -> bool:
-        """Return whether this backup builds on `other`. Without a parent id, any backup with the token matches."""
-        return other.id == self.parent if self.parent else other.token == self.base
+        """Return whether this backup builds on `other`. Without a parent id, any backup of that state matches."""
+        return other.id == self.parent if self.parent else other.state == self.base
 
 
 def lineage(since: Path, folders: Iterable[Path]) -> set[str]:
@@ -129,4 +130,5 @@ def _links(folder: Path) -> Iterator[Link]:
 def _link(path: Path) -> Link:
     backup = _read_header(path)
     header, base = backup.header, {section.name: section.base for section in backup.sections if section.flat_base}
-    return Link(header.id, header.token, header.parent, make_token(header.cluster, base) if base else "")
+    state = make_token(header.cluster, {section.name: section.clock for section in backup.sections})
+    return Link(header.id, header.token, header.parent, make_token(header.cluster, base) if base else "", state)

@@ -114,7 +114,11 @@ class Watcher:
             return
         store, pending = self._store, self._pending
         rows, now = store.core.named[bucket], store.core.now_ms()
-        known = store.core.actors.to_indexes(self._position.get(bucket, {})) if not local else {}
+        position = store.core.actors.to_indexes(self._position.get(bucket, {})) if not local else {}
+
+        def known(actor: int) -> int:  # a position omits retired actors
+            return position.get(actor) or rows.retired.implied.get(store.core.actors.ids[actor], 0)
+
         for head, at in PrefixFilter.new_objects(changed, b"", self._records, set()):
             # Take the origin now, because a tombstone may be garbage-collected before the change is read.
             image = rows.peek(changed[at])

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from bisect import bisect_right
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from itertools import chain, islice
 from operator import itemgetter
@@ -85,6 +85,7 @@ class LogScan(Scan):
         bucket = store.buckets.get(name)
         self._end = {} if bucket is None else dict(bucket.clock)
         self._position = store.core.actors.to_indexes(store.buckets.expand(name, after))
+        self._implied = self._markers_reached(store.buckets.retired(name).rows)
         self._check(self._end)
         # Events that this replica lacks are reported when they arrive, so the position must not claim them.
         self._position = {a: min(seq, self._end[a]) for a, seq in self._position.items() if a in self._end}
@@ -98,6 +99,19 @@ class LogScan(Scan):
         self._memory: list[Entries] = []
         self._use_table = True
         self.scanned = 0  # log entries read, apart from steps that met only system rows
+
+    def _markers_reached(self, rows: Rows) -> Clock:
+        """Return the entries of the unread markers whose listed events the position has. They hide no deletion.
+
+        A marker is in the GC horizon. A member that joined after it would otherwise refuse every earlier position.
+        """
+        actors, reached = self._store.core.actors, Clock()
+        behind = {actors.ids[actor] for actor, seq in self._end.items() if seq > self._position.get(actor, 0)}
+        for marker in walk(behind, rows, only=behind):
+            listed = actors.to_indexes(rows[marker]).items()
+            if all(actor in reached or self._position.get(actor, 0) >= seq for actor, seq in listed):
+                reached[actors.index[marker]] = self._end[actors.index[marker]]
+        return reached
 
     def _order_markers(self, rows: Rows) -> None:
         """Scan each retirement's marker after the actors that it lists, because a position with it implies them."""
@@ -120,7 +134,8 @@ class LogScan(Scan):
         return sum(self._end[actor] - self._position.get(actor, 0) for actor in self._actors)
 
     def _check(self, clock: Clock) -> None:
-        if not self._store.core.deletions.reaches(self.name, self._position, clock):
+        position = self._position | self._implied if self._implied else self._position
+        if not self._store.core.deletions.reaches(self.name, position, clock):
             raise TokenTooOld(
                 f"This node no longer knows all deletions in bucket {self.name!r} since the token was taken.",
                 hint="Use a consumer, which then starts from a snapshot, or raise feed_retention and feed_bytes_max.",
@@ -253,7 +268,7 @@ class KeyScan(Scan):
         start = max(self.start or b"", b"\1")  # system rows sort first
         rows, more = ([], None) if bucket is None else bucket.scan_page(self._prefix, start, WINDOW)
         objects = PrefixFilter.new_objects([key for key, _ in rows], self._prefix, self._records, set())
-        self.found = [(head, rows[at][0], origin_of(rows[at][1], {}, now)) for head, at in objects]
+        self.found = [(head, rows[at][0], origin_of(rows[at][1], lambda _: 0, now)) for head, at in objects]
         self._next = None if more is None else after_object(objects[-1][0])
         self.advance(0)
 
@@ -262,13 +277,13 @@ class KeyScan(Scan):
         self.start = self.found[0][0] if self.found else self._next
 
 
-def origin_of(image: bytes, known: Clock, now_ms: int) -> Origin:
-    """Return the origin of a row's state. Among several writers, prefer one with an event beyond `known`."""
+def origin_of(image: bytes, known: Callable[[int], int], now_ms: int) -> Origin:
+    """Return the origin of a row's state. Among several writers, prefer one with an event beyond `known(actor)`."""
     if row_kind(image) == LATEST:
         stamp, actor = row_latest(image)[:2]
         return Origin(actor, ms_of_stamp(stamp), True)
     dots = row_context(image)
-    return Origin(next((actor for actor, seq in dots if seq > known.get(actor, 0)), dots[-1][0]), now_ms, False)
+    return Origin(next((actor for actor, seq in dots if seq > known(actor)), dots[-1][0]), now_ms, False)
 
 
 def read_objects(
