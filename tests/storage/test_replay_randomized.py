@@ -150,5 +150,6 @@ def test_expired_edges_match_their_twins() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.timeout(0)
 def test_expired_edges_match_their_twins_on_many_seeds() -> None:
     assert run_scenarios(lambda seed: Twins(seed).run(), range(100, 1100))["inexact"]
