@@ -38,6 +38,7 @@ class Checkers:
         self._verified: dict[str, dict[str, Clock]] = {}
         self.stock = StockAudit(world)
         self.steps = self.rows = self.marker_writes = 0
+        self.may_begin_anew: set[str] = set()  # buckets of which an evicted member may have had the only copy
         self.on_marker_write: Callable[[str], None] = lambda bucket: None
         self.may_collect_alone = False  # set by a forced eviction or a lost member list
 
@@ -151,7 +152,7 @@ class Checkers:
         """Check that a node answers reads of a bucket only with what its holders had when it began to load it."""
         for bucket, owed in () if self.stock.lost_state else node.owed.items():
             readable = node.engine.writable and node.access(bucket) in (HELD, READ_ONLY)
-            if readable and not covers(node.clock(bucket), owed):
+            if readable and bucket not in self.may_begin_anew and not covers(node.clock(bucket), owed):
                 raise Violation(f"placement: {node.name} serves {bucket} without {missing(node.clock(bucket), owed)}")
 
     def _dropped(self, node: SimReplica, bucket: str) -> None:

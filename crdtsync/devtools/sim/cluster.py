@@ -374,6 +374,10 @@ class Cluster:
     def evicts(self, operator: SimNode, victim: str) -> None:
         """Record an eviction. It also covers nodes unknown to `operator`, whose sponsor may be the one evicted."""
         self.evicted |= {victim, *({node.identity for node in self.nodes.values()} - operator.replica.members().keys())}
+        known = operator.engine.placement()
+        for bucket in self.plan.buckets:
+            if set(known.ready_holders(bucket)) <= self.evicted:
+                self.checkers.may_begin_anew.add(bucket)
 
     def discard(self, edge: SimNode) -> None:
         """Destroy an edge node with its disk, as happens to a pod."""
@@ -440,6 +444,10 @@ class Cluster:
                 return f"{node.name} is {node.state()}"
             if not node.edge and node.member.eviction.proposed_victim():
                 return f"{node.name} has proposed an eviction"
+        if (last := self.placer.corrupt_last_holder(members)) is not None:
+            self.world.count("last holder replaced")
+            self.replace_disk(last, SimDisk(self.world.rng))
+            return f"{last.name} had the only copy of a corrupt row"
         return self.placer.orphaned(members) or self.checkers.agreed([node.replica for node in members], collected)
 
     def leftovers(self) -> str:

@@ -10,7 +10,7 @@ from crdtsync.devtools.sim.history import Clock
 from crdtsync.devtools.sim.node import SimNode
 from crdtsync.devtools.sim.plan import EVERYTHING, PATTERNS, Patterns, Plan, names
 from crdtsync.devtools.sim.world import World
-from crdtsync.membership.placement import ABSENT
+from crdtsync.membership.placement import ABSENT, DROPPING, HELD
 
 
 class Placer:
@@ -41,6 +41,14 @@ class Placer:
         others = [other.replica for other in self.nodes.values() if other is not node and not other.edge]
         clocks = [other.durable_clock(bucket) for other in others if other.wants(bucket) or other.durable_clock(bucket)]
         return reduce(_meet, clocks) if clocks else {}
+
+    def corrupt_last_holder(self, members: Sequence[SimNode]) -> SimNode | None:
+        """Return a member that has corrupt rows in the only complete copy of a bucket. Nothing can repair those."""
+        for bucket in self.plan.buckets if self.plan.placement else ():
+            copies = [node for node in members if not node.edge and node.replica.access(bucket) in (HELD, DROPPING)]
+            if len(copies) == 1 and copies[0].replica.holds_damage(bucket):
+                return copies[0]
+        return None
 
     def orphaned(self, members: Sequence[SimNode]) -> str:
         """Return a bucket that no member wants any more, after giving all buckets to one of them; else "".
