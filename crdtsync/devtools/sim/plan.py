@@ -133,7 +133,7 @@ def _add_features(plan: Plan, seed: int, features: Collection[str]) -> None:
         counts["change buckets"] = rng.choice((1, 4, 10))
     if "edges" in features:
         rng = random.Random(f"edges {seed}")
-        plan.buckets, plan.edges, plan.lease = BUCKETS, rng.randint(1, 3), rng.choice((1.5, 3.0, 30.0))
+        plan.buckets, plan.edges, plan.lease = BUCKETS, rng.randint(1, 3), rng.choice((1.5, 3.0, 15.0))
         counts["edge offline"] = rng.choice((1, 3))
         counts.setdefault("change buckets", rng.choice((0, 2)))
         counts |= {name: rng.choice((0, 1)) for name in ("edge joins", "edge leaves", "edge vanishes")}

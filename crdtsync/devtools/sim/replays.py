@@ -14,6 +14,7 @@ from crdtsync.devtools.sim.replica import SimReplica
 from crdtsync.devtools.sim.workload import RecordingTxn
 from crdtsync.devtools.sim.world import Violation
 from crdtsync.rows.packed import Row
+from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.sync.resync import is_replaying
 
 
@@ -56,9 +57,9 @@ class ReplayRecorder:
         if not allowed:
             raise Violation(f"replay: {node.name} changed the value of {key!r} in {bucket}")
 
-    def write_rescue_file(self, name: str, bucket: str, rows: list[Row], covered: Clock) -> None:
+    def write_rescue_file(self, name: str, fresh: Bucket, rows: list[Row], covered: Clock) -> None:
         """Accept any value for the counters in a rescue file, if there is a documented cause."""
-        node, checkers = self._node, self._checkers
+        node, checkers, bucket = self._node, self._checkers, fresh.name
         history = checkers.history(bucket)
         if not node.disk.flipped and is_replaying(node.store.buckets.get(bucket)):
             for key, image in rows:
@@ -66,7 +67,7 @@ class ReplayRecorder:
                 late = history.retirements and history.has_reset(cell, node.clock(bucket), node.actor_ids(covered))
                 if not (history.is_cell(cell) and (late or checkers.stock.lost_state)):
                     raise Violation(f"replay: {node.name} gave up on {key!r} in {bucket} without cause")
-        self._write_rescue_file(name, bucket, rows, covered)
+        self._write_rescue_file(name, fresh, rows, covered)
         checkers.world.count("replay inexact")
         cells = (row_name(key, image, node.actor_id) for key, image in rows if kernels.row_kind(image) == kernels.CELL)
         history.inexact.update(map(counter_of, cells))
