@@ -36,10 +36,10 @@ from crdtsync.membership.records import EVERYTHING, Holding, Patterns, missing_f
 from crdtsync.replication import peers as states
 from crdtsync.replication.cluster.loading import Loader
 from crdtsync.replication.cluster.membership import Membership
-from crdtsync.replication.cluster.queries import Queries
+from crdtsync.replication.cluster.queries import ASK_AGAIN, Queries
 from crdtsync.replication.context import NEVER, Context, log
 
-STEP = 0.05  # seconds between steps while something is loading or being handed over
+STEP = ASK_AGAIN  # seconds between steps while a change is under way; an answer or a finished pull brings one at once
 SETTING_RETRY = 1.0  # seconds between attempts to apply a `buckets` setting that has been refused
 
 

@@ -58,7 +58,7 @@ class Loader:
         self.pending = by_priority(ctx.settings.bucket_priorities, sources)
         self._pull(sources)
         self._ask(patterns, members, answers, sources)
-        unfinished = {*sources, *self.transfers.asked}
+        unfinished = {*sources, *(name for name in self.transfers.asked if replica.access(name) == LOADING)}
         if len(holding.ready) < PATTERNS_MAX:  # parts of a pattern need not wait for the rest
             parts = (part for one in answers.values() for part in intersection(patterns, one.holding.ready))
             patterns += [part for part in parts if not subsumes(holding.ready, part)]
