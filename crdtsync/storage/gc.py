@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from crdtsync.clocks.vector import Clock
-from crdtsync.kernels import LATEST, row_context, row_covered, row_dead, row_kind, row_latest
+from crdtsync.kernels import LATEST, row_context, row_covered, row_dead, row_kind, row_latest, row_log_dots
 from crdtsync.rows.packed import GcResult
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.catalog import Catalog
@@ -46,7 +46,7 @@ class GarbageCollector:
         for found in (self._tombstones_in_memory(bucket), self._tombstones_in_table(bucket, stable, done)):
             for key, image in found:
                 # RULE: a tombstone is collected only if every member has announced all its events
-                if not row_covered(image, stable):
+                if not row_covered(image, stable) and not self._is_below_horizon(image, stable):
                     done.waiting += 1
                 # RULE: a register's tombstone is kept until its timestamp is in this node's past
                 elif row_kind(image) == LATEST and row_latest(image)[0] > now_stamp:
@@ -57,6 +57,13 @@ class GarbageCollector:
             self._delete(bucket, rows)
             done.rows = len(rows)
         return done
+
+    def _is_below_horizon(self, image: bytes, horizon: Clock) -> bool:
+        """Return whether this is an edge node, and its server's horizon covers the events that a delta carries.
+
+        A register's losing writes are not sent, so the horizon may never cover them.
+        """
+        return self._core.config.is_edge and all(seq <= horizon.get(actor, 0) for actor, seq in row_log_dots(image))
 
     def _is_needed(self, key: bytes) -> bool:
         """Return whether a row marks the replay of an existing rescue file, which could otherwise count twice."""
@@ -72,7 +79,7 @@ class GarbageCollector:
         floor: Clock = {}
         stamp_floor = 0
         for image in rows.values():
-            for actor, seq in row_context(image):
+            for actor, seq in () if core.config.is_edge else row_context(image):  # only a server raises the horizon
                 if seq > floor.get(actor, 0):
                     floor[actor] = seq
             if row_kind(image) == LATEST:
