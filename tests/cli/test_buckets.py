@@ -15,7 +15,9 @@ from crdtsync.cli.placement_report import EDGES_SHOWN, edges
 from crdtsync.client.admin import AdminClient
 from crdtsync.errors import BadRequest, ConfigError, Denied
 from crdtsync.service.buckets import changed
+from crdtsync.testing import Cluster
 from crdtsync.web.metrics import samples
+from crdtsync.web.metrics.collector import NodeCollector
 from tests.access.conftest import Secured
 from tests.cli.running import Done, call
 from tests.client.conftest import until
@@ -155,3 +157,24 @@ def test_edge_nodes_are_listed_offline_first_and_counted_without_their_names() -
     assert report[2].split() == ["till-0", "offline", "3.0", "s", "catalog"]
     assert len(report) == EDGES_SHOWN + 3
     assert dict(samples.edges({"edges": leases})) == {("online",): 29.0, ("offline",): 1.0}
+
+
+def test_server_and_edge_node_report_on_each_other() -> None:
+    with Cluster(1) as cluster, ExitStack() as stack:
+        edge = cluster.add_edge("till", ["catalog"])
+        server, till = (
+            ("--node", stack.enter_context(crdtsync.serve(node, admin="127.0.0.1:0", stop_grace=0.1)).admin_address)
+            for node in cluster
+        )
+        assert "1 with a lease, 1 online" in call("status", *server).out
+        assert "has leases of 1 edge nodes" in call("doctor", *server).out
+        assert "online with node0" in call("status", *till).out
+        assert "The edge node till is online" in call("doctor", *till).out
+        assert call("buckets", "add", "stock", *till).out == "till holds: catalog, stock\n"
+        assert call("incr", "n", "--bucket", "stock", *till).code == 0
+        assert "does not hold bucket 'default'" in call("get", "n", *till).err
+        assert call("buckets", "drop", "stock", *till).out == "till holds: catalog\n"
+        assert cluster[0].bucket("stock").get("n") == 1
+        for node, online in ((cluster[0], 1.0), (edge, 0.0)):
+            [family] = (each for each in NodeCollector(node).collect() if each.name == "crdtsync_edges")
+            assert {sample.labels["state"]: sample.value for sample in family.samples}["online"] == online

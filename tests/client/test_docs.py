@@ -1,4 +1,4 @@
-"""The examples of docs/guide/client.md run, and the client's methods, settings and counters are all documented."""
+"""The examples of the client and placement guides run, and the client's methods, settings and counters are listed."""
 
 from __future__ import annotations
 
@@ -20,7 +20,8 @@ TEXT = (ROOT / "docs/guide/client.md").read_text()
 API = (ROOT / "docs/reference/python-api.md").read_text()
 SETTINGS = (ROOT / "docs/reference/settings.md").read_text().partition("\n## Client\n")[2]
 ALL = TEXT + API
-EXAMPLES = re.findall(r"^```python\n(.*?)^```$", TEXT, re.MULTILINE | re.DOTALL)
+PLACEMENT = (ROOT / "docs/guide/placement.md").read_text()
+EXAMPLES = re.findall(r"^```python\n(.*?)^```$", TEXT + PLACEMENT, re.MULTILINE | re.DOTALL)
 CLASSES = [crdtsync.Client, RemoteBucket, RemoteWatcher, WriteStream, AsyncBucket, AsyncClient,
            AsyncWatcher, AsyncWriteStream]  # fmt: skip
 INTERNAL = {"refused", "write", "elements", "count", "rpc", "write_all", "write_columns", "read_columns",

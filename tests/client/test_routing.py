@@ -206,3 +206,12 @@ def test_cluster_of_full_members_advertises_nothing(stack: ExitStack) -> None:
 )  # fmt: skip
 def test_wildcard_is_advertised_under_the_peer_host(bound: str, peers: str, address: str) -> None:
     assert advertised(bound, peers) == address
+
+
+def test_session_is_waited_for_again_after_a_node_reloads_the_bucket(split: Split) -> None:
+    client = split.connect("a")
+    client.bucket("catalog").gcounter("n").increment()
+    split.hold("a", "north*")
+    split.hold("a", "north*", "catalog")
+    assert client.bucket("catalog").get("n") == 1
+    assert split.servers["a"].status()["methods"]["Data.WaitFor"]["calls"] >= 1

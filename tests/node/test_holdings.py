@@ -11,9 +11,10 @@ from typing import Any
 import pytest
 
 import crdtsync
-from crdtsync.errors import BucketLoading, BucketNotHeld
+from crdtsync.errors import BucketLoading, BucketNotHeld, BucketReadOnly
 from tests.client.conftest import DEADLINE, until
 from tests.client.split import Split
+from tests.security.support import edge_pair, node_pair, settings, write
 
 Calls = dict[str, Callable[[], Any]]
 
@@ -35,7 +36,7 @@ def calls_on(node: crdtsync.Node, name: str) -> tuple[Calls, Calls]:
             counter.increment()
             register.set(2)
 
-    ids = (f"id-{threading.get_ident()}-{number}" for number in range(1000))
+    ids = (f"{node.name}-{number}" for number in range(1000))
     writes: Calls = {
         "register": lambda: register.set(1), "flag": flag.enable, "set": lambda: tags.add("x"),
         "record": lambda: record.update({"a": 1}), "field": lambda: record.__setitem__("a", 2),
@@ -66,7 +67,7 @@ def outcomes(calls: Calls) -> set[str]:
         try:
             call()
             found[name] = "ok"
-        except BucketNotHeld as error:
+        except (BucketNotHeld, BucketReadOnly) as error:
             found[name] = type(error).__name__
     return set(found.values()) if len(set(found.values())) == 1 else {f"{n}: {it}" for n, it in found.items()}
 
@@ -196,3 +197,17 @@ def test_status_lists_patterns_with_too_few_holders(split: Split) -> None:
     assert placement["buckets"] == {"keep": {"access": "held", "holders": ["a", "b"]}}
     split.hold("a", "keep", "moves", "o*")
     assert split["a"].status()["placement"]["under_replicated"] == {"o*": ["a"]}
+
+
+def test_edge_node_reads_but_does_not_write_a_read_only_bucket(tmp_path: Path) -> None:
+    server_files = settings(write(tmp_path / "a", node_pair("a")))
+    edge_files = settings(write(tmp_path / "e", edge_pair("e", "till")))
+    roles: Any = {"till": {"read": ["catalog"], "write": ["own"]}}
+    with crdtsync.open(None, listen="127.0.0.1:0", edge_roles=roles, **server_files) as server:
+        assert outcomes(calls_on(server, "catalog")[1]) == {"ok"}
+        with crdtsync.open(None, role="edge", join=server.address, buckets=["catalog", "own"], **edge_files) as edge:
+            edge.bucket("own").gcounter("n").increment()
+            reads, writes = calls_on(edge, "catalog")
+            assert (outcomes(reads), outcomes(writes)) == ({"ok"}, {"BucketReadOnly"})
+            reads, writes = calls_on(edge, "other")
+            assert outcomes(reads) == outcomes(writes) == {"BucketNotHeld"}

@@ -17,7 +17,7 @@ Read = Callable[[Status], Iterable[Sample]]
 # Counters that are exported even at 0, so that alerts work: Prometheus sees no increase in a series that starts at 1.
 ALWAYS = (
     "background_failed", "bytes_received", "bytes_sent", "checkpoints", "conflicts", "consumer_snapshots",
-    "damage_accepted", "deletion_log_damaged",
+    "actors_retired", "cells_folded", "damage_accepted", "deletion_log_damaged", "retirements_finished",
     "links_opened", "links_refused", "listener_failed", "peer_faults", "pushes", "requests_repeated",
     "row_bytes_sent", "rows_collected", "rows_damaged", "rows_received", "rows_repaired", "rows_rescued", "rows_sent",
     "started_over", "streams_lost", "tls_handshakes_failed", "transfer_timeouts", "write_stalls",

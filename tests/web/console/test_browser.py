@@ -257,3 +257,14 @@ def test_a_cluster_without_a_hub_shows_a_node_that_is_cut_off(tab):
         tab.page.goto(f"{server.url}/#/conflicts")
         tab.see("No hub has run")
         tab.page.close()
+
+
+def test_members_page_shows_placement_and_edge_nodes(tab):
+    with Cluster(2) as cluster, serve_http(cluster[0], "127.0.0.1:0") as server:
+        cluster[0].set_buckets(["catalog", "north*"])
+        cluster[1].set_buckets(["catalog"])
+        cluster.add_edge("till-7", ["north-7"])
+        tab.page.goto(server.url)
+        tab.click("Members", within="#sidebar")
+        tab.see("north* has 1 of 2 holders", "Placement", "till-7", "1 of 1 are online")
+        tab.page.close()
