@@ -9,7 +9,7 @@ from crdtsync.errors import DiskFull
 from crdtsync.replication import messages as m
 from crdtsync.replication.edge import leases
 from tests.replication.edge.fleet import Device, Fleet, elements, fill, tombstones, total, write
-from tests.storage.helpers import add, element, increment, remove, reset
+from tests.storage.helpers import add, element, increment, remove, reset, set_register
 
 
 def offline_device(fleet: Fleet, **settings: object) -> Device:
@@ -172,3 +172,18 @@ def test_the_actors_of_devices_that_come_and_go_are_retired() -> None:
     write(stays, "b", increment, "c", 1)
     stays.sync()
     assert total(fleet.servers[0], "b") == 8 and stays.count("replayed") == 0 and stays.engine.pending() == 0
+
+
+def test_a_device_collects_a_deleted_register_whose_losing_write_it_never_sent() -> None:
+    fleet = Fleet()
+    device, server = fleet.device("d"), fleet.servers[0]
+    write(server, "b", add, "s", 1)
+    device.sync()
+    fleet.lose = lambda sender, receiver, message: sender == "d" and isinstance(message, m.Part)
+    write(device, "b", set_register, "r", "loses")
+    fleet.run(0.1)
+    write(server, "b", set_register, "r", None, True)
+    fleet.until(lambda: tombstones(device, "b") == 1)
+    fleet.lose = lambda sender, receiver, message: False
+    fleet.until(lambda: not any(tombstones(node, "b") for node in fleet.up()))
+    assert device.store.buckets.floor("b") == server.store.buckets.floor("b") and fleet.agree("b", device)
