@@ -126,7 +126,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     parked_bytes_max: int = 32 * MIB  # size of the reorder buffer for early pushes; beyond, they are refused
     actors_per_part_max: int = 65_536  # actors (incarnations that wrote) in one version vector or chunk
     collect_interval: float = 1.0  # s between rounds of tombstone garbage collection
-    retire_after: int = 0  # ended incarnations in a bucket's version vector at which they are retired; 0: never
+    retire_after: int = 4  # ended incarnations in a bucket's version vector at which they are retired; 0: never
     max_clock_skew_warn: float = 1.0  # s of clock skew to a peer that is counted and logged
     max_clock_skew_alarm: float = 60.0  # s of clock skew to a peer that status() shows as an alarm
     fan_out: int = 3  # peers that a writer pushes to in clusters above full_mesh_max
