@@ -10,6 +10,11 @@ from tests.replication.test_gossip import mesh, sent
 ELEMENTS = 5  # written by each incarnation
 
 
+@pytest.fixture(autouse=True)
+def no_scheduler(monkeypatch):
+    monkeypatch.setattr("crdtsync.replication.retirement.Retirement._matters", lambda self, bucket: False)
+
+
 def restart_and_write(cluster, node, times):
     for _ in range(times):
         node.kill()
