@@ -43,6 +43,13 @@ def test_it_creates_a_directory_that_then_needs_no_flags(server: crdtsync.Node, 
     assert (offline.code, offline.out, "No server at" in offline.err) == (3, "", True)
 
 
+def test_a_bucket_that_no_server_holds_makes_it_fail(server: crdtsync.Node, tmp_path: Path) -> None:
+    server.set_buckets(["a", "b"])
+    done = call("sync", str(tmp_path), "--role", "edge", "--join", server.address, "--buckets", "a,z", "--json")
+    assert (done.code, list(json.loads(done.out)["blocked"])) == (1, ["z"])
+    assert "Not exchanged: z: No server holds it." in done.err
+
+
 def test_a_member_needs_its_settings(server: crdtsync.Node, tmp_path: Path) -> None:
     assert (call("sync").code, call("sync", str(tmp_path / "m")).code, list(tmp_path.iterdir())) == (2, 2, [])
     flags = ("--listen", "127.0.0.1:0", "--join", server.address, "--heartbeat-interval", "0.1")
