@@ -3,10 +3,10 @@
 A delta that exceeds one reply comes in pages, which are staged on disk together with a cursor. The transfer therefore
 resumes after a cut or a restart of either node, and with another server. It proceeds in rounds:
 
-    base     the receiver's version vector when the transfer began
-    origin   the sender's version vector then
-    since    this round brings the rows beyond this vector, in key order; in the first round it is `base`
-    upto     the sender's version vector when this round began, which becomes `since` for the next
+    base     the receiver's version vector, which the staged rows build on; empty for a full copy
+    origin   the sender's version vector when the transfer began
+    since    this round brings the rows beyond this vector, in key order: the last round's `upto`, joined with `base`
+    upto     the sender's version vector when this round began
     after    the key at which this round continues; b"" between rounds
 
 The round that fits one reply ends the transfer: all rows and the sender's version vector are then applied atomically.
@@ -18,6 +18,7 @@ from typing import Any
 
 import msgspec
 
+from crdtsync.clocks.vector import merged
 from crdtsync.errors import BadTransfer, EnvironmentFault, ValueTooLarge
 from crdtsync.replication import replica as verdicts
 from crdtsync.replication.edge.rules import Channel, Rules
@@ -100,7 +101,9 @@ class Receiver:
     def _request(self, bucket: str) -> None:
         ctx, sender = self.ctx, self.rules.spool_sender(bucket)
         cursor = ctx.store.spool.cursor(bucket, sender)
-        since, upto, after = cursor[2:] if cursor else (ctx.replica.clock(bucket) if sender else {}, {}, b"")
+        since, upto, after = cursor[2:] if cursor else (Clock(), Clock(), b"")
+        if sender and not after:  # or a round would bring back what this node has sent meanwhile, and might never end
+            since = merged(since, ctx.replica.clock(bucket))
         growth = 1 if after else min(2 ** self._rounds.get(bucket, 0), CATCH_UP_GROWTH)
         request = EdgeFetch(
             session=self.channel.request.session, transfer=ctx.next_transfer(), bucket=bucket, since=since, upto=upto,
@@ -240,7 +243,8 @@ class Receiver:
         if not fetch.sender and not ctx.replica.implies(bucket, request.since or upto, page.floor):
             ctx.store.spool.drop(bucket, fetch.sender)
             return verdicts.STALE_BASE
-        base, origin = fetch.cursor[:2] if fetch.cursor else (request.since, upto)
+        base, origin = fetch.cursor[:2] if fetch.cursor else (Clock(), upto)
+        base = merged(base, ctx.replica.clock(bucket)) if fetch.sender else base
         position = (request.since, upto, page.scan_next) if page.scan_next else (upto, Clock(), b"")
         ctx.store.spool.add(bucket, fetch.sender, rows[0] if rows else None, (base, origin, *position))
         self._rounds[bucket] = min(self._rounds.get(bucket, 0) + (not page.scan_next), CATCH_UP_GROWTH)

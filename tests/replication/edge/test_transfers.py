@@ -140,6 +140,20 @@ def test_a_transfer_ends_under_steady_writes() -> None:
     fleet.until(lambda: fleet.agree("b", device))
 
 
+def test_an_upload_does_not_echo_what_the_server_sends_meanwhile() -> None:
+    fleet = Fleet(part_bytes=PAGE)
+    device, server = fleet.device("d", part_bytes=PAGE), fleet.servers[0]
+    write(server, "b", add, "s", 1)
+    device.sync()
+    fleet.rate = 100_000
+    fill(device, "b", ROWS)
+    for turn in range(20):
+        fleet.at(turn * 0.05, lambda turn=turn: fill(server, "b", 10, f"{turn} "))  # type: ignore[misc]
+    fleet.run(1)
+    fleet.until(lambda: fleet.agree("b", device))
+    assert rows_sent(fleet, device, 0) == ROWS
+
+
 def test_a_row_larger_than_a_chunk_is_sent_in_fragments() -> None:
     limits = ClusterSettings(value_bytes_max=2000, batch_bytes_max=4000, part_bytes_max=5000)
     fleet = Fleet(cluster=limits, part_bytes=PAGE)
