@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from crdtsync.devtools.sim import run
-from crdtsync.devtools.sim.plan import draw
+from crdtsync.devtools.sim.plan import FEATURES, draw
 
 SEEDS = range(500, 506)
 
@@ -32,6 +32,18 @@ def test_a_seed_replays_in_another_process() -> None:
             capture_output=True, text=True, timeout=120, check=True,
         )  # fmt: skip
         assert result.stdout.strip() == here
+
+
+@pytest.mark.long
+def test_seeds_with_features_replay_in_another_process() -> None:
+    program = f"""from crdtsync.devtools.sim import plan, run
+print([run(seed, plan=plan.draw(seed, {FEATURES})).trace_hash for seed in range(8)])"""
+    result = subprocess.run(
+        [sys.executable, "-c", program],
+        env=os.environ | {"PYTHONHASHSEED": "4711"},
+        capture_output=True, text=True, timeout=240, check=True,
+    )  # fmt: skip
+    assert result.stdout.strip() == str([run(seed, plan=draw(seed, FEATURES)).trace_hash for seed in range(8)])
 
 
 def test_seeds_differ() -> None:

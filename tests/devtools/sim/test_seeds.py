@@ -9,11 +9,12 @@ import pytest
 
 from crdtsync import kernels
 from crdtsync.devtools.sim import run
-from crdtsync.devtools.sim.plan import basic
+from crdtsync.devtools.sim.plan import FEATURES, FEATURES_FROM, basic, draw
 from tests.lengths import ALL_CASES, cases
 
 SEEDS = 200 if ALL_CASES and kernels.IMPLEMENTATION == "native" else 50  # the pure kernels are many times slower
 CHUNK = 50
+FEATURE_SEEDS = 3
 REGRESSION_FILE = Path(__file__).with_name("seeds.txt")
 OPERATIONS_MIN, NODES_MIN = 300, 3
 
@@ -35,6 +36,27 @@ def test_seeds_pass_and_cover_the_main_faults(first: int) -> None:
         assert faults[fault], f"no seed from {first} to {first + CHUNK} injected: {fault}"
 
 
+@pytest.mark.skipif(kernels.IMPLEMENTATION != "native", reason="the pure kernels are many times slower")
+def test_seeds_with_all_features_pass_and_use_them() -> None:
+    met: Counter[str] = Counter()
+    for seed in range(FEATURE_SEEDS):
+        plan = draw(seed, FEATURES)
+        plan.lease, plan.retire_after, plan.counting, plan.weather.loss = 1.0, 1, 0.5, 0.0
+        verdict = run(seed, plan=plan)
+        assert verdict.ok, "\n".join([*verdict.tail, verdict.summary()])
+        met.update(verdict.counters)
+    assert all(met[name] for name in ("cell folded", "bucket dropped", "edge offline", "feed resumed")), met
+
+
+def test_only_high_seeds_draw_features_and_in_every_combination() -> None:
+    def features(seed: int) -> tuple[bool, ...]:
+        plan = draw(seed)
+        return bool(plan.retire_after), bool(plan.placement), bool(plan.edges)
+
+    assert not any(any(features(seed)) for seed in (*range(100), *regression_seeds()))
+    assert len({features(FEATURES_FROM + number) for number in range(100)}) == 2 ** len(FEATURES) - 1
+
+
 # Only the most recent ones: the older a seed, the less its current run resembles the schedule that failed.
 @pytest.mark.parametrize("seed", regression_seeds()[-cases(len(regression_seeds())) :])
 def test_regression_seeds_pass(seed: int) -> None:
@@ -46,5 +68,13 @@ def test_regression_seeds_pass(seed: int) -> None:
 @pytest.mark.parametrize("first", range(100_000, 120_000, 500))
 def test_many_more_seeds_pass(first: int) -> None:
     for seed in range(first, first + 500):
+        verdict = run(seed)
+        assert verdict.ok, "\n".join([*verdict.tail, verdict.summary()])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("first", range(FEATURES_FROM, FEATURES_FROM + 500, 50))
+def test_seeds_with_features_pass(first: int) -> None:
+    for seed in range(first, first + 50):
         verdict = run(seed)
         assert verdict.ok, "\n".join([*verdict.tail, verdict.summary()])
