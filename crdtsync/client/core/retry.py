@@ -428,9 +428,9 @@ class Caller:
 
     # -- the session
 
-    def note(self, token: str, instance: Instance, reached: bool = True) -> Steps[None]:
-        """Merge a token into the session. `reached`: the node has everything that the token covers."""
-        self.session.note(token, instance if reached else None)
+    def note(self, token: str, instance: Instance, reached: bool = True, implies: int = 0) -> Steps[None]:
+        """Merge a token as `Session.note` does. `reached`: the node has everything that the token covers."""
+        self.session.note(token, instance if reached else None, implies)
         buckets = self.session.renewal()
         if buckets:  # the store has joined a cluster, so its older tokens mean nothing to other nodes
             request = pb.PositionRequest(buckets=buckets).SerializeToString()

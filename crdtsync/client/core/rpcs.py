@@ -73,6 +73,8 @@ def write(
             )
         )
     caller.written.add(bucket)
+    # A request id of the caller's may repeat an earlier write, whose token implies only an earlier session.
+    version = caller.session.version if request_id is None else 0
     try:
         instance, [answer], _ = yield from caller.make(Call("Apply", request, True, bucket, chosen, anywhere))
     except GeneratorExit:
@@ -83,7 +85,7 @@ def write(
         caller.unsettled.note(request_id, instance)
     try:
         response = caller.read(pb.ApplyResponse, answer)
-        yield from caller.note(response.token, instance)
+        yield from caller.note(response.token, instance, implies=version)
     except (BadFrame, InvalidToken) as error:
         caller.unsettled.settle(chosen)
         error.changed = "The node reported that it applied the write."
@@ -101,7 +103,7 @@ def query(caller: Caller, bucket: str, wanted: pb.Query) -> Steps[pb.Result]:
 
 def queries(caller: Caller, bucket: str, wanted: list[pb.Query]) -> Steps[list[pb.Result]]:
     """Run several queries in one call and return their results in order."""
-    remember = caller.session.mode == "reads"
+    remember, version = caller.session.mode == "reads", caller.session.version
     instance, [answer], _ = yield from caller.make(Call("Read", encode.read(bucket, wanted, remember), bucket=bucket))
     response = caller.read(pb.ReadResponse, answer)
     if len(response.results) != len(wanted):
@@ -109,7 +111,7 @@ def queries(caller: Caller, bucket: str, wanted: list[pb.Query]) -> Steps[list[p
             BadFrame(f"The node returned {len(response.results)} results for {len(wanted)} queries.")
         )
     if remember:
-        yield from caller.note(response.token, instance)
+        yield from caller.note(response.token, instance, implies=version)
     return list(response.results)
 
 

@@ -5,6 +5,9 @@ under its own name and calls its own actor 0, so they mean nothing elsewhere. Af
 the cluster id, and `renewal` lists the buckets that need a new token from that same node.
 
 Where members hold different buckets, a node needs only the session's entry for the bucket of each call.
+
+A join would keep every actor for ever, including the retired ones. So a long entry is replaced by the token of a call
+that the node answered after catching up with that entry, because such a token implies all that the node had.
 """
 
 from __future__ import annotations
@@ -13,6 +16,8 @@ import threading
 
 from crdtsync.client.core.nodes import Instance
 from crdtsync.clocks.tokens import Clocks, make_token, open_token
+
+SURPLUS_MAX = 16  # actors that a bucket's entry may have beyond a token that implies it
 
 
 class Session:
@@ -29,8 +34,16 @@ class Session:
         self._renewal: list[str] = []
         self.lost = False  # a renewal failed, so no node can be shown to have the entire session
 
-    def note(self, token: str, instance: Instance | None = None) -> None:
-        """Join a token. `instance` has everything that it covers. Raises InvalidToken."""
+    @property
+    def version(self) -> int:
+        """A number that grows with every change."""
+        return self._version
+
+    def note(self, token: str, instance: Instance | None = None, implies: int = 0) -> None:
+        """Join a token. `instance` has everything that it covers. Raises InvalidToken.
+
+        In its own buckets, the token implies the session as of the `version` in `implies`.
+        """
         if not token or token == self._last or self.mode == "none":
             return
         origin, clocks = open_token(token)
@@ -43,6 +56,8 @@ class Session:
                 self._version += 1
             for name, clock in clocks.items():
                 in_step = instance is not None and instance.partial and self.held_by(instance, name)
+                if len(self._clocks.get(name, ())) > len(clock) + SURPLUS_MAX and self._changed_at[name] <= implies:
+                    self._clocks[name] = {}
                 self._join(name, clock)
                 if in_step and instance is not None:
                     instance.bucket_versions[name] = self._version
