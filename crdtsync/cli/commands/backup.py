@@ -30,8 +30,8 @@ OnProgress = Callable[[int, int | None], None]
 def command() -> None:
     """Create, verify, restore and merge backups.
 
-    A backup is one file with a point-in-time snapshot of one node. Every member holds all data, so one node's backup
-    covers the cluster.
+    A backup is one file with a point-in-time snapshot of one node. It covers the cluster if that node holds every
+    bucket.
     """
 
 
