@@ -18,6 +18,7 @@ SHARED = {"cell_carry", "decode_slots", "encode_log", "encode_row"}  # plain Pyt
 STATEFUL = {"operations_read", "table_rows", "layer_find", "layer_log", "layer_put", "layer_rows",
              "log_read", "pairs_take", "row_read", "table_read", "wall_ms"}  # fmt: skip
 STATEFUL |= {name for name in kernels.__all__ if name.startswith("fast_")}  # decorators: test_fast_paths.py
+STATEFUL |= {"tree_walk"}  # reads a file: test_quick_verify.py
 BULK = {
     "cells_gather",
     "cells_step",

@@ -86,6 +86,7 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
         presence_remove,
         values_set,
     )
+    from crdtsync.kernels.pure.pages import tree_walk
     from crdtsync.kernels.pure.records import FastRecords
     from crdtsync.kernels.pure.requests import operations_read
     from crdtsync.kernels.pure.rows import (
@@ -196,6 +197,7 @@ else:
         texts_pack,
         token_unwrap,
         token_wrap,
+        tree_walk,
         value_pack,
         values_set,
         varint_decode,
@@ -323,6 +325,7 @@ __all__ = [
     "texts_pack",
     "token_unwrap",
     "token_wrap",
+    "tree_walk",
     "value_pack",
     "values_set",
     "varint_decode",

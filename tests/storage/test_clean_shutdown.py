@@ -170,6 +170,7 @@ def test_verifier_exception_fails_the_open(tmp_path: Path, monkeypatch: pytest.M
     def fail(*args: Any, **kwargs: Any) -> None:
         raise IndexError("beyond")
 
+    monkeypatch.setattr("crdtsync.storage.integrity.clean_shutdown.is_intact", lambda table: False)
     monkeypatch.setattr(verify, "verify", fail)
     with pytest.raises(StoreDamaged, match="verifier failed: beyond"):
         open_store(tmp_path, verify_on_open="always")

@@ -1,7 +1,7 @@
 """Decides whether LMDB can safely open the row table, using a shutdown marker and LMDB's verifier.
 
-LMDB trusts its pages, and crashes the process on a page that something else has overwritten. Its verifier walks every
-page and takes seconds per million rows, so a marker file beside the table records when it can be skipped:
+LMDB trusts its pages, and crashes the process on a page that something else has overwritten. Verification reads
+the entire file, so a marker file beside the table records when it can be skipped:
 
 - the file is exactly as a clean close left it, or
 - the process died but the machine kept running, and this has happened only once. If the table itself is what kills the
@@ -20,6 +20,7 @@ import msgspec
 
 from crdtsync.errors import StoreDamaged
 from crdtsync.portable import boot_id
+from crdtsync.storage.integrity.quick_verify import is_intact
 from crdtsync.storage.wal.mmap_disk import chown_to_parent
 
 log = logging.getLogger("crdtsync.storage")
@@ -57,6 +58,8 @@ def first_problem(table: Path) -> str:
 
 def problems(table: Path) -> list[str]:
     """Return all structural problems that LMDB's verifier finds. The verifier is safe to run on a corrupt file."""
+    if is_intact(table):
+        return []
     from lmdb import verify
 
     try:
