@@ -19,7 +19,7 @@ from crdtsync.transport.pb import replication_pb2 as pb
 
 try:
     import zstandard
-except ImportError:  # the "zstd" extra is not installed
+except ImportError:  # installed without its dependencies
     zstandard = None  # type: ignore[assignment]
 
 COMPRESS_MIN_BYTES = 4 * 1024  # bytes of columns; a smaller chunk fits in a few packets anyway

@@ -86,6 +86,7 @@ def snapshot(ctx: Context, uplinks: Uplinks, collected: dict[str, GcResult]) -> 
         "edge": {
             "online": bool(linked), "servers": [uplink.server for uplink in linked], "refusal": uplinks.refusal,
             "lease": holdings.saved.lease_ms / 1000, "pending": holdings.pending(), "patterns": list(holdings.wanted),
+            "blocked": progress(ctx, uplinks)["blocked"],
             "buckets": {
                 name: {"access": holdings.access(name), "pending": holdings.pending(name),
                        "synced_at": holdings.synced_at(name)}
