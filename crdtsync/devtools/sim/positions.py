@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from crdtsync.clocks.vector import covers, missing
-from crdtsync.devtools.sim.history import Clock, History
+from crdtsync.devtools.sim.history import Clock, History, RowEvent, counter_of
 from crdtsync.devtools.sim.replica import SimReplica
 from crdtsync.devtools.sim.world import Violation
 from crdtsync.errors import TokenTooOld
@@ -34,7 +34,7 @@ def check_token(node: SimReplica, token: Token) -> None:
 def check_feed(node: SimReplica, token: Token, history: History) -> bool:
     """Check that a feed resumed from a token reports the objects written since, and no others.
 
-    Return False if the node cannot resume from it. A register write that lost need not be reported.
+    Return False if the node cannot resume from it.
     """
     clock = node.clock(token.bucket)
     if not covers(clock, token.clock) or node.disk.flipped:
@@ -45,11 +45,18 @@ def check_feed(node: SimReplica, token: Token, history: History) -> bool:
         return False
     since = [e for e in history.between(token.clock, clock) if not e.fold and not e.row.startswith(SYSTEM)]
     where = f"{token.bucket} at {node.name}"
-    if skipped := {object_prefix(event.row) for event in since if event.kind != LATEST} - reported:
+    if skipped := {object_prefix(event.row) for event in since if _shows(event, token, history)} - reported:
         raise Violation(f"feed: {where} skips the changes of {sorted(skipped)}")
     if repeated := reported - {object_prefix(event.row) for event in since}:
         raise Violation(f"feed: {where} reports {sorted(repeated)}, which did not change after the position")
     return True
+
+
+def _shows(event: RowEvent, token: Token, history: History) -> bool:
+    """Return whether an event must be reported. A register write may have lost, and a replayed removal found no row."""
+    if event.kind == LATEST or counter_of(event.row) in history.inexact:
+        return False
+    return bool(event.payload) or history.expected(event.row, token.clock) is not None
 
 
 def _changed(node: SimReplica, token: Token) -> set[bytes]:
