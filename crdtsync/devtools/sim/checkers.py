@@ -38,7 +38,7 @@ class Checkers:
         self._verified: dict[str, dict[str, Clock]] = {}
         self.stock = StockAudit(world)
         self.steps = self.rows = self.marker_writes = 0
-        self.may_begin_anew: set[str] = set()  # buckets of which an evicted member may have had the only copy
+        self.may_begin_anew: set[str] = set()  # buckets whose last holder may have been evicted or lost its disk
         self.on_marker_write: Callable[[str], None] = lambda bucket: None
         self.may_collect_alone = False  # set by a forced eviction or a lost member list
 
@@ -118,7 +118,8 @@ class Checkers:
         """Check the rows that may have changed since the replica's last step."""
         self._check_loaded(node)
         self._check_changes(node)
-        node.note_marks()
+        if (marked := node.note_marks()) and not node.is_resyncing():
+            node.resync_started(marked)
 
     def _check_changes(self, node: SimReplica) -> None:
         moved = node.moved()
@@ -225,7 +226,7 @@ class Checkers:
         top = self._excuse_unreplicated(node, bucket, before, node.clock(bucket))
         rescued = node.rescued(bucket)
         # Tombstones that only this node garbage-collected are in no row, so they cannot be rescued.
-        collected = node.old_horizons.get(bucket, {}) if self.may_collect_alone else {}
+        collected = node.old_horizons.get(bucket, {}) if self.may_collect_alone or bucket in self.may_begin_anew else {}
         had = node.old_contexts.get(bucket, {})
         unreadable = node.unreadable.get(bucket, set()) | node.flipped_rows(bucket)
         for actor, seq in before.items():

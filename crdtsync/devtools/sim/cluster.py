@@ -213,13 +213,19 @@ class Cluster:
     def replace_disk(self, node: SimNode, disk: SimDisk) -> None:
         """Restart a node on another disk. Events that only the old disk held may be lost."""
         node.power_off()
-        self.state_losses += 1
+        self.lost_state(node)
         self.checkers.disk_lost(node.replica)
         node.new_disk(disk)
         others = [other for other in self.servers() if other is not node]
         if others and not disk.files:  # without a sponsor, an empty founder would found a second cluster
             node.sponsor = self.world.rng.choice(others)
         self.boot_later(node)
+
+    def lost_state(self, node: SimNode) -> None:
+        """Record that a node's directory has been replaced, copied or truncated."""
+        self.state_losses += 1
+        if self.plan.placement and not node.edge:
+            self.checkers.may_begin_anew.update(self.plan.buckets)
 
     def restore(self, node: SimNode, copy: SimDisk) -> None:
         """Restore a node from an earlier copy of its directory."""
@@ -263,7 +269,7 @@ class Cluster:
         self.nodes[clone.name] = clone
         self.clones.append((node, clone))
         self.checkers.stock.lost_state.add(node.identity)
-        self.state_losses += 1
+        self.lost_state(node)
         clone.boot()
 
     def end_clone(self) -> None:

@@ -70,7 +70,6 @@ class Host(Protocol):
     plan: Plan
     checkers: Checkers
     totals: Counter[str]
-    state_losses: int
     ahead: float
 
     @property
@@ -89,6 +88,7 @@ class Host(Protocol):
     def power_off(self, node: SimNode) -> None: ...
     def kill(self, node: SimNode) -> None: ...
     def wipe(self, node: SimNode) -> None: ...
+    def lost_state(self, node: SimNode) -> None: ...
     def boot_later(self, node: SimNode) -> None: ...
 
     # Client writes during a sync or commit.
@@ -186,7 +186,7 @@ class SimNode:
         self.cluster.sessions.started(self)
         world.note(self.name, f"boot {self.replica.boots} at {self.address}")
         if self.accept_damage or (cut_short and self.replica.lacks_promised()):
-            self.cluster.state_losses += 1
+            self.cluster.lost_state(self)
             self.cluster.checkers.damage_accepted(self.replica, self.replica.checkpointed)
             self.cluster.sessions.forget(self)
             self.accept_damage = False
@@ -546,7 +546,7 @@ class SimNode:
         elif event == "state" and details["state"] == states.STARTING_OVER:
             self.cluster.check_resync_cause(self, details["reason"])
             self.cluster.sessions.resync_started(self)
-            self.replica.resync_started()
+            self.replica.resync_started(self.replica.buckets())
 
     # -- clocks
     def time(self) -> float:

@@ -84,12 +84,12 @@ class SimReplica:
             held = self._last_held.get(bucket, {}) if self.disk.gone else self.clock(bucket)
             self.promised[bucket] = synced if power else join(synced, held)
 
-    def resync_started(self) -> None:
-        """Record the state that a full resync is about to replace, to check the rescue files against."""
-        self.old_horizons = {bucket: self.store.buckets.floor(bucket) for bucket in self.buckets()}
-        self.old_contexts = {bucket: self.contexts(bucket) for bucket in self.buckets()}
-        self.unreadable = {bucket: self.quarantined(bucket) for bucket in self.buckets()}
-        self.discarded_buckets = {bucket: held.number for bucket, held in self.store.core.named.items()}
+    def resync_started(self, buckets: Iterable[str]) -> None:
+        """Record the state of the buckets that a resync is about to replace, to check the rescue files against."""
+        for bucket in buckets:
+            held = self.store.core.named[bucket]
+            self.old_horizons[bucket], self.old_contexts[bucket] = self.actor_ids(held.floor), self.contexts(bucket)
+            self.unreadable[bucket], self.discarded_buckets[bucket] = self.quarantined(bucket), held.number
 
     def take_over(self, clone: SimReplica) -> None:
         """Continue with the directory of a clone, as its process left it."""
@@ -123,10 +123,12 @@ class SimReplica:
         """Return whether a bucket was marked for a resync at the last check. The mark can outlast a member's resync."""
         return self.is_resyncing() or bucket in self._marked
 
-    def note_marks(self) -> None:
-        """Record which buckets will be replaced without a replay. An edge node cannot replay from corrupt rows."""
+    def note_marks(self) -> list[str]:
+        """Record which buckets will be replaced without a replay, as corrupt ones may be. Return the new ones."""
         named = self.store.core.named.items()
-        self._marked = {name for name, held in named if held.staged and (self.disk.flipped or not is_replaying(held))}
+        marked = {name for name, held in named if held.staged and (self.disk.flipped or not is_replaying(held))}
+        before, self._marked = self._marked, marked
+        return sorted(marked - before)
 
     @property
     def has_left(self) -> bool:
