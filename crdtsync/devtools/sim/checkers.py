@@ -226,7 +226,8 @@ class Checkers:
         top = self._excuse_unreplicated(node, bucket, before, node.clock(bucket))
         rescued = node.rescued(bucket)
         # Tombstones that only this node garbage-collected are in no row, so they cannot be rescued.
-        collected = node.old_horizons.get(bucket, {}) if self.may_collect_alone or bucket in self.may_begin_anew else {}
+        alone = self.may_collect_alone or bucket in self.may_begin_anew
+        collected = self.history(bucket).expanded(node.old_horizons.get(bucket, {})) if alone else {}
         had = node.old_contexts.get(bucket, {})
         unreadable = node.unreadable.get(bucket, set()) | node.flipped_rows(bucket)
         for actor, seq in before.items():
