@@ -16,7 +16,9 @@ def command(arguments: tuple[str, ...]) -> int:
     and disks. `--seed 7 --trace` traces one run. `--seeds 0..999 --jobs 2 --report DIR` checks many runs and counts the
     situations that they covered. `--without power` and `--only loss` select faults, and `--shrink` minimizes a failing
     seed. `--nodes 10,100,1000 --report DIR` runs the scale study: cost and convergence time at these cluster sizes with
-    0, 5, 20 and 50% message loss, as JSON and (with the `study` extra) as plots. See `--help` for all options.
+    0, 5, 20 and 50% message loss, as JSON and (with the `study` extra) as plots. `--with edges` adds edge nodes to a
+    run, and likewise `retirement` and `placement`. `--fleet` runs 3 servers with up to 250 edge nodes and reports their
+    traffic. See `--help` for all options.
     """
     from crdtsync.devtools.sim.__main__ import main
 
