@@ -51,6 +51,20 @@ def test_a_fold_that_the_cluster_never_got_is_not_rescued(seed: int) -> None:
     assert old.count("c") == 110 and not old.rescued()
 
 
+@pytest.mark.parametrize("collected", [False, True])
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_fold_of_amounts_that_the_cluster_has_lost_is_rescued(seed: int, collected: bool) -> None:
+    old, _ = members(seed)
+    old.fold()
+    if collected:
+        assert old.collect() == 1
+    anew = Machine("anew", Time(), seed)
+    anew.write(increment, "c", 1)
+    resync(old, anew)
+    replay(old)
+    assert old.count("c") == 111
+
+
 @pytest.mark.parametrize("seed", SEEDS)
 def test_of_a_cell_with_a_lost_fold_only_the_increment_is_rescued(seed: int) -> None:
     old, other = members(seed)

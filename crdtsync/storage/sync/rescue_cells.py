@@ -33,7 +33,9 @@ def without_folds(rows: Iterable[Row], covered: Clock, markers: Container[int], 
         writers = {actor for actor in beyond if actor not in markers}
         if writers and writers != beyond and row_kind(image) == CELL:
             owner, _, _, _, _, base_seq, _, _ = row_cell(image)
-            if writers == {owner} and base_seq <= retired.get(owner, 0):  # no reset has followed the fold
+            # No reset has followed the fold, and the cluster has the folded events. Otherwise the carry is all that is
+            # left of them.
+            if writers == {owner} and base_seq <= retired.get(owner, 0) <= covered.get(owner, 0):
                 image = with_base(image, NO_BASE)
         if writers:
             yield key, image
