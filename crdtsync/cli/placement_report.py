@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
@@ -64,6 +65,22 @@ def own_edge(status: Status) -> Iterator[str]:
         yield safe(f"! {refusal['address']} refuses this node: {refusal['text']} {refusal['hint']}".rstrip())
 
 
+def edge_cells(status: Status, bucket: str) -> list[str]:
+    """Return the access, pending changes and staleness of a bucket on this node, which is an edge node."""
+    held = status["edge"]["buckets"].get(bucket)
+    if held is None:  # created while the status was taken
+        return ["-"] * 3
+    stale = "-" if held["synced_at"] is None else f"{duration(max(time.time() - held['synced_at'] / 1000, 0))} ago"
+    return [held["access"].replace("_", "-"), f"{held['pending']:,}", stale]
+
+
+def delaying_edges(status: Status, bucket: str) -> list[str]:
+    """Name the edge nodes for which a bucket's tombstones are kept, or count them if there are several."""
+    nodes = status["edges"]["nodes"] if status.get("edges") else {}
+    names = [f"edge node {safe(name)}" for name, edge in nodes.items() if bucket in edge["delays_collection"]]
+    return names if len(names) <= 1 else [f"{len(names):,} edge nodes"]
+
+
 def warnings(status: Status) -> Iterator[str]:
     """Yield a warning for each pattern or bucket that has too few holders, and for a setting not in effect."""
     placement = status["placement"]
@@ -73,6 +90,8 @@ def warnings(status: Status) -> Iterator[str]:
         yield f"{name} {held}; holders_min is {placement['holders_min']}. {fix}"
     for name, holder in placement["lost"].items():
         yield f"{name} lost its last holder, {holder}. Add it to a member, then merge a backup if you have one."
+    for name, reason in status["edge"]["blocked"].items() if status.get("edge") else ():
+        yield f"{name} is not exchanged. {reason}"
     if placement["setting_problem"]:
         yield f"The setting `buckets` is not fully in effect: {placement['setting_problem']}"
 

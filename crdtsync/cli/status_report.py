@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from crdtsync.cli import placement_report
@@ -56,7 +56,8 @@ def _labelled(label: str, text: str) -> str:
 
 
 def _node(status: Mapping[str, Any]) -> Iterator[str]:
-    yield _labelled("Node", f"{status['node']} ({status['state']}), up {duration(status['up_seconds'])}")
+    state = "edge node" if status.get("edge") and status["state"] == "member" else status["state"]
+    yield _labelled("Node", f"{status['node']} ({state}), up {duration(status['up_seconds'])}")
     yield _labelled("Cluster", status["cluster"] or "no id yet (assigned when the first peer joins)")
     yield _labelled("Data", f"{status['path'] or 'in memory'} (durability: {status['durability']})")
     if addresses := ", ".join(f"{role} {address}" for role, address in _addresses(status) if address):
@@ -73,7 +74,7 @@ def _addresses(status: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
 
 def _members(status: Mapping[str, Any]) -> Iterator[str]:
     rows = [_member(name, record, status) for name, record in sorted(status["members"].items())]
-    if not any(row[0] == status["node"] for row in rows):
+    if not status.get("edge") and not any(row[0] == status["node"] for row in rows):
         rows.insert(0, [safe(status["node"]), status["state"], status["address"] or "-", "this node", "-", "-", "-"])
     columns = ("node", "state", "address", "connection", "events to send", "events to receive", "clock skew")
     yield from table(rows, columns)
@@ -113,12 +114,17 @@ def _buckets(status: Mapping[str, Any]) -> Iterator[str]:
     rows = []
     for name, bucket in status["buckets"].items():
         waits = status["collection"].get(name, {})
+        delaying = placement_report.delaying_edges(status, name) if waits.get("rows_waiting") else []
         rows.append([
             safe(name), f"{bucket['events']:,}", f"{bucket['unsynced_events']:,}", f"{bucket['actors']:,}",
-            f"{waits.get('rows_waiting', 0):,}", waiting(waits.get("waits_for", {})),
+            f"{waits.get('rows_waiting', 0):,}", waiting(waits.get("waits_for", {}), delaying),
         ])  # fmt: skip
     columns = ["bucket", "events", "not fsynced", "actors", "tombstones", "gc waiting for"]
-    if _is_partial(status):
+    if status.get("edge"):
+        columns[-1:] = ["access", "pending", "synced"]
+        for row, name in zip(rows, status["buckets"], strict=True):
+            row[-1:] = placement_report.edge_cells(status, name)
+    elif _is_partial(status):
         columns.append("holders")
         for row, name in zip(rows, status["buckets"], strict=True):
             row.append(_holders(status["placement"]["buckets"].get(name)))
@@ -147,10 +153,10 @@ def consumer_row(consumer: Mapping[str, Any]) -> dict[str, str]:
     }
 
 
-def waiting(names: Mapping[str, float]) -> str:
-    """Format the members that garbage collection is waiting for, longest wait first."""
+def waiting(names: Mapping[str, float], edges: Iterable[str] = ()) -> str:
+    """Format the members that garbage collection is waiting for, longest wait first, and then the edge nodes."""
     slowest = sorted(names.items(), key=lambda item: -item[1])
-    return ", ".join(f"{safe(name)} ({duration(seconds)})" for name, seconds in slowest) or "-"
+    return ", ".join([*(f"{safe(name)} ({duration(seconds)})" for name, seconds in slowest), *edges]) or "-"
 
 
 def _storage(storage: Mapping[str, Any]) -> Iterator[str]:
@@ -176,8 +182,12 @@ def _cluster_warnings(status: Mapping[str, Any]) -> Iterator[str]:
     for name, peer in status["peers"].items():
         if peer["skew_alarm"]:
             yield f"The clock of {name} differs by {peer['skew']:+.1f} s. Check time synchronization on both hosts."
+    up = {name for name, peer in status["peers"].items() if peer["state"] == "up"}
+    linked = {record["address"] for name, record in status["members"].items() if name in up}  # they dialed this node
     for address, failure in status["unreachable"].items():
-        yield f"{_count(failure['times'], 'attempt')} to connect to {address} failed. Last error: {failure['reason']}"
+        if address not in linked:
+            attempts = _count(failure["times"], "attempt")
+            yield f"{attempts} to connect to {address} failed. Last error: {failure['reason']}"
 
 
 def _member_warnings(name: str, record: Mapping[str, Any], status: Mapping[str, Any]) -> Iterator[str]:

@@ -33,10 +33,10 @@ class Described(NamedTuple):
 
 def check_state(node: Described, address: str) -> Finding:
     """Judge a node's membership state."""
-    message = f"{node.node} answers at {address}: crdtsync {node.version}, state {node.state}."
-    if node.state == "member":
-        return Finding(OK, "node", message)
-    return Finding(ERROR, "node", message, STATE_FIXES.get(node.state, "Check its log."))
+    message = f"{node.node} answers at {address}: crdtsync {node.version}"
+    if node.state == "member":  # which is also the state of a working edge node
+        return Finding(OK, "node", f"{message}.")
+    return Finding(ERROR, "node", f"{message}, state {node.state}.", STATE_FIXES.get(node.state, "Check its log."))
 
 
 def compare(nodes: Sequence[Described]) -> Iterator[Finding]:
@@ -58,6 +58,9 @@ def check_status(status: Status, config: Config, local: bool) -> Iterator[Findin
     node = status["node"]
     if status.get("edge"):  # it links to one server, not to all members
         yield _own_edge(status)
+        for name, reason in status["edge"]["blocked"].items():
+            fix = "Check this node's buckets, and the servers' edge_roles and buckets."
+            yield Finding(WARNING, "edge", f"{node} does not exchange {name}. {reason}", fix)
     else:
         yield from _or_ok(_members(status), "members", f"{node} reaches all members; there are {_size(status)}.")
     yield from _or_ok(_clocks(status, config), "clock", f"{node} sees no clock skew to its peers.")

@@ -15,7 +15,6 @@ HTTP_MODULES = ("prometheus_client", "starlette", "uvicorn")
 EXTRAS = {  # extra: (its modules, what it adds)
     "server": ((*HTTP_MODULES, "grpc_health", "grpc_reflection"), "HTTP, metrics and gRPC health checks"),
     "tls": (("cryptography",), "`crdtsync tls`"),
-    "zstd": (("zstandard",), "compression between nodes"),
 }
 
 

@@ -86,7 +86,8 @@ class Exchange:
             moved = now if before is None or self._moved_since(before) else moved
             left = began + self._timeout if self._timeout is not None else moved + self._config.join_timeout
             if now >= left:
-                raise self._timed_out(report, math.ceil(now - began) if self._timeout is None else self._timeout)
+                waited = max(self._config.join_timeout, math.floor(now - began))
+                raise self._timed_out(report, waited if self._timeout is None else self._timeout)
             time.sleep(POLL_INTERVAL)
 
     def _poll(self, now: float, wall_ms: int) -> RoundState:
@@ -134,4 +135,5 @@ class Exchange:
         reasons += [each["reason"] for each in self._network.transport_stats().get("unreachable", {}).values()]
         why = f" ({'; '.join(reason.rstrip('.') for reason in reasons[:REASONS_SHOWN])})" if reasons else ""
         whom = f"server at {', '.join(self._config.join)}" if self._config.is_edge else "other member"
-        return Offline(f"No {whom} could be reached within {seconds:g} s{why}.")
+        hint = next((each["hint"] for each in self._refusals().values() if each["hint"]), None)
+        return Offline(f"No {whom} could be reached within {seconds:g} s{why}.", hint=hint)

@@ -11,7 +11,18 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from crdtsync.errors import BucketLoading, BucketNotHeld, BucketReadOnly, CrdtsyncError
-from crdtsync.membership.placement import ABSENT, FULL, HELD, LOADING, READ_ONLY, Placement, subsumes
+from crdtsync.membership.placement import (
+    ABSENT,
+    FULL,
+    HELD,
+    LOADING,
+    READ_ONLY,
+    RESERVED,
+    Placement,
+    listing,
+    matches,
+    subsumes,
+)
 from crdtsync.membership.records import Holding
 from crdtsync.replication.peers import MEMBER
 
@@ -80,6 +91,11 @@ class Holdings:
         holding: Holding | None = engine.holding() if self._local.config.is_edge else engine.ctx.replica.holding()
         return holding or FULL
 
+    def has_all_it_can_get(self) -> bool:
+        """Return whether this is an edge node that has copied all of its patterns that its role and servers offer."""
+        engine: Any = self._local.engine
+        return self._local.config.is_edge and engine is not None and bool(engine.loaded)
+
     def readable(self, bucket: str) -> bool:
         """Return whether this node has a complete copy of a bucket."""
         return self.access(bucket) not in (LOADING, ABSENT)
@@ -126,11 +142,21 @@ class Holdings:
         if access == LOADING:
             error: BucketNotHeld = BucketLoading(f"Node {node} is still copying bucket {bucket!r}.")
             holders.append(node)
+        elif access == ABSENT and self._local.config.is_edge:
+            error = self._absent_on_edge(bucket)
         else:
             state = "does not hold" if access == ABSENT else "is dropping"
             others = "" if self._local.config.is_edge else " " + _naming(holders, "it")
             error = BucketNotHeld(f"Node {node} {state} bucket {bucket!r}.{others}")
         return self._local.refused(error.about(bucket, holders))
+
+    def _absent_on_edge(self, bucket: str) -> BucketNotHeld:
+        text, wanted = f"Edge node {self._store.node} does not hold bucket {bucket!r}", self.own().wanted
+        if matches(wanted, bucket) and not bucket.startswith(RESERVED):
+            hint = "Check the bucket's name, or add it to the role in edge_roles on the servers."
+            return BucketNotHeld(f"{text}: its certificate's role may not read it.", hint=hint)
+        hint = "Check the bucket's name, or add it with set_buckets() or `crdtsync buckets add`."
+        return BucketNotHeld(f"{text}. It holds: {listing(wanted)}.", hint=hint)
 
     # -- the cluster
 

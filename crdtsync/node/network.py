@@ -101,10 +101,15 @@ class Network:
 
     # -- starting
 
-    def start(self, while_waiting: Callable[[], AbstractContextManager[object]] = nullcontext) -> None:
+    def start(
+        self,
+        while_waiting: Callable[[], AbstractContextManager[object]] = nullcontext,
+        progress: Callable[[SyncProgress], object] | None = None,
+    ) -> None:
         """Listen, start the engine, and wait until this node may write. Raises ListenFailed, JoinError, Closed.
 
         The context manager from `while_waiting` encloses the wait for `bootstrap_expect` nodes, which has no limit.
+        `progress` follows an edge node's first copy.
         """
         if self.tls is not None:
             self.tls.start()
@@ -119,7 +124,7 @@ class Network:
         if self._networked:
             self._local.on_write(self._loop.written)
         if self.first_sync:
-            self._sync_first()
+            self._sync_first(progress)
         if self.bootstrap is not None:
             with while_waiting():
                 while not self._await(lambda: self.bootstrap is None or self.state != states.JOINING, SIGNAL_POLL):
@@ -149,12 +154,13 @@ class Network:
         self.rounds, self.bootstrap = MemberRounds(engine), engine.founding.report()
         return engine
 
-    def _sync_first(self) -> None:
+    def _sync_first(self, progress: Callable[[SyncProgress], object] | None) -> None:
         """Wait for an edge node's first copy of its buckets, without which it could neither read nor write."""
         try:
-            blocked = Exchange(self, self._config, None).run(None).blocked
+            blocked = Exchange(self, self._config, None).run(progress).blocked
         except (Offline, WaitTimeout) as error:
             hint = "An edge node needs a server for its first start. Check the addresses in join, and open it again."
+            hint = next((each["hint"] for each in self.refusals if each["hint"]), hint)
             raise self._local.refused(JoinError(error.message, hint=hint)) from None
         for bucket, reason in blocked.items():
             log.warning("%s: cannot hold %r: %s", self._store.node, bucket, reason)

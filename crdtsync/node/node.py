@@ -76,10 +76,12 @@ class Node(TypedAccessors, BulkCalls):
         transport: TransportFactory | None = None,
         on_open: Callable[[Node], object] = lambda node: None,
         while_waiting: Callable[[Node], AbstractContextManager[object]] = nullcontext,
+        progress: Callable[[SyncProgress], object] | None = None,
     ) -> None:
         """`on_open` is called with the node once its store is open, before it waits to join a cluster.
 
         The context manager from `while_waiting` encloses the wait for `bootstrap_expect` nodes, if there is one.
+        `progress` follows an edge node's first copy, as in `sync_now`.
         """
         if config.name:
             keys.check_name(config.name, "A node name", keys.BUCKET_MAX)
@@ -109,19 +111,22 @@ class Node(TypedAccessors, BulkCalls):
             if config.listen and not config.is_edge and not self._store.identity.cluster():
                 self.local.escrow.before_joining()
             self.local.escrow.before_start()
-            self._connect(transport, lambda: while_waiting(self))
+            self._connect(transport, lambda: while_waiting(self), progress)
             self._maintenance.start()
         except BaseException:
             self.close()
             raise
 
     def _connect(
-        self, transport: TransportFactory | None, while_waiting: Callable[[], AbstractContextManager[object]]
+        self,
+        transport: TransportFactory | None,
+        while_waiting: Callable[[], AbstractContextManager[object]],
+        progress: Callable[[SyncProgress], object] | None,
     ) -> None:
         from crdtsync.node.network import Network
 
         self._network = Network(self.local, self.sessions, transport, self.tls)
-        self._network.start(while_waiting)
+        self._network.start(while_waiting, progress)
 
     # -- identity
 

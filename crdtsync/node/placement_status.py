@@ -27,10 +27,13 @@ def placement_status(local: LocalReplica, from_engine: dict[str, Any] | None = N
     # "*" stands for whatever no other pattern names, which may be nothing, so only its existing buckets are judged.
     named = {pattern: found for pattern, found in holders.items() if pattern != "*"}
     judged = named | {name: found for name, found in buckets.items() if not matches(named, name)}
+    own = _holding(holdings.own())
+    if holdings.has_all_it_can_get():
+        own["loading"] = []
     return {
         "partial": placement.partial or not holdings.all,
         "holders_min": least,
-        "own": _holding(holdings.own()),
+        "own": own,
         "members": {name: _holding(holding) for name, holding in placement.holdings.items()},
         "patterns": holders,
         "buckets": {name: {"access": holdings.access(name), "holders": found} for name, found in buckets.items()},

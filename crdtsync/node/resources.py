@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from crdtsync.config import Config
-from crdtsync.errors import ConfigError
+from crdtsync.errors import CertificateError, ConfigError
 from crdtsync.node import role
 from crdtsync.portable import patched_by_gevent
 from crdtsync.storage.background import Background
@@ -61,6 +61,11 @@ def load_tls(config: Config) -> TlsFiles | None:
 
     files = TlsFiles.of(config)
     if files is not None:
+        if files.identity.role == EDGE and not config.is_edge:
+            raise CertificateError(
+                f"tls_cert: {config.tls_cert!r} is for {files.identity}, not for a node.",
+                hint='Set role="edge" (--role edge). A member needs a certificate from `crdtsync tls node`.',
+            )
         files.require(EDGE if config.is_edge else NODE, config.name or None)
     return files
 

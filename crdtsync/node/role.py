@@ -40,7 +40,7 @@ def claim(store: Store, config: Config) -> None:
     if marked and not config.is_edge:
         raise ConfigError(
             f"The directory belongs to the edge node {store.node!r}, and role is {config.role!r}.",
-            hint='Open it with role="edge". A member needs a directory of its own.',
+            hint='Open it with role="edge" (--role edge) and its other settings. A member needs its own directory.',
         )
     if not config.is_edge:
         return

@@ -12,7 +12,7 @@ import pytest
 import crdtsync
 from crdtsync.cli.commands import sync
 from crdtsync.daemon.settings.sources import effective, gather
-from crdtsync.errors import ConfigError
+from crdtsync.errors import ConfigError, WaitTimeout
 from tests.cli.running import Process, call
 
 
@@ -32,7 +32,7 @@ def test_it_creates_a_directory_that_then_needs_no_flags(server: crdtsync.Node, 
     second = call("sync", str(tmp_path), "--json")
     result = json.loads(second.out)
     assert (second.code, result["complete"], result["pending"], result["blocked"]) == (0, True, 0, {})
-    assert result["bytes_received"] > 0
+    assert result["bytes_received"] > 0 and result["peers"] == [server.name]
 
     address = server.address
     server.close()
@@ -62,6 +62,24 @@ def test_progress_names_the_buckets(monkeypatch: pytest.MonkeyPatch, capsys: pyt
     with sync.ProgressLine() as line:
         line.show(crdtsync.SyncProgress(False, True, 1200, ("orders", "logs"), {}, 5000, 70))
     assert capsys.readouterr().err == "Exchanging orders, logs: 1,200 pending, 5,000 bytes sent, 70 received\n"
+
+
+def test_the_first_copy_reports_progress(
+    server: crdtsync.Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shown: list[crdtsync.SyncProgress] = []
+    monkeypatch.setattr(sync.ProgressLine, "show", lambda _, progress: shown.append(progress))
+    assert call("sync", str(tmp_path), "--role", "edge", "--join", server.address).code == 0
+    assert sum(progress.done for progress in shown) == 2  # the first copy, and the exchange after it
+
+
+def test_a_timeout_says_to_run_it_again(server: crdtsync.Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def slow(*_: object, **__: object) -> None:
+        raise WaitTimeout("The exchange has not finished.", changed="It continues in the background.")
+
+    monkeypatch.setattr(crdtsync.Node, "sync_now", slow)
+    done = call("sync", str(tmp_path), "--role", "edge", "--join", server.address)
+    assert (done.code, "Run it again" in done.err, "background" in done.err) == (3, True, False)
 
 
 def test_an_edge_node_with_tls_serves_no_tcp_port() -> None:

@@ -11,7 +11,7 @@ import click
 from crdtsync.cli.options import Function, Remote, operator_options, wait_option
 from crdtsync.cli.output import say
 from crdtsync.daemon.escape import safe
-from crdtsync.errors import LastHolder, NotOffered, WaitTimeout
+from crdtsync.errors import BucketNotHeld, LastHolder, NotOffered, WaitTimeout
 
 POLL_INTERVAL = 0.2  # seconds between status calls while a change is in progress
 REPORT_INTERVAL = 2.0  # seconds between progress lines
@@ -96,6 +96,12 @@ def _change(remote: Remote, add: Sequence[str], drop: Sequence[str], force: bool
     own = status["placement"]["own"]
     if status["edge"]:
         say("Change `buckets` in the settings too: an edge node applies them again at its next start.")
+        blocked = status["edge"]["blocked"]
+        if reasons := [f"{pattern}: {blocked[pattern]}" for pattern in add if pattern in blocked]:
+            raise BucketNotHeld(
+                f"{status['node']} cannot exchange {' '.join(reasons)}", changed="The rest of the change is complete.",
+                hint="Fix that on the servers, or remove a mistyped pattern with `crdtsync buckets drop`.",
+            )  # fmt: skip
     if kept := [pattern for pattern in own["buckets"] if pattern not in wanted]:
         text = f"{status['node']} has kept {', '.join(kept)}: the other holders left, or it was changed again."
         raise LastHolder(text, changed="The rest of the change is complete.")

@@ -16,7 +16,8 @@ def command(remote: Remote) -> None:
 
     This is one node's view of the member list. STATE is joining, member, left, evicted, or expired (the node never
     finished joining). EPOCH increases each time a node rejoins. CONNECTION is up, suspect (its heartbeats are late) or
-    down. A member that is down stays a member until it is evicted.
+    down. A member that is down stays a member until it is evicted. An edge node lists its servers, and links only to
+    those that it needs.
     """
     with remote.operator() as operator:
         members, status = operator.members(), operator.status()
@@ -30,4 +31,5 @@ def connection(member: dict[str, Any], status: dict[str, Any]) -> str | None:
         return "this node"
     if member["state"] not in ("member", "joining"):
         return None
-    return str(status.get("peers", {}).get(member["node"], {}).get("state", "down"))
+    unlinked = "not linked" if status.get("edge") else "down"
+    return str(status.get("peers", {}).get(member["node"], {}).get("state", unlinked))

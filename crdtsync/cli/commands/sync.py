@@ -13,7 +13,7 @@ from crdtsync.cli.flags import SettingsCommand, config_option, gather_settings
 from crdtsync.cli.options import output_option
 from crdtsync.cli.output import Printer, say
 from crdtsync.daemon.escape import safe
-from crdtsync.errors import StoreInUse
+from crdtsync.errors import StoreInUse, WaitTimeout
 
 if TYPE_CHECKING:
     from crdtsync.config import Config
@@ -29,7 +29,8 @@ NAMES_SHOWN = 3
 @config_option
 @click.option(
     "--timeout", type=click.FloatRange(0, 1e9, min_open=True), metavar="SECONDS",
-    help="Time limit of the exchange.  [default: none, but give up after --join-timeout without progress]",
+    help="Time limit of the exchange. A new node's first copy continues while it makes progress.  "
+    "[default: none, but give up after --join-timeout without progress]",
 )  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="The same as --output json.")
 @output_option
@@ -51,23 +52,26 @@ def command(
     configure("text", "error")
     began = time.monotonic()
     try:
-        node = Node(path, settings)
+        with ProgressLine() as line, Node(path, settings, progress=line.show) as node:
+            final = node.sync_now(timeout, progress=line.show)
+            status = node.status()
     except StoreInUse as error:
         raise StoreInUse(error.message, hint="A running node exchanges changes by itself.") from None
-    with node, ProgressLine() as line:
-        final = node.sync_now(timeout, progress=line.show)
-        traffic = node.status()["counters"]  # unlike the result's figures, these include the first copy
+    except WaitTimeout as error:
+        raise WaitTimeout(error.message, changed="Unsent changes are kept.", hint="Run it again to resume.") from None
+    traffic = status["counters"]  # unlike the result's figures, these include the first copy
+    peers = sorted(name for name, peer in status["peers"].items() if peer["state"] == "up")
     sent, received = traffic.get("bytes_sent", 0), traffic.get("bytes_received", 0)
     seconds = round(time.monotonic() - began, 3)
     result = {
         "node": node.name, "complete": not final.blocked, "pending": final.pending, "blocked": final.blocked,
-        "bytes_sent": sent, "bytes_received": received, "seconds": seconds,
+        "bytes_sent": sent, "bytes_received": received, "seconds": seconds, "peers": peers,
     }  # fmt: skip
     for bucket, reason in final.blocked.items():
         say(f"Not exchanged: {bucket}: {reason}")
-    summary = (
-        f"{node.name}: sent {sent:,} bytes and received {received:,} in {seconds:.1f} s; {final.pending:,} pending."
-    )
+    whom = f" from {', '.join(peers)}" if peers else ""  # not always one in --join: the node knows other servers
+    moved = f"sent {sent:,} bytes and received {received:,}{whom} in {seconds:.1f} s"
+    summary = f"{node.name}: {moved}; {final.pending:,} pending."
     Printer("json" if as_json else output).one(result, [safe(summary)])
     return INCOMPLETE if final.blocked else 0
 

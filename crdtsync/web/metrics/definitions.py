@@ -124,6 +124,15 @@ PLACEMENT = (
         samples.own_patterns, ("change",),
     ),
     Metric("crdtsync_edges", GAUGE, "Edge nodes with a lease on this node, by connection.", samples.edges, ("state",)),
+    Metric("crdtsync_edge_online", GAUGE, "1 if this edge node is linked to a server.", samples.own_edge("online")),
+    Metric(
+        "crdtsync_edge_pending_changes", GAUGE, "Changes of this edge node that no server has on disk.",
+        samples.own_edge("pending"),
+    ),
+    Metric(
+        "crdtsync_edge_staleness_seconds", GAUGE, "Time since this edge node had all that its server had of a bucket.",
+        samples.edge_staleness, ("bucket",),
+    ),
 )  # fmt: skip
 
 STORAGE = (

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime
 from typing import Any
@@ -82,8 +83,11 @@ def per_member(field: str) -> Read:
 
 
 def peers_up(status: Status) -> Iterator[Sample]:
-    """Yield 1 or 0 for each other member, including those never heard from."""
-    for name in other_members(status):
+    """Yield 1 or 0 for each other member, including those never heard from.
+
+    An edge node does not know whether the servers that it has no link to are up, so it omits them.
+    """
+    for name in status["peers"] if status["edge"] else other_members(status):
         peer = status["peers"].get(name)
         yield (name,), float(peer is not None and peer["state"] == "up")
 
@@ -142,6 +146,17 @@ def edges(status: Status) -> Iterator[Sample]:
     online = [edge["online"] for edge in status["edges"]["nodes"].values()] if status["edges"] else []
     yield ("online",), float(online.count(True))
     yield ("offline",), float(online.count(False))
+
+
+def own_edge(field: str) -> Read:
+    """Return a reader for one figure of an edge node. It yields no sample on a member."""
+    return lambda status: [((), float(status["edge"][field]))] if status["edge"] else []
+
+
+def edge_staleness(status: Status) -> Iterator[Sample]:
+    for name, bucket in status["edge"]["buckets"].items() if status["edge"] else ():
+        if bucket["synced_at"] is not None:
+            yield (name,), max(time.time() - bucket["synced_at"] / 1000, 0.0)
 
 
 def transfers(status: Status) -> Iterator[Sample]:
