@@ -126,14 +126,14 @@ class Exchange:
             raise FINAL[first["code"]](text, hint=first["hint"] or None)
 
     def _timed_out(self, report: SyncProgress, seconds: float) -> CrdtsyncError:
-        if report.online:
-            left = f", in {', '.join(report.buckets_left[:REASONS_SHOWN])}" if report.buckets_left else ""
-            blocked = [f" {name}: {reason.rstrip('.')}." for name, reason in report.blocked.items()]
-            text = f"The exchange has not finished after {seconds:g} s{left}.{''.join(blocked[:REASONS_SHOWN])}"
-            return WaitTimeout(text, changed="It continues in the background.", hint="Wait again with sync_now().")
         reasons = [f"{address} says: {each['text']}" for address, each in self._refusals().items()]
         reasons += [each["reason"] for each in self._network.transport_stats().get("unreachable", {}).values()]
         why = f" ({'; '.join(reason.rstrip('.') for reason in reasons[:REASONS_SHOWN])})" if reasons else ""
+        if report.online:  # it may still lack the server that holds some of its buckets
+            left = f", in {', '.join(report.buckets_left[:REASONS_SHOWN])}" if report.buckets_left else ""
+            blocked = [f" {name}: {reason.rstrip('.')}." for name, reason in report.blocked.items()]
+            text = f"The exchange has not finished after {seconds:g} s{left}{why}.{''.join(blocked[:REASONS_SHOWN])}"
+            return WaitTimeout(text, changed="It continues in the background.", hint="Wait again with sync_now().")
         whom = f"server at {', '.join(self._config.join)}" if self._config.is_edge else "other member"
         hint = next((each["hint"] for each in self._refusals().values() if each["hint"]), None)
         return Offline(f"No {whom} could be reached within {seconds:g} s{why}.", hint=hint)

@@ -10,7 +10,7 @@ import pytest
 
 import crdtsync
 from crdtsync.cli.status_report import lines
-from crdtsync.errors import BucketNotHeld, CertificateError, JoinError
+from crdtsync.errors import BucketNotHeld, CertificateError, JoinError, Offline, WaitTimeout
 from crdtsync.web.metrics.collector import NodeCollector
 from tests.cli.running import call
 from tests.client.conftest import until
@@ -46,12 +46,13 @@ def shop(pki: Path, tmp_path: Path) -> Iterator[Shop]:
         crdtsync.open(None, join=server.address, **member, **settings(pki, "n2")),
     ):
         server.bucket("catalog").lwwregister("tea").set(3)
+        socket = f"unix:{tmp_path}/admin.sock"
         edge: dict[str, Any] = {"role": "edge", "join": server.address, "buckets": ["catalog", "store-17*"]}
         with (
             crdtsync.open(tmp_path, **edge, **settings(pki, "17")) as till,
-            crdtsync.serve(till, "", stop_grace=0.1),
+            crdtsync.serve(till, serve="", admin=socket, stop_grace=0.1),
         ):
-            yield Shop(server, till, ("--node", str(tmp_path)))
+            yield Shop(server, till, ("--node", socket))
 
 
 def metric(node: crdtsync.Node, name: str) -> dict[tuple[str, ...], float]:
@@ -119,3 +120,24 @@ def test_a_refused_first_start_passes_on_the_advice_of_the_server() -> None:
             return "a member is named hq" in refused.value.message and "Check the addresses" not in refused.value.hint
 
         until(advised, "the refusal has arrived within join_timeout")
+
+
+def test_a_timeout_names_the_holder_that_is_down() -> None:
+    member: dict[str, Any] = QUICK | {"listen": "127.0.0.1:0", "close_timeout": 0.1}
+    with (
+        crdtsync.open(None, buckets=["a"], **member) as first,
+        crdtsync.open(None, buckets=["b"], join=first.address, **member) as second,
+    ):
+        until(lambda: first.status()["placement"]["patterns"].get("b"), "the second server holds its bucket")
+        with crdtsync.open(None, role="edge", join=first.address, buckets=["a", "b"], **QUICK) as till:
+            address = second.address
+            second.close()
+
+            def named() -> bool:
+                try:
+                    till.sync_now(timeout=0.2)
+                except (Offline, WaitTimeout) as error:
+                    return isinstance(error, WaitTimeout) and address in error.message
+                return False
+
+            until(named, "the error names the server")

@@ -120,6 +120,8 @@ class Proxy:
                 await self._serve(reader, connection)
         except (OSError, ValueError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
             pass  # a disconnect or an invalid request; the connection is reset below
+        except asyncio.CancelledError:
+            pass  # by `close`; Python 3.11's server would log a traceback for a handler that ends as cancelled
         finally:
             connection.reset()
             self._connections.discard(connection)
