@@ -68,7 +68,7 @@ class Reports:
         self.is_urgent |= urgent
         return self.seq + 1
 
-    def take(self) -> EdgeReport:
+    def take(self, wall_ms: int) -> EdgeReport:
         """Return the next report."""
         self.seq += 1
         entries: list[EdgeBucket] = []
@@ -85,7 +85,7 @@ class Reports:
             self._unanswered.append(self.seq)
         return EdgeReport(
             session=self.session, seq=self.seq, answers=self.heard, asks=asks, actor=self.ctx.store.identity.actor(),
-            more=len(entries) < len(self._unacknowledged), buckets=tuple(entries),
+            more=len(entries) < len(self._unacknowledged), buckets=tuple(entries), wall_ms=wall_ms,
             **{name: value for name, (value, _) in self._terms.items()},
         )  # fmt: skip
 

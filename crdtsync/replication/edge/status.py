@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from crdtsync.clocks.vector import missing
-from crdtsync.membership.placement import matches, overlaps
+from crdtsync.membership.placement import matches, overlaps, subsumes
 from crdtsync.membership.records import missing_features
 from crdtsync.replication.context import Context
 from crdtsync.replication.edge.uplink import Uplink
@@ -38,7 +38,10 @@ def _blocked(uplinks: Uplinks, unconfirmed: list[str]) -> dict[str, str]:
     if not offers:
         return {}
     served = [pattern for offered in offers.values() for pattern in offered]
-    blocked = {}
+    linked = [pattern for uplink in uplinks.open.values() for pattern in uplink.patterns]
+    address, failures = uplinks.ctx.replica.placement().address, uplinks.routes.failures
+    hopeful = linked + [p for server, offered in offers.items() if address(server) not in failures for p in offered]
+    blocked = {p: "No server that holds it is reachable." for p in served if linked and not subsumes(hopeful, p)}
     for pattern in (*uplinks.holdings.wanted, *unconfirmed):
         if not overlaps((pattern,), saved.read):
             blocked[pattern] = "The certificate's role may not read it."

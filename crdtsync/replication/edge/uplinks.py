@@ -215,9 +215,6 @@ class Uplinks:
         ctx.notify("peer_up", node=hello.node)
         if not before:
             ctx.notify("online", online=True)
-        if abs(uplink.skew) > ctx.settings.max_clock_skew_alarm:
-            ctx.counters["clock_skew_alarm"] += 1
-            ctx.notify("skew", node=hello.node, seconds=uplink.skew)
         return uplink
 
     def _on_session_message(self, uplink: Uplink, message: m.Message) -> None:

@@ -62,6 +62,7 @@ def test_a_round_does_not_end_while_a_holder_is_unreachable() -> None:
     number = device.engine.sync_now(fleet.now)
     fleet.run(10)
     assert device.engine.online and device.engine.sync_progress()["done"] < number
+    assert device.engine.sync_progress()["blocked"] == {"b*": "No server that holds it is reachable."}
     fleet.heal()
     fleet.until(lambda: device.engine.sync_progress()["done"] == number, 5)
 

@@ -79,7 +79,7 @@ def test_an_idle_device_stays_fresh_with_little_traffic() -> None:
     fleet.run(3)
     since = len(fleet.sent)
     fleet.run(60)
-    assert fleet.traffic(device, since) < 900 and device.count("peer_down") == 0
+    assert fleet.traffic(device, since) < 1000 and device.count("peer_down") == 0
     assert fleet.wall_ms() - device.engine.synced_at("b7") < 7000
 
 
@@ -230,6 +230,18 @@ def test_the_status_has_the_keys_of_a_members() -> None:
     assert ours["peers"]["s0"].keys() == theirs["peers"]["s1"].keys()
     assert ours["edge"]["lease"] == theirs["edges"]["nodes"]["d"]["expires_in"] == 60
     assert ours["edge"]["buckets"]["b"]["pending"] == 0
+
+
+def test_clock_skew_is_that_of_the_least_delayed_report() -> None:
+    fleet = Fleet()
+    fleet.rate = 1000
+    device = fleet.device("d")
+    fleet.run(6)
+    assert abs(device.engine.status()["peers"]["s0"]["skew"]) < 0.1
+    receive = device.engine.receive
+    device.engine.receive = lambda link, message, now, wall_ms: receive(link, message, now, wall_ms - 100_000)
+    fleet.run(12)
+    assert device.engine.status()["peers"]["s0"]["skew_alarm"] and device.count("skew") == 1
 
 
 def test_a_servers_traffic_per_device_does_not_grow_with_their_number() -> None:
