@@ -8,6 +8,7 @@ from contextlib import suppress
 import pytest
 
 from crdtsync.errors import LastHolder, MembershipMisuse
+from crdtsync.kernels import row_dead
 
 from .placed import hold, leave, placed, restart, settle
 
@@ -59,7 +60,7 @@ def run(seed: int) -> None:
         assert holders or not elements
         assert not any(node.rows(bucket) for node in members if node not in holders)
         assert all(set(node.live(bucket)) == elements for node in holders)
-    cluster.until(lambda: all(len(node.rows(b)) == len(node.live(b)) for node in members for b in BUCKETS))
+    cluster.until(lambda: not any(row_dead(image) for node in members for b in BUCKETS for _, image in node.rows(b)))
 
 
 @pytest.mark.parametrize("seed", range(3))
