@@ -55,7 +55,7 @@ def test_incremental_chain_is_created_verified_and_restored(
 def test_since_accepts_a_long_token(store: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     token = json.loads(run(capsys, "create", store, tmp_path / "b", "--output", "json")[1])["token"]
     while len(token) < 300:  # each incarnation that writes adds an actor to the token
-        with open_node(store) as node:
+        with open_node(store, retire_after=0) as node:
             node.pncounter("stock").increment()
             token = node.token()
     status, out, err = run(capsys, "create", store, tmp_path / "more", "--since", token)

@@ -16,7 +16,7 @@ from crdtsync.client.admin import AdminClient
 
 leaving = threading.Event()
 
-def leave(timeout):
+def leave(timeout, force):
     os.kill(os.getpid(), signal.SIGINT)
     leaving.wait()
 

@@ -8,7 +8,7 @@ const CERTIFICATE_DAYS = 14;
 
 /** One row for each member, with `condition`: up, lagging, down, or its state if it is not a full member. */
 export function members(status) {
-  const records = { [status.node]: { state: status.state, address: status.address }, ...status.members };
+  const records = { [status.node]: { state: status.role === "edge" ? "edge" : status.state, address: status.address }, ...status.members };
   return Object.entries(records).map(([name, record]) => {
     const self = name === status.node;
     const peer = Object.hasOwn(status.peers, name) ? status.peers[name] : null;

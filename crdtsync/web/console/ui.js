@@ -6,7 +6,7 @@ import { icon } from "./icons.js";
 import { current, go, href, refresh, withQuery } from "./router.js";
 
 const TONES = {
-  good: "running streaming synced applied replayed resolved up member active agrees allowed ok exists current",
+  good: "running streaming synced applied replayed resolved up member edge active agrees allowed ok exists current",
   warn: "paused waiting waits pending behind open conflict lagging joining differs suspect queued",
   bad: "retrying fallback stopped silent quarantined dead_letter failed down denied error overdue",
 };

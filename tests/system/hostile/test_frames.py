@@ -61,7 +61,7 @@ FRAMES: list[tuple[str, bytes]] = [
     ("empty", b""),
     ("no message", field(2, b"x")),
     ("a message of no kind", field(1, b"")),
-    ("a message of an unknown kind", raw(15, b"")),
+    ("a message of an unknown kind", raw(1000, b"")),
     ("zeros", bytes(100)),
     ("0xff", b"\xff" * 100),
     *((f"{size} random bytes", os.urandom(size)) for size in (1, 2, 5, 20, 100, 1000, 70_000)),
