@@ -129,7 +129,7 @@ class History:
     def expanded(self, clock: Clock) -> Clock:
         """Return a version vector with the entries that its markers list, directly or through other markers."""
         listed = clock
-        while listed := reduce(join, (self.retirements.get(actor, {}) for actor in listed), {}):
+        while listed := reduce(join, (self.retirements.get(actor, {}) for actor in listed), Clock()):
             clock = join(clock, listed)
         return clock
 
