@@ -319,7 +319,7 @@ class Checkers:
         for bucket in sorted(node.was_dropping):
             if bucket not in node.was_resyncing and not node.clock(bucket):
                 self._dropped(node, bucket)
-                del promised[bucket]
+                promised.pop(bucket, None)
         verified = self._verified.pop(node.name, {})
         for bucket, clock in promised.items():
             if bucket in node.was_resyncing and not covers(node.clock(bucket), clock):
