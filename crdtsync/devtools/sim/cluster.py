@@ -439,7 +439,14 @@ class Cluster:
             return f"{self.sessions.pending_retries} request retries are pending"
         if self.to_restore:
             return f"{self.to_restore} restores from old copies are pending"
-        for node in members:
+        if pending := self._unready([node for node in members if not node.edge]) or self._replace_holders(members):
+            return pending
+        pending = self._unready([node for node in members if node.edge])
+        return pending or self.checkers.agreed([node.replica for node in members], collected)
+
+    def _unready(self, nodes: list[SimNode]) -> str:
+        """Return "" if all these nodes accept writes and wait for nothing, else one that does not."""
+        for node in nodes:
             if node.state() == SUPERSEDED:  # by a clone that is gone now, so the operator restarts the node
                 if not self.state_losses:
                     raise Violation(f"superseded: {node.name} was superseded although it had no clone")
@@ -450,11 +457,15 @@ class Cluster:
                 return f"{node.name} is {node.state()}"
             if not node.edge and node.member.eviction.proposed_victim():
                 return f"{node.name} has proposed an eviction"
+        return ""
+
+    def _replace_holders(self, members: list[SimNode]) -> str:
+        """Return "" if every bucket has a holder that can serve it. Otherwise act as the operator, and say why."""
         if (last := self.placer.corrupt_last_holder(members)) is not None:
             self.world.count("last holder replaced")
             self.replace_disk(last, SimDisk(self.world.rng))
             return f"{last.name} had the only copy of a corrupt row"
-        return self.placer.orphaned(members) or self.checkers.agreed([node.replica for node in members], collected)
+        return self.placer.orphaned(members)
 
     def leftovers(self) -> str:
         """Return "" if the cluster has converged and forgotten all ended actors and edge nodes, else what remains."""
