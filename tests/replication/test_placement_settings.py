@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from crdtsync.errors import LastHolder, MembershipMisuse, UnsupportedByMember
+from crdtsync.errors import DiskFull, LastHolder, MembershipMisuse, UnsupportedByMember
 from crdtsync.membership.records import LEFT, Holding, MemberRecord
 from crdtsync.storage.identity import Identity
 
@@ -62,6 +62,23 @@ def test_a_narrower_setting_keeps_the_buckets_that_no_other_member_holds():
     cluster.heal()
     cluster.until(lambda: contents(a) == {"y": X})
     assert patterns(a) == ("y", "z") and contents(b) == {"x": X} and not report(a)["setting_problem"]
+
+
+def test_a_setting_that_cannot_be_saved_is_retried_after_a_pause(monkeypatch):
+    cluster, (a, b) = placed(a=None, b=None)
+    restart(b, buckets=("x",))
+    attempts = []
+
+    def refuse(patterns):
+        attempts.append(patterns)
+        assert len(attempts) < 20
+        raise DiskFull("no room")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(b.store.holdings, "save_patterns", refuse)
+        cluster.run(5)
+    assert attempts
+    cluster.until(lambda: b.store.holdings.saved_patterns().get("setting") == ("x",))
 
 
 def test_a_store_that_wrote_alone_keeps_its_buckets_when_it_joins():

@@ -181,8 +181,8 @@ class Holdings:
             if wanted != self._holding().wanted:
                 self._publish(wanted=wanted)
         self.forced = force
+        self._save()  # first, or a failure would be retried without a pause
         self._note_owed()
-        self._save()
 
     def leave(self, force: bool) -> None:
         """Begin to leave. Raises MembershipMisuse, and LastHolder unless `force` is set."""
