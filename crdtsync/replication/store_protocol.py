@@ -156,7 +156,7 @@ class Resync(Protocol):
 class Replay(Protocol):
     """Lets an edge node keep its unsent writes when it has to fetch a bucket anew."""
 
-    def begin(self, bucket: str) -> None: ...  # like `Resync.begin`, but the replacement keeps the unsent rows
+    def begin(self, bucket: str, read_only: bool = False) -> None: ...  # like `Resync.begin`, but keeps unsent rows
     def note_sent(self, bucket: str, parts: Sequence[PackedRows], base: Clock, target: Clock) -> None: ...  # first
     def note_acknowledged(self, bucket: str, durable: Clock) -> None: ...  # a server's durable vector
     def must_send_first(self, bucket: str, staged: Sequence[Any], target: Clock) -> bool: ...  # not apply this delta

@@ -363,12 +363,27 @@ def test_a_deleted_value_does_not_beat_an_older_tombstone_that_another_edge_has_
     assert edge.contents() == server.contents() == {}
 
 
-def test_rows_of_other_nodes_are_replayed_without_writing() -> None:
+def test_a_register_of_a_lost_server_is_lifted_like_an_own_one() -> None:
+    edge, server = pair()
+    lost, other = Machine("lost", edge.time), Machine("other", edge.time)
+    lost.write(set_register, "temporary", "relayed")
+    sync(edge, lost)
+    server.write(set_register, "temporary", 1)
+    server.write(set_register, "temporary", None, delete=True)
+    gossip(server, other)
+    server.collect()
+    sync(edge, server)
+    gossip(server, other)
+    assert other.contents() == {register("temporary"): values.encode("relayed")} and agree(edge, server, other)
+
+
+def test_rows_of_other_nodes_are_replayed_without_writing_to_a_read_only_bucket() -> None:
     edge, server = pair()
     other = Machine("other", edge.time)
     other.write(set_register, "r", "relayed")
     sync(edge, other)
     expire(server)
+    edge.store.replay.begin(BUCKET, read_only=True)
     refetch(edge, server)
     assert edge.contents() == other.contents() and edge.store.identity.actor() == 0
 
@@ -411,13 +426,19 @@ def test_a_reset_that_has_seen_all_folded_amounts_is_exact() -> None:
     assert server.count("c") == 5 and agree(edge, server) and not edge.rescued()
 
 
+@pytest.mark.parametrize("relayed", [False, True], ids=["own", "of a lost server"])
 @pytest.mark.parametrize("seed", range(4))
-def test_a_reset_that_meets_an_unseen_fold_removes_nothing_unseen_and_is_reported(seed: int) -> None:
+def test_a_reset_that_meets_an_unseen_fold_removes_nothing_unseen_and_is_reported(seed: int, relayed: bool) -> None:
     time = Time()
-    edge, server, pod = (Machine(name, time, seed) for name in ("edge", "server", "pod"))
+    edge, server, pod, lost = (Machine(name, time, seed) for name in ("edge", "server", "pod", "lost"))
     server.write(increment, "c", 100)
     sync(edge, server)
-    edge.write(reset, "c")
+    if relayed:
+        gossip(server, lost)
+        lost.write(reset, "c")
+        gossip(lost, edge)
+    else:
+        edge.write(reset, "c")
     pod.write(increment, "c", 5)
     sync(pod, server)
     server.fold()

@@ -130,10 +130,10 @@ class Uplink:
             return
         elif not ctx.replica.has(bucket, theirs.floor):
             ctx.counters["below_floor"] += 1
-            store.replay.begin(bucket)
+            store.replay.begin(bucket, read_only=not self.may_send(bucket))
             self._replace(bucket, f"is behind the GC horizon of {self.server}")
         elif store.buckets.damaged(bucket):
-            store.replay.begin(bucket)
+            store.replay.begin(bucket, read_only=not self.may_send(bucket))
             self._replace(bucket, "has corrupt rows")
 
     def _is_ahead(self, theirs: m.EdgeBucket) -> bool:

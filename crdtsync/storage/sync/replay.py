@@ -43,15 +43,19 @@ class Replay:
         self._waiting: dict[str, Clock] = {}  # an acknowledgement that the bucket does not cover yet
         self._entries: Counter[int] = Counter()  # how many entries each actor of this incarnation has
 
-    def begin(self, bucket: str) -> None:
-        """Mark a bucket for replacement by a fresh copy with its unsent writes. It stays readable and writable."""
+    def begin(self, bucket: str, read_only: bool = False) -> None:
+        """Mark a bucket for replacement by a fresh copy with its unsent writes. It stays readable and writable.
+
+        `read_only` says that no server takes this node's events, so the replay writes none for other nodes' rows.
+        """
         core = self._core
         core.wal.check_usable()
         with core.lock, core.errors:
             held = core.named.get(bucket)
             if held is not None and held.staged is None:
                 self._staging.drop(bucket)  # a failed attempt to install it may have merged local rows into it
-                self._staging.put_state(held, {"over": rescue_name(core.start, held.number), "replay": True})
+                mark = {"over": rescue_name(core.start, held.number), "replay": True, "read_only": read_only}
+                self._staging.put_state(held, mark)
 
     def note_sent(self, bucket: str, parts: Sequence[PackedRows], base: Clock, target: Clock) -> None:
         """Record this node's cells in a delta from `base` to `target`, which must not leave before this returns.

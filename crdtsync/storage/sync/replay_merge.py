@@ -52,6 +52,7 @@ class ReplayMerge:
     ) -> None:
         self._core, self._replay, self._writes, self._applier, self._staging = core, replay, writes, applier, staging
         self._old, self._fresh, self._notes = core.named[fresh.name], fresh, replay.notes(fresh.name)
+        self._read_only = bool(self._old.staged and self._old.staged.get("read_only"))
         self._resets = LateResets(core.actors, self._old, fresh)
         self._verdicts: dict[bytes, Verdict] = {}  # the counters with inexact resets
         self._exact: set[bytes] = set()  # the others, valid until writers can run again
@@ -111,13 +112,17 @@ class ReplayMerge:
 
         return self._writes.transact(self._old.name, ops, wait=False, ignore_actor_limit=True)
 
+    def _answers_for(self, actor: int) -> bool:
+        """RULE: another node's unsent event needs the same care as an own one, because its server may have lost it."""
+        return not self._read_only or self._replay.is_own(actor)
+
     # -- registers
 
     def _restamp(self, key: bytes, image: bytes) -> None:
         """Lift an unsent write above the collected tombstones, which other servers may still hold."""
         stamp, actor, seq, value, expiry = row_latest(image)
         theirs, floor = self._fresh.get(key), self._fresh.stamp_floor
-        if value is None or not self._replay.is_own(actor):
+        if value is None or not self._answers_for(actor):
             return
         if theirs is not None and not row_dead(theirs):  # that value has beaten them all, so its timestamp decides
             return
@@ -140,7 +145,7 @@ class ReplayMerge:
         """Return the row to join, or None if it must wait for `reset_unknown`."""
         if row_kind(image) != CELL:
             return image
-        if self._is_own_late_reset(image):
+        if self._is_unsent_late_reset(image):
             verdict = self._verdict(key)
             if not verdict.exact:
                 self.inexact[key] = image
@@ -163,10 +168,10 @@ class ReplayMerge:
         self._unknown.add(key)
         return None
 
-    def _is_own_late_reset(self, image: bytes) -> bool:
+    def _is_unsent_late_reset(self, image: bytes) -> bool:
         ids, markers = self._core.actors.ids, self._old.retired.rows
         unsent = (a for a, seq in row_context(image) if seq > self.known.get(a, 0) and ids[a] not in markers)
-        return is_late_reset(image, self.known, self._resets.retired) and any(map(self._replay.is_own, unsent))
+        return is_late_reset(image, self.known, self._resets.retired) and any(map(self._answers_for, unsent))
 
     def _verdict(self, key: bytes) -> Verdict:
         """Judge a cell's counter. An inexact verdict is final, because joining the resets destroys the evidence."""
@@ -181,7 +186,7 @@ class ReplayMerge:
 
     def _renew(self, key: bytes, image: bytes) -> None:
         """Give a late reset a second dot. A copy of this directory may withhold the first, after a fold."""
-        if not self._resets.has_new_marker or key in self._renewed or not self._is_own_late_reset(image):
+        if not self._resets.has_new_marker or key in self._renewed or not self._is_unsent_late_reset(image):
             return
         if self._fresh.get(key) is not None and key not in self._verdict(key).withheld:
             self._renewed.add(key)
