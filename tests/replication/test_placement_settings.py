@@ -65,7 +65,7 @@ def test_a_narrower_setting_keeps_the_buckets_that_no_other_member_holds():
 
 
 def test_a_setting_that_cannot_be_saved_is_retried_after_a_pause(monkeypatch):
-    cluster, (a, b) = placed(a=None, b=None)
+    cluster, (_, b) = placed(a=None, b=None)
     restart(b, buckets=("x",))
     attempts = []
 
