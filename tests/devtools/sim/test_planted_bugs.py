@@ -181,8 +181,8 @@ def ignore_one_member(patch: Patch) -> None:
     """One member's announced version vectors are ignored."""
     hear = Replica.hear
 
-    def buggy_hear(self: Replica, bucket: str, node: str, synced: Any, members: Any = ()) -> bool:
-        return hear(self, bucket, node, {} if node == "n2" else synced, members)
+    def buggy_hear(self: Replica, bucket: str, node: str, synced: Any, *more: Any, **named: Any) -> bool:
+        return hear(self, bucket, node, {} if node == "n2" else synced, *more, **named)
 
     patch.setattr(Replica, "hear", buggy_hear)
 
@@ -236,7 +236,11 @@ def write_with_a_majority_only(patch: Patch) -> None:
 def rescue_all_but_one(patch: Patch) -> None:
     """A rescue file lacks its last row."""
     rescue = Resync.save_rescue_file
-    patch.setattr(Resync, "save_rescue_file", lambda self, old, rows, covered: rescue(self, old, rows[:-1], covered))
+
+    def buggy_rescue(self: Resync, old: Any, fresh: Any, rows: Any, covered: Any) -> int:
+        return rescue(self, old, fresh, rows[:-1], covered)
+
+    patch.setattr(Resync, "save_rescue_file", buggy_rescue)
 
 
 def many_slow_joins(seed: int) -> Plan:

@@ -47,7 +47,8 @@ def test_simpler_plans_differ_from_the_original() -> None:
 
 
 def test_every_fault_can_be_disabled() -> None:
-    drawn = {name for seed in range(2_000) for name, rate in draw(seed).rates.items() if rate}
+    seeds = [*range(2_000), *range(20_000_000, 20_000_200)]  # only the latter have edge nodes and placement
+    drawn = {name for seed in seeds for name, rate in draw(seed).rates.items() if rate}
     assert drawn == INJECTED, "every fault must occur in some seed"
     for name in INJECTED:
         assert hasattr(Nemesis, "_" + name.replace(" ", "_"))
