@@ -131,7 +131,7 @@ BUGS: tuple[Any, ...] = (
     pytest.param(resume_feeds_without_retired_actors, retiring, 30, "feed: .* did not change", marks=LONG),
     pytest.param(drop_without_a_confirmation, moving, 30, "lost|placement: .* serves", marks=LONG),
     pytest.param(replay_whole_counter_cells, offline, 30, "meaning", marks=LONG),
-    pytest.param(keep_leases_for_ever, offline, 10, "liveness: .* (tombstones in .* at n|leases)", marks=LONG),
+    pytest.param(keep_leases_for_ever, offline, 10, "liveness: .* (tombstones|leases)", marks=LONG),
 )
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from collections import Counter
 from pathlib import Path
 
@@ -9,12 +10,16 @@ import pytest
 
 from crdtsync import kernels
 from crdtsync.devtools.sim import run
-from crdtsync.devtools.sim.plan import FEATURES, FEATURES_FROM, basic, draw
+from crdtsync.devtools.sim.plan import FEATURES, FEATURES_FROM, Plan, basic, draw
 from tests.lengths import ALL_CASES, cases
 
 SEEDS = 200 if ALL_CASES and kernels.IMPLEMENTATION == "native" else 50  # the pure kernels are many times slower
 CHUNK = 50
 FEATURE_SEEDS = 3
+RARE_FAULTS = (
+    "old copy", "clone", "lost disk", "flip in the table", "flip in the journal", "evict", "evict by force", "absence",
+    "leave", "join", "disk full", "power in a write", "clock jump",
+)  # fmt: skip
 REGRESSION_FILE = Path(__file__).with_name("seeds.txt")
 OPERATIONS_MIN, NODES_MIN = 300, 3
 
@@ -77,4 +82,23 @@ def test_many_more_seeds_pass(first: int) -> None:
 def test_seeds_with_features_pass(first: int) -> None:
     for seed in range(first, first + 50):
         verdict = run(seed)
+        assert verdict.ok, "\n".join([*verdict.tail, verdict.summary()])
+
+
+def with_rare_faults(seed: int) -> Plan:
+    """Return a plan with features, in which three faults that ordinary seeds seldom combine with them are frequent."""
+    rng = random.Random(seed)
+    retirement, placement, edges = FEATURES
+    pairs = (placement, edges), (retirement, edges), (retirement, placement)
+    plan = draw(seed, rng.choice([FEATURES, FEATURES, *pairs, (placement,), (edges,)]))
+    plan.rates |= dict.fromkeys(rng.sample(RARE_FAULTS, 3), 1.5 / plan.duration)
+    plan.extended = min(plan.extended, 0.2)
+    return plan
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("first", range(0, 120, 30))
+def test_seeds_with_features_and_rare_faults_pass(first: int) -> None:
+    for seed in range(first, first + 30):
+        verdict = run(seed, plan=with_rare_faults(seed))
         assert verdict.ok, "\n".join([*verdict.tail, verdict.summary()])
