@@ -41,6 +41,8 @@ class Holdings:
         self._file = ctx.store.side_file(FILE, dict[str, Saved])
         self.saved = self._file.read().get(FILE) or Saved()
         self.save_at = NEVER
+        if self.saved.lease_ms and not ctx.store.identity.cluster():  # `accept_damage` has emptied the store
+            self.saved, self.save_at = Saved(), ctx.now
         self.wanted: Patterns = EVERYTHING
         self.dropping: frozenset[str] = frozenset()  # buckets that are no longer wanted, but are still here
         self.want(normalized(ctx.settings.buckets) or EVERYTHING)

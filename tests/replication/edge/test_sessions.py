@@ -6,6 +6,7 @@ import pytest
 
 from crdtsync.errors import ConfigError, MembershipMisuse
 from crdtsync.replication import messages as m
+from crdtsync.replication.edge.holdings import FILE
 from tests.replication.edge.fleet import Fleet, elements, fill, total, write
 from tests.storage.helpers import add, increment
 
@@ -138,6 +139,20 @@ def test_a_restarted_device_knows_servers_that_are_not_in_its_settings() -> None
     device.start()
     device.sync()
     assert device.engine.reachable() == ["s1"]
+
+
+def test_a_device_that_kept_only_its_side_file_loads_its_buckets_again() -> None:
+    fleet = Fleet()
+    write(fleet.servers[0], "b", add, "s", "theirs")
+    device = fleet.device("d")
+    device.sync()
+    emptied = fleet.device("e", wait=False)
+    emptied.store.core.disk.write(FILE, device.store.core.disk.read(FILE))
+    emptied.kill()
+    emptied.start()
+    assert emptied.engine.access("b") == "loading" and emptied.engine.synced_at("b") is None
+    emptied.sync()
+    assert emptied.engine.access("b") == "held" and fleet.agree("b", device, emptied)
 
 
 def test_a_silent_link_is_replaced() -> None:
