@@ -257,6 +257,23 @@ def test_writes_that_a_server_got_before_it_was_cut_off_count_once(acknowledged:
     assert server.count("c") == other.count("c") == 4 and agree(edge, server, other) and not edge.rescued()
 
 
+def test_increments_that_only_an_evicted_server_acknowledged_are_rescued_and_devices_agree() -> None:
+    edge, server = pair()
+    evicted, device = Machine("evicted", edge.time), Machine("device", edge.time)
+    edge.write(increment, "c", 10)
+    sync(edge, server)
+    gossip(server, evicted)
+    server.write(reset, "c")
+    sync(device, server)
+    edge.write(increment, "c", 3)
+    sync(edge, evicted)
+    gossip(evicted, device)
+    assert server.collect() and device.count("c") == 3
+    sync(edge, server)
+    sync(device, server)
+    assert agree(edge, server, device) and server.count("c") == 0 and edge.rescued() == {b"c"}
+
+
 @pytest.mark.parametrize("seed", range(6))
 def test_a_power_cut_never_keeps_an_increment_without_the_note_of_the_one_before(seed: int) -> None:
     time = Time()

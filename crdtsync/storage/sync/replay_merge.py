@@ -157,9 +157,13 @@ class ReplayMerge:
             return image
         if not self._replay.is_own(owner) or self._notes.acknowledged.get(owner, 0) > seen:
             # Another server has the later increments. It had the reset first, unless it was evicted before.
-            if not base_seq:
-                self.inexact[key] = image
-            return image
+            if base_seq:
+                return image
+            self.inexact[key] = image
+            if not self._answers_for(owner):
+                return image
+            self._unknown.add(key)  # RULE: only a new reset also decides the cell on a device that has the old one
+            return None
         # RULE: the cluster has collected this cell, so only the increments after the last state that it saw count
         last = self._notes.last_seen(owner, key, seen)
         if last is not None and last[0] >= start:
