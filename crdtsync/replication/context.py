@@ -242,7 +242,7 @@ class Context:
     def broadcast_members(self, records: Iterable[MemberRecord], besides: Link | None = None) -> None:
         """Send member records on every ready link except `besides`."""
         news = tuple(records)
-        # RULE: whoever stops waiting for a holder also learns of the loaders that it has served
+        # RULE: a node that stops waiting for a holder must learn which nodes are loading from that holder
         if self.replica.placement().partial and any(record.drops or record.state == LEFT for record in news):
             news = self.replica.roster().records
         for link in self.ready_links():

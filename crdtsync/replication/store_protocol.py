@@ -154,7 +154,7 @@ class Resync(Protocol):
 
 
 class Replay(Protocol):
-    """Lets an edge node keep its unsent writes when it has to fetch a bucket anew."""
+    """Lets an edge node keep its unsent writes when it has to fetch a bucket again."""
 
     def begin(self, bucket: str, read_only: bool = False) -> None: ...  # like `Resync.begin`, but keeps unsent rows
     def note_sent(self, bucket: str, parts: Sequence[PackedRows], base: Clock, target: Clock) -> None: ...  # first

@@ -58,9 +58,9 @@ def test_a_fold_of_amounts_that_the_cluster_has_lost_is_rescued(seed: int, colle
     old.fold()
     if collected:
         assert old.collect() == 1
-    anew = Machine("anew", Time(), seed)
-    anew.write(increment, "c", 1)
-    resync(old, anew)
+    empty = Machine("empty", Time(), seed)
+    empty.write(increment, "c", 1)
+    resync(old, empty)
     replay(old)
     assert old.count("c") == 111
 

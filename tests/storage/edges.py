@@ -19,7 +19,7 @@ CHUNK = 200  # bytes; most transfers have several chunks
 
 
 class Time:
-    """A wall clock that the stores of a test share. It moves only when told to."""
+    """A wall clock that the stores of a test share. Only the test advances it."""
 
     def __init__(self) -> None:
         self.ms = NOW

@@ -1,4 +1,4 @@
-"""An edge node that is behind the GC horizon fetches its bucket anew, and each of its unsent writes counts once."""
+"""An edge node that is behind the GC horizon fetches its bucket again, and each of its unsent writes counts once."""
 
 from __future__ import annotations
 

@@ -38,7 +38,7 @@ class Checkers:
         self._verified: dict[str, dict[str, Clock]] = {}
         self.stock = StockAudit(world)
         self.steps = self.rows = self.marker_writes = 0
-        self.may_begin_anew: set[str] = set()  # buckets whose last holder may have been evicted or lost its disk
+        self.may_be_emptied: set[str] = set()  # buckets whose last holder may have been evicted or lost its disk
         self.on_marker_write: Callable[[str], None] = lambda bucket: None
         self.may_collect_alone = False  # set by a forced eviction or a lost member list
 
@@ -153,7 +153,7 @@ class Checkers:
         """Check that a node answers reads of a bucket only with what its holders had when it began to load it."""
         for bucket, owed in () if self.stock.lost_state else node.owed.items():
             readable = node.engine.writable and node.access(bucket) in (HELD, READ_ONLY)
-            if readable and bucket not in self.may_begin_anew and not covers(node.clock(bucket), owed):
+            if readable and bucket not in self.may_be_emptied and not covers(node.clock(bucket), owed):
                 raise Violation(f"placement: {node.name} serves {bucket} without {missing(node.clock(bucket), owed)}")
 
     def _dropped(self, node: SimReplica, bucket: str) -> None:
@@ -226,7 +226,7 @@ class Checkers:
         top = self._excuse_unreplicated(node, bucket, before, node.clock(bucket))
         rescued = node.rescued(bucket)
         # Tombstones that only this node garbage-collected are in no row, so they cannot be rescued.
-        alone = self.may_collect_alone or bucket in self.may_begin_anew
+        alone = self.may_collect_alone or bucket in self.may_be_emptied
         collected = self.history(bucket).expanded(node.old_horizons.get(bucket, {})) if alone else {}
         had = node.old_contexts.get(bucket, {})
         unreadable = node.unreadable.get(bucket, set()) | node.flipped_rows(bucket)

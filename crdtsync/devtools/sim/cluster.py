@@ -225,7 +225,7 @@ class Cluster:
         """Record that a node's directory has been replaced, copied or truncated."""
         self.state_losses += 1
         if self.plan.placement and not node.edge:
-            self.checkers.may_begin_anew.update(self.plan.buckets)
+            self.checkers.may_be_emptied.update(self.plan.buckets)
 
     def restore(self, node: SimNode, copy: SimDisk) -> None:
         """Restore a node from an earlier copy of its directory."""
@@ -383,7 +383,7 @@ class Cluster:
         known = operator.engine.placement()
         for bucket in self.plan.buckets:
             if set(known.ready_holders(bucket)) <= self.evicted:
-                self.checkers.may_begin_anew.add(bucket)
+                self.checkers.may_be_emptied.add(bucket)
 
     def discard(self, edge: SimNode) -> None:
         """Destroy an edge node with its disk, as happens to a pod."""

@@ -115,7 +115,7 @@ class SimNode:
         self.accept_damage = False  # whether the next start sets `accept_damage`
         self.address = cluster.fresh_address()
         self.replica = SimReplica(name, self.identity, disk, cluster.placeholder_id(), cluster.replicas)
-        self.replays: Counter[str] = Counter()  # how often an edge node has fetched each bucket anew
+        self.replays: Counter[str] = Counter()  # how often an edge node has fetched each bucket again
         self.retired = False  # never started again
         self.driver: Driver
         self.transport: SimTransport

@@ -55,7 +55,7 @@ class SimReplica:
         self._last_held: dict[str, Clock] = {}  # at the moment of a crash within a disk operation
         self.promised: dict[str, Clock] = {}  # what the next incarnation must recover
         self.checkpointed: dict[str, Clock] = {}  # what the last checkpoint wrote to the row table
-        self.was_dropping: set[str] = set()  # the buckets that the last process had been told to give up
+        self.was_dropping: set[str] = set()  # the buckets that the last process was asked to drop
         self.was_resyncing: set[str] = set()  # the buckets that it was replacing, in a join or full resync
         self._marked: set[str] = set()
 

@@ -41,7 +41,7 @@ class EdgeEngine:
         self.collected: dict[str, GcResult] = {}  # bucket -> result of its last garbage collection
         self.round_asked = self.round_done = 0
         self._beat_at = self._collect_at = now
-        self._seen: dict[str, m.Clock] = {}  # bucket -> its version vector when the sessions were last told
+        self._seen: dict[str, m.Clock] = {}  # bucket -> its version vector at the sessions' last notification
         self._written = False  # whether any bucket may have changed since then
         self._wakeup_at: float | None = None
 

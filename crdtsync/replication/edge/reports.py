@@ -18,7 +18,7 @@ UNANSWERED_MAX = 4  # reports that may wait for an answer before the session sto
 
 
 class Reports:
-    """What one end has told the other, and what it has heard."""
+    """The bucket states that one end of a session has sent and received."""
 
     def __init__(self, ctx: Context, session: int) -> None:
         self.ctx, self.session = ctx, session

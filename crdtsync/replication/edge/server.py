@@ -100,7 +100,7 @@ class EdgeServer:
         self.named: dict[str, Device] = {}
         self._roles: dict[int, str] = {}  # link that is still greeting -> the role in its edge certificate
         self._sharing: dict[str, dict[Device, None]] = {}  # bucket -> the devices that share it
-        self._seen: dict[str, m.Clock] = {}  # bucket -> its version vector when its devices were last told
+        self._seen: dict[str, m.Clock] = {}  # bucket -> its version vector at its devices' last notification
         self._horizons: dict[str, tuple[m.Clock, bool]] = {}  # the same for its GC horizon, and whether it is served
         self._touched: set[str] | None = set()  # buckets that may have changed; None for all
         self._standing = ctx.state, ctx.me()

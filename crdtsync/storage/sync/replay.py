@@ -1,4 +1,4 @@
-"""Replay: an edge node that is behind a GC horizon fetches the bucket anew and keeps its unsent writes.
+"""Replay: an edge node that is behind a GC horizon fetches the bucket again and keeps its unsent writes.
 
 `begin` marks the bucket, and `SnapshotInstaller.replace` joins the unsent rows into the fresh copy (`replay_merge`).
 This module keeps what that needs to know: the counts of the node's own counter cells as it sent them. The cluster may

@@ -15,7 +15,7 @@ class Rules:
 
     stand_in: bool = True  # a server announces no more than its leased edges have
     refuse_behind: bool = True  # a server refuses the delta of an edge that is behind its GC horizon
-    refetch: bool = True  # an edge that is behind the horizon fetches the bucket anew
+    refetch: bool = True  # an edge that is behind the horizon fetches the bucket again
     only_unsent: bool = True  # the fresh copy's vector decides which dots are replayed
     only_winners: bool = True  # a register whose unsent write has lost is not replayed
     late_writes: bool = True  # writes during the refetch are replayed too

@@ -101,7 +101,7 @@ class Member:
     # ---- member lists, heartbeats and garbage collection
 
     def learn(self, members):
-        """RULE: lists travel complete, so whoever stops waiting for a holder knows the loaders that it has served."""
+        """RULE: lists are complete, so a node that stops waiting for a holder knows who is loading from it."""
         merged = dict(self.members)
         for node, record in members.items():
             known = merged.get(node)
