@@ -29,6 +29,7 @@ ADAPTERS = {
     "fdatasync": ("crdtsync.devtools.bench.adapters.raw_disk", "Fdatasync"),
     "lmdb": ("crdtsync.devtools.bench.adapters.lmdb_raw", "Lmdb"),
     "lmdb-rows": ("crdtsync.devtools.bench.adapters.lmdb_raw", "LmdbRows"),
+    "lmdb-size": ("crdtsync.devtools.bench.adapters.lmdb_raw", "LmdbSize"),
     "sqlite": ("crdtsync.devtools.bench.adapters.sqlite", "Sqlite"),
     "redis": ("crdtsync.devtools.bench.adapters.redis_server", "Redis"),
     "redis-pipelined": ("crdtsync.devtools.bench.adapters.redis_server", "RedisPipelined"),

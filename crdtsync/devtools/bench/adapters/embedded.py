@@ -111,6 +111,10 @@ class Embedded(Adapter):
         """Return the registers' values."""
         return {key: self.node.lwwregister(key).value for key in keys}
 
+    def rows_held(self) -> int:
+        """Return the number of rows."""
+        return int(self.node.status()["storage"]["rows"])
+
     def committer(self, thread: int) -> Callable[[int], None]:
         """Return a function that writes one synced batch."""
         node, counter = self.node, self.node.gcounter(f"committed:{thread % SHARDS}")
@@ -223,6 +227,10 @@ class EmbeddedColumns(Embedded):
         for first in range(0, len(keys), COLUMN):
             column = keys[first : first + COLUMN]
             put(self.node, column, [value] * len(column))
+
+    def put_pairs(self, keys: Sequence[str], values: Sequence[str]) -> None:
+        """Set a register under each key to its own value, in one call."""
+        put(self.node, keys, values)
 
     def increment_column(self, column: Any) -> None:
         """Increment each counter, in one call."""

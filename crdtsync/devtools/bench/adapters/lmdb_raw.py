@@ -30,10 +30,11 @@ class Lmdb(Adapter):
     at_once = BATCH
     context = bytes(12)  # stands in for the causal context in each crdtsync row
     logs = True
+    syncs = True
 
     def __init__(self, directory: Path) -> None:
         super().__init__(directory)
-        self.environment = lmdb.open(str(directory / "lmdb"), map_size=MAP_BYTES, max_dbs=2)
+        self.environment = lmdb.open(str(directory / "lmdb"), map_size=MAP_BYTES, max_dbs=2, sync=self.syncs)
         self.rows = self.environment.open_db(b"rows")
         self.log = self.environment.open_db(b"log")
         self.numbers = count(1)
@@ -93,3 +94,21 @@ class LmdbRows(Lmdb):
     title = "py-lmdb, rows alone"
     context = b""
     logs = False
+
+
+class LmdbSize(LmdbRows):
+    """`LmdbRows` without syncs, which take most of its time and do not change the size of its file."""
+
+    durability = "not synced: only its file size is compared"
+    keeps = "process"
+    syncs = False
+
+    def put_pairs(self, keys: Sequence[str], values: Sequence[str]) -> None:
+        """Write rows in key order, in one transaction. The last value of a repeated key stays."""
+        pairs = {key.encode(): value.encode() for key, value in zip(keys, values, strict=True)}
+        with self.environment.begin(write=True, db=self.rows) as txn:
+            txn.cursor().putmulti(sorted(pairs.items()))
+
+    def rows_held(self) -> int:
+        """Return the number of rows."""
+        return self.committed()

@@ -8,6 +8,7 @@ from __future__ import annotations
 import sqlite3
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +17,7 @@ from crdtsync.devtools.bench.adapters.embedded import Embedded
 from crdtsync.devtools.bench.adapters.sqlite import SqliteNormal
 from crdtsync.devtools.bench.datasets import FIELDS, Record
 from crdtsync.devtools.bench.timing import CHECKED_READS
+from crdtsync.errors import Overloaded
 
 Operation = tuple[str, str | None, str]  # (key, field, value) updates a field; without a field it reads the record
 
@@ -50,6 +52,25 @@ class EmbeddedRecords(Embedded):
                 node.map(key).update(record)
 
         return loop
+
+    def loader(self, records: Mapping[str, Record], at_once: int) -> Callable[[], None]:
+        """Return a loop that writes the records in atomic batches, retrying under backpressure."""
+        node, pairs = self.node, list(records.items())
+
+        def loop() -> None:
+            first = 0
+            while first < len(pairs):
+                with suppress(Overloaded):  # the batch has already waited, and changed nothing
+                    with node.batch():
+                        for key, record in pairs[first : first + at_once]:
+                            node.map(key).update(record)
+                    first += at_once
+
+        return loop
+
+    def count(self) -> int:
+        """Return the number of records, from the number of rows."""
+        return self.rows_held() // len(FIELDS)
 
     def mixer(self, operations: Sequence[Operation]) -> Callable[[], Iterable[Any]]:
         """Return a loop that runs the operations and returns the last records that it read."""
@@ -115,6 +136,22 @@ class SqliteRecords(SqliteNormal):
                 execute(UPSERT, row)
 
         return loop
+
+    def loader(self, records: Mapping[str, Record], at_once: int) -> Callable[[], None]:
+        """Return a loop that upserts the records in transactions, each with one `executemany`."""
+        connection, rows = self.connection, [(key, *record.values()) for key, record in records.items()]
+
+        def loop() -> None:
+            for first in range(0, len(rows), at_once):
+                connection.execute("BEGIN")
+                connection.executemany(UPSERT, rows[first : first + at_once])
+                connection.execute("COMMIT")
+
+        return loop
+
+    def count(self) -> int:
+        """Return the number of records."""
+        return int(self.execute("SELECT count(*) FROM records").fetchone()[0])
 
     def mixer(self, operations: Sequence[Operation]) -> Callable[[], Iterable[Any]]:
         """Return a loop that runs the operations and returns the last records that it read."""

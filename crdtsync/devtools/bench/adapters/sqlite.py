@@ -80,6 +80,9 @@ class Sqlite(Adapter):
         connection, numbers = self.connect(), count()
 
         def commit(writes: int) -> None:
+            if writes == 1:  # a statement on its own is a transaction, and saves two calls
+                connection.execute(PUT, (f"{thread}:{next(numbers)}", "1"))
+                return
             connection.execute("BEGIN IMMEDIATE")
             for _ in range(writes):
                 connection.execute(PUT, (f"{thread}:{next(numbers)}", "1"))

@@ -30,6 +30,8 @@ DRIVERS = {
     "sustaining": "crdtsync.devtools.bench.drivers.sustained",
     "committing": "crdtsync.devtools.bench.drivers.durable_writes",
     "record_writes": "crdtsync.devtools.bench.drivers.record_writes",
+    "record_load": "crdtsync.devtools.bench.drivers.record_load",
+    "large_store": "crdtsync.devtools.bench.drivers.large_store",
     "record_feed": "crdtsync.devtools.bench.drivers.record_feed",
     "record_mix": "crdtsync.devtools.bench.drivers.record_mix",
     "register_reads": "crdtsync.devtools.bench.drivers.register_reads",
