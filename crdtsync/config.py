@@ -105,6 +105,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     cache_bytes_max: int = 64 * MIB  # size of the in-memory cache of clean rows
     slice_rows: int = 500  # rows that a long task handles before it yields to writers: a few ms
     map_bytes: int = 64 * 1024 * MIB  # size of the sparse LMDB memory map; it grows when 80 % is used
+    auto_compact: bool = True  # compact the row table in the background once most of its file has stayed free
     backup_time_max: float = 6 * 3600.0  # s that a backup may hold its LMDB snapshot, which blocks page reuse
     merge_bytes_max: int = 256 * MIB  # size of the rows that merging a backup may add, atomically, to one bucket
 

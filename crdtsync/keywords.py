@@ -46,6 +46,7 @@ class OpenSettings(TypedDict, total=False):
     cache_bytes_max: int
     slice_rows: int
     map_bytes: int
+    auto_compact: bool
     backup_time_max: float
     merge_bytes_max: int
     heartbeat_interval: float

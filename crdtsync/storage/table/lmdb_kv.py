@@ -10,7 +10,7 @@ import struct
 import threading
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import repeat
 from pathlib import Path
 from typing import Any, cast
@@ -98,6 +98,8 @@ class LmdbMap:
         self._map_bytes = map_bytes
         self._opened: lmdb.Environment | None = None
         self._databases: dict[str, Any] = {}
+        # Called before a commit with each LMDB database and the keys that it will put or delete there. It may raise.
+        self.on_write: Callable[[str, Iterable[bytes]], None] | None = None
         self._open_env()
 
     @property
@@ -163,7 +165,8 @@ class LmdbMap:
         with self._env_lock:
             self._open_snapshots += 1
         try:
-            return LmdbSnapshot(self, self._env.begin(buffers=False), dict(self._databases))
+            with self._env_lock:  # `replace_file` must not come between the transaction and its handles
+                return LmdbSnapshot(self, self._env.begin(buffers=False), dict(self._databases))
         except BaseException as error:
             self.snapshot_closed()
             if isinstance(error, lmdb.Error):
@@ -196,7 +199,27 @@ class LmdbMap:
         if self._failed:
             self.trim_memory()
 
+    @contextlib.contextmanager
+    def physical(self, exclusive: bool) -> Iterator[tuple[lmdb.Environment, dict[str, Any]]]:
+        """Keep the environment open, and yield it with its databases. If `exclusive`, commits wait; else snapshots."""
+        check_fork(self._generation)
+        with self._writing if exclusive else self._env_lock:
+            yield self._env, dict(self._databases)
+
+    def replace_file(self, copy: str) -> None:
+        """Rename an equal copy over the file, which is opened at its next use. Call within `physical(exclusive=True)`.
+
+        Open snapshots keep the old environment, which the caller closes after them. Raises OSError.
+        """
+        with self._env_lock:
+            Path(f"{self.path}-lock").unlink(missing_ok=True)  # two environments cannot share a reader table
+            os.replace(copy, self.path)
+            self._opened, self._excess_memory, self._failed = None, False, False
+
     def _commit(self, changes: Changes) -> None:
+        if self.on_write is not None:
+            for name, keys in (*changes.deletes.items(), *changes.puts.items()):
+                self.on_write(name, keys)
         for name, entries in changes.puts.items():
             entries.sort()
             if len(entries) and name not in self._databases:
