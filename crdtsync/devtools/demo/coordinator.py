@@ -162,8 +162,13 @@ class Coordinator:
             self.wait(each, "the replicas to converge")
         self.outcome.settled = time.monotonic() - began
         end = began + GC_TIMEOUT
-        while any(report["dead"] for report in self.report().values()) and time.monotonic() < end:
+        while not self.is_quiet() and time.monotonic() < end:
             self.pause(POLL)
+
+    def is_quiet(self) -> bool:
+        """Return whether no tombstones are left and the digests agree. Nodes write by themselves to retire actors."""
+        reports = self.report().values()
+        return not any(report["dead"] for report in reports) and len({report["digest"] for report in reports}) == 1
 
     def report(self) -> dict[str, dict[str, Any]]:
         replies = {airport: process.request("report") for airport, process in self.processes.items()}
