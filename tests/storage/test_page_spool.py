@@ -7,11 +7,14 @@ from pathlib import Path
 import pytest
 
 from crdtsync.config import Config
-from crdtsync.errors import BadTransfer
+from crdtsync.errors import BadTransfer, RowDamaged
 from crdtsync.storage.integrity.check import check
 from crdtsync.storage.store import Store
+from crdtsync.storage.table.encoding import ROWS
+from crdtsync.storage.table.kv import MemoryMap
 from crdtsync.storage.util.timeslice import run_to_end
-from tests.storage.helpers import increment, set_register
+from crdtsync.storage.wal.disk import MemoryDisk
+from tests.storage.helpers import increment, open_store_on, set_register
 
 BUCKET = "default"
 
@@ -62,3 +65,20 @@ def test_pages_survive_a_restart(tmp_path: Path, lost_events: bool) -> None:
         store.spool.apply(BUCKET, "edge", rest, target, {}, 0)
     assert store.buckets.digest() == (0 if lost_events else source.buckets.digest()) and not store.spool.names()
     store.close()
+
+
+def test_corrupt_pages_are_dropped_so_that_the_transfer_starts_again() -> None:
+    source, disk, table = sender(), MemoryDisk(), MemoryMap()
+    store = open_store_on(disk, table)
+    store.identity.publish(1)
+    target = source.buckets.clock(BUCKET)
+    page, after = source.deltas.scan_changes(BUCKET, {}, b"", 150)
+    store.spool.add(BUCKET, "edge", store.applier.decode(BUCKET, page), ({}, target, {}, target, after))
+    store.close()
+    rows = table.database(ROWS)
+    rows[min(rows)] += b"!"
+
+    store = open_store_on(disk, table)
+    with pytest.raises(RowDamaged):
+        store.spool.system_rows(BUCKET, "edge")
+    assert store.spool.cursor(BUCKET, "edge") is None

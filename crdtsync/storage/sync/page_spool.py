@@ -71,7 +71,11 @@ class PageSpool:
         """Return chunks that include all staged system rows, which sort first."""
         hidden = self._staging.hidden(_name(bucket, sender))
         chunks = () if hidden is None else self._chunks(bucket, hidden)
-        return list(takewhile(lambda chunk: chunk.first < AFTER_SYSTEM, chunks))
+        try:
+            return list(takewhile(lambda chunk: chunk.first < AFTER_SYSTEM, chunks))
+        except RowDamaged:  # nothing repairs a staged row, so the transfer has to start again
+            self.drop(bucket, sender)
+            raise
 
     def drop(self, bucket: str, sender: str) -> None:
         """Discard the staged pages."""
