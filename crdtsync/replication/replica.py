@@ -369,17 +369,20 @@ class Replica:
             held = staged.scan_clock
         if not self.implies(bucket, held, staged.base):
             return STALE_BASE
-        if not clock or (staged.joining and self._shares_no_actor(clock, part, staged)):
+        below = bool(clock) and not self.has(bucket, part.floor)
+        ahead = bool(clock) and not self.implies(bucket, part.target, self.store.buckets.floor(bucket), staged.rows)
+        # RULE: a bucket that was created again while its last holder was away has no row that the holder deleted
+        may_be_separate = staged.joining or (below and not ahead and self.placement().partial)
+        if not clock or (may_be_separate and self._shares_no_actor(clock, part, staged)):
             # RULE: rows staged before a deletion are invalid once its tombstone has been collected
             return APPLIED if staged.scan_clock is None or self.implies(bucket, held, part.floor) else STALE_BASE
-        below = not self.has(bucket, part.floor)
-        if not self.implies(bucket, part.target, self.store.buckets.floor(bucket), staged.rows):
+        if ahead:
             # RULE: if two nodes are each behind the other's GC horizon, the one with the higher name resyncs
             return BELOW_FLOOR if below and self.store.node > part.node else OLD_NEWS
         return BELOW_FLOOR if below else APPLIED
 
     def _shares_no_actor(self, clock: Clock, part: Part, staged: Incoming) -> bool:
-        """Return whether a joiner shares no actor with the sender, so its rows predate any replication between them."""
+        """Return whether the local copy and the sender's share no actor, so that no rows have passed between them."""
         theirs = self.store.buckets.expand(part.bucket, part.target | part.floor | part.scan_clock, clock, staged.rows)
         return not any(actor in theirs for actor in clock)
 

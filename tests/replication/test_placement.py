@@ -242,6 +242,28 @@ def test_a_full_resync_replaces_shared_buckets_and_keeps_those_that_nobody_else_
     assert ("rescued", {"bucket": "y", "rows": 1}) in c.events and report(b)["lost"] == {}
 
 
+def test_a_bucket_that_is_created_again_while_its_last_holder_returns_is_merged():
+    cluster, (a, _, c) = placed(a=["x"], b=["x"], c=["z"])
+    for name in ("kept", "removed"):
+        c.add(name, bucket="z")
+    c.remove("removed", bucket="z")
+    cluster.until(lambda: c.store.buckets.floor("z"))
+    isolate(c)
+    evict(a, "c")
+    hold(a, ["x", "z"])
+    cluster.until(lambda: a.engine.access("z") == "held")
+    cluster.lose = lambda sender, receiver, message: sender == "c" and isinstance(message, m.Part)
+    cluster.heal()
+    cluster.until(lambda: c.engine.ctx.counters["started_over"] == 1 and c.engine.access("z") == "held")
+    cluster.run(1)
+    assert c.engine.state == "member" and not a.store.buckets.clock("z")
+    a.add("new", bucket="z")
+    cluster.lose = lambda sender, receiver, message: False
+    settle(cluster)
+    assert contents(a)["z"] == contents(c)["z"] == ["kept/x", "new/x"]
+    assert not a.engine.ctx.counters["started_over"]
+
+
 def test_an_old_copy_does_not_bring_back_a_bucket_s_deleted_rows():
     cluster, (a, b) = placed(a=None, b=["x"])
     b.add("s", bucket="x")
