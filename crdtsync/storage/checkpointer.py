@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import time
-from contextlib import closing, suppress
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
 from itertools import chain
 
 from crdtsync.errors import CrdtsyncError, JournalFailed, TableFailed
@@ -13,6 +14,7 @@ from crdtsync.storage.core import Core
 from crdtsync.storage.error_counter import log
 from crdtsync.storage.feed.deletion_log import UnsavedDeletions
 from crdtsync.storage.idempotency_table import RequestsMark, UnsavedRequests
+from crdtsync.storage.table import steps
 from crdtsync.storage.table.checkpoint_encode import (
     FrozenBucket,
     TableDelta,
@@ -48,6 +50,7 @@ class Checkpointer:
         self._core, self._wal = core, core.wal
         self._saved_actors, self._old_requests = saved_actors, old_requests
         self.running = False
+        self._stepping = False  # whether the table may have pending steps; set under the lock
         self.error: CrdtsyncError | None = None  # why the last checkpoint failed
         self.times = Timing()
 
@@ -87,6 +90,22 @@ class Checkpointer:
                     self._wake_waiters()
                     raise
         return True
+
+    @contextmanager
+    def between_checkpoints(self) -> Iterator[None]:
+        """Hold the store's lock at a moment when the row table shows exactly the state of one checkpoint.
+
+        Raises what `checkpoint` raises, because a checkpoint that failed between two steps has to be completed first.
+        """
+        core = self._core
+        while True:
+            with core.lock:
+                while self._stepping and self.running:
+                    core.changed.wait()
+                if not self._stepping:
+                    yield
+                    return
+            self.checkpoint()
 
     def checkpoint_if_large(self) -> None:
         """Checkpoint once `checkpoint_bytes` are dirty, so that a bulk load does not fill the memory."""
@@ -128,6 +147,8 @@ class Checkpointer:
             core.meta_dirty = False
             requests = core.requests.unsaved(self._frozen_requests)
             dropped = [b for b in core.numbered.values() if b.state == DROPPED] if freeze_first else []
+        if self._stepping:  # the last attempt failed
+            self._commit(None)
         requests.write(changes)
         if self._old_requests:
             expired = set(requests.gone)
@@ -137,10 +158,13 @@ class Checkpointer:
         with closing(core.table.snapshot()) as snapshot:
             deleted = [bucket for bucket in dropped if purge_dropped(bucket, snapshot, changes)]
             swept = self._frozen_deletions.write(snapshot, changes)
-        try:
-            core.table.commit(changes)
-        except OSError as error:
-            raise TableFailed(f"The row table cannot be written: {error}.") from error
+        # Between steps, the event log may refer to a row that only the frozen memtable has. Readers look it up there
+        # by its key, but a long key can be read only from the row in the table.
+        if not any(tally.long_keys for _, tally in written) and (first := steps.begin(core.table, changes)):
+            changes = first  # frees the entries that the redo run holds
+            with core.lock:
+                self._stepping = True
+        self._commit(changes)
         with core.lock:
             self._release_memtables(written, requests, saved_actors)
             core.deletions.saved(self._frozen_deletions, swept)
@@ -153,6 +177,23 @@ class Checkpointer:
             log.warning("%s: old segments of the write-ahead log cannot be deleted: %s", core.node, error)
         core.counters["checkpoints"] += 1
         self.times.add(time.perf_counter() - began)
+
+    def _commit(self, changes: Changes | None) -> None:
+        """Commit the changes, if any, and then apply the pending steps."""
+        core = self._core
+        try:
+            if changes is not None:
+                core.table.commit(changes)
+            if self._stepping:
+                steps.finish(core.table, self._renew_reader)
+                self._stepping = False
+        except OSError as error:
+            raise TableFailed(f"The row table cannot be written: {error}.") from error
+
+    def _renew_reader(self) -> None:
+        """Let the next step reuse pages. The frozen memtables shadow every row that a step changes."""
+        with self._core.lock:
+            self._core.renew_reader()
 
     def _sync_segment(self) -> None:
         """Sync the segment that the checkpoint will point to: without its header, recovery would report corruption.

@@ -16,6 +16,7 @@ from crdtsync.storage.error_counter import log
 from crdtsync.storage.feed.deletion_log import entries_of
 from crdtsync.storage.holdings import apply_drop, apply_keep
 from crdtsync.storage.identity import apply_publish
+from crdtsync.storage.table import steps
 from crdtsync.storage.table.encoding import (
     ACTORS,
     BUCKETS,
@@ -51,6 +52,7 @@ class Recovery:
         *.damaged.
         """
         core = self._core
+        steps.finish(core.table, lambda: core.table.reserve(0))
         snapshot, logged = core.table.snapshot(), True
         try:
             if snapshot.get(META, IDENTITY) is None:

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from crdtsync.errors import DiskFull, StoreDamaged
 from crdtsync.storage.checkpointer import IDENTITY, POSITION
 from crdtsync.storage.table.encoding import ACTORS, BUCKETS, LOG, META, PREFIX, REQUESTS, ROWS, decode_meta
-from crdtsync.storage.table.kv import Blocks, Changes, MemoryMap
+from crdtsync.storage.table.kv import Blocks, Changes, MemoryMap, Paging
 from crdtsync.storage.wal.disk import Segment
 from crdtsync.storage.wal.framing import Position, decode_header, segment_number
 from crdtsync.storage.wal.replay import replay
@@ -311,6 +311,8 @@ class SimDisk:
 
 class SimMap(MemoryMap):
     """The row table of a `SimDisk`. As in LMDB, commits are atomic and durable, and fail when the disk is full."""
+
+    paging = Paging(page=256, step_min=256, step_max=512, span=2, probe=48)  # even a few rows are committed in steps
 
     def __init__(self, disk: SimDisk) -> None:
         super().__init__()

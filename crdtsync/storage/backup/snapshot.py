@@ -209,7 +209,8 @@ class BackupSource:
     def _snapshot_now(self) -> BackupSnapshot:
         core = self._core
         self._checkpointer.checkpoint()
-        with core.lock:  # register it under the lock, so that a checkpoint that must grow the table finds it
+        # Register it under the lock, so that a checkpoint that must grow the table finds it.
+        with self._checkpointer.between_checkpoints():
             core.wal.check_usable()
             taken = BackupSnapshot(core.table.snapshot(), core.actors, time.monotonic() + core.config.backup_time_max)
             core.readers.add_backup(taken)

@@ -46,11 +46,12 @@ def freeze(bucket: Bucket) -> tuple[FrozenBucket, list[Attribute]]:
 class TableDelta:
     """A checkpoint's changes to a bucket's counts and digest, and the bytes of keys and rows that it writes."""
 
-    __slots__ = ("dead", "digest", "rows", "size")
+    __slots__ = ("dead", "digest", "long_keys", "rows", "size")
 
     def __init__(self) -> None:
         self.rows = self.dead = self.size = 0
         self.digest = 0  # amount to add to the digest
+        self.long_keys = False  # whether a row key is too long for the table
 
 
 def write_bucket(frozen: FrozenBucket, changes: Changes) -> TableDelta:
@@ -61,8 +62,13 @@ def write_bucket(frozen: FrozenBucket, changes: Changes) -> TableDelta:
     puts, deletes = changes.puts, changes.deletes
     table_changes = TableChanges(puts[ROWS], puts[LOG], puts[DEAD], deletes[ROWS], deletes[LOG], deletes[DEAD])
     tally = TableDelta()
+
+    def long_key(number: int, rowkey: bytes) -> bytes:
+        tally.long_keys = True
+        return physical(number, rowkey)
+
     while some := list(islice(rows, SLICE)):  # in slices, so that other threads can run
-        more, dead, size, digest = table_rows(number, some, origin, table_changes, physical)
+        more, dead, size, digest = table_rows(number, some, origin, table_changes, long_key)
         tally.rows, tally.dead, tally.size = tally.rows + more, tally.dead + dead, tally.size + size
         tally.digest += digest
     return tally

@@ -10,7 +10,7 @@ from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Callable, Iterator, MutableMapping
 from functools import partial
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from crdtsync.kernels import Entries
 
@@ -41,6 +41,16 @@ class Changes:
         return sum(map(len, self.puts.values())) + sum(map(len, self.deletes.values()))
 
 
+class Paging(NamedTuple):
+    """The sizes by which a large commit to a copy-on-write map is cut into steps. The defaults suit LMDB."""
+
+    page: int = 4096  # bytes that a change to one key copies
+    step_min: int = 1 << 20  # bytes of pages that one step copies
+    step_max: int = 16 << 20
+    span: int = 1024  # adjacent puts or deletes that stay together
+    probe: int = 16384  # bytes of the table that are read to estimate how far apart they are
+
+
 class Snapshot(Protocol):
     """A consistent view that later commits do not affect. Used by one thread at a time."""
 
@@ -60,6 +70,10 @@ class Snapshot(Protocol):
 
 class OrderedMap(Protocol):
     """Named databases (created by their first put) of byte keys up to 511 bytes."""
+
+    @property
+    def paging(self) -> Paging | None:
+        """How to cut a large commit into steps, or None if that gains nothing."""
 
     def snapshot(self) -> Snapshot: ...
 
@@ -169,6 +183,8 @@ class MemoryMap:
     It needs no locks: data that a snapshot can see is never changed, and a commit takes effect with one final
     assignment. So a signal handler or a `__del__` may read during a commit, and KeyboardInterrupt may abort one.
     """
+
+    paging: Paging | None = None
 
     def __init__(self) -> None:
         self._databases: dict[str, Blocks] = {}

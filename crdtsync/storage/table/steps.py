@@ -1,0 +1,126 @@
+"""Commits a large, scattered change in steps, each of which copies a bounded number of pages.
+
+A copy-on-write tree holds every page of a commit in memory, and keeps the old pages until a later commit. One commit
+of scattered keys therefore doubles the file. Smaller checkpoints would not help: each would copy a page per key.
+
+So the first commit stores the scattered key ranges sequentially, as a redo run, together with everything else. That
+makes the change atomic and durable. The following commits apply the run in key order. Each page is still copied once,
+and each step reuses the pages that earlier steps have freed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from typing import NamedTuple
+
+from crdtsync.kernels import Entries, pairs_take
+from crdtsync.storage.table import redo
+from crdtsync.storage.table.encoding import META
+from crdtsync.storage.table.kv import Changes, OrderedMap, Paging, Snapshot
+
+STEPS = 32  # a step copies about this fraction of the table, within the limits of `Paging`
+SAMPLE = 16  # entries from which the size of a span is estimated
+WORTHWHILE = 2  # a span is deferred if it copies this many times its own size, which is what the redo run costs
+
+
+class Span(NamedTuple):
+    """The changes to one key range of a database, as indexes into its sorted deletes and puts."""
+
+    database: str
+    deletes: range
+    puts: range
+    copied: int  # estimated bytes of existing pages that it copies; 0 if it belongs in the first commit
+
+
+def begin(table: OrderedMap, changes: Changes) -> Changes | None:
+    """Return the first commit of `changes`, or None if they should be committed at once. No steps may be pending."""
+    paging = table.paging
+    if paging is None or changes.entries() * paging.page <= 2 * paging.step_min:
+        return None
+    limit = min(max(table.used() // STEPS, paging.step_min), paging.step_max)
+    databases = sorted({*changes.deletes, *changes.puts} - {META})
+    for database in databases:
+        changes.deletes[database].sort()
+        changes.puts[database].sort()
+    with closing(table.snapshot()) as snapshot:
+        spans = [span for database in databases for span in _spans(snapshot, changes, database, paging)]
+    if sum(span.copied for span in spans) <= 2 * limit:
+        return None
+    first, stepped = Changes(), {span.database for span in spans if span.copied}
+    first.deletes.update((name, entries) for name, entries in changes.deletes.items() if name not in stepped)
+    first.puts.update((name, entries) for name, entries in changes.puts.items() if name not in stepped)
+    for span in spans:
+        if span.database in stepped and not span.copied:
+            database, deletes, puts = _part(changes, span)
+            first.delete(database, deletes)
+            first.put(database, puts)
+    steps = _group([span for span in spans if span.copied], limit)
+    for number, step in enumerate(reversed(steps)):
+        redo.add_step(first, number, [_part(changes, span) for span in step])
+    redo.set_count(first, len(steps))
+    return first
+
+
+def finish(table: OrderedMap, before_step: Callable[[], object]) -> None:
+    """Apply the pending steps. Raises DiskFull, TableFailed, StoreDamaged.
+
+    `before_step` should close snapshots, because an old one prevents the reuse of pages.
+    """
+    with closing(table.snapshot()) as snapshot:
+        count = redo.count_steps(snapshot)
+    for number in reversed(range(count)):
+        with closing(table.snapshot()) as snapshot:
+            changes = redo.read_step(snapshot, number)
+        before_step()
+        table.commit(changes)
+
+
+def _spans(snapshot: Snapshot, changes: Changes, database: str, paging: Paging) -> Iterator[Span]:
+    """Cut a database's changes into key ranges. All changes to one key share a span, and so keep their order."""
+    both = changes.deletes[database], changes.puts[database]
+    starts = [0, 0]
+    while left := [(entries, at) for entries, at in zip(both, starts, strict=True) if at < len(entries)]:
+        first = min(_key(entries, at) for entries, at in left)
+        last = min(_key(entries, min(at + paging.span, len(entries)) - 1) for entries, at in left)
+        stops = [entries.after(last) for entries in both]
+        deletes, puts = map(range, starts, stops)
+        held, more = pairs_take(snapshot.range(database, first, last + b"\0"), paging.probe, paging.probe)
+        copied = 0
+        if more:  # else the span lies in a few pages, as when keys are appended
+            count = len(deletes) + len(puts)
+            passed = sum(entries.after(held[-1][0]) for entries in both) - sum(starts)
+            copied = count * min(paging.page, paging.probe // max(passed, 1))
+            if copied < WORTHWHILE * sum(map(_size, both, (deletes, puts))):
+                copied = 0
+        yield Span(database, deletes, puts, copied)
+        starts = stops
+
+
+def _key(entries: Entries, at: int) -> bytes:
+    return next(entries.pairs(at, at + 1))[0]
+
+
+def _size(entries: Entries, within: range) -> int:
+    """Estimate the bytes of some entries."""
+    sample = [len(key) + len(value) for key, value in entries.pairs(within.start, within.start + len(within[:SAMPLE]))]
+    return sum(sample) * len(within) // max(len(sample), 1)
+
+
+def _part(changes: Changes, span: Span) -> redo.Part:
+    deletes = changes.deletes[span.database].pairs(span.deletes.start, span.deletes.stop)
+    puts = changes.puts[span.database].pairs(span.puts.start, span.puts.stop)
+    return span.database, [key for key, _ in deletes], list(puts)
+
+
+def _group(spans: list[Span], limit: int) -> list[list[Span]]:
+    """Group consecutive spans into steps that copy about `limit` bytes."""
+    steps: list[list[Span]] = []
+    room = 0
+    for span in spans:
+        if span.copied > room:
+            steps.append([])
+            room = limit
+        steps[-1].append(span)
+        room -= span.copied
+    return steps
