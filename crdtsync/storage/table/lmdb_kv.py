@@ -21,7 +21,7 @@ from crdtsync.errors import DiskFull, StoreDamaged, StoreUnavailable, TableFaile
 from crdtsync.kernels import Entries, pairs_take
 from crdtsync.portable import sync_directory
 from crdtsync.storage.integrity.clean_shutdown import first_problem
-from crdtsync.storage.table.kv import READ_BYTES_MAX, Changes, Snapshot
+from crdtsync.storage.table.kv import READ_BYTES_MAX, Changes, Paging, Snapshot
 from crdtsync.storage.util.forks import Forks, check_fork
 from crdtsync.storage.wal.disk import NO_ROOM
 from crdtsync.storage.wal.mmap_disk import chown_to_parent
@@ -77,6 +77,8 @@ def _engine_of(meta_page: bytes) -> int | None:
 
 class LmdbMap:
     """An OrderedMap in one LMDB file. Snapshots and commits may run on any thread; commits are serialized."""
+
+    paging = Paging()
 
     def __init__(self, path: str | os.PathLike[str], map_bytes: int) -> None:
         """Open or create the file. Raises StoreDamaged, StoreUnavailable, DiskFull, TableFailed."""
