@@ -12,7 +12,7 @@ export PYTHONHASHSEED := 0
 # Tests start hundreds of processes, and each would compile every module again if bytecode caching were disabled.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: demo demo-flights check test test-hub test-alone test-pure test-long test-sanitized bench bench-everyday bench-quick bench-large bench-micro collect lint mypy types docs proto-check proto build env clean
+.PHONY: demo demo-flights check test test-hub test-alone test-pure test-long test-sanitized bench bench-publish bench-everyday bench-quick bench-large bench-micro collect lint mypy types docs proto-check proto build env clean
 
 demo:
 	@$(MAKE) $(SIDE_BY_SIDE) $(VENV)/.kernels $(VENV)/.groceries
@@ -126,27 +126,30 @@ test-long: $(VENV)/.flights $(VENV)/.groceries test-sanitized
 	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest -n 2 --dist worksteal $(NOT_PURE:%=--ignore tests/%) --ignore $(ALONE)
 	CRDTSYNC_KERNELS=pure $(BIN)/python -m pytest $(ALONE)
 
-# The default workloads with every available peer, then the report: about an hour. After Ctrl-C, the report covers what
-# has been measured.
 $(VENV)/.bench: $(VENV)/.kernels $(VENV)/.packages
 	CRDTSYNC_PURE=1 $(PIP) install --no-build-isolation -e '.[bench]'
 	@touch $@
 
+# Every target beside its peer, then the report: about 15 minutes. After Ctrl-C, the report covers what has been measured.
 bench: $(VENV)/.bench
-	trap : INT; $(BIN)/crdtsync bench run --time 5400 $(BENCH_ARGS); status=$$?; $(BIN)/crdtsync bench report && exit $$status
+	trap : INT; $(BIN)/crdtsync bench run $(BENCH_ARGS); status=$$?; $(BIN)/crdtsync bench report && exit $$status
 
-# The targets E1 to E7, each beside its peer: about four minutes.
+# Make the last `make bench` the published run: benchmarks/results, the table and plot of docs/benchmarks.md, the README.
+bench-publish: $(VENV)/.bench
+	$(BIN)/python -m benchmarks.publish bench-results
+
+# The targets E1 to E7, each beside its peer: about six minutes.
 bench-everyday: $(VENV)/.bench
 	trap : INT; $(BIN)/crdtsync bench run everyday --out bench-results/everyday $(BENCH_ARGS); \
 	status=$$?; $(BIN)/crdtsync bench report bench-results/everyday && exit $$status
 
-# Every workload for a few seconds, to check that it runs. The figures mean nothing.
+# Every workload of the suite for a few seconds, to check that it runs. The figures mean nothing.
 bench-quick: $(VENV)/.bench
 	trap : INT; $(BIN)/crdtsync bench run --quick --repetitions 1 --warm-up 0 --time 240 --out bench-results/quick $(BENCH_ARGS); \
 	status=$$?; $(BIN)/crdtsync bench report bench-results/quick && exit $$status
 
-# One sample of each large target: 10 million rows, sets of 10 million, 1,000 nodes, and the far ends of the curves.
-LARGE := set-sizes many-rows footprint catch-up curve-set curve-keys curve-actors gossip
+# One sample each: the targets that the suite scales down, then sets of 10 million, 1,000 nodes and the curves' far ends.
+LARGE := large-store hub-backfill set-sizes many-rows footprint catch-up curve-set curve-keys curve-actors gossip
 bench-large: $(VENV)/.bench
 	trap : INT; $(BIN)/crdtsync bench run --size full --repetitions 1 --warm-up 0 $(LARGE) $(BENCH_ARGS); \
 	status=$$?; $(BIN)/crdtsync bench report && exit $$status

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import msgspec
 
+from benchmarks import publish
 from crdtsync import errors
 from crdtsync.config import Config
 from crdtsync.files.dump.formats import from_ndjson, to_ndjson
@@ -59,15 +60,13 @@ def test_the_site_lists_every_page() -> None:
     assert pages - listed == set(), "add them to the nav of mkdocs.yml"
 
 
-def test_readme_figures_are_those_of_the_benchmarks() -> None:
-    readme = (ROOT / "README.md").read_text()
-    table = (ROOT / "docs/benchmarks.md").read_text()
-    headlines = re.findall(r"^\| .*? \| ([\d,]+) \| .*? \| \*\*([\d.]+)\*\* \|$", readme, re.MULTILINE)
-    assert len(headlines) == 5
-    for rate, ratio in headlines:
-        assert any(f"| {rate} " in row and f"| {ratio} |" in row for row in table.splitlines()), (rate, ratio)
-    verdicts = re.findall(r"^\| [A-Z]\d+ \|.* \| (yes|no) \|$", table, re.MULTILINE)
-    assert f"{verdicts.count('no')} of the {len(verdicts)} judged targets are not met" in readme
+def test_benchmark_figures_are_those_of_the_published_results() -> None:
+    for name, text in publish.generated(ROOT).items():
+        assert (ROOT / name).read_text() == text, f"{name} is out of date: run `python -m benchmarks.publish`"
+
+
+def test_exactly_the_missed_targets_have_a_bottleneck() -> None:
+    assert publish.unexplained(ROOT) == (set(), set())
 
 
 def test_every_setting_and_error_is_documented() -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import sys
 from datetime import UTC, datetime
 from pathlib import Path
@@ -10,7 +11,7 @@ from typing import TYPE_CHECKING
 import click
 
 from crdtsync.cli.options import output_option
-from crdtsync.cli.output import Printer, say
+from crdtsync.cli.output import Printer, say, table
 from crdtsync.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -22,7 +23,7 @@ CHECK_FAILED = 5  # exit status: a correctness check failed after a run
 FAILED = 1  # exit status: a system produced no result
 INTERRUPTED = 130  # exit status: ^C
 WORSE = 1  # exit status: a measurement regressed by more than the noise
-SIZE = click.Choice(("quick", "default", "full"))
+SIZE = click.Choice(("quick", "suite", "default", "full"))
 FOLDER = click.Path(file_okay=False, path_type=Path)
 DOCUMENT = click.Path(exists=True, dir_okay=False, writable=True, path_type=Path)
 RESULT = click.Path(exists=True, path_type=Path)
@@ -55,13 +56,15 @@ def list_workloads(output: str) -> int:
 
 @command.command("run")
 @click.argument("workloads", nargs=-1, metavar="[WORKLOAD]...")
-@click.option("--size", type=SIZE, help="Workload size.  [default: default]")
+@click.option("--size", type=SIZE, help="Workload size.  [default: suite; default for named workloads]")
 @click.option("--quick", is_flag=True, help="Same as --size quick: takes seconds, and gives only a rough result.")
 @click.option("--time", "seconds", type=click.FloatRange(min=0), metavar="S", help="Start no sample after S seconds.")
 @click.option(
     "--repetitions", type=click.IntRange(min=1), metavar="N", help="Samples per system.  [default: set by the workload]"
 )
-@click.option("--warm-up", type=click.IntRange(min=0), default=1, metavar="N", help="Warm-up samples.  [default: 1]")
+@click.option(
+    "--warm-up", type=click.IntRange(min=0), metavar="N", help="Warm-up samples.  [default: 1; 0 at size suite]"
+)
 @click.option("--system", "systems", multiple=True, metavar="NAME", help="Run only this system. Repeatable.")
 @click.option("--param", "params", multiple=True, metavar="NAME=VALUE", help="Override a parameter. Repeatable.")
 @click.option("--seed", type=int, metavar="N", help="Random seed for arrival times and ordering.")
@@ -69,13 +72,13 @@ def list_workloads(output: str) -> int:
 @click.option("--out", type=FOLDER, default=RESULTS, metavar="DIR", help=f"Results directory.  [default: {RESULTS}]")
 def run_workloads(
     workloads: tuple[str, ...], size: str | None, quick: bool, seconds: float | None, repetitions: int | None,
-    warm_up: int, systems: tuple[str, ...], params: tuple[str, ...], seed: int | None, directory: Path | None,
+    warm_up: int | None, systems: tuple[str, ...], params: tuple[str, ...], seed: int | None, directory: Path | None,
     out: Path,
 ) -> int:  # fmt: skip
     """Run workloads and write a JSON result file for each.
 
-    WORKLOAD is a workload name, a group such as everyday, or a TOML file. Without one, the default set runs. Each
-    sample runs in its own process, and the systems take turns.
+    WORKLOAD is a workload name, a group such as everyday, or a TOML file. Without one, the suite runs: every
+    target beside its peer, in about 15 minutes. Each sample runs in its own process, and the systems take turns.
 
     Exit status 5 if a correctness check fails after a sample, and 1 if a system produces no result (the other systems
     still run). Results measured before ^C are kept.
@@ -84,18 +87,21 @@ def run_workloads(
 
     from crdtsync.devtools.bench import runner
     from crdtsync.devtools.bench.results import save
-    from crdtsync.devtools.bench.workload import with_changes
+    from crdtsync.devtools.bench.workload import SUITE, with_changes
 
     changes = dict(parse_param(text) for text in params)
     if quick and size not in (None, "quick"):
         raise ConfigError(f"--quick contradicts --size {size}.")
-    size = "quick" if quick else size or "default"
+    size = "quick" if quick else size or ("default" if workloads else SUITE)
+    warm_up = int(size != SUITE) if warm_up is None else warm_up
     until = None if seconds is None else time.monotonic() + seconds
     right, failed = True, False
-    for workload in chosen(workloads, size):
+    for workload in chosen(workloads):
+        needed = workload.compared if size == SUITE or not workloads else ()
+        budget = workload.suite.seconds if workload.suite and size == SUITE and not repetitions else math.inf
         plan = runner.Plan(
-            size=size, params=with_changes(workload.at(size), changes), systems=systems,
-            repetitions=repetitions or workload.repetitions, warm_up=warm_up,
+            size=size, params=with_changes(workload.at(size), changes), systems=systems or needed,
+            repetitions=repetitions or workload.repetitions, warm_up=warm_up, budget=budget,
             seed=runner.SEED if seed is None else seed, directory=directory, command=["crdtsync", *sys.argv[1:]],
             until=until,
         )  # fmt: skip
@@ -163,7 +169,10 @@ def compare_results(before: Path, after: Path, output: str) -> int:
     help="Also write the table of targets between the markers in this Markdown file. Repeatable.",
 )
 def write_report(results: Path, out: Path | None, documents: tuple[Path, ...]) -> int:
-    """Write report.md and a self-contained report.html from the latest result of each workload."""
+    """Print the table of targets, and write report.md and report.html with plots.
+
+    It uses the latest result of each workload.
+    """
     from crdtsync.devtools.bench.report import latest, markdown, page, put_block
 
     runs = latest(results)
@@ -179,17 +188,11 @@ def write_report(results: Path, out: Path | None, documents: tuple[Path, ...]) -
     return 0
 
 
-def chosen(workloads: tuple[str, ...], size: str) -> list[Workload]:
-    """Return the named workloads, or the default set with those that have a target at this size first.
+def chosen(workloads: tuple[str, ...]) -> list[Workload]:
+    """Return the named workloads, or those of the suite."""
+    from crdtsync.devtools.bench.workload import select, suite
 
-    The order matters because --time may end the run early.
-    """
-    from crdtsync.devtools.bench.workload import find, names, select
-
-    if workloads:
-        return [each for name in workloads for each in select(name)]
-    listed = [each for each in map(find, names()) if each.in_default_set]
-    return sorted(listed, key=lambda each: not any(target.size in ("", size) for target in each.targets))
+    return [each for name in workloads for each in select(name)] or suite()
 
 
 def parse_param(text: str) -> tuple[str, str]:
@@ -206,10 +209,12 @@ def rounded(value: float) -> float:
 
 
 def summarize(runs: list[Run]) -> None:
-    """Print each target and whether it is met on standard error."""
+    """Print the table of targets on standard error."""
+    from crdtsync.devtools.bench.table import COLUMNS, cells, footnotes
     from crdtsync.devtools.bench.targets import verdicts
 
-    for row in verdicts(runs):
-        ratio = f", {row.ratio:.2f} x {row.peer}" if row.ratio is not None else ""
-        figure = "-" if row.figure is None else f"{rounded(row.figure):,g} {row.unit}"
-        say(f"{row.id:>4}  {row.what}: {figure}{ratio} (wanted {row.wanted}): {row.met}")
+    if rows := verdicts(runs):
+        for line in table([cells(row) for row in rows], COLUMNS):
+            click.echo(line, err=True)
+        for line in footnotes(rows):
+            say(line)

@@ -7,7 +7,8 @@ Main modules:
 
 - `workload`, `drivers`, `adapters`: what to measure, how, and on what.
 - `runner`, `sample`, `sample_process`: running the samples.
-- `results`, `stats`, `targets`, `compare`, `report`: storing and evaluating them.
+- `results`, `stats`, `targets`, `compare`: storing and evaluating them.
+- `report`, `table`, `overview`, `plots`: presenting them.
 
 Stored results refer to workloads, systems, parameters and figures by name, so those names must not change.
 """

@@ -7,11 +7,12 @@ import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
-from crdtsync.devtools.bench import histograms
+from crdtsync.devtools.bench import histograms, table
+from crdtsync.devtools.bench.overview import overview
 from crdtsync.devtools.bench.plots import bars, curves, number, sweeps
 from crdtsync.devtools.bench.results import Measured, Run, load
 from crdtsync.devtools.bench.stats import Summary, summary
-from crdtsync.devtools.bench.targets import REPETITIONS_MIN, Verdict, complete, verdicts
+from crdtsync.devtools.bench.targets import Verdict, complete, verdicts
 from crdtsync.devtools.bench.workload import FULL
 from crdtsync.errors import ConfigError
 
@@ -25,8 +26,6 @@ CURVE = (0.0, 25.0, 50.0, 75.0, 90.0, 95.0, 99.0, 99.9, 99.99)
 STYLE = """body{font-family:sans-serif;max-width:70em;margin:2em auto;padding:0 1em;color:#222}
 table{border-collapse:collapse;margin:1em 0}td,th{border:1px solid #ccc;padding:.3em .6em;text-align:left;
 vertical-align:top}td.n{text-align:right}.no,.wrong{color:#b00020}.yes{color:#1b6e1b}pre{white-space:pre-wrap}"""
-TARGETS = ("id", "target", "wanted", "figure", "writes", "peer in the same run", "its writes", "ratio", "met")
-WRITES = ("writes", "its writes")  # columns of the table of targets
 DURABILITY_LABELS = {"memory": "in memory", "process": "survives kill -9", "disk": "synced"}  # bar labels
 BEGIN, END = "<!-- crdtsync bench report: begin -->", "<!-- crdtsync bench report: end -->"
 Row = Sequence[str]
@@ -35,8 +34,8 @@ Row = Sequence[str]
 def latest(place: Path) -> list[Run]:
     """Load the latest run of each workload from a directory of JSON files, or the run in one file.
 
-    A run that ended early is used only if there is no other. Full-size runs are returned in addition, because some
-    targets need them. Raises ConfigError.
+    A run that ended early is used only if there is no other. Full-size runs are returned in addition, because a
+    target may need one. Raises ConfigError.
     """
     paths = sorted(place.glob("*.json")) if place.is_dir() else [place]
     found: dict[tuple[str, bool], Run] = {}
@@ -59,9 +58,6 @@ def notes(runs: Sequence[Run]) -> list[str]:
     ]
     if usual:
         lines.append(_load(usual))
-    few = [run.workload.name for run in usual if run.fewest < REPETITIONS_MIN]
-    if few:
-        lines.append(f"Fewer than {REPETITIONS_MIN} repetitions, so indicative only: {', '.join(few)}.")
     if large:  # these come from a separate command, run at another time
         each = ", ".join(f"{run.workload.name} ({run.repetitions})" for run in large)
         lines.append(
@@ -75,25 +71,13 @@ def _load(runs: Sequence[Run]) -> str:
     first = min(runs, key=lambda run: run.started).machine  # no run had started, so its load is from other work
     most = max(value for run in runs for value in (run.machine["load_before"], run.machine["load_after"]))
     text = (
+        f"The runs took {sum(run.seconds for run in runs) / 60:.1f} minutes. "
         f"Load average of the machine before the first run: {first['load_before']:.1f}; "
         f"during the runs: up to {most:.1f}."
     )
     if first["load_before"] > first["cores"] / 2:
         text += " **The machine was busy with other things: trust ratios within one run, not absolute figures.**"
     return text
-
-
-def target_rows(rows: Iterable[Verdict]) -> list[Row]:
-    """Return the cells of the table of targets."""
-    return [
-        (
-            row.id, f"{row.what} (`{row.workload}`{_size(row)})", row.wanted, _with_unit(row.figure, row.unit),
-            row.writes,
-            f"{_with_unit(row.peer_figure, row.unit)}, {row.peer}" if row.peer_figure is not None else "",
-            row.peer_writes, "" if row.ratio is None else number(row.ratio), row.met,
-        )
-        for row in rows
-    ]  # fmt: skip
 
 
 def system_rows(run: Run) -> tuple[Row, list[Row]]:
@@ -120,7 +104,7 @@ def check_summary(measured: Measured) -> str:
 
 def markdown(runs: Sequence[Run]) -> str:
     """Render the full report as Markdown."""
-    parts = [*notes(runs), "\n".join(_markdown_table(TARGETS, target_rows(verdicts(runs))))]
+    parts = [*notes(runs), *_markdown_targets(verdicts(runs))]
     for run in runs:
         head, rows = system_rows(run)
         skipped = [f"{name} was skipped: {reason}." for name, reason in run.skipped.items()]
@@ -132,21 +116,14 @@ def markdown(runs: Sequence[Run]) -> str:
 
 def block(runs: Sequence[Run]) -> str:
     """Render the table of all targets between its markers, for embedding in a document."""
-    preamble = notes(runs) if runs else ["Nothing was measured."]
-    rows, legend = _lettered(target_rows(complete(runs)), [TARGETS.index(column) for column in WRITES])
-    return "\n\n".join([BEGIN, *preamble, "\n".join(_markdown_table(TARGETS, rows)), *legend, END])
+    judged = [run for run in runs if run.workload.targets]
+    return "\n\n".join([BEGIN, *_markdown_targets(complete(runs)), " ".join(notes(judged)) if judged else "", END])
 
 
-def _lettered(rows: Iterable[Row], columns: Sequence[int]) -> tuple[list[Row], list[str]]:
-    """Replace the texts in some columns with letters. Return the rows and the lines of a legend."""
-    letters = {"": ""}
-    short: list[Row] = [
-        [letters.setdefault(cell, chr(ord("a") + len(letters) - 1)) if at in columns else cell
-         for at, cell in enumerate(row)]
-        for row in rows
-    ]  # fmt: skip
-    legend = [f"- **{letter}**: {text}" for text, letter in letters.items() if text]
-    return short, ["Writes:", "\n".join(legend)] if legend else []
+def _markdown_targets(rows: Sequence[Verdict]) -> list[str]:
+    """Return the table of targets and its footnotes, as paragraphs."""
+    lines = _markdown_table(table.COLUMNS, map(table.cells, rows)), (f"- {line}" for line in table.footnotes(rows))
+    return [text for each in lines if rows and (text := "\n".join(each))]
 
 
 def put_block(document: Path, runs: Sequence[Run]) -> None:
@@ -163,7 +140,9 @@ def page(runs: Sequence[Run]) -> str:
     """Render the full report as one HTML page with inline plots."""
     body = ["<h1>crdtsync benchmarks</h1>"]
     body += [f"<p>{html.escape(line.replace('**', ''))}</p>" for line in notes(runs)]
-    body.append("<h2>Targets</h2>" + _html_table(TARGETS, target_rows(verdicts(runs))))
+    if rows := verdicts(runs):
+        body.append(f"<h2>Targets</h2>{overview(rows)}{_html_table(table.COLUMNS, map(table.cells, rows))}")
+        body += [f"<p>{html.escape(line.replace('`', ''))}</p>" for line in table.footnotes(rows)]
     for run in runs:
         body += _section(run)
     head = f"<meta charset='utf-8'><title>crdtsync benchmarks</title><style>{STYLE}</style>"
@@ -246,16 +225,6 @@ def _cell(values: Sequence[float], unit: str) -> str:
     return f"{number(found.median)} [{number(found.low)}, {number(found.high)}] {unit}".rstrip()
 
 
-def _size(row: Verdict) -> str:
-    if row.size != FULL:
-        return ""
-    return f", size {FULL}, {'one sample' if row.samples == 1 else f'{row.samples} samples'}"
-
-
-def _with_unit(value: float | None, unit: str) -> str:
-    return "" if value is None else f"{number(value)} {unit}".rstrip()
-
-
 def _plain(figure: str) -> str:
     return figure.replace("_", " ").replace("@", " at ")
 
@@ -277,6 +246,6 @@ def _html_table(head: Row, rows: Iterable[Row]) -> str:
 
 
 def _class(cell: str) -> str:
-    if cell in ("yes", "no"):
-        return f" class='{cell}'"
+    if (word := cell.partition(",")[0]) in ("yes", "no"):
+        return f" class='{word}'"
     return " class='wrong'" if cell.startswith(("WRONG", "INVALID")) else ""

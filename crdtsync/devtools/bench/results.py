@@ -7,11 +7,12 @@ from typing import Any
 
 import msgspec
 
-from crdtsync.devtools.bench.workload import Params, Workload
+from crdtsync.devtools.bench.workload import Params, Workload, find, names
 from crdtsync.errors import ConfigError
 from crdtsync.storage.util.atomic_file import write_atomically
 
-FORMAT = 1
+FORMAT = 2
+OLD_TARGETS = 1  # the same layout, but its ids S1 to S4 mean other targets than they do now
 FAILED = "it failed: "  # prefix of the skip reason of a system whose sample failed
 
 
@@ -141,6 +142,15 @@ def load(path: Path) -> Run:
         run = msgspec.json.decode(path.read_bytes(), type=Run)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise ConfigError(f"{path} is not the result of a benchmark: {error}.") from error
-    if run.format != FORMAT:
-        raise ConfigError(f"{path} has format {run.format}; this version reads {FORMAT}.")
+    if run.format not in (OLD_TARGETS, FORMAT):
+        raise ConfigError(f"{path} has format {run.format}; this version reads {OLD_TARGETS} and {FORMAT}.")
+    if run.format == OLD_TARGETS:
+        run.workload = _with_current_targets(run.workload)
     return run
+
+
+def _with_current_targets(stored: Workload) -> Workload:
+    """Give a packaged workload the targets that it has now. A user's own workload keeps its targets."""
+    current = find(stored.name) if stored.name in names() else stored
+    packaged = (current.title, current.driver) == (stored.title, stored.driver)
+    return msgspec.structs.replace(stored, targets=current.targets) if packaged else stored

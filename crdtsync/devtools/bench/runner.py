@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import shutil
 import signal
@@ -40,6 +41,7 @@ class Plan(msgspec.Struct, kw_only=True):
     systems: tuple[str, ...] = ()  # empty: all of the workload's systems
     repetitions: int = 5
     warm_up: int = 1
+    budget: float = math.inf  # seconds; a repetition that the targets do not need begins only if it should end in time
     seed: int = SEED
     directory: Path | None = None  # where to put the stores; None: the temporary directory
     command: list[str] = []
@@ -71,8 +73,9 @@ def run(workload: Workload, plan: Plan, progress: Progress) -> Run:
             skipped.setdefault(name, ended)
             del systems[name]
         described["load_after"] = os.getloadavg()[0]
+    taken = max((len(measured.samples) for measured in systems.values()), default=0)
     return Run(
-        workload=workload, size=plan.size, params=plan.params, seed=plan.seed, repetitions=plan.repetitions,
+        workload=workload, size=plan.size, params=plan.params, seed=plan.seed, repetitions=taken,
         warm_up=plan.warm_up, started=started.isoformat(timespec="seconds"), seconds=time.perf_counter() - begin,
         command=plan.command, machine=described, versions=machine.versions(), commit=machine.commit(), units=units,
         systems=systems, skipped=skipped, ended=ended,
@@ -84,7 +87,10 @@ def _take_samples(
     progress: Progress,
 ) -> None:
     """Sample each system once per repetition. Raises TimeoutError when the plan's deadline has passed."""
-    for turn in range(-plan.warm_up, plan.repetitions):
+    begin, needed = time.monotonic(), max([1, *(target.repetitions for target in workload.targets)])
+    for done, turn in enumerate(range(-plan.warm_up, plan.repetitions)):
+        if turn >= needed and (time.monotonic() - begin) / done * (done + 1) > plan.budget:
+            return
         for name, measured in systems.items():
             if name in skipped:
                 continue

@@ -3,36 +3,42 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from string import digits
 
 import msgspec
 
 from crdtsync.devtools.bench.drivers import driver
-from crdtsync.devtools.bench.plots import number
 from crdtsync.devtools.bench.results import Measured, Run
 from crdtsync.devtools.bench.stats import summary
-from crdtsync.devtools.bench.workload import FULL, Target, Workload, find, names
+from crdtsync.devtools.bench.workload import FULL, QUICK, Target, Workload, suite
 
-REPETITIONS_MIN = 5  # repetitions below which a median of timings is only indicative
+NOT_JUDGED = "not judged"
 KEEPS = ("memory", "process", "disk")  # durability levels, weakest first
 
 
 class Verdict(msgspec.Struct, frozen=True):
-    """One row of the table of targets."""
+    """A target and what one run measured for it."""
 
-    id: str
-    what: str
+    target: Target
     workload: str
-    wanted: str
-    figure: float | None
     unit: str
-    writes: str  # semantics and durability of the evaluated system's writes
-    peer: str  # the peer's title
-    peer_writes: str
-    peer_figure: float | None
-    ratio: float | None
     met: str  # yes | no | not judged: ...
-    size: str = ""  # size of the run; empty if there is none
-    samples: int = 0  # number of samples behind the median
+    figure: float | None = None
+    peer: str = ""  # the peer's name for readers
+    peer_figure: float | None = None
+    ratio: float | None = None
+    samples: tuple[float, ...] = ()  # what the goal applies to, in each repetition
+    scaled: str = ""  # how the run was smaller than the target says
+
+    @property
+    def value(self) -> float | None:
+        """What the goal applies to: the ratio of the medians, or the median."""
+        return self.ratio if self.target.relative else self.figure
+
+    @property
+    def judged(self) -> bool:
+        """Whether the run decides the target."""
+        return self.met in ("yes", "no")
 
 
 def verdicts(runs: Iterable[Run]) -> list[Verdict]:
@@ -46,59 +52,59 @@ def verdicts(runs: Iterable[Run]) -> list[Verdict]:
 
 
 def fitting(runs: Sequence[Run], target: Target) -> Run:
-    """Pick a workload's run for a target: prefer the target's size, then more repetitions, then full size."""
-    return max(runs, key=lambda run: (run.size == target.size, run.repetitions, run.size == FULL))
+    """Pick a workload's run for a target: prefer the target's size and scale, then more repetitions, then full size."""
+    return max(
+        runs, key=lambda run: (run.size == target.size, not scaled(run, target), run.repetitions, run.size == FULL)
+    )
 
 
 def complete(runs: Sequence[Run]) -> list[Verdict]:
-    """Return `verdicts(runs)` plus a row for each target of the packaged workloads that were not run."""
+    """Return `verdicts(runs)` plus a row for each target of the suite's workloads that were not run."""
     there = {run.workload.name for run in runs}
-    absent = [each for each in map(find, names()) if each.name not in there]
+    absent = [each for each in suite() if each.name not in there]
     return ordered([*verdicts(runs), *(unmeasured(each, target) for each in absent for target in each.targets)])
 
 
 def ordered(rows: Iterable[Verdict]) -> list[Verdict]:
-    """Sort rows by id, with the E and P targets first."""
-    return sorted(rows, key=lambda row: (row.id[0] not in "EP", row.id[0], int("0" + row.id[1:]), row.workload))
+    """Sort rows by id, with S2 before S10."""
+    return sorted(rows, key=lambda row: (row.target.id.rstrip(digits), len(row.target.id), row.target.id, row.workload))
 
 
 def unmeasured(workload: Workload, target: Target) -> Verdict:
     """Return the row of a target that has no run."""
     unit = driver(workload.driver).UNITS[target.figure.partition("@")[0]].unit
-    bound, reason = wanted(target, unit), f"not judged: {workload.name} was not run"
-    return Verdict(target.id, target.what, workload.name, bound, None, unit, "", "", "", None, None, reason)
+    return Verdict(target, workload.name, unit, f"{NOT_JUDGED}: {workload.name} was not run", peer=target.against)
 
 
 def verdict(run: Run, target: Target) -> Verdict:
     """Evaluate one target."""
     ours, peer = run.systems.get(target.system), run.systems.get(target.peer)
     size_fits = target.size in ("", run.size)  # a figure from another size would mislead
-    mine = median(ours, target.figure) if size_fits else None
-    theirs = median(peer, target.peer_figure or target.figure) if peer is not None and peer.counts else None
-    ratio = mine / theirs if mine is not None and theirs else None
-    unit = run.unit(target.figure).unit
-    value = ratio if target.relative else mine
+    mine = ours.values(target.figure) if ours is not None and size_fits else []
+    theirs = peer.values(target.peer_figure or target.figure) if peer is not None and peer.counts else []
+    figure, peer_figure = median(mine), median(theirs)
+    ratio = figure / peer_figure if figure is not None and peer_figure else None
+    value = ratio if target.relative else figure
     reason = why_not_judged(run, target, ours, peer, value)
-    met = f"not judged: {reason}" if reason else "yes" if holds(target, value) else "no"
+    met = f"{NOT_JUDGED}: {reason}" if reason else "yes" if holds(target, value) else "no"
+    samples = [one / other for one, other in zip(mine, theirs, strict=False) if other] if target.relative else mine
     return Verdict(
-        target.id, target.what, run.workload.name, wanted(target, unit), mine, unit,
-        describe_writes(run, ours, target.figure), peer.title if peer is not None else target.peer,
-        describe_writes(run, peer, target.peer_figure or target.figure) if theirs is not None else "", theirs,
-        ratio, met, run.size, 0 if ours is None else len(ours.values(target.figure)),
+        target, run.workload.name, run.unit(target.figure).unit, met, figure,
+        target.against or (peer.title if peer is not None else target.peer), peer_figure, ratio, tuple(samples),
+        scaled(run, target),
     )  # fmt: skip
 
 
-def describe_writes(run: Run, measured: Measured | None, figure: str) -> str:
-    """Describe a system's write semantics, and the durability of the writes that a figure counts."""
-    if measured is None:
-        return ""
-    waits = run.unit(figure).synced and measured.keeps != "disk"
-    return f"{measured.semantics}; {measured.durability}{', and is waited for' if waits else ''}"
+def scaled(run: Run, target: Target) -> str:
+    """Describe the parameters that were smaller than a target says, or return ""."""
+    used = {name: float(run.params.get(name, full)) for name, full in target.scale.items()}
+    return ", ".join(
+        f"`{name}` is {used[name]:,.0f} instead of {full:,}" for name, full in target.scale.items() if used[name] < full
+    )
 
 
-def median(measured: Measured | None, figure: str) -> float | None:
+def median(values: Sequence[float]) -> float | None:
     """Return the median of a figure, or None if it was not measured."""
-    values = measured.values(figure) if measured is not None else []
     return summary(values).median if values else None
 
 
@@ -116,6 +122,8 @@ def why_not_judged(run: Run, target: Target, ours: Measured | None, peer: Measur
             return f"{measured.title}: {measured.faults[0]}"
     if target.size and run.size != target.size:
         return f"needs size {target.size}, but the run has size {run.size}"
+    if run.size == QUICK:
+        return "the quick size only checks that a workload runs"
     peer_level = durability_level(run, peer, target.peer_figure or target.figure) if target.relative else 0
     if durability_level(run, ours, target.figure) < peer_level:
         return f"{target.peer} has stronger durability"
@@ -137,10 +145,3 @@ def holds(target: Target, value: float | None) -> bool:
     if value is None:
         return False
     return (target.least is None or value >= target.least) and (target.most is None or value <= target.most)
-
-
-def wanted(target: Target, unit: str) -> str:
-    """Format a target's bounds."""
-    suffix = f" x {target.peer}" if target.relative else f" {unit}" if unit else ""
-    bounds = [(">=", target.least), ("<=", target.most)]
-    return " and ".join(f"{sign} {number(bound)}{suffix}" for sign, bound in bounds if bound is not None)

@@ -12,8 +12,10 @@ import msgspec
 from crdtsync.errors import ConfigError
 
 PACKAGED = Path(__file__).parent / "workloads"
-FULL = "full"  # the size at which the large targets are defined
-SIZES = ("quick", "default", FULL)
+FULL = "full"
+QUICK = "quick"  # only checks that a workload runs
+SUITE = "suite"  # the size at which all targets together take about 15 minutes
+SIZES = (QUICK, SUITE, "default", FULL)
 LOOPS = ("closed", "open", "both", "fixed")
 Params = dict[str, int | float | str | bool]
 
@@ -21,22 +23,31 @@ Params = dict[str, int | float | str | bool]
 class Target(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """One row of the table of targets: a bound on a figure of crdtsync, or on its ratio to a peer's figure."""
 
-    id: str  # P1 ...
+    id: str  # E1, H2, S10 ...
     what: str
     figure: str
     system: str = "crdtsync"  # the system whose figure is evaluated
     peer: str = ""  # a system of the same workload to compare with
+    against: str = ""  # the peer's short name in the table; empty: its title
     bound: str = "ratio"  # ratio | figure: what the bounds apply to when there is a peer
     peer_figure: str = ""  # the peer's figure, if its name differs
     least: float | None = None
     most: float | None = None
-    repetitions: int = 5  # minimum for evaluating it; 1 for samples that take minutes
+    repetitions: int = 5  # minimum for evaluating it
     size: str = ""  # the only size at which it is evaluated; empty: any
+    scale: dict[str, int] = {}  # the parameters that the target names; a run with smaller ones is marked scaled down
 
     @property
     def relative(self) -> bool:
         """Whether the bounds apply to the ratio to the peer."""
         return bool(self.peer) and self.bound == "ratio"
+
+
+class Suite(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """A workload's part in the suite, which is what `bench run` runs when no workload is named."""
+
+    seconds: float  # once its targets have enough samples, it is repeated only while that fits in this time
+    params: Params = {}
 
 
 class Workload(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -51,18 +62,26 @@ class Workload(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=
     group: str = ""  # a name that `bench run` accepts for all workloads that have it
     repetitions: int = 5
     timeout: float = 300.0  # seconds that one sample may take
-    in_default_set: bool = True
+    in_default_set: bool = True  # ignored; older workload and result files have it
     params: Params = {}
     quick: Params = {}  # overrides for a run of a few seconds, for tests and a first look
-    full: Params = {}  # overrides for the sizes that the targets name
+    full: Params = {}  # overrides for a long run
+    suite: Suite | None = None
     targets: tuple[Target, ...] = ()
 
     def at(self, size: str) -> Params:
         """Return the parameters at one of SIZES. Raises ConfigError."""
         if size not in SIZES:
             raise ConfigError(f"There is no size {size!r}; choose from {', '.join(SIZES)}.")
-        changes: Params = {"quick": self.quick, "full": self.full}.get(size, {})
+        suite = self.suite.params if self.suite else {}
+        changes: Params = {QUICK: self.quick, SUITE: suite, FULL: self.full}.get(size, {})
         return {**self.params, **changes}
+
+    @property
+    def compared(self) -> tuple[str, ...]:
+        """The systems that its targets need; empty if it has no target."""
+        needed = {name for target in self.targets for name in (target.system, target.peer)}
+        return tuple(name for name in self.systems if name in needed)
 
 
 def names() -> list[str]:
@@ -77,6 +96,12 @@ def find(name: str) -> Workload:
     if path.suffix != ".toml" or not path.is_file():
         raise ConfigError(f"There is no workload {name!r}.", hint="`crdtsync bench list` shows all workloads.")
     return load(path)
+
+
+def suite() -> list[Workload]:
+    """Return the workloads of the suite, shortest first, so that an interrupted run has as many as possible."""
+    members = [(each.suite.seconds, each.name, each) for each in map(find, names()) if each.suite]
+    return [each for _, _, each in sorted(members)]
 
 
 def select(name: str) -> list[Workload]:

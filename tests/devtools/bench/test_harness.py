@@ -5,7 +5,6 @@ from __future__ import annotations
 import itertools
 import json
 import os
-import re
 import time
 from pathlib import Path
 from typing import Any
@@ -18,9 +17,10 @@ from crdtsync.devtools.bench import histograms, runner, stats, workload
 from crdtsync.devtools.bench.adapters.embedded import Embedded
 from crdtsync.devtools.bench.compare import compare, uncounted
 from crdtsync.devtools.bench.open_loop import OpenLoop, arrivals, behind_schedule
-from crdtsync.devtools.bench.report import BEGIN, END, block, latest, markdown, page, put_block, sweep
+from crdtsync.devtools.bench.report import BEGIN, END, latest, markdown, page, put_block, sweep
 from crdtsync.devtools.bench.results import load, save
 from crdtsync.devtools.bench.sample import Task
+from crdtsync.devtools.bench.table import goal
 from crdtsync.devtools.bench.targets import verdicts
 from crdtsync.errors import ConfigError, EnvironmentFault
 from tests.devtools.bench import synthetic
@@ -117,8 +117,8 @@ def test_results_round_trip_through_a_file(tmp_path: Path) -> None:
 def test_targets_are_evaluated_on_medians() -> None:
     run = synthetic.run({"crdtsync": synthetic.measured(FIVE), "peer": synthetic.measured([250.0] * 5)})
     first, second = verdicts([run])
-    assert (first.id, first.figure, first.met, first.wanted) == ("P1", 120.0, "yes", ">= 100 1/s")
-    assert (second.id, second.peer_figure, second.met) == ("P2", 250.0, "no")
+    assert (first.target.id, first.figure, first.met, goal(first)) == ("P1", 120.0, "yes", "≥ 100/s")
+    assert (second.target.id, second.peer_figure, second.met) == ("P2", 250.0, "no")
     assert second.ratio == pytest.approx(0.48)
 
 
@@ -134,14 +134,14 @@ def test_targets_are_evaluated_on_medians() -> None:
 )
 def test_invalid_results_are_not_evaluated(ours: Any, peer: Any, reason: str) -> None:
     run = synthetic.run({"crdtsync": ours} | ({"peer": peer} if peer else {}))
-    (row,) = (each for each in verdicts([run]) if each.id == "P2")
+    (row,) = (each for each in verdicts([run]) if each.target.id == "P2")
     assert row.met.startswith("not judged: ") and reason in row.met
 
 
 def test_target_with_a_size_is_evaluated_only_at_that_size() -> None:
     target = msgspec.structs.replace(synthetic.TARGETS[1], size="full")
     run = synthetic.run({"crdtsync": synthetic.measured(FIVE)}, (target,))
-    assert [row.met for row in verdicts([run])] == ["not judged: needs size full, but the run has size quick"]
+    assert [row.met for row in verdicts([run])] == ["not judged: needs size full, but the run has size default"]
     run.size = "full"
     assert [row.met for row in verdicts([run])] == ["yes"]
 
@@ -157,13 +157,13 @@ def test_full_size_run_is_reported_beside_default_runs_for_its_targets(tmp_path:
     for number, run in enumerate((usual, once)):
         save(run, tmp_path / f"{number}.json")
     runs = latest(tmp_path)
-    assert [(row.id, row.figure, row.size, row.met) for row in verdicts(runs)] == [
-        ("P1", 120.0, "default", "yes"), ("P3", 7.0, "full", "no"),
+    assert [(row.target.id, row.figure, row.met) for row in verdicts(runs)] == [
+        ("P1", 120.0, "yes"), ("P3", 7.0, "no"),
     ]  # fmt: skip
     text = markdown(runs)
-    assert "(`made`, size full, one sample)" in text and "### Made up, size full (`made`)" in text
-    assert "made (1)" in text and "indicative only" not in text
-    assert {row.met for row in verdicts([once]) if row.id == "P1"} == {"not judged: 1 of 5 required repetitions"}
+    assert "| 7/s |  |  | ≥ 100/s | 1 | no |" in text and "### Made up, size full (`made`)" in text
+    assert "made (1)" in text
+    assert {row.met for row in verdicts([once]) if row.target.id == "P1"} == {"not judged: 1 of 5 required repetitions"}
     once.repetitions, once.systems["crdtsync"] = (
         5,
         synthetic.measured([7.0] * 5),
@@ -292,9 +292,9 @@ def test_unsynced_writes_are_not_compared_with_synced_ones() -> None:
     peer = synthetic.measured(FIVE)
     peer.keeps = "disk"
     run = synthetic.run({"crdtsync": synthetic.measured(FIVE), "peer": peer})
-    assert [row.met for row in verdicts([run]) if row.id == "P2"] == ["not judged: peer has stronger durability"]
+    assert [row.met for row in verdicts([run]) if row.target.id == "P2"] == ["not judged: peer has stronger durability"]
     run.systems["crdtsync"].keeps = "disk"
-    assert [row.met for row in verdicts([run]) if row.id == "P2"] == ["yes"]
+    assert [row.met for row in verdicts([run]) if row.target.id == "P2"] == ["yes"]
 
 
 def test_sweeps_are_plotted_over_their_points() -> None:
@@ -348,25 +348,12 @@ def read_proc_file(path: Path) -> bytes:
         return b""
 
 
-def test_benchmarks_page_has_the_generated_table() -> None:
-    text = (Path(__file__).parents[3] / "docs/benchmarks.md").read_text()
-    table = text.partition(BEGIN)[2].partition(END)[0]
-    table = re.sub(r"`, size full, \w+ samples?\)", "`)", table)  # added where a full-size run decides a target
-    written = block([]).partition(BEGIN)[2].partition(END)[0]
-    rows, wanted = (
-        [line.split(" | ") for line in each.splitlines() if line.startswith("|")] for each in (table, written)
-    )
-    assert rows and [row[:3] for row in rows] == [row[:3] for row in wanted]  # the same header and targets
-    assert {len(row) for row in rows if "---" not in row[0]} == {len(rows[0])}
-    assert all(row[-1].rstrip(" |") in ("yes", "no") or "not judged: " in row[-1] for row in rows[2:])
-
-
 def test_table_is_written_between_its_markers(tmp_path: Path) -> None:
     document = tmp_path / "a.md"
     document.write_text(f"before\n{BEGIN}\nold\n{END}\nafter\n")
     put_block(document, [])
     text = document.read_text()
-    assert text.startswith("before\n") and text.endswith("\nafter\n") and "\nold\n" not in text and "P11" in text
+    assert text.startswith("before\n") and text.endswith("\nafter\n") and "\nold\n" not in text and "| S10 |" in text
     put_block(document, [])
     assert document.read_text() == text
     document.write_text("nothing")

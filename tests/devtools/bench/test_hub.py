@@ -19,7 +19,7 @@ def require(system: str) -> None:
 
 
 def test_group_has_every_hub_target() -> None:
-    assert {target.id for each in chosen(("hub",), "default") for target in each.targets} == {"H1", "H2", "H3", "H4"}
+    assert {target.id for each in chosen(("hub",)) for target in each.targets} == {"H1", "H2", "H3", "H4"}
 
 
 def test_missing_servers_are_reported(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

@@ -45,6 +45,7 @@ def test_workload_fits_its_driver_and_its_targets(found: workload.Workload) -> N
         ), "a target must not compare against a peer with stronger durability"
         assert not target.peer or target.peer in found.systems
         assert target.bound in ("ratio", "figure") and target.size in ("", *workload.SIZES)
+        assert all(found.params[name] >= full for name, full in target.scale.items()), "the default is the full size"
         assert target.least is not None or target.most is not None
 
 
@@ -161,7 +162,7 @@ def test_failure_keeps_earlier_samples(
         return Sample({"rate": 1.0}, [Check("it is right", True)])
 
     monkeypatch.setattr(runner, "process", fake)
-    command = ["bench", "run", "durable-one", "--system", "crdtsync-each", "--repetitions", "3", "--warm-up", "0"]
+    command = ["bench", "run", "durable-one", "--system", "crdtsync", "--repetitions", "3", "--warm-up", "0"]
     for good in (2, 0):
         calls, out = count(), tmp_path / str(good)
         assert main([*command, "--out", str(out)]) == 1
@@ -169,7 +170,7 @@ def test_failure_keeps_earlier_samples(
         assert [len(each.samples) for each in run.systems.values()] == [2] * (good > 0)
         capsys.readouterr()
         assert main(["bench", "report", str(out)]) == 0
-        assert "crdtsync-each was skipped, it failed: The disk is gone." in capsys.readouterr().err
+        assert "crdtsync was skipped, it failed: The disk is gone." in capsys.readouterr().err
 
 
 def test_failed_sample_process_reports_the_cause(tmp_path: Path) -> None:

@@ -17,10 +17,10 @@ from crdtsync.devtools.bench.drivers.stalls import StallMeter, units
 from crdtsync.devtools.bench.results import Sample, Unit
 from crdtsync.devtools.bench.sample import Task
 
-KINDS = {"new": ("writes of new keys", FIRST), "over": ("overwrites in a different order", SECOND)}
+KINDS = {"new": "writes of new keys", "over": "overwrites in a different order"}
 UNITS = {
     f"{kind}_{name}": unit
-    for kind, (what, _) in KINDS.items()
+    for kind, what in KINDS.items()
     for name, unit in {
         "rate": Unit("1/s", higher=True, what=f"{what} per second, until all are in the table on disk", synced=True),
         "seconds": Unit("s", what=f"duration of the {what}"),
@@ -30,9 +30,10 @@ UNITS = {
 
 
 class Params(msgspec.Struct, forbid_unknown_fields=True):
-    """`keys` distinct keys are all written, then all overwritten."""
+    """`keys` distinct keys are all written, and then all overwritten if `overwrite` is set."""
 
     keys: int
+    overwrite: bool = True
 
 
 def measure(task: Task, params: Params) -> Sample:
@@ -41,7 +42,7 @@ def measure(task: Task, params: Params) -> Sample:
     rng = random.Random(task.seed)
     system = open_adapter(task.system, task.place)
     sample = Sample({}, [])
-    for kind, (_, value) in KINDS.items():
+    for kind, value in ({"new": FIRST, "over": SECOND} if params.overwrite else {"new": SECOND}).items():
         rng.shuffle(keys)
         write(system, keys, value, kind, sample)
     sample.checks.append(check_values(system, keys, "the latest values can be read"))
