@@ -29,6 +29,7 @@ SECTIONS = {
         "stop": "Stop a running node gracefully, as SIGTERM does.",
         "backup": "Create, verify, restore and merge backups.",
         "check": "Check the data directory of a stopped node for corruption.",
+        "compact": "Shrink a node's row table by returning its free space to the file system.",
         "doctor": "Check ports, certificates, clocks, disk and versions, and say what to fix.",
         "config": "Show, validate and list settings.",
         "tls": "Create and inspect TLS certificates.",

@@ -161,7 +161,9 @@ def waiting(names: Mapping[str, float], edges: Iterable[str] = ()) -> str:
 
 def _storage(storage: Mapping[str, Any]) -> Iterator[str]:
     rows = f"{_count(storage['rows'], 'row')} ({_count(storage['dead_rows'], 'tombstone')})"
-    yield _labelled("Row table", f"{rows}, {size(storage['table_bytes'])}")
+    free = f" ({size(storage['table_free_bytes'])} free)" if "table_free_bytes" in storage else ""  # not in 0.1.0
+    compacting = ", compacting" if storage.get("compacting") else ""
+    yield _labelled("Row table", f"{rows}, {size(storage['table_bytes'])}{free}{compacting}")
     yield _labelled("Memtable", f"{size(storage['dirty_bytes'])} awaiting a checkpoint")
     yield _labelled("WAL", f"{size(storage['unsynced_bytes'])} not yet fsynced")
 

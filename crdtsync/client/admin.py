@@ -29,7 +29,7 @@ BUSY_TIMEOUT = 25.0
 VOTE_TIMEOUT = 5.0  # seconds that members have to vote
 MAY_CONTINUE = "It may have received the request and may still be working on it."
 # These continue if the caller disconnects.
-MUTATING = ("Join", "Leave", "Evict", "ChangeBuckets", "ReplayRescue", "DropRescue", "Stop", "ChangeAccess")
+MUTATING = ("Join", "Leave", "Evict", "ChangeBuckets", "ReplayRescue", "DropRescue", "Stop", "ChangeAccess", "Compact")
 M = TypeVar("M", bound=Message)
 T = TypeVar("T")
 
@@ -115,6 +115,11 @@ class AdminClient:
             answer = self._conn.answer(self._conn.caller.nodes.current, SERVICE + "Restore", chunks)
         self.unanswered = False
         return _read_json(read(pb.RestoreResponse, answer).json, dict[str, int])
+
+    def compact(self, timeout: float) -> dict[str, Any]:
+        """Make the node shrink its row table. Return `before_bytes`, `after_bytes` and `seconds`."""
+        answer = self._call("Compact", pb.CompactRequest(), pb.CompactResponse, timeout)
+        return {"before_bytes": answer.before_bytes, "after_bytes": answer.after_bytes, "seconds": answer.seconds}
 
     def access(self) -> dict[str, Any]:
         """Return `enabled`, `users`, `roles` and `tokens`."""

@@ -6,10 +6,11 @@ import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from crdtsync.config import Config
+from crdtsync.config import MIB, Config
 from crdtsync.doctor.certificates import check_expiry
 from crdtsync.doctor.disk import check_space
 from crdtsync.doctor.findings import ERROR, OK, WARNING, Finding
+from crdtsync.storage.compaction import mostly_free
 from crdtsync.version import __version__
 
 Status = Mapping[str, Any]
@@ -201,6 +202,10 @@ def _storage(status: Status) -> Iterator[Finding]:
     if rows := storage["damaged_rows"]:
         fix = "Check the disk. A reachable peer repairs them automatically."
         yield Finding(ERROR, "storage", f"{node} has corrupt rows: {rows:,}.", fix)
+    size, free = storage["table_bytes"], storage.get("table_free_bytes", 0)  # an older node has no such field
+    if mostly_free(size, free) and not storage["compacting"]:
+        message = f"The row table of {node} takes {size / MIB:,.0f} MiB, of which {free / MIB:,.0f} MiB are free."
+        yield Finding(WARNING, "storage", message, "New data reuses that space. `crdtsync compact` returns it now.")
     if status["rescue"]:
         message = f"{node} holds writes from before a full resync in rescue files."
         yield Finding(WARNING, "storage", message, "Review them with `crdtsync rescue show`.")

@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from crdtsync.node.notifier import ChangeNotifier
     from crdtsync.node.sessions import Sessions
     from crdtsync.rows.columns import Array, Columns
+    from crdtsync.storage.compaction import Compacted
 
 LOST_CHECK_MAX = 4.0  # s between checks for a lost token, at most
 P = ParamSpec("P")
@@ -82,6 +83,10 @@ class AioNode:
     async def sync(self) -> None:
         """Async variant of Node.sync."""
         await to_thread(self._node.sync)
+
+    async def compact(self) -> Compacted:
+        """Async variant of Node.compact. Cancelling the task does not stop a compaction that has begun."""
+        return await to_thread(self._node.compact)
 
     async def close(self) -> None:
         """Async variant of Node.close. Cancelling the task does not stop it, even before it has a thread."""

@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from crdtsync.node.aio import AioNode
     from crdtsync.node.network import Network
     from crdtsync.storage.backup.merge import Merged
+    from crdtsync.storage.compaction import Compacted
     from crdtsync.transport.base import Transport
 
 STATUS_TIMEOUT = 10.0  # s that status() waits for the engine, which may be applying a large delta
@@ -222,6 +223,15 @@ class Node(TypedAccessors, BulkCalls):
         """Wait until everything written so far is on disk. Raises JournalFailed."""
         self.local.check()
         self.local.wait_durable()
+
+    def compact(self) -> Compacted:
+        """Shrink the row table's file by returning its free pages to the file system. Reads and writes continue.
+
+        Returns the file's size in bytes before and after, which is 0 for a node in memory. The disk needs room for a
+        copy of the table's data. Raises DiskFull, TableFailed, StoreDamaged, and Closed if the node closes meanwhile.
+        """
+        self.local.check()
+        return self._store.compact()
 
     def token(self) -> str:
         """Return a token of this replica's current state in all buckets, for `wait_for` and `watch` on any member."""

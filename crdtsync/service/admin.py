@@ -71,7 +71,7 @@ class Admin:
             "Status": self.status, "Members": self.members, "Join": self.join, "Leave": self.leave,
             "Evict": self.evict, "ListRescue": self.list_rescue, "ReplayRescue": self.replay_rescue,
             "DropRescue": self.drop_rescue, "ChangeBuckets": self.change_buckets, "Stop": self.stop,
-            **AccessAdmin(self._gate, self._calls, self._workers).handlers(),
+            "Compact": self.compact, **AccessAdmin(self._gate, self._calls, self._workers).handlers(),
         }  # fmt: skip
         return {
             **{name: self._calls.unary(f"Admin.{name}", handler) for name, handler in unary_handlers.items()},
@@ -272,6 +272,16 @@ class Admin:
         if not paths:
             raise BadRequest("No file was sent.")
         return paths
+
+    # -- disk space
+
+    async def compact(self, data: bytes, context: Any) -> bytes:
+        """Shrink the row table's file."""
+        read(pb.CompactRequest, data)
+        compacting = self._workers.run_waiting(self._node.compact)
+        with self._gate.recording(context, "cluster.compact", self._node.name):
+            done = await self._calls.run_detached("Admin.Compact", compacting)
+        return pb.CompactResponse(**done._asdict()).SerializeToString()
 
     # -- stopping
 

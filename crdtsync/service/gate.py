@@ -56,6 +56,7 @@ RULES: dict[str, tuple[str, ...]] = {
     "Admin.ChangeBuckets": (ADMINISTER_CLUSTER,),
     "Admin.ReplayRescue": (ADMINISTER_CLUSTER,),
     "Admin.DropRescue": (ADMINISTER_CLUSTER,),
+    "Admin.Compact": (ADMINISTER_CLUSTER,),
     "Admin.Stop": (ADMINISTER_CLUSTER,),
     "Admin.Backup": ALL_CONTENTS,
     "Admin.Restore": ACTIONS,  # a backup can hold anything, including users and roles

@@ -41,7 +41,7 @@ class Workers:
         return await asyncio.get_running_loop().run_in_executor(self._admin_pool, call, *arguments)
 
     async def run_waiting(self, call: Callable[..., T], *arguments: Any) -> T:
-        """Run on a thread reserved for calls that wait for other nodes, so that they do not block admin calls."""
+        """Run on a thread reserved for calls that wait long, as for other nodes, so that admin calls go on."""
         return await asyncio.get_running_loop().run_in_executor(self._waiting_pool, call, *arguments)
 
     async def create(self, creating: Coroutine[Any, Any, T], undo: Callable[[T], object]) -> T:

@@ -16,6 +16,7 @@ from crdtsync.storage.backup.restore import BackupLoader
 from crdtsync.storage.backup.snapshot import BackupSource
 from crdtsync.storage.catalog import Catalog
 from crdtsync.storage.checkpointer import Checkpointer
+from crdtsync.storage.compaction import Compacted, Compactor
 from crdtsync.storage.core import Core, Random
 from crdtsync.storage.directory import Directory
 from crdtsync.storage.error_counter import log
@@ -39,6 +40,7 @@ from crdtsync.storage.sync.resync import Resync
 from crdtsync.storage.sync.snapshot_install import SnapshotInstaller
 from crdtsync.storage.sync.snapshot_staging import SnapshotStaging
 from crdtsync.storage.table.kv import MemoryMap, OrderedMap
+from crdtsync.storage.table.lmdb_copy import clean_up
 from crdtsync.storage.table.lmdb_kv import LmdbMap
 from crdtsync.storage.txn import Txn
 from crdtsync.storage.util.malloc import malloc_trim
@@ -56,7 +58,7 @@ T = TypeVar("T")
 class Store:
     """The data of one replica. Thread-safe. Implements `replication.store_protocol.ReplicaStore`."""
 
-    def __init__(self, core: Core, directory: Directory | None) -> None:
+    def __init__(self, core: Core, directory: Directory | None, file: LmdbMap | None = None) -> None:
         """Recover the state, build the parts, and make the new incarnation durable. Use `open` instead."""
         self.core, self._directory = core, directory
         self.config, self.lock, self.counters, self.wal = core.config, core.lock, core.counters, core.wal
@@ -70,6 +72,7 @@ class Store:
         self.writes = writes = LocalWrites(core, catalog, identity, checkpointer)
         self.idempotency = IdempotentWrites(core, catalog, identity, writes)
         self.gc = GarbageCollector(core, catalog)
+        self.compactor = Compactor(core, file)
 
         self.packer = packer = Packer(core.actors, core.config)
         self.deltas = DeltaReader(core, catalog, packer)
@@ -117,7 +120,7 @@ class Store:
                 disk, table = disk or MemoryDisk(), maps() if maps else MemoryMap()
             core = Core(config, disk, table, random or SystemRandom(), now_ms or wall_ms)
             core.counters.update(counters)
-            return cls(core, directory)
+            return cls(core, directory, table if isinstance(table, LmdbMap) else None)
         except BaseException:
             if table is not None:
                 table.close()
@@ -166,8 +169,13 @@ class Store:
         """Bring the row table up to date; see `Checkpointer.checkpoint`."""
         return self.checkpointer.checkpoint()
 
+    def compact(self) -> Compacted:
+        """Checkpoint, and shrink the row table's file; see `Compactor.compact`."""
+        self.checkpoint()
+        return self.compactor.compact()
+
     def maintain(self) -> None:
-        """Release stale table readers and expired request ids. Call about once a minute."""
+        """Release stale table readers and expired request ids, and compact if it is due. Call about once a minute."""
         core = self.core
         self.wal.check_usable()
         with core.lock:
@@ -176,6 +184,7 @@ class Store:
             core.table.maintain()
         self.trim_memory()
         core.readers.expire_backups()
+        self.compactor.maintain()
 
     def trim_memory(self) -> None:
         """Return the memory that large checkpoints left behind to the system. Raises Closed, Forked, StoreDamaged."""
@@ -194,6 +203,7 @@ class Store:
         with core.lock:
             if not self.wal.is_open:
                 return
+        self.compactor.stop()
         clean = True
         try:
             self.identity.save_side_files()
@@ -210,6 +220,7 @@ class Store:
 
     def abandon(self) -> None:
         """Release everything without writing, which leaves what `kill -9` would. For tests of recovery."""
+        self.compactor.stop()
         with self.core.lock:
             if self.wal.is_open:
                 self.wal.abandon()
@@ -252,6 +263,8 @@ class Store:
                 "cache_bytes": sum(bucket.cache.size for bucket in buckets),
                 "damaged_rows": sum(len(bucket.damaged) for bucket in buckets),
                 "table_bytes": core.table.used(),
+                "table_free_bytes": self.compactor.free_bytes(),
+                "compacting": self.compactor.running,
                 "last_record": wal.last_record,
                 "synced_record": wal.synced_record,
                 "unsynced_bytes": wal.unsynced_bytes(),
@@ -288,6 +301,7 @@ def _open_table(path: pathlib.Path, config: Config) -> tuple[LmdbMap, dict[str, 
 
     Also return the counters that this produced. Raises StoreDamaged, DiskFull.
     """
+    clean_up(path)
     verified, problem = clean_shutdown.find_problem(path, config.verify_on_open)
     if problem and not config.accept_damage:
         raise clean_shutdown.refuse(path, problem)

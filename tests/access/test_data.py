@@ -177,6 +177,13 @@ def test_admin_actions_are_recorded(secured: Secured) -> None:
     assert secured.log() == [("root", "backup.create", "", "ok"), ("root", "cluster.evict", "ghost", "failed")]
 
 
+def test_compaction_needs_cluster_admin_and_is_recorded(secured: Secured) -> None:
+    with pytest.raises(Denied, match=r"cluster\.admin"):
+        AdminClient(secured.client("mon", "monitor")).compact(60)
+    AdminClient(secured.client("op", "cluster-operator")).compact(60)
+    assert secured.log()[-1] == ("op", "cluster.compact", secured.node.name, "ok")
+
+
 def test_a_token_expires(secured: Secured, monkeypatch: pytest.MonkeyPatch) -> None:
     secured.registry.grant("alice", ["reader"])
     token, record = secured.registry.create_token("alice", 3600)

@@ -11,6 +11,7 @@ import pytest
 
 import crdtsync
 from crdtsync.errors import MembershipMisuse
+from crdtsync.storage.compaction import Compacted
 from crdtsync.transport.pb import admin_pb2 as pb
 from tests.service.caller import Caller
 from tests.system.integration.waiting import until
@@ -22,6 +23,7 @@ CHANGES = {
     "Evict": ("evict", pb.EvictRequest(node="b"), None),
     "ReplayRescue": ("rescue.replay", pb.ReplayRescueRequest(name="r"), {"applied": 1, "skipped": 0}),
     "DropRescue": ("rescue.drop", pb.DropRescueRequest(name="r"), None),
+    "Compact": ("compact", pb.CompactRequest(), Compacted(2, 1, 0.1)),
 }
 every_change = pytest.mark.parametrize("name", CHANGES)
 

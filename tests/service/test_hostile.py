@@ -190,7 +190,7 @@ CASES: list[tuple[str, str, Any, str]] = [
 ADMIN_CASES: list[tuple[str, str, Any, str]] = [
     *((f"{name} with undecodable bytes", name, b"\xff\xff\xff", "BadRequest")
       for name in ("Status", "Members", "Join", "Leave", "Evict", "ListRescue", "ReplayRescue", "DropRescue", "Backup",
-                   "Stop")),
+                   "Compact", "Stop")),
     ("no node to evict", "Evict", admin.EvictRequest(), "BadRequest"),
     ("an unknown node to evict", "Evict", admin.EvictRequest(node="x" * 10_000, force=True), "MembershipMisuse"),
     ("leaving a standalone node", "Leave", admin.LeaveRequest(), "MembershipMisuse"),

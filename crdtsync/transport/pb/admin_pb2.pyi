@@ -156,6 +156,20 @@ class RestoreResponse(_message.Message):
     json: str
     def __init__(self, json: _Optional[str] = ...) -> None: ...
 
+class CompactRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class CompactResponse(_message.Message):
+    __slots__ = ("before_bytes", "after_bytes", "seconds")
+    BEFORE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    AFTER_BYTES_FIELD_NUMBER: _ClassVar[int]
+    SECONDS_FIELD_NUMBER: _ClassVar[int]
+    before_bytes: int
+    after_bytes: int
+    seconds: float
+    def __init__(self, before_bytes: _Optional[int] = ..., after_bytes: _Optional[int] = ..., seconds: _Optional[float] = ...) -> None: ...
+
 class StopRequest(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...

@@ -136,7 +136,11 @@ PLACEMENT = (
 )  # fmt: skip
 
 STORAGE = (
-    Metric("crdtsync_storage_table_bytes", GAUGE, "Bytes in use in the row table.", at("storage", "table_bytes")),
+    Metric("crdtsync_storage_table_bytes", GAUGE, "Size of the row table's file.", at("storage", "table_bytes")),
+    Metric(
+        "crdtsync_storage_table_free_bytes", GAUGE, "Bytes of the row table's file that hold no data.",
+        at("storage", "table_free_bytes"),
+    ),
     Metric("crdtsync_storage_cache_bytes", GAUGE, "Size of the row cache.", at("storage", "cache_bytes")),
     Metric("crdtsync_storage_dirty_bytes", GAUGE, "Bytes awaiting a checkpoint.", at("storage", "dirty_bytes")),
     Metric("crdtsync_storage_dirty_rows", GAUGE, "Rows awaiting a checkpoint.", at("storage", "dirty_rows")),

@@ -30,6 +30,7 @@ export async function members() {
       Transport: status.encryption,
       Durability: status.durability,
       "Row table": bytes(status.storage.table_bytes),
+      "Free in the row table": status.path && bytes(status.storage.table_free_bytes),
       "Free disk space": status.path && bytes(status.storage.disk_free_bytes),
       Directory: status.path ?? "in memory",
     })),
