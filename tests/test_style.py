@@ -78,6 +78,7 @@ ARROWS = {
         "transport",
         "replication.peers",
         "storage.directory",
+        "storage.compaction",
         "storage.integrity.check",
         "storage.util.atomic_file",
         "storage.wal.mmap_disk",

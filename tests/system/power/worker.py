@@ -15,6 +15,7 @@ from tests.system.integration.workload import apply_step, steps
 from tests.system.power.recording import COUNT_KEY, NOTE, NOTES, SETTINGS, STORE
 
 OPENS = 2  # the store is opened more than once, because recovery also writes
+COMPACT_EVERY = 70  # writes
 
 
 def main(root: str, durability: str, writes: str, sync_every: str) -> int:
@@ -23,6 +24,8 @@ def main(root: str, durability: str, writes: str, sync_every: str) -> int:
     for _ in range(OPENS):
         with crdtsync.open(Path(root) / STORE, durability=durability, **SETTINGS) as node:
             for number in range(applied, applied + int(writes) // OPENS):
+                if (number + 1) % COMPACT_EVERY == 0:
+                    node.compact()
                 write(node, number)
                 applied = number + 1
                 if durability == "each":
