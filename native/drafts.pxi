@@ -2,6 +2,7 @@
 
 cdef enum:
     BY_ASSIGNMENT = 100  # special case for lwwregister.assign, which may write no row
+    BY_FIELDS = 101  # the assignments of a flat record; see records.pxi
     VIEW_BYTES_MAX = 16 << 20  # packed keys that one draft holds; further keys take the slow path
 
 
@@ -55,6 +56,7 @@ cdef class Draft:
         cdef object last = None
         cdef int fast_path = SLOW_PATH
         cdef PlaceState place
+        cdef bint done
         while first < len(operations) and self.bucket is not None:
             verb, place, argument = <tuple?>operations[first]
             if verb is not last:
@@ -64,45 +66,65 @@ cdef class Draft:
             if fast_path == SLOW_PATH or place is None or (self.bucket.expiring and place.name in self.bucket.expiring):
                 break
             try:
-                if not (self.assign(place, argument) if fast_path == BY_ASSIGNMENT else self.write(fast_path, place, argument)):
-                    break
+                if fast_path == BY_FIELDS:
+                    done = self.assign_fields(place, argument)
+                elif fast_path == BY_ASSIGNMENT:
+                    done = argument is not None and self.assign(
+                        place.name, place.prefix, len(place.levels) == 1, text_of(<bytes?>argument), len(argument)
+                    )
+                else:
+                    done = self.write(fast_path, place, argument)
             except (ValueError, TypeError, OverflowError):  # the slow path raises the error
+                break
+            if not done:
                 break
             first += 1
         return first
 
-    cdef int assign(self, PlaceState place, bytes payload) except -1:
+    cdef int assign_fields(self, PlaceState place, bytes fields) except -1:
+        """Assign a flat record's fields. False: only some are done, and repeating those will change nothing."""
+        cdef Rows each = walk_rows(fields)
+        while next_row(&each):
+            rowkey = joined(place.prefix, each.tail, each.tail_size)
+            if not self.assign(place.name, rowkey, len(place.levels) == 0, each.image, each.image_size):
+                return False
+        return True
+
+    cdef int assign(
+        self, str name, bytes rowkey, bint top_level, const unsigned char* payload, Py_ssize_t size
+    ) except -1:
         """Like Records.assign, if no field on the path holds another type. False: nothing was done."""
         cdef Rows found
         cdef Image row
-        cdef bint top_level = len(place.levels) == 1
-        cdef bytes before = None
+        cdef bytes before
+        cdef uint64_t seq = self.first + PyList_GET_SIZE(self.keys)
         if top_level and self.flat_until == PyList_GET_SIZE(self.keys):
-            self.select_key(place.name, place.prefix)
+            self.select_key(name, rowkey)
         else:
-            self.view(place.name, place.prefix)
-        if payload is None or not fits_field(self.packed, place.prefix, &found):
+            self.view(name, rowkey)
+        if not fits_field(self.packed, rowkey, &found):
             return False
-        before = self.rows.get(place.prefix)
+        before = self.rows.get(rowkey)
         if before is None and found.image != NULL:
             before = PyBytes_FromStringAndSize(<const char*>found.image, found.image_size)
         if before is not None:
             parse_kind_of(before, LATEST, &row)
-            if not row.latest.deleted and not compare_spans(
-                row.latest.payload, row.latest.length, text_of(payload), PyBytes_GET_SIZE(payload)
-            ):
+            if not row.latest.deleted and not compare_spans(row.latest.payload, row.latest.length, payload, size):
                 return True
-        self.put(BY_VALUE, place.prefix, before, payload)
+        self.put(rowkey, before, register_set(self.hybrid, self.bucket.stamp_floor, before, self.actor, seq, payload, size))
         self.flat_until += top_level
         return True
 
     cdef int write(self, int fast_path, PlaceState place, argument) except -1:
         """Run a single-row operation. False: nothing was done."""
         cdef bytes rowkey = row_of(fast_path, place, argument, self.actor), before = self.get(rowkey)
+        cdef uint64_t seq = self.first + PyList_GET_SIZE(self.keys)
         if place.levels and not is_live(before):
             if not fits_field(self.view(place.name, place.prefix), place.prefix, NULL):
                 return False
-        return self.put(fast_path, rowkey, before, argument)
+        return self.put(
+            rowkey, before, written(fast_path, self.hybrid, self.bucket.stamp_floor, before, self.actor, seq, argument)
+        )
 
     cdef bytes get(self, bytes rowkey):
         cdef PyObject* found = PyDict_GetItemWithError(self.rows, rowkey)
@@ -112,13 +134,11 @@ cdef class Draft:
             found = PyDict_GetItemWithError(self.bucket.active.rows, rowkey)
         if found != NULL:
             return <object>found
-        if self.bucket.frozen is None and not self.bucket.table_dirty:
+        if (self.bucket.frozen is None and not self.bucket.table_dirty) or self.bucket.objects.is_new(self.bucket, rowkey):
             return None
         return (<object>self.bucket).below(rowkey)
 
-    cdef int put(self, int fast_path, bytes rowkey, bytes before, argument) except -1:
-        cdef uint64_t seq = self.first + PyList_GET_SIZE(self.keys)
-        cdef bytes image = written(fast_path, self.hybrid, self.bucket.stamp_floor, before, self.actor, seq, argument)
+    cdef int put(self, bytes rowkey, bytes before, bytes image) except -1:
         PyDict_SetDefault(self.before, rowkey, before)
         self.rows[rowkey] = image
         self.keys.append(rowkey)
@@ -272,15 +292,17 @@ cdef uint64_t journal_draft(Writer writer, Draft draft, Py_ssize_t* journaled) e
 cdef int install_draft(Writer writer, Draft draft, Py_ssize_t dirty) except -1:
     """Install logged rows in the active memtable, and notify the flusher and the listeners."""
     cdef BucketState bucket = draft.bucket
-    cdef uint64_t seq = draft.first
+    cdef Py_ssize_t at = 0, count = len(draft.keys)
     cdef bint wanted = writer.interest is None or len(writer.listeners) > 1
     cdef bytes rowkey, image
     try:
-        who, last = <object>draft.actor, <object>(seq + len(draft.keys) - 1)
+        who, last = <object>draft.actor, <object>(draft.first + count - 1)
         for rowkey, image in draft.rows.items():
+            if count > 1 and at % DICT_PROBES == 0:
+                hint_rows(bucket.active.rows, draft.keys, at, min(count, at + DICT_PROBES))
             key = draft.current_name(rowkey)
-            dirty += writer.install_row(bucket, key, draft.actor, seq, rowkey, draft.before[rowkey], image)
-            seq += 1
+            dirty += writer.install_row(bucket, key, draft.actor, draft.first + at, rowkey, draft.before[rowkey], image)
+            at += 1
         writer.advance(bucket, who, last, dirty)
     except BaseException:  # out of memory
         writer.core.wal.journal.fail_out_of_memory()

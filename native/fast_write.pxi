@@ -12,6 +12,7 @@ cdef enum:
     RUN_FACT = 13
     ROW_OVERHEAD = 300  # must match storage.memtable
     ELEMENT_KEY_MAX = 65536  # must match rows.keys.ROW_KEY_MAX
+    OPEN_CELLS_MAX = 4096  # installing them delays the next holder of the lock by about a millisecond
     COUNTER_BITS = 16  # must match clocks.hybrid
 
 cdef long long MS_NEAR = 1LL << 47  # ms since the epoch, the year 6429: far from clocks.hybrid.STAMP_LAST
@@ -56,6 +57,16 @@ cdef class Signal:
 
     def wait(self):
         self.raised.put(self.raised.get())
+
+
+@cython.final
+@cython.no_gc
+cdef class _OpenCell:
+    # A counter's cell with steps that are in the WAL but not in the memtable yet.
+    cdef str key
+    cdef bytes rowkey
+    cdef bytes image  # the row in the memtable
+    cdef Image row  # `image` parsed, with the cell as of the last step
 
 
 @cython.final
@@ -106,6 +117,12 @@ cdef class Writer:
     cdef uint64_t ups
     cdef uint64_t downs
     cdef bint pending  # some steps are not in the memtable yet
+    # Steps of several counters in turn, each with a record of its own. They belong to `last_bucket`.
+    cdef str stepping  # the name of that bucket; None: the next step must take the lock
+    cdef dict cells  # row key -> _OpenCell
+    cdef uint64_t cells_seq  # of the last step
+    cdef Py_ssize_t cells_journaled
+    cdef Py_ssize_t repeats  # consecutive steps of `last_row`
 
     def __init__(self, core, Py_ssize_t dirty_max, Py_ssize_t batch_max, Py_ssize_t value_max, bint each):
         self.core = core
@@ -113,6 +130,7 @@ cdef class Writer:
         self.appended = core.appended
         self.named = core.named
         self.listeners = core.on_change
+        self.cells = {}
         self.own = -1
         self.epoch = 1
         self.dirty_max = dirty_max
@@ -127,8 +145,35 @@ cdef class Writer:
     cdef int entered(self) except -1:
         self.held += 1
         self.epoch += 1
+        self.stepping = None
         if self.place is not None or self.pending:
             self.install_steps()
+        if PyDict_GET_SIZE(self.cells):
+            self.install_cells()
+        return 0
+
+    cdef int install_cells(self) except -1:
+        """Install the open cells in the memtable."""
+        cdef BucketState bucket = self.last_bucket
+        cdef LayerState layer = bucket.active
+        cdef uint64_t actor = <uint64_t>self.own, seq
+        cdef Py_ssize_t dirty = self.cells_journaled
+        cdef dict cells = self.cells
+        cdef _OpenCell cell
+        self.epoch += 1
+        try:
+            self.cells = {}
+            for seq in range(clock_entry(bucket.clock, actor) + 1, self.cells_seq + 1):
+                log_local_event(layer, actor, seq, None)
+            for cell in cells.values():
+                seq = cell.row.cell.seq
+                layer.recent[seq - layer.recent_first] = cell.rowkey
+                image = with_cell(&cell.row, actor, seq)
+                dirty += self.install_logged(bucket, cell.key, actor, cell.rowkey, cell.image, image)
+            self.advance(bucket, actor, self.cells_seq, dirty)
+        except BaseException:  # out of memory
+            self.core.wal.journal.fail_out_of_memory()
+            raise
         return 0
 
     cdef int install_steps(self) except -1:
@@ -158,18 +203,94 @@ cdef class Writer:
     # -- without the lock
 
     cdef int step_unlocked(self, str name, PlaceState place, uint64_t up, uint64_t down) except -1:
-        """Add a step to the cell whose run is open. Returns False if the write needs the lock.
+        """Add a step to a counter's cell. Returns False if the write needs the lock.
 
         The GIL is held throughout and no thread holds the lock, so no other thread is inside the store.
         """
-        if self.place is not place or self.name is not name or self.held or self.forks != FORKS:
+        if self.held or self.forks != FORKS or place is None:
             return False
+        if self.place is not place or self.name is not name:
+            return self.stepping is name and self.step_in_turn(place, up, down)
         if up > COUNT_MAX - self.ups or down > COUNT_MAX - self.downs:
             return False
         if not self.write_step(self.seq + 1, self.ups + up, self.downs + down):
             return False
         self.pending = True
         return True
+
+    cdef int step_in_turn(self, PlaceState place, uint64_t up, uint64_t down) except -1:
+        """Log a step of a cell that has no run, with the record that `row` would write. False: nothing has changed."""
+        cdef uint64_t actor = <uint64_t>self.own, seq = self.cells_seq + 1
+        cdef bytes rowkey = place.cell(<uint32_t>actor)
+        cdef PyObject* found = PyDict_GetItemWithError(self.cells, rowkey)
+        cdef _OpenCell cell = self.open_cell(place, rowkey) if found == NULL else <_OpenCell>found
+        cdef Cell moved
+        cdef Py_ssize_t journaled
+        if cell is None or not self.appended.up or self.refuses_writes:
+            return False
+        moved = cell.row.cell
+        if up > COUNT_MAX - moved.p or down > COUNT_MAX - moved.n:
+            return False
+        # A run is faster, but opening one installs all cells. Do that once it has been earned.
+        self.repeats = self.repeats + 1 if cell.rowkey is self.last_row else 0
+        if self.repeats > PyDict_GET_SIZE(self.cells):
+            return False
+        moved.seq, moved.p, moved.n = seq, moved.p + up, moved.n + down
+        if found == NULL:
+            self.cells[rowkey] = cell
+        journaled = self.append_cell(cell, &moved)
+        if journaled == 0:
+            if found == NULL:
+                del self.cells[rowkey]
+            return False
+        cell.row.cell = moved
+        self.cells_seq = seq
+        self.cells_journaled += journaled
+        self.last_row, self.last_record = cell.rowkey, self.tail.next - 1
+        return True
+
+    cdef _OpenCell open_cell(self, PlaceState place, bytes rowkey):
+        """Return a cell whose steps need no checks and no notification, or None."""
+        cdef BucketState bucket = self.last_bucket
+        cdef PyObject* found = PyDict_GetItemWithError(bucket.active.rows, rowkey)
+        cdef _OpenCell cell
+        if found == NULL or <object>found is None or PyDict_GET_SIZE(self.cells) >= OPEN_CELLS_MAX:
+            return None
+        if PyDict_GET_SIZE(self.cells) == 0 and rowkey == self.last_row:  # its second step opens a run
+            return None
+        if (bucket.expiring and place.name in bucket.expiring) or self.is_watched(rowkey):
+            return None
+        cell = _OpenCell.__new__(_OpenCell)
+        cell.key, cell.rowkey, cell.image = place.name, rowkey, <object>found
+        parse(cell.image, &cell.row)
+        if cell.row.kind != CELL or cell.row.cell.owner != <uint64_t>self.own or (place.levels and dead(&cell.row)):
+            return None
+        return cell if context_of(&cell.row, <uint64_t>self.own) <= self.cells_seq else None
+
+    cdef Py_ssize_t append_cell(self, _OpenCell cell, const Cell* moved) except -1:
+        """Append the record of a step, and return its size. 0: it does not fit."""
+        cdef Buffer out
+        cdef Py_ssize_t start
+        if PyBytes_GET_SIZE(cell.rowkey) > 256 or cell.row.body - cell.row.context > 64:
+            return 0  # otherwise the record fits on the stack, and the row's length in a byte
+        open_buffer(&out)
+        put_byte(&out, 0x95)  # an array of five
+        put_number(&out, WRITE_FACT)
+        put_number(&out, self.last_bucket.number)
+        put_number(&out, moved.owner)
+        put_number(&out, moved.seq)
+        put_byte(&out, 0x92)  # an array of two
+        put_binary(&out, cell.rowkey)
+        put_byte(&out, 0xC4)
+        put_byte(&out, 0)
+        start = out.size
+        begin(&out, &cell.row, moved.owner, moved.seq, 8 * VARINT_MAX)
+        put_cell(&out, moved)
+        out.data[start - 1] = <unsigned char>(out.size - start)
+        if out.size > self.batch_max or self.tail.offset + RECORD_SIZE + out.size > self.tail.size:
+            return 0
+        self.tail.add(out.data, out.size, 0)
+        return RECORD_SIZE + out.size
 
     cdef int write_step(self, uint64_t seq, uint64_t ups, uint64_t downs) except -1:
         """Write a step into the open run. Returns False if that may have failed; the slow path raises the error."""
@@ -278,18 +399,22 @@ cdef class Writer:
         if self.listeners:
             self.notify(bucket, rowkey)
         # A listener may have written, in which case the run is no longer the last record.
-        if (
-            fast_path <= BY_STEP and self.continues_run(bucket, rowkey, actor)
-            and self.tail.alone and not self.each and self.held == 1
-        ):
-            self.place, self.name = place, name
+        if fast_path <= BY_STEP and self.tail.alone and not self.each and self.held == 1:
+            if self.continues_run(bucket, rowkey, actor):
+                self.place, self.name = place, name
+            elif self.tail.base != NULL and self.tail.next - 1 == record:
+                self.stepping, self.cells_seq, self.cells_journaled, self.repeats = name, seq, 0, 0
         return record
+
+    cdef inline bint is_watched(self, bytes rowkey) except -1:
+        """Return whether a listener may want to be notified of a row."""
+        if not self.listeners:
+            return False
+        return self.interest is None or len(self.listeners) > 1 or self.interest.wants(rowkey)
 
     cdef int notify(self, BucketState bucket, bytes rowkey) except -1:
         """Notify the listeners of a changed row, even if a signal handler raises as the notification begins."""
-        if self.interest is not None and len(self.listeners) == 1 and not self.interest.wants(rowkey):
-            return 0
-        return self.notify_all(bucket, [rowkey])
+        return self.is_watched(rowkey) and self.notify_all(bucket, [rowkey])
 
     cdef int notify_all(self, BucketState bucket, list rowkeys) except -1:
         try:
@@ -305,6 +430,8 @@ cdef class Writer:
         cdef PyObject* found = PyDict_GetItemWithError(bucket.active.rows, rowkey)
         if found != NULL:
             return <object>found
+        if bucket.objects.is_new(bucket, rowkey):
+            return None
         if bucket.frozen is not None:
             found = PyDict_GetItemWithError((<LayerState?>bucket.frozen).rows, rowkey)
             if found != NULL:
@@ -488,11 +615,19 @@ cdef class Writer:
         Raises MemoryError, most likely when the dict of rows grows. That must not leave a key in `_fresh` without a
         row.
         """
+        log_local_event(bucket.active, actor, seq, rowkey)
+        return self.install_logged(bucket, key, actor, rowkey, before, image)
+
+    cdef Py_ssize_t install_logged(
+        self, BucketState bucket, str key, uint64_t actor, bytes rowkey, bytes before, bytes image
+    ) except -1:
+        """Like `install_row`, for a row whose event is already in the memtable's event log."""
         cdef LayerState layer = bucket.active
         cdef Image row
         cdef Py_ssize_t held = PyDict_GET_SIZE(layer.rows)
         cdef bint fresh
-        layer.log_event(actor, seq, rowkey)
+        if before is None:
+            bucket.objects.note_name(rowkey)
         if layer.pending is not None:
             PyDict_SetDefault(layer.pending, rowkey, before)
         layer.rows[rowkey] = image
@@ -521,6 +656,29 @@ cdef class Writer:
         return 0
 
 
+cdef inline int log_local_event(LayerState layer, uint64_t actor, uint64_t seq, bytes rowkey) except -1:
+    if layer.recent is not None and seq != layer.recent_first + <uint64_t>PyList_GET_SIZE(layer.recent):
+        close_gap(layer, actor, seq)
+    return layer.log_event(actor, seq, rowkey)
+
+
+cdef int close_gap(LayerState layer, uint64_t actor, uint64_t seq) except -1:
+    """Move the transactions' events just before `seq` to `recent`. A gap would turn that list into a far larger dict."""
+    cdef uint64_t end = layer.recent_first + <uint64_t>PyList_GET_SIZE(layer.recent)
+    cdef Py_ssize_t at = len(layer.runs)
+    while at and seq > end and actor == layer.recent_actor:
+        at -= 1
+        who, first, keys = layer.runs[at]
+        if who != actor or first + len(keys) != seq:
+            return 0
+        seq = first
+    if seq == end:
+        for _, _, keys in layer.runs[at:]:
+            layer.recent.extend(keys)
+        del layer.runs[at:]
+    return 0
+
+
 cdef bytes row_of(int fast_path, PlaceState place, argument, uint64_t actor):
     """Return the key of the one row that an operation writes."""
     cdef bytes rowkey
@@ -545,11 +703,15 @@ cdef bytes written(int fast_path, hybrid, uint64_t floor, bytes before, uint64_t
         return present(before, actor, seq)
     if fast_path == BY_VALUES:
         return values_set(before, actor, seq, argument)
-    return register_set(hybrid, floor, before, actor, seq, argument)
+    if argument is None:
+        return register_set(hybrid, floor, before, actor, seq, NULL, 0)
+    return register_set(hybrid, floor, before, actor, seq, text_of(<bytes?>argument), PyBytes_GET_SIZE(argument))
 
 
-cdef bytes register_set(hybrid, uint64_t floor, bytes before, uint64_t actor, uint64_t seq, bytes payload):
-    """Equivalent to datatypes.lwwregister.write."""
+cdef bytes register_set(
+    hybrid, uint64_t floor, bytes before, uint64_t actor, uint64_t seq, const unsigned char* payload, Py_ssize_t size
+):
+    """Equivalent to datatypes.lwwregister.write. A NULL payload deletes."""
     cdef Image row
     cdef Latest latest
     cdef uint64_t after = floor
@@ -560,9 +722,9 @@ cdef bytes register_set(hybrid, uint64_t floor, bytes before, uint64_t actor, ui
     latest.actor = actor
     latest.seq = seq
     latest.expiry = 0
-    latest.deleted = payload is None
-    latest.payload = NULL if payload is None else <unsigned char*>PyBytes_AS_STRING(payload)
-    latest.length = 0 if payload is None else PyBytes_GET_SIZE(payload)
+    latest.deleted = payload == NULL
+    latest.payload = payload
+    latest.length = size
     return with_latest(&row, &latest)
 
 

@@ -171,6 +171,8 @@ def layer_put(
                 old = <object>found
             if pending is not None:
                 PyDict_SetDefault(pending, key, old)
+        if old is None and objects is not None:
+            objects.note_name(key)
         held = PyDict_Size(rows)
         rows[key] = image
         if PyDict_Size(rows) != held:

@@ -1,6 +1,16 @@
-# A hash index of a memtable's row keys by key name. It finds the rows of one key without sorting the memtable.
+# Two indexes of key names.
 #
-# It is built on demand from LayerState._fresh, which only grows, so writes pay nothing for it.
+# The name index finds a memtable's rows of one key without sorting the memtable. It is built on demand from
+# LayerState._fresh, which only grows, so writes pay nothing for it.
+#
+# The name filter is a Bloom filter of every key name that a bucket has had. It saves looking up the rows of a new key.
+
+cdef enum:
+    FILTER_LEVELS = 8
+    FILTER_FIRST = 512  # words of the first level
+    FILTER_GROWTH = 8  # from one level to the next
+    NAMES_PER_WORD = 4  # a full level has 0.5 % false positives
+    NAMES_PER_WORD_MAX = 24  # at 40 % false positives, a filter that cannot grow is given up
 
 
 cdef struct NameSlot:
@@ -105,6 +115,84 @@ cdef _NameIndex names_of(LayerState layer):
         layer.names.keys = layer._fresh
         PyObject_GC_UnTrack(<void*>layer._fresh)  # bytes only, and it grows long
     return layer.names
+
+
+@cython.final
+@cython.no_gc
+cdef class _NameFilter:
+    # A full level is followed by a larger one. A name sets four bits of one word, so a level costs one cache miss.
+    cdef uint64_t* words[FILTER_LEVELS]
+    cdef size_t masks[FILTER_LEVELS]
+    cdef int levels
+    cdef size_t names  # in the last level
+    cdef Py_ssize_t size  # in bytes
+    cdef Py_ssize_t bytes_max
+
+    def __dealloc__(self):
+        for level in range(self.levels):
+            PyMem_Free(self.words[level])
+
+    cdef inline bint holds(self, uint64_t hashed) noexcept:
+        cdef uint64_t bits = filter_bits(hashed)
+        cdef bint found = False
+        cdef int level
+        for level in range(self.levels):  # no branches, so that the cache misses overlap
+            found |= self.words[level][hashed & self.masks[level]] & bits == bits
+        return found
+
+    cdef bint add(self, uint64_t hashed) noexcept:
+        """Add a name. False: there is no room for it, and the filter must not be used again."""
+        if self.holds(hashed):
+            return True
+        if self.levels == 0 or self.names >= NAMES_PER_WORD * (self.masks[self.levels - 1] + 1):
+            self.grow()
+        if self.levels == 0 or self.names >= NAMES_PER_WORD_MAX * (self.masks[self.levels - 1] + 1):
+            return False
+        self.words[self.levels - 1][hashed & self.masks[self.levels - 1]] |= filter_bits(hashed)
+        self.names += 1
+        return True
+
+    cdef void grow(self) noexcept:
+        """Add a level, if one fits that is larger than the last."""
+        cdef Py_ssize_t last = self.masks[self.levels - 1] + 1 if self.levels else 0
+        cdef Py_ssize_t count = FILTER_GROWTH * last if last else FILTER_FIRST
+        while count > last and self.size + 8 * count > self.bytes_max:
+            count //= 2
+        if count <= last or self.levels == FILTER_LEVELS:
+            return
+        self.words[self.levels] = <uint64_t*>PyMem_Calloc(count, 8)
+        if self.words[self.levels] != NULL:
+            self.masks[self.levels] = count - 1
+            self.levels += 1
+            self.size += 8 * count
+            self.names = 0
+
+
+cdef inline uint64_t filter_bits(uint64_t hashed) noexcept nogil:
+    cdef uint64_t one = 1
+    return one << (hashed >> 58) | one << (hashed >> 52 & 63) | one << (hashed >> 46 & 63) | one << (hashed >> 40 & 63)
+
+
+cdef inline uint64_t name_hash(bytes rowkey) noexcept:
+    """Hash the key name of a row key. It needs no secret, because a collision only costs a lookup."""
+    cdef const unsigned char* at = text_of(rowkey)
+    cdef size_t left = name_size(rowkey) - 1
+    cdef uint64_t hashed = left, word
+    while left >= 8:
+        memcpy(&word, at, 8)
+        hashed = scrambled(hashed ^ word)
+        at += 8
+        left -= 8
+    word = 0
+    while left:
+        left -= 1
+        word = word << 8 | at[left]
+    return scrambled(scrambled(hashed ^ word))
+
+
+cdef inline uint64_t scrambled(uint64_t value) noexcept nogil:
+    value *= 0x9E3779B97F4A7C15ULL
+    return value ^ value >> 32
 
 
 cdef inline const unsigned char* text_of(bytes data) noexcept:

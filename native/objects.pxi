@@ -208,11 +208,13 @@ cdef class ObjectCache:
     cdef object snapshot  # the snapshot that `cursor` belongs to
     cdef object cursor
     cdef bint loading  # the cursor is in use: a finalizer that reads meanwhile must not move it
+    cdef _NameFilter names  # None: the bucket may have any key
 
     def __init__(self, open_cursor, table_error):
         self.open_cursor = open_cursor
         self.table_error = table_error
         self.entries, self.ring, self.set_sizes = {}, [], {}
+        self.names = _NameFilter.__new__(_NameFilter)
 
     def scan(self, BucketState bucket not None, bytes prefix not None, bytes after not None, Py_ssize_t limit):
         cdef str name = name_of(prefix)
@@ -228,6 +230,30 @@ cdef class ObjectCache:
         PyDict_Clear(self.set_sizes)
         del self.ring[:]
         self.size = 0
+
+    # -- the name filter
+
+    def limit_names(self, Py_ssize_t bytes_max):
+        if self.names is not None:
+            self.names.bytes_max = bytes_max
+            if bytes_max == 0 or self.names.size > bytes_max:
+                self.names = None
+
+    def possible(self, BucketState bucket not None, list rowkeys not None):
+        if self.names is None:
+            return rowkeys
+        return [rowkey for rowkey in rowkeys if not self.is_new(bucket, <bytes?>rowkey)]
+
+    cdef inline bint is_new(self, BucketState bucket, bytes rowkey) noexcept:
+        """Return True only if the bucket has never had a row of this key."""
+        if self.names is None or self.names.holds(name_hash(rowkey)):
+            return False
+        return bucket.damaged is None or PyDict_GET_SIZE(bucket.damaged) == 0
+
+    cdef inline void note_name(self, bytes rowkey) noexcept:
+        """Must be called before a row that did not exist enters the active memtable."""
+        if self.names is not None and not self.names.add(name_hash(rowkey)):
+            self.names = None
 
     # -- reading
 
@@ -273,6 +299,8 @@ cdef class ObjectCache:
 
     cdef bytes load(self, BucketState bucket, bytes head, bint reading, bint* large):
         """Merge a key's rows from the memtables and the table. None: too large, a long row key, or corruption."""
+        if self.is_new(bucket, head):
+            return b""
         cdef list keys = []
         cdef uint32_t hashed = <uint32_t>bytes_hash(text_of(head), name_size(head))
         cdef Merge merge

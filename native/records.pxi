@@ -1,4 +1,18 @@
 # Conversion of records to operations. Contract: crdtsync/kernels/pure/records.py.
+#
+# The argument of a record operation has the layout of a packed key (see objects.pxi). Each tail is the rest of a field's
+# row key, and the payload stands in place of the encoded row.
+
+
+@cython.final
+cdef class _RecordVerb:
+    cdef readonly int fast_path
+
+    def __init__(self):
+        self.fast_path = BY_FIELDS
+
+
+cdef object RECORD_VERB = _RecordVerb()
 
 
 @cython.final
@@ -18,8 +32,32 @@ cdef class FastRecords:
         read_limits(backend, &limits)
         return found if self.add_record(found, backend, &limits, place, <dict>record) else None
 
+    def record_operation(self, backend, key, record):
+        cdef Handles handles = handles_of(backend)
+        cdef PlaceState place = None if handles is None or handles.writer is None else handles.recent.of(key, b"m")
+        cdef Py_ssize_t weight
+        cdef bytes fields = None if place is None else packed_fields(backend, place, record, &weight)
+        return None if fields is None else (RECORD_VERB, place, fields)
+
+    def expanded(self, list operations not None):
+        cdef list found = []
+        cdef Rows each
+        for operation in operations:
+            verb, place, argument = operation
+            if verb is not RECORD_VERB:
+                found.append(operation)
+                continue
+            each = walk_rows(argument)
+            while next_row(&each):
+                field = PyUnicode_DecodeUTF8(<const char*>each.tail, each.tail_size - 2, NULL)
+                register = place_inside(place, field, b"l", len(place.fields) + 1, each.tail_size)
+                found.append((self.assign, register, PyBytes_FromStringAndSize(<const char*>each.image, each.image_size)))
+        return found
+
     def update(self, method):
         def update(HandleState handle not None, record, *, ttl=None):
+            if ttl is None and write_flat(handle, record):
+                return
             cdef list operations = None if ttl is not None else self.operations(handle._backend, handle.place(), record)
             if operations is None:
                 method(handle, record, ttl=ttl)
@@ -77,6 +115,65 @@ cdef inline int read_limits(backend, Limits* limits) except -1:
     limits.key_bytes = backend.key_bytes_max
     limits.value_bytes = backend.value_bytes_max
     return 0
+
+
+cdef bytes packed_fields(backend, PlaceState place, record, Py_ssize_t* weight):
+    """Return the argument of a record operation, or None. `weight` receives what its assignments count in a batch."""
+    cdef Limits limits
+    cdef Buffer out
+    cdef const char* name
+    cdef Py_ssize_t size = 0
+    cdef bytes payload
+    if type(record) is not dict or not <dict>record:
+        return None
+    read_limits(backend, &limits)
+    if len(place.fields) >= limits.depth:
+        return None
+    weight[0] = 0
+    open_buffer(&out)
+    try:
+        for field, value in (<dict>record).items():
+            payload = packed_value(value, limits.value_bytes)
+            if payload is None or type(field) is not str:
+                return None
+            name = PyUnicode_AsUTF8AndSize(field, &size)
+            weight[0] += OPERATION_BYTES + PyBytes_GET_SIZE(payload)
+            if size > limits.key_bytes or memchr(name, 0, size) != NULL:
+                return None
+            reserve(&out, ROW_HEAD + size + 2 + PyBytes_GET_SIZE(payload))
+            set32(out.data + out.size, <uint32_t>(size + 2))
+            set32(out.data + out.size + 4, <uint32_t>PyBytes_GET_SIZE(payload))
+            out.size += ROW_HEAD
+            put_bytes(&out, <const unsigned char*>name, size + 1)  # with the NUL that ends the text
+            put_byte(&out, c"l")
+            put_bytes(&out, text_of(payload), PyBytes_GET_SIZE(payload))
+        return taken(&out)
+    except UnicodeEncodeError:
+        return None
+    finally:
+        close_buffer(&out)
+
+
+cdef int write_flat(HandleState handle, record) except -1:
+    """Write a flat record on an embedded node, or add it to the open batch. False: nothing was done."""
+    cdef Writer writer = handle._hot
+    cdef Py_ssize_t weight = 0
+    cdef bytes fields = None if writer is None else packed_fields(handle._backend, handle.place(), record, &weight)
+    cdef BatchState batch
+    if fields is None:
+        return False
+    if writer.unbatched():
+        write_through(handle, [(RECORD_VERB, handle.place(), fields)])
+        return True
+    found = writer.batches.get()
+    if not isinstance(found, BatchState):
+        return False
+    batch = <BatchState>found
+    total = batch.bytes + weight
+    if total > batch.bytes_max or not note_operation(writer, handle.bucket, RECORD_VERB, handle.place(), fields):
+        return False
+    batch.bytes = total
+    return True
 
 
 cdef int write_through(HandleState handle, list operations) except -1:

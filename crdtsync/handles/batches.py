@@ -25,6 +25,7 @@ from weakref import ref
 from crdtsync.datatypes.registry import RECORDS
 from crdtsync.errors import BatchMisuse, BatchTooLarge, CrdtsyncError
 from crdtsync.handles.backoff import retry_insufficient
+from crdtsync.handles.records import FAST
 from crdtsync.kernels import BatchState
 from crdtsync.rows.keys import REQUEST_MAX, Place, check_name
 from crdtsync.rows.txn import ELEMENT, ELEMENTS, Verb
@@ -130,7 +131,7 @@ class Batch(BatchState):
         else:
             size += OPERATION_BYTES
         if size > self.bytes_max:
-            count = len(self.operations)
+            count = len(FAST.expanded(self.operations))
             raise BatchTooLarge.fitting(f"A batch of over {count:,} operations takes {size:,} bytes.", count)
         if bucket != self.bucket:
             self.bind(bucket)

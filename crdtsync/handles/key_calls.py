@@ -11,7 +11,7 @@ from crdtsync.datatypes.registry import everything_under
 from crdtsync.errors import CrdtsyncError, InvalidKey, InvalidValue
 from crdtsync.handles.base import Backend, R, expiry_operations
 from crdtsync.handles.batches import Operation
-from crdtsync.handles.records import record_operations
+from crdtsync.handles.records import FAST, record_operations
 from crdtsync.kernels import fast_key
 from crdtsync.rows import keys as row_keys
 from crdtsync.rows import values
@@ -94,8 +94,11 @@ def places_of(keys: Iterable[str]) -> list[Place]:
 def _updates(backend: Backend, records: Records, ttl: Duration | None) -> list[Operation]:
     operations: list[Operation] = []
     for item in records.items() if isinstance(records, Mapping) else records:
-        if not isinstance(item, tuple | list) or len(item) != 2:
+        if not isinstance(item, (tuple, list)) or len(item) != 2:
             raise InvalidValue("A record has no key.", hint="Pass {key: record}, or (key, record) pairs.")
+        if ttl is None and (flat := FAST.record_operation(backend, item[0], item[1])) is not None:
+            operations.append(flat)
+            continue
         place = row_keys.top(item[0], MAP, backend.key_bytes_max)
         try:
             operations += record_operations(backend, place, item[1])

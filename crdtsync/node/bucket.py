@@ -18,6 +18,7 @@ from crdtsync.handles import Item, TypedAccessors
 from crdtsync.handles.batches import CURRENT, BatchScope, Operation, is_batched
 from crdtsync.handles.bulk import BulkCalls, column_of, operations_of, scan_items, write_each
 from crdtsync.handles.feed import ConsumerOptions
+from crdtsync.handles.records import FAST
 from crdtsync.handles.removal import remove_in_steps
 from crdtsync.kernels import Handles, row_dead
 from crdtsync.node import bulk_reads, large_reads
@@ -102,7 +103,7 @@ class Bucket(TypedAccessors, BulkCalls):
         batch = CURRENT.get()
         if batch is not None and (batch := batch.of(self._local)) is not None:
             try:
-                batch.add_all(self.name, operations)
+                batch.add_all(self.name, FAST.expanded(operations))
             except CrdtsyncError as error:
                 raise self.refused(error) from None
         elif self._local.write_refusal is None and (record := self.writer.write_all(self.name, operations)):
@@ -110,7 +111,7 @@ class Bucket(TypedAccessors, BulkCalls):
                 self._store.wal.wait_durable(record)
             if self._local.written is not None:
                 self._local.written()
-        elif len(operations) == 1:
+        elif len(operations := FAST.expanded(operations)) == 1:
             self.write(*operations[0])
         else:
             write_each(self, operations)

@@ -15,6 +15,7 @@ from msgspec.msgpack import encode
 from crdtsync.config import Config
 from crdtsync.errors import BatchTooLarge, CrdtsyncError, MembershipMisuse, StartingOver
 from crdtsync.handles.batches import CURRENT, Operation
+from crdtsync.handles.records import FAST
 from crdtsync.kernels import Places
 from crdtsync.node.escrow import Escrow
 from crdtsync.node.holdings import Holdings
@@ -170,7 +171,7 @@ class LocalReplica:
 
         if request_id is None:
             return self.change(bucket, run, wait)
-        return self._once(bucket, Request(request_id, digest_of(operations)), run, wait)
+        return self._once(bucket, Request(request_id, digest_of(FAST.expanded(operations))), run, wait)
 
     def _once(self, bucket: str, request: Request, run: Callable[[StoreTxn], WriteOutcome], wait: bool) -> WriteOutcome:
         self.check_writable()

@@ -10,6 +10,7 @@ from crdtsync.datatypes import bounded, expiry
 from crdtsync.datatypes.field_guard import FieldGuard
 from crdtsync.errors import CrdtsyncError
 from crdtsync.handles.batches import Operation
+from crdtsync.handles.records import FAST
 from crdtsync.replication.peers import MEMBER
 from crdtsync.rows.keys import Place
 from crdtsync.rows.txn import Txn, Verb
@@ -48,6 +49,10 @@ class OperationRunner:
         timed = {place.name for _, place, _ in operations if place.name in expiring} if expiring else set()
         try:
             self.check_state()
+            number = 0 if timed else txn.run_fast(operations, 0)
+            if number == len(operations):
+                return None
+            operations = FAST.expanded(operations[number:])
             number, count = 0, len(operations)
             while (number := number if timed else txn.run_fast(operations, number)) < count:
                 verb, place, argument = operations[number]

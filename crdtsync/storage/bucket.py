@@ -144,7 +144,7 @@ class Bucket(BucketState):
             return [frozen.get(key) for key in rowkeys]
         found: dict[bytes, bytes | None] = {}
         unknown: list[bytes] = []
-        for key in rowkeys:
+        for key in self.objects.possible(self, rowkeys):
             image = frozen.get(key, ABSENT)
             if image is ABSENT:
                 image = self.cache.get(key, ABSENT)
@@ -615,6 +615,7 @@ class Bucket(BucketState):
         self._digest = None if digest is None else int.from_bytes(digest, "big")
         self.damaged = dict(zip(damaged[::2], damaged[1::2], strict=True))
         self.table_dirty = True
+        self.objects.limit_names(0)  # the filter lacks the names in the table
 
 
 def _ignore(bucket: Bucket) -> None:

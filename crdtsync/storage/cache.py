@@ -28,6 +28,7 @@ class Cache(CacheState):
     def resize(self, bytes_max: int) -> None:
         """Set the size limit."""
         self.bytes_max = bytes_max
+        self.objects.limit_names(bytes_max // 4)
         self._set_object_share(self.objects.bytes_max)
 
     def grow_objects(self) -> None:

@@ -1,8 +1,9 @@
 """The fast path for several operations in one transaction. The pure version always defers to the slow path.
 
-The compiled draft runs single-row operations, in map fields too, and `lwwregister.assign`. It checks the types of
-fields against the key's rows from the object cache, overlaid with the transaction's own rows. It stops at any other
-operation, at a key that has a deadline or is too large for the cache, and at anything that would raise an error.
+The compiled draft runs single-row operations, in map fields too, `lwwregister.assign` and record operations (see
+records.py). It checks the types of fields against the key's rows from the object cache, overlaid with the transaction's
+own rows. It stops at any other operation, at a key that has a deadline or is too large for the cache, and at anything
+that would raise an error. It may stop inside a record operation, whose completed assignments are safe to repeat.
 """
 
 from __future__ import annotations

@@ -10,6 +10,8 @@ The compiled version adds the following, none of which callers can observe:
   after anything done under the lock.
 - Such a step needs no notification. The write that opened the run woke the flusher and the engine, and neither has
   taken the lock since, or the run would be closed. Both will therefore find the steps.
+- After a step that opened no run, steps of the bucket's other counters need no lock either, for the same reasons. Each
+  appends an ordinary record. The cell must be in the active memtable, and no listener may want it.
 """
 
 from __future__ import annotations

@@ -7,6 +7,9 @@ store's lock guards it.
 The compiled cache holds keys of up to 512 rows and 64 KiB. It evicts by the CLOCK algorithm, and drops a key that is
 written often and not read. It also keeps the decoded value of a key's register, if that is small and immutable. The
 pure cache holds only the sizes of sets.
+
+The compiled cache also has the *name filter*, a Bloom filter of the key names of all rows that have entered the
+bucket's memtables. It shows that a key is new without a lookup, so it is valid only for a bucket that began empty.
 """
 
 from __future__ import annotations
@@ -45,8 +48,15 @@ class ObjectCache:
         """Set the size limit, and evict what exceeds it."""
         self.bytes_max = bytes_max
 
+    def limit_names(self, bytes_max: int) -> None:
+        """Set the size limit of the name filter. A limit of 0, or one below its size, disables it for good."""
+
+    def possible(self, bucket: Any, rowkeys: list[bytes]) -> list[bytes]:
+        """Return the row keys in order, except for some or all of those whose key the bucket has never had."""
+        return rowkeys
+
     def clear(self) -> None:
-        """Remove all entries."""
+        """Remove all entries. The name filter stays."""
         self.set_sizes.clear()
 
 

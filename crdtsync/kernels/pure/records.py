@@ -2,6 +2,9 @@
 
 The compiled version turns a plain dict into operations, and passes them to `Writer.write_all` unless a batch is open.
 It leaves other mappings, empty dicts, dicts that replace a nested map, and invalid input to the slow path.
+
+On an embedded node, a *flat* record (a dict of scalars) becomes a single *record operation* instead of an assignment
+for each field. Only drafts can run it; any other code must pass the operations through `expanded` first.
 """
 
 from __future__ import annotations
@@ -21,6 +24,14 @@ class FastRecords:
     def operations(self, backend: Any, place: Any, record: Any) -> list[Any] | None:
         """Convert a record like handles.records.record_operations. Returns None if the slow path is needed."""
         return None
+
+    def record_operation(self, backend: Any, key: Any, record: Any) -> Any:
+        """Return the record operation for the map under `key`, or None if the slow path is needed."""
+        return None
+
+    def expanded(self, operations: list[Any]) -> list[Any]:
+        """Return the operations, with the assignments of each record operation in its place."""
+        return operations
 
     def update(self, method: F) -> F:
         """Decorate `Map.update(record, *, ttl=None)`."""
