@@ -12,6 +12,7 @@ from crdtsync.storage.store import Store
 
 log = logging.getLogger("crdtsync.storage")
 POLL_INTERVAL = 0.1  # seconds between checks of the thresholds that start a checkpoint early
+BUSY_POLL_INTERVAL = 0.01  # the same once a quarter of that size is dirty; lets other callers checkpoint in between
 PAUSE = 1.0  # seconds to wait after a failure
 MAINTAIN = 60.0  # seconds between maintenance runs on the row table
 
@@ -43,6 +44,7 @@ class Background:
 
     def __init__(self, store: Store) -> None:
         self.store = store
+        self._due_bytes = min(store.config.checkpoint_bytes, store.config.dirty_bytes_max // 2)
         self._flushed = self._maintained = 0.0
         self._checkpointed = time.monotonic()
         self._flusher = Worker("flusher", store, self._flush)
@@ -95,13 +97,14 @@ class Background:
     def _checkpoint(self) -> None:
         """Run maintenance, and checkpoint once per interval or when enough is dirty. When idle, release memory."""
         store, config = self.store, self.store.config
-        self._checkpointer.stopping.wait(min(POLL_INTERVAL, config.checkpoint_interval))
+        poll = BUSY_POLL_INTERVAL if 4 * store.core.dirty >= self._due_bytes else POLL_INTERVAL
+        self._checkpointer.stopping.wait(min(poll, config.checkpoint_interval))
         now = time.monotonic()
         # Maintenance comes first: it aborts expired backups, whose pinned pages could make the checkpoint fail.
         if now - self._maintained >= MAINTAIN:
             self._maintained = now
             store.maintain()
-        if now - self._checkpointed >= config.checkpoint_interval or store.core.dirty >= config.checkpoint_bytes:
+        if now - self._checkpointed >= config.checkpoint_interval or store.core.dirty >= self._due_bytes:
             self._checkpointed = now
             if not store.checkpoint():
                 store.trim_memory()

@@ -160,8 +160,7 @@ class Checkpointer:
             swept = self._frozen_deletions.write(snapshot, changes)
         # Between steps, the event log may refer to a row that only the frozen memtable has. Readers look it up there
         # by its key, but a long key can be read only from the row in the table.
-        if not any(tally.long_keys for _, tally in written) and (first := steps.begin(core.table, changes)):
-            changes = first  # frees the entries that the redo run holds
+        if not any(tally.long_keys for _, tally in written) and steps.defer(core.table, changes):
             with core.lock:
                 self._stepping = True
         self._commit(changes)
@@ -184,6 +183,7 @@ class Checkpointer:
         try:
             if changes is not None:
                 core.table.commit(changes)
+                changes.clear()
             if self._stepping:
                 steps.finish(core.table, self._renew_reader)
                 self._stepping = False

@@ -113,8 +113,7 @@ def test_steps_equal_one_commit_and_so_does_the_overlay_between_them(seed: int) 
         assert seen.get_many("b", keys) == expected.get_many("b", keys)
         assert list(map(seen.finder("a"), keys)) == list(map(expected.finder("a"), keys))
 
-    first = steps.begin(table, random_changes(seed + 100, 30))
-    assert first is not None
+    assert steps.defer(table, first := random_changes(seed + 100, 30))
     table.commit(first)
     assert pending(table) > 2
     steps.finish(table, compare)
@@ -128,7 +127,7 @@ def test_appends_dense_overwrites_and_small_changes_are_one_commit(numbers: rang
     held.put("a", [(b"%06d" % number, bytes(100)) for number in range(9000)])
     table.commit(held)
     changes.put("a", [(b"%06d" % number, bytes(100)) for number in numbers])
-    assert steps.begin(table, changes) is None
+    assert not steps.defer(table, changes)
 
 
 @pytest.mark.parametrize(("power", "synced"), [(False, False), (True, True), (True, False)])

@@ -36,6 +36,11 @@ class Changes:
         """Add keys to delete. They need not exist."""
         self.deletes[database].add_keys(keys)
 
+    def clear(self) -> None:
+        """Free all entries."""
+        self.deletes.clear()
+        self.puts.clear()
+
     def entries(self) -> int:
         """Return the total number of puts and deletes."""
         return sum(map(len, self.puts.values())) + sum(map(len, self.deletes.values()))

@@ -33,11 +33,11 @@ class Span(NamedTuple):
     copied: int  # estimated bytes of existing pages that it copies; 0 if it belongs in the first commit
 
 
-def begin(table: OrderedMap, changes: Changes) -> Changes | None:
-    """Return the first commit of `changes`, or None if they should be committed at once. No steps may be pending."""
+def defer(table: OrderedMap, changes: Changes) -> bool:
+    """If steps pay, replace the scattered part of `changes` with a redo run and return True. None may be pending."""
     paging = table.paging
     if paging is None or changes.entries() * paging.page <= 2 * paging.step_min:
-        return None
+        return False
     limit = min(max(table.used() // STEPS, paging.step_min), paging.step_max)
     databases = sorted({*changes.deletes, *changes.puts} - {META})
     for database in databases:
@@ -46,20 +46,18 @@ def begin(table: OrderedMap, changes: Changes) -> Changes | None:
     with closing(table.snapshot()) as snapshot:
         spans = [span for database in databases for span in _spans(snapshot, changes, database, paging)]
     if sum(span.copied for span in spans) <= 2 * limit:
-        return None
-    first, stepped = Changes(), {span.database for span in spans if span.copied}
-    first.deletes.update((name, entries) for name, entries in changes.deletes.items() if name not in stepped)
-    first.puts.update((name, entries) for name, entries in changes.puts.items() if name not in stepped)
-    for span in spans:
-        if span.database in stepped and not span.copied:
-            database, deletes, puts = _part(changes, span)
-            first.delete(database, deletes)
-            first.put(database, puts)
+        return False
     steps = _group([span for span in spans if span.copied], limit)
     for number, step in enumerate(reversed(steps)):
-        redo.add_step(first, number, [_part(changes, span) for span in step])
-    redo.set_count(first, len(steps))
-    return first
+        redo.add_step(changes, number, [_part(changes, span) for span in step])
+    redo.set_count(changes, len(steps))
+    for database in databases:
+        own = [span for span in spans if span.database == database]
+        if any(span.copied and span.deletes for span in own):
+            changes.deletes[database] = _select(changes.deletes[database], [s.deletes for s in own if not s.copied])
+        if any(span.copied and span.puts for span in own):
+            changes.puts[database] = _select(changes.puts[database], [s.puts for s in own if not s.copied])
+    return True
 
 
 def finish(table: OrderedMap, before_step: Callable[[], object]) -> None:
@@ -111,6 +109,13 @@ def _part(changes: Changes, span: Span) -> redo.Part:
     deletes = changes.deletes[span.database].pairs(span.deletes.start, span.deletes.stop)
     puts = changes.puts[span.database].pairs(span.puts.start, span.puts.stop)
     return span.database, [key for key, _ in deletes], list(puts)
+
+
+def _select(entries: Entries, ranges: list[range]) -> Entries:
+    selected = Entries()
+    for within in ranges:
+        selected.add(list(entries.pairs(within.start, within.stop)))
+    return selected
 
 
 def _group(spans: list[Span], limit: int) -> list[list[Span]]:
