@@ -5,6 +5,7 @@ cdef enum:
     PREFIX = 4
     KEY_MAX = 511  # LMDB's limit
     LOG_KEY = 16
+    ENTRY_HEAD = 6  # bytes of the two lengths before a packed entry
 
 
 def table_rows(uint32_t number, list rows not None, dict origin not None, changes, physical):
@@ -160,6 +161,45 @@ def pairs_take(pairs not None, Py_ssize_t most, Py_ssize_t size):
         if most == 0 or size <= 0:
             return taken, True
     return taken, False
+
+
+def entries_pack(Entries entries not None, Py_ssize_t start, Py_ssize_t stop):
+    cdef Py_ssize_t number, size = 0
+    cdef Entry* entry
+    cdef unsigned char* at
+    start, stop = max(start, 0), min(stop, entries.size)
+    for number in range(start, stop):
+        entry = &entries.entries[number]
+        if entry.key > 0xFFFF:
+            raise ValueError("a key is too long")
+        size += ENTRY_HEAD + <Py_ssize_t>entry.key + entry.value
+    packed = PyBytes_FromStringAndSize(NULL, size)
+    at = <unsigned char*>PyBytes_AS_STRING(packed)
+    for number in range(start, stop):
+        entry = &entries.entries[number]
+        at[0] = entry.key & 0xFF
+        at[1] = entry.key >> 8
+        set32(at + 2, entry.value)
+        size = <Py_ssize_t>entry.key + entry.value
+        memcpy(at + ENTRY_HEAD, entries.data + entry.at, size)
+        at += ENTRY_HEAD + size
+    return packed
+
+
+def entries_unpack(bytes packed not None, Entries entries not None):
+    cdef const unsigned char* at = <const unsigned char*>PyBytes_AS_STRING(packed)
+    cdef Py_ssize_t left = PyBytes_GET_SIZE(packed), key, value
+    cdef Fresh fresh
+    while left:
+        if left < ENTRY_HEAD:
+            raise ValueError("an entry is truncated")
+        key, value = at[0] | at[1] << 8, get32(at + 2)
+        left -= ENTRY_HEAD + key + value
+        if left < 0:
+            raise ValueError("an entry is truncated")
+        entries.make(key, value, &fresh)
+        memcpy(fresh.key, at + ENTRY_HEAD, key + value)
+        at += ENTRY_HEAD + key + value
 
 
 def table_read(list pairs not None, Py_ssize_t most, list rows not None):

@@ -268,7 +268,7 @@ class Checkpointer:
         core.changed.notify_all()
         wal.journal.retire(position)
         # Only the running sync can touch these segments. Do not wait for later ones: under load there always is one.
-        syncer = wal.syncer
-        while core.writer.syncing and wal.syncer == syncer:
+        running = wal.syncer, wal.syncs_ended  # one thread may run many syncs in a row
+        while core.writer.syncing and (wal.syncer, wal.syncs_ended) == running:
             core.changed.wait()
         return wal.journal.release(position)

@@ -165,3 +165,22 @@ def test_implementations_read_one_row_alike() -> None:
         ]
         good = number == 9 and len(keys[at]) <= PLAIN_MAX and decode_row(out.rows[at][0], pair[1]) is not None
         assert results == [rows[keys[at]] if good else None] * len(results)
+
+
+@pytest.mark.parametrize("which", implementations())
+def test_packed_entries_have_one_format_and_read_back(which: str) -> None:
+    module = importlib.import_module("crdtsync._native" if which == "native" else "crdtsync.kernels.pure.table")
+    pairs = [(b"k", b"vw"), (b"", b""), (b"x" * 511, bytes(70_000)), (b"last", b"")]
+    entries = module.Entries()
+    entries.add(pairs)
+    assert module.entries_pack(entries, 0, 2) == b"\1\0\2\0\0\0kvw" + bytes(6)
+    for start, stop in ((0, 4), (-3, 9), (1, 3), (2, 2), (3, 1), (0, -1)):
+        again = module.Entries()
+        module.entries_unpack(module.entries_pack(entries, start, stop), again)
+        assert list(again.pairs(0, 9)) == list(entries.pairs(start, stop))
+    for truncated in (b"\1", b"\1\0\2\0\0\0kv", b"\xff" * 6):
+        with pytest.raises(ValueError, match="truncated"):
+            module.entries_unpack(truncated, entries)
+    entries.add([(bytes(1 << 16), b"")])
+    with pytest.raises(ValueError, match="too long"):
+        module.entries_pack(entries, 0, 9)

@@ -229,8 +229,9 @@ def test_wait_durable_returns_even_while_another_sync_is_running(tmp_path: Path)
     store.close()
 
 
+@pytest.mark.parametrize("next_syncer", [1, 2])
 def test_checkpoint_waits_for_the_running_sync_but_not_for_later_ones(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, next_syncer: int
 ) -> None:
     """The running sync may be using the segments to delete. Waiting for later ones could starve the checkpoint."""
     store = open_store(tmp_path)
@@ -253,7 +254,9 @@ def test_checkpoint_waits_for_the_running_sync_but_not_for_later_ones(
     assert steps.get(timeout=60) == "waits"
     first.sync()  # the segment is still open
     assert first in store.wal.journal._full  # and is closed with the WAL if Ctrl-C ends the wait
-    set_syncer(2)
+    with store.lock:
+        store.wal.sync_ended()
+        set_syncer(next_syncer)
     assert steps.get(timeout=60) == "done"
     assert first.name not in store.core.disk.list()
     set_syncer(0)

@@ -113,7 +113,8 @@ def test_steps_equal_one_commit_and_so_does_the_overlay_between_them(seed: int) 
         assert seen.get_many("b", keys) == expected.get_many("b", keys)
         assert list(map(seen.finder("a"), keys)) == list(map(expected.finder("a"), keys))
 
-    assert steps.defer(table, first := random_changes(seed + 100, 30))
+    first = random_changes(seed + 100, 30)
+    assert steps.defer(table, first)
     table.commit(first)
     assert pending(table) > 2
     steps.finish(table, compare)

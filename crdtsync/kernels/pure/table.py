@@ -19,6 +19,7 @@ PLAIN_MAX = 506  # longest row key that is stored verbatim, after the bucket num
 LOG_KEY = struct.Struct(">IIQ")  # bucket, actor, seq
 NUMBER = struct.Struct(">I")
 LENGTH = struct.Struct("<I")
+ENTRY_HEAD = struct.Struct("<HI")  # lengths of the key and the value of a packed entry
 PREFIX = 4  # bytes of the bucket number that every key starts with
 NO_DOTS: list[tuple[int, int]] = []
 Pairs = list[tuple[bytes, bytes]]
@@ -92,6 +93,30 @@ def pairs_take(pairs: Iterator[tuple[bytes, bytes]], most: int, size: int) -> tu
         taken.append(pair)
         size -= len(pair[0]) + len(pair[1])
     return taken, True
+
+
+def entries_pack(entries: Entries, start: int, stop: int) -> bytes:
+    """Concatenate the entries at indexes range(start, stop), each after its lengths. Raises ValueError."""
+    try:
+        return b"".join(
+            ENTRY_HEAD.pack(len(key), len(value)) + key + value for key, value in entries.pairs(start, stop)
+        )
+    except struct.error:
+        raise ValueError("a key is too long") from None
+
+
+def entries_unpack(packed: bytes, entries: Entries) -> None:
+    """Add the output of `entries_pack` to `entries`. Raises ValueError."""
+    end = 0
+    while end < len(packed):
+        start = end + ENTRY_HEAD.size
+        if start > len(packed):
+            raise ValueError("an entry is truncated")
+        key, value = ENTRY_HEAD.unpack_from(packed, end)
+        end = start + key + value
+        if end > len(packed):
+            raise ValueError("an entry is truncated")
+        entries.add([(packed[start : start + key], packed[start + key : end])])
 
 
 def table_read(pairs: Pairs, most: int, rows: Pairs) -> int:

@@ -15,13 +15,13 @@ from operator import itemgetter
 from typing import TypeVar
 
 from crdtsync.errors import StoreDamaged
-from crdtsync.kernels import NUMBER
+from crdtsync.kernels import NUMBER, entries_unpack
 from crdtsync.storage.table.encoding import META, decode_meta, encode_meta
 from crdtsync.storage.table.kv import Changes, Pairs, Snapshot
 
 REDO, REDO_COUNT = "redo", b"redo"  # the database, and the meta key
 PIECE = 4080  # fills one LMDB page; a longer value needs adjacent free pages, and so rarely reuses any
-Part = tuple[str, list[bytes], Pairs]  # a database, keys to delete first, and pairs to put
+Part = tuple[str, bytes, bytes]  # a database, and its deletes and puts from `entries_pack`
 V = TypeVar("V", bound=bytes | None)
 
 
@@ -54,19 +54,20 @@ def _count(value: bytes | None, has_pieces: bool) -> int:
 def read_step(snapshot: Snapshot, number: int) -> Changes:
     """Return the commit that applies a step and removes it from the run. Raises StoreDamaged."""
     pieces = list(snapshot.range(REDO, NUMBER.pack(number), NUMBER.pack(number + 1)))
-    changes = Changes()
-    for database, deletes, puts in _decode(number, pieces):
-        changes.delete(database, deletes)
-        changes.put(database, puts)
+    changes = _decode(number, pieces)
     changes.delete(REDO, [key for key, _ in pieces])
     set_count(changes, number)
     return changes
 
 
-def _decode(number: int, pieces: Pairs) -> list[Part]:
+def _decode(number: int, pieces: Pairs) -> Changes:
     data = b"".join(value for _, value in pieces)
     parts: list[Part] = decode_meta(NUMBER.pack(number), data, f"step {number} of an unfinished checkpoint")
-    return parts
+    changes = Changes()
+    for database, deletes, puts in parts:
+        entries_unpack(deletes, changes.deletes[database])
+        entries_unpack(puts, changes.puts[database])
+    return changes
 
 
 class Pending:
@@ -79,9 +80,10 @@ class Pending:
             steps[key[: NUMBER.size]].append((key, value))
         self.changed: defaultdict[str, dict[bytes, bytes | None]] = defaultdict(dict)  # None: deleted
         for number in reversed(range(_count(count, bool(steps)))):
-            for database, deletes, puts in _decode(number, steps[NUMBER.pack(number)]):
-                self.changed[database].update(dict.fromkeys(deletes))
-                self.changed[database].update(puts)
+            changes = _decode(number, steps[NUMBER.pack(number)])
+            for database, puts in changes.puts.items():
+                self.changed[database].update(dict.fromkeys(changes.deletes[database]))
+                self.changed[database].update(puts.pairs(0, len(puts)))
         self._keys = {database: sorted(changed) for database, changed in self.changed.items()}
 
     def over(

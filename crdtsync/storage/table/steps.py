@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing
 from typing import NamedTuple
 
-from crdtsync.kernels import Entries, pairs_take
+from crdtsync.kernels import Entries, entries_pack, entries_unpack, pairs_take
 from crdtsync.storage.table import redo
 from crdtsync.storage.table.encoding import META
 from crdtsync.storage.table.kv import Changes, OrderedMap, Paging, Snapshot
@@ -106,15 +106,15 @@ def _size(entries: Entries, within: range) -> int:
 
 
 def _part(changes: Changes, span: Span) -> redo.Part:
-    deletes = changes.deletes[span.database].pairs(span.deletes.start, span.deletes.stop)
-    puts = changes.puts[span.database].pairs(span.puts.start, span.puts.stop)
-    return span.database, [key for key, _ in deletes], list(puts)
+    deletes = entries_pack(changes.deletes[span.database], span.deletes.start, span.deletes.stop)
+    puts = entries_pack(changes.puts[span.database], span.puts.start, span.puts.stop)
+    return span.database, deletes, puts
 
 
 def _select(entries: Entries, ranges: list[range]) -> Entries:
     selected = Entries()
     for within in ranges:
-        selected.add(list(entries.pairs(within.start, within.stop)))
+        entries_unpack(entries_pack(entries, within.start, within.stop), selected)
     return selected
 
 
