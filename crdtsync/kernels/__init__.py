@@ -103,7 +103,15 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
     )
     from crdtsync.kernels.pure.sorting import Sorter
     from crdtsync.kernels.pure.state import BucketState, CacheState, HandleState, LayerState, PlaceState
-    from crdtsync.kernels.pure.table import log_read, pairs_take, row_read, table_read, table_rows
+    from crdtsync.kernels.pure.table import (
+        entries_pack,
+        entries_unpack,
+        log_read,
+        pairs_take,
+        row_read,
+        table_read,
+        table_rows,
+    )
     from crdtsync.kernels.pure.tokens import token_unwrap, token_wrap
     from crdtsync.kernels.pure.values import value_pack
     from crdtsync.kernels.pure.varint import varint_decode, varint_encode
@@ -138,6 +146,8 @@ else:
         cells_gather,
         cells_step,
         cells_sum,
+        entries_pack,
+        entries_unpack,
         fast_field,
         fast_handle,
         fast_item,
@@ -266,6 +276,8 @@ __all__ = [
     "decode_slots",
     "encode_log",
     "encode_row",
+    "entries_pack",
+    "entries_unpack",
     "fast_field",
     "fast_handle",
     "fast_item",

@@ -46,6 +46,7 @@ class WriteAheadLog:
         self.appended = appended  # set by every record; a thread that syncs clears it first
         self.sync_times = Timing()
         self.syncer = 0  # id of the thread whose sync is running
+        self.syncs_ended = 0  # changes when that sync succeeds while a thread waits on `changed`
         self._generation = Forks.generation
         self._journal: Journal | None = None
         self._synced_at_close = 0  # the last record that was durable when the log was closed
@@ -177,7 +178,7 @@ class WriteAheadLog:
                 running = writer.syncing = False
                 self.syncer = 0  # at once: after Ctrl-C below, another thread's sync would be taken for this one
                 journal.settle(point)
-                self.sync_ended()
+                self.sync_ended(nested)
                 writer.syncing = nested
                 self.syncer = threading.get_ident() if nested else 0
                 for bucket, entries in unsynced:
@@ -197,8 +198,9 @@ class WriteAheadLog:
                     interrupt = raised
             raise error if interrupt is None else interrupt  # noqa: B904  # its cause is already set
 
-    def sync_ended(self) -> None:
+    def sync_ended(self, nested: bool = False) -> None:
         """Wake the threads that wait for a sync, which has succeeded. Call under the lock."""
+        self.syncs_ended += not nested
         self._writer.syncing = False
         self._changed.notify_all()
         # The next record stores the synced position. If none follows, the flusher runs once more and stores it. Doing
