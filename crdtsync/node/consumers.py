@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
@@ -29,10 +30,12 @@ from crdtsync.node.chunked_read import read_large
 from crdtsync.rows import keys
 from crdtsync.rows.keys import Place
 from crdtsync.rows.txn import Verb, rows_below
-from crdtsync.storage.feed.changes import WINDOW, KeyScan, LogScan, Scan, read_objects, size_of
+from crdtsync.storage.feed.changes import WINDOW, KeyScan, LogScan, Scan, Span, read_objects, size_of
+from crdtsync.storage.idempotency_table import WriteOutcome
 from crdtsync.storage.table.kv import READ_BYTES_MAX
 
 if TYPE_CHECKING:
+    from crdtsync.handles.batches import BatchScope
     from crdtsync.node.local import LocalReplica
     from crdtsync.node.notifier import ChangeNotifier
 
@@ -42,6 +45,7 @@ IDLE_EVENTS = 5000  # events of other keys after which an idle reader commits by
 IDLE_SECONDS = 60.0  # s after which it commits even if there were fewer
 SKIP_STEPS = 200  # steps without a change after which `read` returns: half a million events
 LAG_STEPS = 8  # steps of a log scan that counting one consumer's lag may take
+IGNORED_MAX = 10_000  # batches that a consumer remembers to ignore; it reports older ones
 
 
 class FeedReader:
@@ -78,6 +82,7 @@ class FeedReader:
         self._listening = self._delivering = False
         self._quiet = False  # no key under the prefix has changed since the last log scan began
         self._skipped, self._saved_at = 0, time.monotonic()  # events of other keys since the last batch or commit
+        self.ignored: deque[Span] = deque(maxlen=IGNORED_MAX)  # guarded by the store's lock
 
     def _committed(self) -> Cursor | None:
         with self._store.lock:
@@ -155,7 +160,7 @@ class FeedReader:
 
     def _open_log(self, after: Clock) -> LogScan:
         options, seen_max = self.options, self._local.config.watch_pending_max
-        return LogScan(self._store, options.bucket, self._prefix, options.records, after, seen_max)
+        return LogScan(self._store, options.bucket, self._prefix, options.records, after, seen_max, self.ignored)
 
     def _read_log(self) -> ChangeBatch | None:
         changes: list[Change] = []
@@ -171,12 +176,13 @@ class FeedReader:
         self._skipped += scan.scanned - scanned
         if changes or self._skipped != skipped:
             self.position = self._cursor(scan.position(), None)
-        if not changes:
+        if not changes and not (scan.done and scan.has_ignored):
             self.more = not scan.done
             return None if fresh or self.more else self._read_log()
-        last = changes[-1]
-        changes[-1] = last._replace(token=self.position.token)
-        vars(changes[-1]).update(vars(last))
+        if changes:
+            last = changes[-1]
+            changes[-1] = last._replace(token=self.position.token)
+            vars(changes[-1]).update(vars(last))
         return ChangeBatch(changes, False, False, False, self.position, self.options[:2])
 
     def _start_after(self, last: LogScan | None) -> Clock:
@@ -326,6 +332,21 @@ class Consumer:
         """
         payload = cursor_to_commit(self._options, self._position, batch)
         self._write(cursor.COMMIT, cursor.place_of(self.name), payload)
+
+    def ignore(self, batch: BatchScope) -> None:
+        """Save the work of reading back the writes of a `node.batch()` that has just ended. Any thread may call.
+
+        Other writes to the same objects are still reported. So are these if the consumer has already reached them, after
+        `rewind` or a restart, in a snapshot, and if the batch has a request id. `next` returns an empty batch if it has
+        passed only ignored writes, so that they can be committed. Raises BatchMisuse unless the batch has ended
+        successfully, and ConsumerMisuse for one of another node or bucket.
+        """
+        ended, store = batch._ended(), self._local.store
+        if ended.writer is not self._local or ended.bucket not in (None, self.bucket):
+            raise ConsumerMisuse(f"ignore() of consumer {self.name!r} takes a batch of its own node and bucket.")
+        if isinstance(outcome := ended.answer, WriteOutcome) and outcome.first:
+            with store.lock:
+                self.reader.ignored.append((store.core.actors.ids[outcome.actor], outcome.first, outcome.seq))
 
     def rewind(self) -> None:
         """Go back to the last commit, so that the changes since then are returned again."""

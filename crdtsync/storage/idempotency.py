@@ -42,7 +42,7 @@ class IdempotentWrites:
                 self._writes.throttle()
                 answer = self._stored(name, request)  # throttling releases the lock
             if answer is None:
-                answer = self._run(name, request, ops)
+                answer = self._run(name, request, ops)._replace(first=0)  # like a repeat, which does not know it
             record = core.wal.last_record
         if wait and core.config.durability == "each":
             core.wal.wait_durable(record)

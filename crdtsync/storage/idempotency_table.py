@@ -35,11 +35,14 @@ class WriteOutcome(NamedTuple):
     seq: int  # its last event, or 0 if it changed nothing
     repeated: bool = False  # this is the stored outcome of an earlier write with the same id
     result: Any = None  # what the last operation returned
+    first: int = 0  # its first event, or 0 if that is not known
 
     @classmethod
     def of(cls, txn: Txn) -> WriteOutcome:
         """Return the outcome of a transaction that has just run."""
-        return cls(txn.actor, txn.next - 1, False, txn.result) if txn.keys else cls(0, 0, False, txn.result)
+        if not txn.keys:
+            return cls(0, 0, False, txn.result)
+        return cls(txn.actor, txn.next - 1, False, txn.result, txn.first)
 
 
 class Entry(NamedTuple):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import pickle
+import random
 import shutil
 import time
 import typing
@@ -15,7 +16,7 @@ import pytest
 import crdtsync
 from crdtsync import Change, Node
 from crdtsync.backup import restore
-from crdtsync.errors import InvalidToken, TokenTooOld
+from crdtsync.errors import BatchMisuse, ConsumerMisuse, InvalidToken, TokenTooOld
 from crdtsync.node import consumers
 from crdtsync.node import watcher as watching
 from tests.node.test_cluster import until
@@ -297,3 +298,58 @@ def test_stale_values_from_a_lagging_member_are_replaced(crdtsync_cluster):
 def test_a_change_is_annotated_with_its_seven_fields():
     assert tuple(typing.get_type_hints(crdtsync.Change)) == tuple(crdtsync.Change.__annotations__)
     assert tuple(crdtsync.Change.__annotations__) == crdtsync.Change._fields
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_a_consumer_reports_exactly_the_writes_that_it_does_not_ignore(open_node: Any, seed: int) -> None:
+    rng, node = random.Random(seed), open_node(checkpoint_interval=1000.0)
+    consumer = node.consumer("c", "k", snapshot=False, records=True, batch_size=3)
+    expected: list[str] = []
+    found: list[str] = []
+    for number in range(100):
+        names = [f"k{number}-{part}" for part in range(rng.randrange(4))]
+        with node.batch() as batch:
+            for name in names:
+                node.map(name).update({"a": 1, "b": 2})
+        if rng.random() < 0.6:
+            consumer.ignore(batch)
+            names = names[: rng.randrange(2)]
+            for name in names:
+                node.map(name)["a"] = 3
+        expected += names
+        if rng.random() < 0.05:
+            node.local.store.checkpoint()
+        if rng.random() < 0.3:
+            found += [change.key for change in consumer.next(0) or ()]
+            consumer.commit()
+    assert found + keys_of(consumer) == expected
+
+
+def test_ignored_writes_give_one_empty_batch_to_commit(open_node: Any) -> None:
+    node = open_node()
+    consumer = node.consumer("c", snapshot=False)
+    with node.batch() as batch:
+        node.lwwregister("k").set(1)
+    consumer.ignore(batch)
+    assert (len(consumer.next(0)), consumer.next(0), consumer.lag()) == (0, None, 1)
+    consumer.rewind()
+    assert keys_of(consumer) == ["k"]
+    with node.batch() as batch:
+        node.lwwregister("k").set(2)
+    consumer.ignore(batch)
+    consumer.commit(consumer.next(0))
+    assert consumer.lag() == 0
+
+
+def test_a_consumer_ignores_only_ended_batches_of_its_node_and_bucket(open_node: Any) -> None:
+    node = open_node()
+    consumer = node.consumer("c")
+    with node.batch() as batch:
+        node.bucket("other").flag("k").enable()
+        with pytest.raises(BatchMisuse):
+            consumer.ignore(batch)
+    with crdtsync.open(None) as other, other.batch() as foreign:
+        other.flag("k").enable()
+    for wrong in (batch, foreign):
+        with pytest.raises(ConsumerMisuse, match="own node and bucket"):
+            consumer.ignore(wrong)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from bisect import bisect_right
+from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from itertools import chain, islice
@@ -37,6 +38,8 @@ if TYPE_CHECKING:
 WINDOW = 2500  # log entries or rows that one step reads: about a millisecond
 Object = tuple[list[Row], int, bool]  # rows, their size in bytes, whether they are the complete object
 Entries = tuple[list[int], list[bytes]]  # ascending seqs of one actor, and the row key of each
+Span = tuple[int, int, int]  # actor id, seq of the first and of the last of consecutive events
+SINGLE_ROW = frozenset(b"flv")  # type bytes of the objects whose head is their only row key
 
 
 class Origin(NamedTuple):
@@ -79,8 +82,20 @@ class LogScan(Scan):
     reading the object now reflects all of those events.
     """
 
-    def __init__(self, store: Store, name: str, key_prefix: bytes, records: bool, after: Clock, seen_max: int) -> None:
-        """`after` has actor ids.  Call it under the store's lock.  Raises TokenTooOld."""
+    def __init__(
+        self,
+        store: Store,
+        name: str,
+        key_prefix: bytes,
+        records: bool,
+        after: Clock,
+        seen_max: int,
+        ignored: deque[Span] | None = None,
+    ) -> None:
+        """`after` has actor ids.  Call it under the store's lock.  Raises TokenTooOld.
+
+        `ignored` has local events to pass over, oldest first. The scan removes the spans that it has passed.
+        """
         super().__init__(store, name, key_prefix, records)
         bucket = store.buckets.get(name)
         self._end = {} if bucket is None else dict(bucket.clock)
@@ -99,6 +114,8 @@ class LogScan(Scan):
         self._memory: list[Entries] = []
         self._use_table = True
         self.scanned = 0  # log entries read, apart from steps that met only system rows
+        self._ignored = ignored
+        self.has_ignored = False
 
     def _markers_reached(self, rows: Rows) -> Clock:
         """Return the entries of the unread markers whose listed events the position has. They hide no deletion.
@@ -147,9 +164,14 @@ class LogScan(Scan):
         self._check(bucket.clock)
         after, until = self._position.get(actor, 0), self._end[actor]
         if self._store.core.actors.ids[actor] in bucket.retired.rows:  # a marker's events change no value
-            self._window_end, self.scanned = until, self.scanned + until - after
-            self.advance(0)
+            self._pass(until, after)
             return
+        first, last = self._next_ignored(actor) or (until + 1, until)
+        if first <= after + 1:
+            self.has_ignored = True
+            self._pass(min(last, until), after)
+            return
+        until = min(until, first - 1)
         if bucket is not self._bucket:
             layers = [layer for layer in (bucket.frozen, bucket.active) if layer is not None]
             self._memory = [_layer_entries(layer, actor, after) for layer in layers]
@@ -168,6 +190,18 @@ class LogScan(Scan):
         self.found = [(head, rowkeys[at], origins.get(rowkeys[at], origin)) for head, at in objects]
         if rowkeys and max(rowkeys)[0]:
             self.scanned += len(rowkeys)
+        self.advance(0)
+
+    def _next_ignored(self, actor: int) -> tuple[int, int] | None:
+        """Return the first and last seq of the next ignored span, if it is this actor's."""
+        spans, actors = self._ignored, self._store.core.actors
+        while spans and spans[0][2] <= self._position.get(actors.index.get(spans[0][0], -1), 0):
+            spans.popleft()
+        return spans[0][1:] if spans and spans[0][0] == actors.ids[actor] else None
+
+    def _pass(self, until: int, after: int) -> None:
+        """Move past the current actor's events without reading them."""
+        self._window_end, self.scanned = until, self.scanned + until - after
         self.advance(0)
 
     def advance(self, count: int) -> None:
@@ -297,6 +331,10 @@ def read_objects(
     bucket = store.buckets.get(name)
     if bucket is None:
         return [([], 0, True)] * len(heads)
+    if SINGLE_ROW.issuperset(map(itemgetter(-1), heads)) and any(
+        layer is not None and not layer.rows.keys().isdisjoint(heads) for layer in (bucket.active, bucket.frozen)
+    ):
+        return _single_rows(bucket, heads, bytes_max)
     first, stop = min(heads), after_object(max(heads))
     layers = [layer for layer in (bucket.frozen, bucket.active) if layer and any(layer.keys(first, stop))]
     objects: list[Object] = [([], 0, not bucket.table_dirty)] * len(heads)
@@ -319,6 +357,19 @@ def read_objects(
         total += read[1]
         if total >= bytes_max:
             return objects[: at + 1]
+    return objects
+
+
+def _single_rows(bucket: Bucket, heads: Sequence[bytes], bytes_max: int) -> list[Object]:
+    """Read objects of one row by their keys. A range read would first have to sort the memtable."""
+    objects: list[Object] = []
+    active = bucket.active.rows
+    for head in heads:
+        image = active[head] if head in active else bucket.below(head)
+        size = 0 if image is None else len(head) + len(image)
+        objects.append(([] if image is None else [(head, image)], size, True))
+        if (bytes_max := bytes_max - size) <= 0:
+            break
     return objects
 
 
