@@ -8,6 +8,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Iterator
+from itertools import compress
 from typing import Any, NamedTuple
 
 from crdtsync.hub import state
@@ -34,10 +35,12 @@ class EventLog:
     def __init__(self, store: State, ids_kept: float = 2 * DAY) -> None:
         self._logs, self._days = store.logs, math.ceil(ids_kept / DAY)
 
-    def seen(self, system: str, id: str) -> bool:
-        name, today = state.digest(system, id), int(time.time() // DAY)
-        register = self._logs.bucket.lwwregister
-        return any(register(f"{state.EVENT_IDS}{today - age}/{name}").value for age in range(self._days + 1))
+    def seen(self, system: str, ids: list[str]) -> set[str]:
+        """Those of the ids that are remembered."""
+        names, today, found = [state.digest(system, id) for id in ids], int(time.time() // DAY), set[str]()
+        for age in range(self._days + 1 if ids else 0):
+            found.update(compress(ids, self._logs.packed(f"{state.EVENT_IDS}{today - age}/", names)))
+        return found
 
     def append(self, system: str, received: float, entries: list[Entry], ids: list[str]) -> None:
         """Log entries and remember ids.  Call it after the events' effects are stored."""

@@ -86,22 +86,18 @@ class Intake:
             for route in routes:
                 if isinstance(reader := self._readers[route.flow.name], RecordReader):
                     reader.prefetch(work, [event for event in events if route.flow.resource in ("", event.resource)])
+            seen = pipeline.event_log.seen(self._system, [e.id for e in events if e.id and not origin.attempts])
             for number, event in enumerate(events):
                 correlation = (event.correlation or event.id)[:TEXT_MAX] or f"{page}-{number}"
                 takers = by_resource[event.resource]
                 records: list[str] = []
                 trace = spans.start(event) if spans else ""
-                if (
-                    event.id
-                    and not origin.attempts
-                    and (event.id in ids or pipeline.event_log.seen(self._system, event.id))
-                ):
+                if event.id and not origin.attempts and (event.id in ids or event.id in seen):
                     results = [(route.flow.name, "duplicate") for route in takers]
                     status = "duplicate"
                 else:
                     results = self._dispatch(work, takers, event, origin, correlation, trace, records)
-                    found = (outcome for _, outcome in results)
-                    status = results[0][1] if len(results) == 1 else min(found, key=OUTCOMES.index, default="ignored")
+                    status = results[0][1] if len(results) == 1 else _status(results)
                     if event.id:
                         ids[event.id] = None
                 outcomes += results
@@ -183,6 +179,10 @@ class Intake:
                         e.time for e in events if e.time is not None and resource in ("", e.resource) and not e.own
                     )
                     stats.latency(flow, "detect", (origin.received - at for at in times))
+
+
+def _status(results: list[tuple[str, str]]) -> str:
+    return min((outcome for _, outcome in results), key=OUTCOMES.index, default="ignored")
 
 
 def _reader(pipeline: Pipeline, route: Route) -> RecordReader | MovementReader:

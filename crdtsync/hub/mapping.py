@@ -70,6 +70,7 @@ class Mapper:
         self._keys = [expressions.getter(path) for path in flow.key_paths]
         self._key_paths = [expressions.plain_path(path) or () for path in flow.key_paths]
         self._key_columns = {path[0] for path in self._key_paths if len(path) == 1}
+        self._only_key = self._key_paths[0][0] if list(map(len, self._key_paths)) == [1] else None  # a single column
         self._getters = [(name, expressions.getter(path)) for name, path in flow.map.items()]
         self._paths = {name: expressions.plain_path(path) or () for name, path in flow.map.items()}
         self._where = expressions.predicate(flow.where) if flow.where else None
@@ -94,6 +95,12 @@ class Mapper:
 
     def key(self, data: dict[str, Any]) -> str | None:
         """The key of a record, or None if the data lacks it.  Raises Invalid."""
+        if self._only_key is not None and type(data) is dict:  # the common cases
+            part = data.get(self._only_key)
+            if type(part) is int and part.bit_length() <= 64:
+                return str(part)
+            if type(part) is str and 0 < len(part) <= KEY_BYTES_MAX and part.isascii() and part.isprintable():
+                return part
         parts = []
         for getter in self._keys:
             part = self._call("key", getter, data)
@@ -157,6 +164,8 @@ class Mapper:
 
     def key_data(self, key: str) -> dict[str, Any]:
         """A key in the system's shape.  Raises Invalid."""
+        if self._only_key is not None:
+            return {self._only_key: key}
         parts = [key] if len(self._key_paths) == 1 else [unquote(part) for part in key.split("/")]
         if len(parts) != len(self._key_paths):
             raise Invalid(f"The key has {len(parts)} parts separated by /, but `key` names {len(self._key_paths)}.")

@@ -53,6 +53,7 @@ def _follow_records(pipeline: Pipeline, entity: str, worker: Worker) -> None:
     with store.node.consumer(
         consumer_names(entity)[0], prefix, bucket=store.name, records=True, batch_size=500
     ) as consumer:
+        pipeline.followers[entity] = consumer
         while not worker.stopping:
             if (batch := consumer.next(timeout=0 if entity in pipeline.unfollowed else WAKE)) is None:
                 pipeline.unfollowed.discard(entity)

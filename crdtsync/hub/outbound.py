@@ -188,6 +188,8 @@ class OneWay(Outbound):
             work.commit()
 
     def settle(self, items: list[Item], results: list[Result], attempts: Counter[str]) -> None:
+        if not (self._remembers or self._has_letters or any(result.status == "rejected" for result in results)):
+            return
         work = Work(self.pipeline.state)  # it touches no record, so it needs no lock
         for item, result in zip(items, results, strict=True):
             self._note(work, item, result, attempts)

@@ -59,7 +59,8 @@ class Pipeline:
         self.lock = FairLock()
         self.merging = True  # whether this node is the one that merges
         self.unfollowed: set[str] = set()  # entities whose writes through the API the merger has yet to catch up with
-        self.acknowledged = 0  # webhooks so far
+        self.followers: dict[str, Any] = {}  # by entity, the consumer that finds those writes
+        self.receiving_cpu = 0.0  # s of processor time that the threads which answer webhooks have used so far
         self.behind: set[str] = set()  # critical flows that have a backlog and are working it off
         order = list(config.systems)
         readers = [r for r in self.routes.values() if r.flow.inbound and not r.flow.movements and not r.flow.dry_run]
@@ -86,7 +87,7 @@ class Pipeline:
     def work(self) -> Iterator[Work]:
         """A unit of work.  At its end the records that it touched are merged, and everything is written."""
         with self.lock:
-            work = Work(self.state)
+            work = Work(self.state, tuple(self.followers.values()))
             yield work
             work.post()
             for record in work.records.values():

@@ -23,7 +23,9 @@ log = logging.getLogger("crdtsync.hub")
 
 POLL_SPACING = 0.5  # s at least between polls on demand
 BURST = 400  # events from the inbox at a time
-BURST_PAUSE = 4  # during a burst, times as long as applying them took
+BURST_PAUSE = 9  # during a burst, times as long as applying them took
+BURST_PAUSE_MAX = 2.0  # s
+BURST_PROBE = 0.02  # s over which to measure how busy the receiver is
 SCAN_STEP = 250  # records of a backfill at a time, so that streams get the lock in between
 
 
@@ -168,18 +170,30 @@ class Source:
                 if worker.paused:
                     return
                 if entries:
-                    started, acknowledged = time.monotonic(), self._pipeline.acknowledged
-                    taken = self._take([entry for _, entry in entries])
+                    started, receiving = time.monotonic(), self._pipeline.receiving_cpu
+                    self._take([entry for _, entry in entries])
                     reader.done(entries)
                     worker.succeeded()
                     worker.yield_to_critical()
-                    # In a burst that arrives faster than it is applied, answering comes first: senders give up after
-                    # seconds, and the inbox can wait.  When it is full, the answers stop and it drains.
-                    if taken >= BURST and self._pipeline.acknowledged - acknowledged >= BURST / 4:
-                        worker.sleep(min(BURST_PAUSE * (time.monotonic() - started), 2))
+                    took = time.monotonic() - started
+                    if took > BURST_PROBE / 4 and self._pipeline.receiving_cpu > receiving:
+                        self._yield_to_receiver(worker, min(BURST_PAUSE * took, BURST_PAUSE_MAX))
 
-    def _take(self, entries: list[dict[str, Any]]) -> int:
-        """Apply the inbox's entries, consecutive webhooks as one page.  Returns the number of events."""
+    def _yield_to_receiver(self, worker: Worker, seconds: float) -> None:
+        """Wait up to `seconds` while answering webhooks alone takes over half of a core.
+
+        Such a burst cannot be applied as fast as it arrives.  Senders give up after seconds, but the inbox can wait.
+        When it is full, the answers stop and it drains.
+        """
+        deadline = time.monotonic() + seconds
+        while (started := time.monotonic()) < deadline:
+            before = self._pipeline.receiving_cpu
+            worker.sleep(BURST_PROBE)
+            if worker.stopping or self._pipeline.receiving_cpu - before < (time.monotonic() - started) / 2:
+                return
+
+    def _take(self, entries: list[dict[str, Any]]) -> None:
+        """Apply the inbox's entries, consecutive webhooks as one page."""
         pages: list[tuple[Origin, list[Event]]] = []
         for entry in entries:
             if entry.get("poll"):
@@ -207,7 +221,6 @@ class Source:
                 pages.append((origin, events))
         for origin, events in pages:
             self._intake.apply(events, origin)
-        return sum(len(events) for _, events in pages)
 
     def _restart_backfill(self, route: Route) -> None:
         key = state.BACKFILLS + route.flow.name

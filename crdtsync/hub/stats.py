@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
@@ -52,11 +52,16 @@ class Stats:
             self._totals.webhooks[system, status] += 1
 
     def latency(self, flow: str, stage: str, seconds: Iterable[float], weight: int = 1) -> None:
+        values, start = sorted(seconds), 0
         with self._lock:
-            histogram = self._totals.latencies.setdefault((flow, stage), Histogram())
-            for value in seconds:
-                histogram.counts[bisect_left(BOUNDS, value)] += weight
-                histogram.total += max(value, 0) * weight
+            if (histogram := self._totals.latencies.get((flow, stage))) is None:
+                histogram = self._totals.latencies[flow, stage] = Histogram()
+            while start < len(values):
+                bucket = bisect_left(BOUNDS, values[start])
+                end = bisect_right(values, BOUNDS[bucket], start + 1) if bucket < len(BOUNDS) else len(values)
+                histogram.counts[bucket] += (end - start) * weight
+                start = end
+            histogram.total += sum(values[bisect_left(values, 0) :]) * weight
 
     def totals(self) -> Totals:
         """A copy."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
+from typing import Any
 from urllib.parse import parse_qsl
 
 from crdtsync import errors, threads
@@ -17,6 +18,7 @@ from crdtsync.hub.pipeline import Pipeline
 log = logging.getLogger("crdtsync.hub")
 
 BODY_SECONDS = 30
+GATHER_SECONDS = 0.002
 RETRY_AFTER = b"5"
 
 
@@ -31,6 +33,7 @@ class Inbox:
         self._pipeline, self._pool = pipeline, threads.ThreadPool(1, "hub inbox")
         self._waiting: list[tuple[str, list[bytes], bool, asyncio.Future[None]]] = []
         self._writer: asyncio.Task[None] | None = None
+        self._cpu = 0.0  # of the event loop's thread, after the last group
         self.depths: dict[str, int] = {}  # refreshed by `recount`, and raised in between
 
     def recount(self) -> None:
@@ -48,17 +51,27 @@ class Inbox:
 
     async def _write_groups(self) -> None:
         while self._waiting:
+            await self._gather()
             group, self._waiting, failure = self._waiting, [], None
             try:
                 self._store(group)
                 await asyncio.get_running_loop().run_in_executor(self._pool, self._pipeline.state.node.sync)
             except Exception as error:
                 failure = error
-            self._pipeline.acknowledged += len(group)
+            before, self._cpu = self._cpu, time.thread_time()
+            self._pipeline.receiving_cpu += self._cpu - before
             for *_, done in group:
                 if not done.done():
                     done.set_exception(failure) if failure else done.set_result(None)
         self._writer = None
+
+    async def _gather(self) -> None:
+        """Let the requests that have already arrived join the group.  A sync costs as much as ten of them."""
+        size, deadline = 0, time.monotonic() + GATHER_SECONDS
+        while size < len(self._waiting) and time.monotonic() < deadline:
+            size = len(self._waiting)
+            for _ in range(2):  # one turn of the loop reads a request, and the next one starts its task
+                await asyncio.sleep(0)
 
     def _store(self, group: list[tuple[str, list[bytes], bool, asyncio.Future[None]]]) -> None:
         store, events = self._pipeline.state, dict[str, list[bytes]]()
@@ -73,6 +86,39 @@ class Inbox:
         self._pool.shutdown(wait=False)
 
 
+class BodyTimeout:
+    """Like `asyncio.timeout(BODY_SECONDS)`, but all requests share one timer: one each costs a tenth of a request."""
+
+    def __init__(self) -> None:
+        self._deadlines: dict[asyncio.Task[Any], float] = {}  # oldest first
+        self._timer: asyncio.TimerHandle | None = None
+
+    def start(self) -> asyncio.Task[Any]:
+        """Return the current task, which is cancelled unless `stop` is called in time."""
+        task = asyncio.current_task()
+        assert task is not None
+        self._deadlines[task] = time.monotonic() + BODY_SECONDS
+        if self._timer is None:
+            self._timer = task.get_loop().call_later(BODY_SECONDS, self._expire)
+        return task
+
+    def stop(self, task: asyncio.Task[Any]) -> None:
+        self._deadlines.pop(task, None)
+
+    def expired(self, task: asyncio.Task[Any]) -> bool:
+        """Whether a cancelled task's time was up, and nothing else has cancelled it.  Call it once, before `stop`."""
+        return task not in self._deadlines and not task.uncancel()
+
+    def _expire(self) -> None:
+        self._timer, now = None, time.monotonic()
+        for task, deadline in list(self._deadlines.items()):
+            if deadline > now:
+                self._timer = task.get_loop().call_later(deadline - now, self._expire)
+                return
+            del self._deadlines[task]
+            task.cancel()
+
+
 class WebhookApp:
     """An ASGI application."""
 
@@ -82,7 +128,7 @@ class WebhookApp:
         reading = {flow.system for flow in config.flows if flow.inbound}
         connectors = {name: new_connector(config, name) for name in config.systems if name in reading}
         self._connectors = {name: connector for name, connector in connectors.items() if connector.can("receive")}
-        self._last_time = 0.0
+        self._last_time, self._timeout = 0.0, BodyTimeout()
 
     async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:
         receipt = await self._answer(scope, receive)
@@ -106,20 +152,23 @@ class WebhookApp:
         return receipt
 
     async def _body(self, receive: Receive) -> bytes | Receipt:
-        parts, size = [], 0
+        parts, size, task = [], 0, self._timeout.start()
         try:
-            async with asyncio.timeout(BODY_SECONDS):
-                while True:
-                    message = await receive()
-                    if message["type"] != "http.request":
-                        return _refusal(400, "The connection ended before the body.")
-                    parts.append(message["body"])
-                    if (size := size + len(parts[-1])) > self._settings.body_bytes_max:
-                        return _refusal(413, f"The body exceeds body_bytes_max, {self._settings.body_bytes_max:,}.")
-                    if not message.get("more_body"):
-                        return b"".join(parts)
-        except TimeoutError:
+            while True:
+                message = await receive()
+                if message["type"] != "http.request":
+                    return _refusal(400, "The connection ended before the body.")
+                parts.append(message["body"])
+                if (size := size + len(parts[-1])) > self._settings.body_bytes_max:
+                    return _refusal(413, f"The body exceeds body_bytes_max, {self._settings.body_bytes_max:,}.")
+                if not message.get("more_body"):
+                    return b"".join(parts)
+        except asyncio.CancelledError:
+            if not self._timeout.expired(task):
+                raise
             return _refusal(408, f"The body did not arrive within {BODY_SECONDS} seconds.")
+        finally:
+            self._timeout.stop(task)
 
     async def _receive(self, system: str, request: Request) -> Receipt:
         try:

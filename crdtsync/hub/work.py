@@ -92,8 +92,9 @@ Group = tuple[dict[str, bytes | None], Record | Mirrored | None]  # rows that go
 class Work:
     """Use it under the pipeline's lock.  Its changes reach the store with `commit`."""
 
-    def __init__(self, store: State) -> None:
-        self.state = store
+    def __init__(self, store: State, followers: Iterable[Any] = ()) -> None:
+        """`followers` are the consumers that look for writes through the API."""
+        self.state, self._followers = store, followers
         self._register = store.bucket.lwwregister
         self.records: dict[tuple[str, str], Record] = {}
         self.mirrored: dict[tuple[str, str], Mirrored] = {}
@@ -179,7 +180,7 @@ class Work:
 
     def _write(self, groups: list[Group]) -> None:
         bucket, register = self.state.bucket, self._register
-        with bucket.batch():
+        with bucket.batch() as batch:
             for rows, record in groups:
                 for key, packed in rows.items():
                     if packed is None:
@@ -190,6 +191,11 @@ class Work:
                     bucket.delete(record.name, "map")
                 if record is not None and record.updates:
                     _update(bucket.map(record.name), record.updates)
+        # A mirrored record's map gets every value that changes in its merged state, so only another write can make them
+        # differ.  A merge leaves out values that the map had when it was read, so its result is checked.
+        if {type(record) for _, record in groups if record} == {Mirrored}:
+            for follower in self._followers:
+                follower.ignore(batch)
 
 
 def _packed(rows: dict[str, Any]) -> dict[str, bytes | None]:

@@ -11,7 +11,9 @@ from typing import TYPE_CHECKING, Any
 from crdtsync.datatypes.registry import TYPES
 from crdtsync.errors import CounterOverflow
 from crdtsync.handles.bulk import column_of
+from crdtsync.kernels import row_latest
 from crdtsync.rows.keys import AFTER_SYSTEM
+from crdtsync.rows.values import load
 from crdtsync.storage import bulk
 
 if TYPE_CHECKING:
@@ -76,6 +78,9 @@ def scan(local: LocalReplica, name: str, prefix: bytes, code: bytes, rows: int) 
 
 def _decode(code: bytes, images: Iterable[bytes | None]) -> Iterator[Any]:
     """Yield the values of single-row objects; None stands for a missing row."""
+    if code == b"l":  # `lwwregister.value`, inlined
+        payloads = [None if image is None else row_latest(image)[3] for image in images]
+        return (None if payload is None else load(payload) for payload in payloads)
     value = TYPES[code].value
     return (value([] if image is None else [(b"", image)], 0) for image in images)
 

@@ -336,9 +336,9 @@ class Consumer:
     def ignore(self, batch: BatchScope) -> None:
         """Save the work of reading back the writes of a `node.batch()` that has just ended. Any thread may call.
 
-        Other writes to the same objects are still reported. So are these if the consumer has already reached them, after
-        `rewind` or a restart, in a snapshot, and if the batch has a request id. `next` returns an empty batch if it has
-        passed only ignored writes, so that they can be committed. Raises BatchMisuse unless the batch has ended
+        Other writes to the same objects are still reported. So are these if the consumer has already reached them,
+        after `rewind` or a restart, in a snapshot, and if the batch has a request id. `next` returns an empty batch if
+        it has passed only ignored writes, so that they can be committed. Raises BatchMisuse unless the batch has ended
         successfully, and ConsumerMisuse for one of another node or bucket.
         """
         ended, store = batch._ended(), self._local.store

@@ -68,3 +68,12 @@ def test_a_scrape_has_throughput_latency_and_the_breaker(hub, systems):
         )
     running.stop()
     assert sum(row["count"] for row in views.sync_metrics(running.pipeline.state, system="cache")) >= 1
+
+
+def test_latencies_count_in_the_first_bucket_that_holds_them():
+    stats = Stats()
+    stats.latency("flow", "total", [0.002, 5000, -1, 0.001, 0.0011, 3600, 4000], 2)
+    stats.latency("flow", "total", [])
+    histogram = stats.totals().latencies["flow", "total"]
+    assert histogram.counts == [4, 4, *[0] * 17, 2, 4]
+    assert round(histogram.total, 4) == 25200.0082

@@ -5,7 +5,7 @@ import random
 import pytest
 
 import crdtsync
-from crdtsync.hub import codec, mirror, parse
+from crdtsync.hub import codec, merging, mirror, parse
 from crdtsync.hub.connector import Event
 from crdtsync.hub.intake import Intake, Origin
 from crdtsync.hub.pipeline import Pipeline
@@ -59,3 +59,22 @@ def test_both_paths_agree(seed, monkeypatch):
     monkeypatch.setattr(mirror, "applies", lambda *_: False)
     assert play(seed) == (fast, 0)
     assert mirrored
+
+
+def test_only_writes_of_services_are_read_back_from_mirrored_records():
+    with crdtsync.open(None) as node:
+        pipeline = Pipeline(node, parse(ONE))
+        follower = pipeline.followers["item"] = node.consumer("c", "item:", records=True, snapshot=False)
+
+        def apply(version, keys):
+            events = [Event("", {"id": key, "x": version}, time=1000, version=version) for key in keys]
+            Intake(pipeline, "a").apply(events, Origin("stream", 2000))
+
+        apply(1, "JKL")
+        node.map("item:K")["y"] = "api"
+        apply(2, "JL")
+        batch = follower.next(0)
+        assert [change.key for change in batch] == ["item:K"]
+        assert list(merging._foreign_writes(pipeline.state, "item", batch)) == ["K"]
+        apply(3, "JK")  # K needs a merge now, so this batch is checked
+        assert {change.key for change in follower.next(0)} == {"item:J", "item:K"}

@@ -1,12 +1,16 @@
 """The HTTP side of webhooks.  Signatures are tested with the connectors."""
 
+import asyncio
 import socket
+from types import SimpleNamespace
 
 import pytest
 import urllib3
 
+import crdtsync
 from crdtsync.errors import ListenFailed
-from crdtsync.hub import state
+from crdtsync.hub import parse, sources, state, webhooks
+from crdtsync.hub.pipeline import Pipeline
 from tests.hub.helpers import flow, ready, system, until
 
 
@@ -52,6 +56,68 @@ def test_bad_requests_are_refused_with_a_reason(hub, systems):
         response = post(running, path, body=body)
         assert response.status == status and reason in response.data
     assert post(running, json={"data": {"id": "K", "x": 1}}).status == 200
+
+
+@pytest.fixture
+def pipeline(systems):
+    with crdtsync.open(None) as node:
+        yield Pipeline(node, parse(text()))
+
+
+async def status_of(app, body):
+    """Send a request to the ASGI application.  Without a body, the client stays silent."""
+
+    async def receive():
+        return {"type": "http.request", "body": body} if body else await asyncio.Future()
+
+    async def send(message):
+        sent.append(message)
+
+    sent = []
+    await app({"path": "/hooks/shop", "method": "POST", "headers": [], "query_string": b""}, receive, send)
+    return sent[0]["status"]
+
+
+def test_each_silent_sender_times_out_and_other_cancellations_pass(pipeline, monkeypatch):
+    monkeypatch.setattr(webhooks, "BODY_SECONDS", 0.02)
+    app = webhooks.WebhookApp(pipeline)
+
+    async def main():
+        first, cancelled = (asyncio.create_task(status_of(app, b"")) for _ in range(2))
+        await asyncio.sleep(0)
+        cancelled.cancel()
+        assert await status_of(app, b'{"data": {"id": "K", "x": 1}}') == 200
+        assert await asyncio.gather(first, status_of(app, b"")) == [408, 408]
+        assert await status_of(app, b"") == 408
+        assert cancelled.cancelled()
+
+    asyncio.run(main())
+    app.inbox.close()
+
+
+def test_requests_that_arrive_together_share_a_row(pipeline):
+    app = webhooks.WebhookApp(pipeline)
+
+    async def main():
+        return await asyncio.gather(*(status_of(app, b'{"data": {"id": "K", "x": 1}}') for _ in range(20)))
+
+    assert asyncio.run(main()) == [200] * 20
+    assert [key[-3:] for key in pipeline.state.logs.bucket.keys(state.QUEUES)] == ["-20"]
+    app.inbox.close()
+
+
+@pytest.mark.parametrize(("shares", "probes"), [([0.3], 1), ([0.9, 0.9, 0.1], 3), ([0.9] * 9, 5)])
+def test_the_inbox_waits_a_bounded_time_while_the_receiver_is_busy(pipeline, monkeypatch, shares, probes):
+    slept = []
+
+    def sleep(seconds):
+        pipeline.receiving_cpu += seconds * shares[len(slept)]
+        slept.append(seconds)
+
+    monkeypatch.setattr(sources, "time", SimpleNamespace(monotonic=lambda: sum(slept)))
+    worker = SimpleNamespace(sleep=sleep, stopping=False)
+    sources.Source(pipeline, "shop")._yield_to_receiver(worker, 4.5 * sources.BURST_PROBE)
+    assert len(slept) == probes
 
 
 def test_a_port_in_use_is_reported(hub, systems):

@@ -45,6 +45,8 @@ MILLISECONDS_FROM = 1e11  # as seconds this would be the year 5138
 
 def record_of(write: Write) -> dict[str, Any]:
     """The key and the fields of a write as one object."""
+    if write.data.keys().isdisjoint(write.key_data):
+        return write.key_data | write.data
     return _merged(write.key_data, write.data)
 
 
