@@ -27,12 +27,14 @@ from crdtsync.storage.table.checkpoint_encode import (
 from crdtsync.storage.table.encoding import ACTORS, META, OLD_REQUESTS, REQUESTS, encode_meta, number_of
 from crdtsync.storage.table.kv import Changes, Pairs
 from crdtsync.storage.util.assign import set_all
+from crdtsync.storage.util.malloc import malloc_trim
 from crdtsync.storage.util.timing import Timing
 from crdtsync.storage.wal.disk import Segment
 from crdtsync.storage.wal.framing import Position
 from crdtsync.storage.wal.record_types import members_flat
 
 IDENTITY, POSITION, MEMBERS = b"identity", b"position", b"members"
+TRIM_FROM = 32 << 20  # dirty bytes from which a checkpoint returns the buffers that it has outgrown to the system
 
 
 class Checkpointer:
@@ -160,9 +162,8 @@ class Checkpointer:
             swept = self._frozen_deletions.write(snapshot, changes)
         # Between steps, the event log may refer to a row that only the frozen memtable has. Readers look it up there
         # by its key, but a long key can be read only from the row in the table.
-        if not any(tally.long_keys for _, tally in written) and steps.defer(core.table, changes):
-            with core.lock:
-                self._stepping = True
+        if not any(tally.long_keys for _, tally in written):
+            self._defer(changes, trim=size >= TRIM_FROM)
         self._commit(changes)
         with core.lock:
             self._release_memtables(written, requests, saved_actors)
@@ -176,6 +177,16 @@ class Checkpointer:
             log.warning("%s: old segments of the write-ahead log cannot be deleted: %s", core.node, error)
         core.counters["checkpoints"] += 1
         self.times.add(time.perf_counter() - began)
+
+    def _defer(self, changes: Changes, trim: bool) -> None:
+        """Move the scattered part of the changes into steps, if that pays. A checkpoint's memory use peaks here."""
+        if trim:
+            malloc_trim()
+        if steps.defer(self._core.table, changes):
+            with self._core.lock:
+                self._stepping = True
+            if trim:
+                malloc_trim()
 
     def _commit(self, changes: Changes | None) -> None:
         """Commit the changes, if any, and then apply the pending steps."""
