@@ -66,6 +66,11 @@ cdef extern from *:
         hint(keys->indices + (slot << (keys->log2_index_bytes - keys->log2_size)));
     }
 
+    static inline void hint_hash(PyObject *dict, Py_hash_t hash) {
+        const dict_keys *keys = (const dict_keys *)((PyDictObject *)dict)->ma_keys;
+        hint_slot(keys, (size_t)hash & dict_mask(keys));
+    }
+
     static int dict_probe(
         PyObject *dict, const Py_hash_t *hashes, const unsigned char *which, Py_ssize_t count, const dict_entry **found
     ) {
@@ -114,6 +119,7 @@ cdef extern from *:
         return 1;
     }
     #else
+    #define hint_hash(dict, hash) ((void)(hash))
     static inline Py_hash_t bytes_hash(const unsigned char *data, Py_ssize_t size) {
         PyObject *key = PyBytes_FromStringAndSize((const char *)data, size);
         Py_hash_t hash = key == NULL ? -1 : PyObject_Hash(key);
@@ -137,6 +143,8 @@ cdef extern from *:
 
     void hint(const void* at) noexcept nogil
     void hint_object(PyObject* held) noexcept nogil
+    # Prefetch the slot at which a dict begins to look for a hash.
+    void hint_hash(PyObject* held, Py_hash_t hash) noexcept
     # The hash of a byte string, equal to Python's `hash`.
     Py_hash_t bytes_hash(const unsigned char* data, Py_ssize_t size) except -1
     # For each hashes[which[i]] (at most DICT_PROBES), find the dict's first entry with that hash, or NULL, and prefetch

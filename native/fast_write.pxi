@@ -1,5 +1,7 @@
 # The fast path for single-row writes. Contract: crdtsync/kernels/pure/fast_write.py.
 
+from dicts cimport hint_hash
+
 cdef enum:
     SLOW_PATH = 0  # only Verb.run can do it
     BY_GROWTH = 1
@@ -102,6 +104,7 @@ cdef class Writer:
     # and only a write under the lock opens one.
     cdef uint64_t epoch
     cdef int held  # recursion depth of the store's lock, whichever thread holds it
+    cdef bint loading  # the last row that was looked up had a new key
     # The last record, if it was a counter step.
     cdef BucketState last_bucket
     cdef bytes last_row
@@ -226,7 +229,7 @@ cdef class Writer:
         cdef _OpenCell cell = self.open_cell(place, rowkey) if found == NULL else <_OpenCell>found
         cdef Cell moved
         cdef Py_ssize_t journaled
-        if cell is None or not self.appended.up or self.refuses_writes:
+        if cell is None or not self.appended.up or self.refuses_writes or self.tail.base == NULL:
             return False
         moved = cell.row.cell
         if up > COUNT_MAX - moved.p or down > COUNT_MAX - moved.n:
@@ -427,10 +430,17 @@ cdef class Writer:
     cdef bytes find(self, BucketState bucket, bytes rowkey, bint keep):
         """Return an encoded row, or None. `keep` adds it to the row cache, which is useless before a write."""
         cdef bytes image
-        cdef PyObject* found = PyDict_GetItemWithError(bucket.active.rows, rowkey)
+        cdef PyObject* found
+        if self.loading:  # the filter probably answers, and the memtable's cache miss can overlap with the WAL's append
+            hint_hash(<PyObject*>bucket.active.rows, hash(rowkey))
+            if bucket.objects.is_new(bucket, rowkey):
+                return None
+            self.loading = False
+        found = PyDict_GetItemWithError(bucket.active.rows, rowkey)
         if found != NULL:
             return <object>found
         if bucket.objects.is_new(bucket, rowkey):
+            self.loading = True
             return None
         if bucket.frozen is not None:
             found = PyDict_GetItemWithError((<LayerState?>bucket.frozen).rows, rowkey)

@@ -139,6 +139,20 @@ def fast_handle(given):
     return decorate
 
 
+def fast_set(verb):
+    def decorate(method):
+        def set(HandleState self not None, value, *, ttl=None):
+            cdef bytes payload = None if ttl is not None else self.simple(value)
+            if payload is None:
+                method(self, value, ttl=ttl)
+            else:
+                self.put(verb, self.place(), payload)
+
+        return _update_wrapper(set, method)
+
+    return decorate
+
+
 cdef Handles handles_of(owner):
     """Return the Handles whose `make` is a bucket's or node's `_object`, or None if it uses another factory."""
     make = getattr(owner, "_object", None)

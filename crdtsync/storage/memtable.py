@@ -11,9 +11,11 @@ from collections.abc import Iterable, Iterator
 
 from sortedcontainers import SortedList
 
-from crdtsync.kernels import LayerState, ObjectCache, Sorter, layer_log, layer_put, rows_digest
+from crdtsync.kernels import LayerState, ObjectCache, Sorter, keys_named, layer_log, layer_put, rows_digest
 
+AFTER_SYSTEM = b"\x01"  # the keys of system rows start with a NUL
 FOLD = 4096  # rows hashed at once
+FEW = 256  # up to this many system rows are sorted anew for each scan
 MANY = 1000  # above this many keys it pays to use Sorter, which releases the GIL
 Run = tuple[int, int, list[bytes]]  # actor, seq of the first of consecutive local events, row key of each
 Arrived = tuple[list[bytes], list[bytes | None], list[bytes | None]]  # keys, encoded rows, their previous encodings
@@ -23,7 +25,7 @@ ROW_OVERHEAD = 300  # approximate bytes that Python needs per dirty row, beyond 
 class Memtable(LayerState):
     """Dirty rows by row key. A value of None marks a garbage-collected row."""
 
-    __slots__ = ()
+    __slots__ = ("_system",)
 
     def __init__(self) -> None:
         self.rows: dict[bytes, bytes | None] = {}
@@ -38,6 +40,7 @@ class Memtable(LayerState):
         self._fresh: list[bytes] = []  # row keys in insertion order
         self._sorted = 0  # how many of them are in `_order`
         self._order: SortedList[bytes] | None = SortedList()  # None if it must be rebuilt from `rows`
+        self._system: tuple[int, list[bytes]] = 0, []  # how many of `_fresh` were searched, and their system rows
         self._ragged: set[int] = set()  # actors whose event log is not sorted by seq
 
     def add_rows(
@@ -80,11 +83,23 @@ class Memtable(LayerState):
 
     def keys(self, start: bytes, stop: bytes | None) -> Iterable[bytes]:
         """Return the row keys with start <= key < stop, in order."""
+        if stop is not None and stop <= AFTER_SYSTEM and len(self._fresh) - self._sorted > MANY:
+            system = self._system_keys()  # `status()` scans these, and must not stall writers by sorting every row
+            if len(system) <= FEW:
+                return sorted(key for key in system if start <= key < stop)
         order = self._order
         if order is None or self._sorted < len(self._fresh):
             order = self._order = self._ordered()
         found: Iterable[bytes] = order.irange(start, stop, (True, False))
         return found
+
+    def _system_keys(self) -> list[bytes]:
+        """Return the keys of the system rows, in no particular order. The list is incomplete if it exceeds `FEW`."""
+        searched, found = self._system
+        if len(found) <= FEW:
+            fresh = self._fresh[searched:]
+            self._system = searched + len(fresh), found + [fresh[at] for at in keys_named(fresh, {})]
+        return self._system[1]
 
     def _ordered(self) -> SortedList[bytes]:
         """Merge the new keys into the sorted list of all row keys, and return it."""

@@ -208,3 +208,20 @@ def test_a_full_batch_counts_the_fields_of_its_records(open_node: Callable[..., 
     with pytest.raises(BatchTooLarge, match="over 41 operations"), node.batch():
         for number in range(11):
             node.map(f"k{number}").update(record)
+
+
+# -- system rows
+
+
+@pytest.mark.parametrize("deadlines", [3, 300])
+def test_a_few_system_rows_are_scanned_without_sorting_the_memtable(deadlines: int) -> None:
+    store = open_store(segment_bytes=1 << 20)
+    bucket, scans = bucket_on(store), []
+    for turn in range(2):
+        bucket.set_many([f"k{turn}-{number}" for number in range(1500)], list(range(1500)))
+        for number in reversed(range(deadlines)):
+            bucket.expire(f"k{turn}-{number}", 60)
+        scans.append(bucket_of(store).scan(b"\0"))
+    assert (bucket_of(store).active._sorted == 0) == (deadlines == 3)
+    assert len(scans[0]) == deadlines
+    assert scans[1] == [row for row in rows_of(store).items() if row[0].startswith(b"\0")]

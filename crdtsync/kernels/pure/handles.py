@@ -65,3 +65,8 @@ def fast_handle(given: Callable[..., Any]) -> Callable[[F], F]:
     `given` is the handle's class, or a function that returns a class that is defined later.
     """
     return lambda method: method
+
+
+def fast_set(verb: Any) -> Callable[[F], F]:
+    """Decorate a register's `set(value, *, ttl=None)`, which runs `verb`. The compiled decorator saves its frame."""
+    return lambda method: method
