@@ -5,6 +5,8 @@ cdef enum:
     SLOT_SIZE = 28
     RUN = 1 << 29
 
+from clmul cimport crc_blocks, has_clmul
+
 cdef uint32_t[16][256] CRC  # slicing-by-16 tables for zlib's CRC-32
 
 
@@ -27,6 +29,10 @@ make_crc()
 cdef uint32_t crc32(uint32_t seed, const unsigned char* data, Py_ssize_t size) noexcept nogil:
     """Equivalent to zlib.crc32(data, seed)."""
     cdef uint32_t crc = ~seed, second, third, fourth
+    if size >= 32 and has_clmul():
+        crc = crc_blocks(crc, data, size >> 4)
+        data += size & ~15
+        size &= 15
     while size >= 16:
         crc ^= get32(data)
         second = get32(data + 4)

@@ -72,7 +72,7 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
     from crdtsync.kernels.pure.fast_read import fast_field, fast_item, fast_key, fast_value
     from crdtsync.kernels.pure.fast_write import GCounterBase, PNCounterBase, Signal, Writer, wall_ms
     from crdtsync.kernels.pure.feed import PrefixFilter
-    from crdtsync.kernels.pure.handles import Handles, Places, fast_handle
+    from crdtsync.kernels.pure.handles import Handles, Places, fast_handle, fast_set
     from crdtsync.kernels.pure.joins import row_conflict, row_join, row_repair, rows_join
     from crdtsync.kernels.pure.keys import keys_named, keys_pack, keys_remap, keys_unpack, name_prefix
     from crdtsync.kernels.pure.memtable import layer_find, layer_log, layer_put, layer_rows
@@ -152,6 +152,7 @@ else:
         fast_handle,
         fast_item,
         fast_key,
+        fast_set,
         fast_value,
         images_of,
         keys_named,
@@ -282,6 +283,7 @@ __all__ = [
     "fast_handle",
     "fast_item",
     "fast_key",
+    "fast_set",
     "fast_value",
     "images_of",
     "keys_named",
