@@ -6,7 +6,7 @@ from typing import Generic
 
 from crdtsync.datatypes import flag, lwwregister, mvregister
 from crdtsync.handles.base import Handle, T
-from crdtsync.kernels import fast_value
+from crdtsync.kernels import fast_set, fast_value
 from crdtsync.rows.times import Duration
 
 
@@ -16,6 +16,7 @@ class LWWRegister(Handle, Generic[T]):
     __slots__ = ()
     CODE = lwwregister.CODE
 
+    @fast_set(lwwregister.SET)
     def set(self, value: T, *, ttl: Duration | None = None) -> None:
         """Write a value, which may be None. Raises InvalidValue, ValueTooLarge.
 
