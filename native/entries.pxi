@@ -67,6 +67,11 @@ cdef class Entries:
                 low = middle + 1
         return low
 
+    def key(self, Py_ssize_t number):
+        if not 0 <= number < self.size:
+            return None
+        return PyBytes_FromStringAndSize(<const char*>self.data + self.entries[number].at, self.entries[number].key)
+
     def pairs(self, Py_ssize_t start, Py_ssize_t stop):
         cdef Py_ssize_t number
         cdef Entry* entry

@@ -16,7 +16,7 @@ from crdtsync.storage.wal.mmap_disk import chown_to_parent, full_disk
 MARKER, LOCK, TABLE, JOURNAL = "CRDTSYNC", "lock", "table.mdb", "journal"
 # Entries that a file system puts into the root of an empty volume: ext4; NetApp and others; ZFS; Snapper on btrfs.
 VOLUME_ENTRIES = frozenset(("lost+found", ".snapshot", ".zfs", ".snapshots"))
-MAJOR, MINOR = 1, 5
+MAJOR, MINOR = 2, 0
 TEXT = "crdtsync store, format {}.{}; see docs/reference/store-format.md\n"
 
 _open: dict[tuple[int, int], Directory] = {}  # by (device, inode): the directories that this process has open
@@ -28,6 +28,9 @@ class Directory:
 
     def __init__(self, path: str | os.PathLike[str], create: bool = True) -> None:
         """Lock the directory. If it has no store, create one if `create` is set and fail otherwise.
+
+        With `create`, a store of an earlier format gets this format's marker, so that earlier versions refuse it before
+        its table is converted.
 
         Raises StoreInUse, StoreUnavailable, ForeignDirectory, UnsupportedFormat, StoreDamaged, DiskFull, ConfigError,
         OSError.
@@ -47,7 +50,7 @@ class Directory:
             self._fd = lock_file(self.path / LOCK)
             _open[self._identity] = self
         try:
-            if not (self.path / MARKER).exists():
+            if create and marker_major(self.path) < MAJOR:
                 write_marker(self.path)
         except BaseException:
             self.close()
@@ -123,6 +126,11 @@ MARKER_HINT = (
 
 def check_marker(path: Path) -> bool:
     """Return whether the directory holds a store. Raise if it holds other files or an unsupported format."""
+    return marker_major(path) >= 0
+
+
+def marker_major(path: Path) -> int:
+    """Return the major format version of the store in a directory, or -1 if it is empty. Raises like `check_marker`."""
     try:
         text = (path / MARKER).read_bytes()
     except IsADirectoryError:
@@ -130,9 +138,9 @@ def check_marker(path: Path) -> bool:
     except FileNotFoundError:
         others = sorted(contents(path))
         if (path / MARKER).exists():  # another process has just created the store
-            return check_marker(path)
+            return marker_major(path)
         if others == [f"{MARKER}.new"] or not others:
-            return False
+            return -1
         raise ForeignDirectory(
             f"{path} holds {others[0]!r} but no {MARKER} file: it is not a crdtsync store."
         ) from None
@@ -142,7 +150,7 @@ def check_marker(path: Path) -> bool:
         raise StoreDamaged(f"{path / MARKER} does not name a format: {text[:60]!r}.", hint=MARKER_HINT)
     if int(major) > MAJOR:
         raise UnsupportedFormat(f"{path} has format {version}; this crdtsync reads up to {MAJOR}.")
-    return True
+    return int(major)
 
 
 def write_marker(path: Path) -> None:

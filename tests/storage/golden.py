@@ -39,7 +39,7 @@ from tests.storage.helpers import (
     set_values,
 )
 
-GOLDEN = Path(__file__).parents[1] / "golden" / "storage-v1.5"
+GOLDEN = Path(__file__).parents[1] / "golden" / "storage-v2"
 SETTINGS = {"segment_bytes": 1 << 14, "map_bytes": 1 << 22}
 
 

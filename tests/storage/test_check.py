@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
-import lmdb
 import pytest
 
 from crdtsync.errors import ForeignDirectory, StoreDamaged, StoreInUse
@@ -25,6 +25,8 @@ from crdtsync.storage.table.encoding import (
     physical,
     prefix,
 )
+from crdtsync.storage.table.kv import Changes
+from crdtsync.storage.table.lmdb_kv import LmdbMap
 from tests.storage.helpers import add, batch, open_store, publish, pull, remove
 
 RAW = dict[str, dict[bytes, bytes]]
@@ -48,17 +50,16 @@ def path(tmp_path: Path) -> Path:
 
 def edit(path: Path, change: Callable[[RAW], None]) -> None:
     """Modify the row table directly, bypassing the store."""
-    with lmdb.open(str(path / "table.mdb"), subdir=False, max_dbs=16, map_size=1 << 26) as env:
-        handles = {name: env.open_db(name.encode()) for name in DATABASES}
-        with env.begin() as txn:
-            before = {name: dict(txn.cursor(handle)) for name, handle in handles.items()}
-        after: RAW = {name: {bytes(k): bytes(v) for k, v in held.items()} for name, held in before.items()}
-        change(after)
-        with env.begin(write=True) as txn:
-            for name, handle in handles.items():
-                txn.drop(handle, delete=False)
-                for key, value in after[name].items():
-                    txn.put(key, value, db=handle)
+    with closing(LmdbMap(path / "table.mdb", 1 << 26)) as table:
+        with closing(table.snapshot()) as snapshot:
+            raw = {name: dict(snapshot.range(name, b"")) for name in DATABASES}
+        changes = Changes()
+        for name in DATABASES:
+            changes.delete(name, list(raw[name]))
+        change(raw)
+        for name in DATABASES:
+            changes.put(name, list(raw[name].items()))
+        table.commit(changes)
 
 
 def edit_bucket_record(raw: RAW, change: Callable[[list], None]) -> None:  # type: ignore[type-arg]

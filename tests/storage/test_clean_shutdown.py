@@ -15,8 +15,9 @@ from crdtsync.errors import ConfigError, RowDamaged, StoreDamaged
 from crdtsync.storage.integrity import clean_shutdown
 from crdtsync.storage.integrity.check import check
 from crdtsync.storage.store import Store
-from crdtsync.storage.table.encoding import prefix
+from crdtsync.storage.table.encoding import ROWS, prefix
 from tests.storage.helpers import add, config, open_store, state_of
+from tests.storage.test_check import RAW, edit
 
 PAGE = 4096
 
@@ -120,7 +121,7 @@ def test_a_copy_of_a_table_in_use_is_verified(tmp_path: Path, verified: list[Pat
 
 
 def test_garbage_on_any_page_is_refused_or_harmless(tmp_path: Path) -> None:
-    store = make_closed_store(tmp_path / "sound", 60)
+    store = make_closed_store(tmp_path / "sound", 300)
     store = open_store(tmp_path / "sound")
     expected = state_of(store)
     store.close()
@@ -146,12 +147,16 @@ def test_garbage_on_any_page_is_refused_or_harmless(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("bad_key", [b"middle\0e", b"middme\0g", b"middle\1g"], ids=["type", "name", "separator"])
 def test_corrupt_key_that_keeps_its_sort_position_is_detected(bad_key: bytes, tmp_path: Path) -> None:
-    """LMDB's verifier sees ordered keys, and a read of the counter misses the row, so it would restart from 0."""
+    """A key that was corrupt before it was put into a block: a read misses the row, so the counter would restart."""
     with crdtsync.open(tmp_path) as node:
         for name in ("first", "middle", "tail"):
             node.gcounter(name).increment(7)
     table, bucket = tmp_path / "table.mdb", prefix(1)
-    table.write_bytes(table.read_bytes().replace(bucket + b"middle\0g", bucket + bad_key))
+
+    def corrupt(raw: RAW) -> None:
+        raw[ROWS] = {key.replace(bucket + b"middle\0g", bucket + bad_key): value for key, value in raw[ROWS].items()}
+
+    edit(tmp_path, corrupt)
     assert not clean_shutdown.problems(table)
     for when in ("always", "never"):  # the quarantine is persistent
         with crdtsync.open(tmp_path, verify_on_open=when) as node:

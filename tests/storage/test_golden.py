@@ -31,7 +31,7 @@ def normalized(description: dict) -> dict:  # type: ignore[type-arg]
 
 
 def test_there_is_a_golden_store_of_this_version() -> None:
-    assert [path.name for path in STORES] == ["storage-v1", *(f"storage-v1.{minor}" for minor in range(1, 6))]
+    assert [path.name for path in STORES] == ["storage-v1", *(f"storage-v1.{n}" for n in range(1, 6)), "storage-v2"]
     assert STORES[-1] == GOLDEN
 
 

@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 
 from crdtsync.errors import RowDamaged, StoreDamaged
+from crdtsync.kernels.pure.blocks import decode_block
 from crdtsync.storage.integrity import clean_shutdown
 from crdtsync.storage.integrity.check import check
-from crdtsync.storage.integrity.lmdb_pages import HEADER, LEAF, NODE
+from crdtsync.storage.integrity.lmdb_pages import HEADER, OVERFLOW
 from crdtsync.storage.store import Store
 from tests.storage.helpers import (
     add,
@@ -95,21 +96,17 @@ def lose_leaf(path: Path, keep_log: bool) -> None:
     table = path / "table.mdb"
     data, rng = table.read_bytes(), random.Random(1)
     for page in range(2, len(data) // PAGE):
-        nodes = leaf_nodes(data[page * PAGE : (page + 1) * PAGE])
-        if any(LOST in key or (LOST in value and not keep_log) for key, value in nodes):
+        pairs = block_on(data[page * PAGE : (page + 1) * PAGE])
+        if any(LOST in key or (LOST in value and not keep_log) for key, value in pairs):
             overwrite_page(table, page, rng)
 
 
-def leaf_nodes(page: bytes) -> list[tuple[bytes, bytes]]:
-    """Return the keys and values of a leaf page, ignoring the stale bytes between its nodes."""
-    _, _, flags, lower, _ = HEADER.unpack_from(page)
-    found = []
-    for at in range(HEADER.size, lower - 1, 2) if flags == LEAF else ():
-        offset = int.from_bytes(page[at : at + 2], "little")
-        low, _, kind, size = NODE.unpack_from(page, offset)
-        end = offset + NODE.size + size
-        found.append((page[offset + NODE.size : end], b"" if kind else page[end : end + low]))
-    return found
+def block_on(page: bytes) -> list[tuple[bytes, bytes]]:
+    """Return the entries of the block on an overflow page, or none for any other page."""
+    try:
+        return decode_block(page[HEADER.size :])[2] if HEADER.unpack_from(page)[2] == OVERFLOW else []
+    except ValueError:
+        return []
 
 
 def repair(store: Store, peer: Store) -> None:

@@ -50,7 +50,10 @@ class Entries:
         """Return the index of the first sorted entry whose key is greater than `key`."""
         return bisect_right(self._pairs, key, key=_key)
 
+    def key(self, number: int) -> bytes | None:
+        """Return the key at an index, or None if there is no such entry."""
+        return self._pairs[number][0] if 0 <= number < len(self._pairs) else None
+
     def pairs(self, start: int, stop: int) -> Iterator[tuple[bytes, bytes]]:
         """Yield the (key, value) pairs at indexes range(start, stop)."""
         yield from self._pairs[max(start, 0) : max(stop, 0)]
-

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from contextlib import closing
 from itertools import chain
 from pathlib import Path
 from typing import Any
@@ -30,6 +31,7 @@ from crdtsync.storage.table.encoding import (
 )
 from crdtsync.storage.table.kv import Snapshot
 from crdtsync.storage.table.lmdb_kv import LmdbMap
+from crdtsync.storage.table.redo import with_pending
 from crdtsync.storage.wal import record_types
 from crdtsync.storage.wal.framing import Position
 from crdtsync.storage.wal.mmap_disk import PlainDisk
@@ -120,11 +122,10 @@ def _check_table(path: Path, report: Report) -> None:
         report.problem(error.message)
         return
     try:
-        snapshot = table.snapshot()
-        try:
+        with closing(with_pending(table.snapshot())) as snapshot:
             _check_content(path, snapshot, report)
-        finally:
-            snapshot.close()
+    except StoreDamaged as error:
+        report.problem(error.message)
     finally:
         table.close()
 

@@ -16,11 +16,13 @@ import os
 import zlib
 from pathlib import Path
 
+import lmdb
 import msgspec
 
 from crdtsync.errors import StoreDamaged
 from crdtsync.portable import boot_id
 from crdtsync.storage.integrity.quick_verify import is_intact
+from crdtsync.storage.table.blocks import PACKED, block_problem
 from crdtsync.storage.wal.mmap_disk import chown_to_parent
 
 log = logging.getLogger("crdtsync.storage")
@@ -51,12 +53,34 @@ def find_problem(table: Path, when: str) -> tuple[bool, str]:
 
 
 def first_problem(table: Path) -> str:
-    """Return the first problem that LMDB's verifier finds, or "" if the table is intact."""
+    """Return the first problem in the table's pages or blocks, or "" if the table is intact."""
     found = problems(table)
     return found[0] if found else ""
 
 
 def problems(table: Path) -> list[str]:
+    """Return the problems in the table's pages or, if those are intact, in its blocks. Safe on a corrupt file."""
+    return page_problems(table) or _block_problems(table)
+
+
+def _block_problems(table: Path) -> list[str]:
+    found = []
+    try:
+        with lmdb.open(str(table), subdir=False, readonly=True, lock=False, max_dbs=len(PACKED), map_size=1) as env:
+            for name in PACKED.values():
+                with contextlib.suppress(lmdb.NotFoundError):
+                    database = env.open_db(name.encode(), create=False)
+                    with env.begin() as txn:
+                        if problem := block_problem(txn, database):
+                            found.append(f"{name}: {problem}")
+    except lmdb.Error as error:
+        if (code := getattr(error, "code", 0)) > 0:  # the system's fault, which must not lead to a salvage
+            raise OSError(code, os.strerror(code), str(table)) from error
+        found.append(f"its blocks cannot be read: {error}")
+    return found
+
+
+def page_problems(table: Path) -> list[str]:
     """Return all structural problems that LMDB's verifier finds. The verifier is safe to run on a corrupt file."""
     if is_intact(table):
         return []
@@ -72,7 +96,8 @@ def problems(table: Path) -> list[str]:
 
 def refuse(table: Path, problem: str) -> StoreDamaged:
     """Return the error to raise for a corrupt table."""
-    return StoreDamaged(f"{table} is corrupt, and opening it would crash LMDB: {problem}.")
+    danger = "lose rows" if problem.startswith(tuple(PACKED.values())) else "crash LMDB"
+    return StoreDamaged(f"{table} is corrupt, and opening it would {danger}: {problem}.")
 
 
 def _can_skip_verification(table: Path) -> bool:
@@ -100,9 +125,16 @@ def mark_open(table: Path, verified: bool) -> None:
 
 
 def mark_closed(table: Path) -> None:
-    """Record that the table was closed cleanly."""
+    """Record that the table was closed cleanly, unless it is distrusted."""
     with contextlib.suppress(OSError):  # without the marker, the next open assumes that the process was killed
-        _write(table, _closed_marker(table))
+        if (table.parent / STATE_FILE).exists():
+            _write(table, _closed_marker(table))
+
+
+def distrust(table: Path) -> None:
+    """Make the next open verify the table, however it is closed."""
+    with contextlib.suppress(OSError):
+        (table.parent / STATE_FILE).unlink()
 
 
 def _closed_marker(table: Path) -> ShutdownMarker:

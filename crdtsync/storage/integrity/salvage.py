@@ -5,6 +5,8 @@ Rows have their own checksums. A lost row whose key is still in the event log or
 that fails its checksum, and peers repair it. If more rows are missing than can be named, the bucket gets a quarantined
 entry without a key. The node then does a full resync, and rows that only it holds go to a rescue file. A store that was
 never published has no peer to repair it, so its missing rows are dropped and counted.
+
+The new table is written without blocks, like one of an earlier format, and is converted when it is opened.
 """
 
 from __future__ import annotations
@@ -26,6 +28,8 @@ from crdtsync.kernels import LOG_KEY, NUMBER, encode_log, row_dead, row_log_dots
 from crdtsync.portable import sync_directory
 from crdtsync.storage.bucket import DROPPED, HIDDEN
 from crdtsync.storage.integrity.lmdb_pages import Pages
+from crdtsync.storage.integrity.salvage_blocks import block_entries
+from crdtsync.storage.table.blocks import PACKED
 from crdtsync.storage.table.encoding import (
     ACTORS,
     BUCKETS,
@@ -44,6 +48,7 @@ from crdtsync.storage.table.encoding import (
 )
 from crdtsync.storage.table.kv import Pairs
 from crdtsync.storage.table.lmdb_kv import open_environment
+from crdtsync.storage.table.redo import REDO, REDO_COUNT, Pending
 from crdtsync.storage.wal.mmap_disk import chown_to_parent
 
 log = logging.getLogger("crdtsync.storage")
@@ -109,6 +114,9 @@ class _Salvager:
     def __init__(self, table: Path, new: Path) -> None:
         self.table, self.new, self.pages = table, new, Pages(table)
         self.trees = self.pages.databases()
+        pieces = ((key, value or b"") for key, value in self._stored(REDO))
+        self.pending = Pending(dict(self._stored(META)).get(REDO_COUNT), pieces)  # of an unfinished checkpoint
+        self.pending.changed[META][REDO_COUNT] = None
         self.result = Salvaged()
         self.found: Counter[int] = Counter()  # rows by bucket
         self.dead: Counter[int] = Counter()
@@ -132,8 +140,21 @@ class _Salvager:
 
     def _pairs(self, name: str) -> Iterator[tuple[bytes, bytes]]:
         """Yield the fully readable entries of a database."""
+        return ((key, value) for key, value in self._entries(name) if value is not None)
+
+    def _entries(self, name: str) -> Iterator[tuple[bytes, bytes | None]]:
+        """Yield the entries of a database after any pending steps. The value of a lost one is None."""
+        return self.pending.over(name, self._stored(name))
+
+    def _stored(self, name: str) -> Iterator[tuple[bytes, bytes | None]]:
+        """Yield the entries of a database, whether in blocks or not."""
+        if PACKED.get(name) in self.trees:
+            for key, block in self.pages.entries(self.trees[PACKED[name]]):
+                yield from (
+                    () if block is None else block_entries(key, block, decode_row if name == ROWS else decode_log)
+                )
         if name in self.trees:
-            yield from ((key, value) for key, value in self.pages.entries(self.trees[name]) if value is not None)
+            yield from self.pages.entries(self.trees[name])
 
     def _check_actors(self, indexes: list[int], records: dict[int, Any]) -> None:
         known = set(indexes) | {0}
@@ -144,7 +165,7 @@ class _Salvager:
                 raise ValueError("a clock names an actor that is missing")
 
     def _fill(self, env: Any, essential: dict[str, Pairs], records: dict[int, Any], published: bool) -> None:
-        names = {*self.trees, *ESSENTIAL, ROWS, LOG, DEAD}
+        names = {*self.trees, *self.pending.changed, *ESSENTIAL, ROWS, LOG, DEAD} - {REDO, *PACKED.values()}
         handles = {name: env.open_db(name.encode()) for name in sorted(names)}
         with env.begin(write=True) as txn:
             for name in names - {ROWS, LOG, DEAD, BUCKETS}:  # idempotency keys, and any that a later version adds
@@ -158,9 +179,7 @@ class _Salvager:
 
     def _copy_rows(self, txn: Any, handles: dict[str, Any], buckets: set[int]) -> None:
         """Copy all readable rows, and rebuild their event log and tombstone index entries."""
-        if ROWS not in self.trees:
-            return
-        for key, value in self.pages.entries(self.trees[ROWS]):
+        for key, value in self._entries(ROWS):
             number = NUMBER.unpack_from(key)[0] if PREFIX < len(key) <= KEY_MAX else 0
             if number not in buckets:
                 self.pages.losses += 1

@@ -8,6 +8,7 @@ from typing import Any
 
 import lmdb
 
+from crdtsync.kernels import BlockCursor
 from crdtsync.storage.table.encoding import ROWS
 from crdtsync.storage.table.kv import Snapshot
 
@@ -15,9 +16,9 @@ TableError = lmdb.Error  # what a cursor may raise
 
 
 def open_cursor(snapshot: Snapshot) -> Any:
-    """Return a cursor with the methods of `RangeCursor`. Prefers LMDB's own, which needs no Python frame."""
+    """Return a cursor with the methods of `RangeCursor`. Prefers the kernel's, which needs no Python frame."""
     cursor = getattr(snapshot.finder(ROWS), "__self__", None)
-    return cursor if isinstance(cursor, lmdb.Cursor) else RangeCursor(snapshot)
+    return cursor if isinstance(cursor, BlockCursor) else RangeCursor(snapshot)
 
 
 class RangeCursor:

@@ -8,13 +8,22 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from hashlib import blake2b
 from itertools import chain, groupby
-from typing import Any, cast
+from typing import Any
 
-import lmdb
 import msgspec
 
 from crdtsync.errors import StoreDamaged
-from crdtsync.kernels import LENGTH, LOG_KEY, NUMBER, PLAIN_MAX, pairs_take, row_log_dots, row_read, table_read
+from crdtsync.kernels import (
+    LENGTH,
+    LOG_KEY,
+    NUMBER,
+    PLAIN_MAX,
+    BlockCursor,
+    pairs_take,
+    row_log_dots,
+    row_read,
+    table_read,
+)
 from crdtsync.rows.packed import Row
 from crdtsync.storage.table.kv import READ_BYTES_MAX, Snapshot
 
@@ -158,12 +167,12 @@ def seeker(snapshot: Snapshot, database: str) -> Callable[[bytes], Iterator[tupl
     """Return a function that iterates over a database's pairs from a key on. Each call ends the previous iterator.
 
     On LMDB it reuses the cursor behind `finder`, because opening a range for each record would take as long as reading
-    its rows. Corrupt pages then raise lmdb.Error.
+    its rows. Corrupt pages and blocks then raise lmdb.Error.
     """
     cursor = getattr(snapshot.finder(database), "__self__", None)
-    if not isinstance(cursor, lmdb.Cursor):
+    if not isinstance(cursor, BlockCursor):
         return partial(snapshot.range, database)
-    return lambda key: cast("Iterator[tuple[bytes, bytes]]", cursor.iternext() if cursor.set_range(key) else iter(()))
+    return lambda key: cursor if cursor.set_range(key) else iter(())
 
 
 def read_rows(

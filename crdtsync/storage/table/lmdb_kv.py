@@ -1,35 +1,42 @@
-"""The OrderedMap on LMDB: one file in LMDB 0.9 format, with every commit fully synced."""
+"""The OrderedMap on LMDB: one file in LMDB 0.9 format, with every commit fully synced.
+
+The databases `rows` and `log` are stored as blocks; see blocks.py.
+"""
 
 from __future__ import annotations
 
 import contextlib
 import errno
+import logging
 import os
 import resource
 import struct
 import threading
-from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from itertools import repeat
+from functools import partial
+from itertools import chain, repeat
 from pathlib import Path
 from typing import Any, cast
 
 import lmdb
 
 from crdtsync.errors import DiskFull, StoreDamaged, StoreUnavailable, TableFailed
-from crdtsync.kernels import Entries, pairs_take
+from crdtsync.kernels import BlockCursor, Entries
 from crdtsync.portable import sync_directory
-from crdtsync.storage.integrity.clean_shutdown import first_problem
-from crdtsync.storage.table.kv import READ_BYTES_MAX, Changes, Paging, Snapshot
+from crdtsync.storage.integrity.clean_shutdown import distrust, page_problems
+from crdtsync.storage.table import migration
+from crdtsync.storage.table.blocks import PACKED, BadBlock, BlockWriter, block_size
+from crdtsync.storage.table.kv import Changes, Paging, Snapshot
 from crdtsync.storage.util.forks import Forks, check_fork
 from crdtsync.storage.wal.disk import NO_ROOM
 from crdtsync.storage.wal.mmap_disk import chown_to_parent
 
+Finder = Callable[[bytes], bytes | None]
+log = logging.getLogger("crdtsync.storage")
 DATABASES = 16
 READERS = 512
 LARGE_COMMIT = 10_000  # after a commit with more entries (at worst a page each), releasing memory is worthwhile
-READ_AHEAD = 256  # most pairs that a range reads ahead
 GROW_AT = 0.8  # the map is doubled when this fraction is in use, because even deletes need free pages
 # Seconds that a resize, and so every writer, waits for snapshots to close: normally, and when the map is full.
 GROW_SOON, GROW_NOW = 0.05, 1.0
@@ -80,12 +87,16 @@ class LmdbMap:
 
     paging = Paging()
 
-    def __init__(self, path: str | os.PathLike[str], map_bytes: int) -> None:
-        """Open or create the file. Raises StoreDamaged, StoreUnavailable, DiskFull, TableFailed."""
+    def __init__(self, path: str | os.PathLike[str], map_bytes: int, upgrade: bool = False) -> None:
+        """Open or create the file. Raises StoreDamaged, StoreUnavailable, DiskFull, TableFailed.
+
+        A table of an earlier format is read-only, unless `upgrade` converts it. The marker must be replaced first.
+        """
         self.path = os.fspath(path)
         check_file(self.path)
         check_access(self.path)
         self._generation = Forks.generation
+        self.closed = bytearray(1)  # tells the cursors of open snapshots that the mapping is gone
         self._writing = threading.Lock()
         # Acquired directly, because KeyboardInterrupt inside Condition.__enter__ would leave it held.
         self._env_lock = threading.RLock()
@@ -103,6 +114,29 @@ class LmdbMap:
         # Called before a commit with each LMDB database and the keys that it will put or delete there. It may raise.
         self.on_write: Callable[[str, Iterable[bytes]], None] | None = None
         self._open_env()
+        try:
+            for name in PACKED if upgrade else ():
+                if name in self._databases:
+                    self._upgrade(name)
+        except BaseException:
+            self.close()
+            raise
+
+    def _upgrade(self, name: str) -> None:
+        """Move a database's entries into blocks, or continue to."""
+        log.info("%s: converting the database %r to store format 2.0", self.path, name)
+        more = True
+        while more:
+            self.reserve(migration.STEP_BYTES)
+            try:
+                more = migration.move_some(self._env, self._databases[name], self._handle(PACKED[name]))
+            except lmdb.MapFullError:  # a step can end with a value of any size
+                self._map_full = True
+            except (BadBlock, lmdb.CorruptedError, lmdb.PageNotFoundError) as error:
+                raise unreadable(self.path, self.bad_block(str(error))) from error
+            except lmdb.Error as error:
+                raise self._fault(error) from error
+        self.trim_memory()  # also forgets the deleted database
 
     @property
     def _env(self) -> lmdb.Environment:
@@ -168,7 +202,7 @@ class LmdbMap:
             self._open_snapshots += 1
         try:
             with self._env_lock:  # `replace_file` must not come between the transaction and its handles
-                return LmdbSnapshot(self, self._env.begin(buffers=False), dict(self._databases))
+                return LmdbSnapshot(self, self._env.begin(buffers=True), dict(self._databases))
         except BaseException as error:
             self.snapshot_closed()
             if isinstance(error, lmdb.Error):
@@ -190,6 +224,8 @@ class LmdbMap:
             except lmdb.MapFullError as error:
                 self._map_full = True  # the next `reserve` doubles the map, whatever size it is given
                 raise self._fault(error) from error
+            except BadBlock as error:
+                raise self._fault(self.bad_block(str(error))) from error
             except lmdb.Error as error:
                 self._failed = True
                 raise self._fault(error) from error
@@ -219,23 +255,42 @@ class LmdbMap:
             self._opened, self._excess_memory, self._failed = None, False, False
 
     def _commit(self, changes: Changes) -> None:
-        if self.on_write is not None:
-            for name, keys in (*changes.deletes.items(), *changes.puts.items()):
-                self.on_write(name, keys)
+        if not self._databases.keys().isdisjoint(PACKED):
+            raise TableFailed(f"The row table {self.path} has an earlier format, and was opened only for reading.")
         for name, entries in changes.puts.items():
-            entries.sort()
-            if len(entries) and name not in self._databases:
-                self._databases[name] = self._env.open_db(name.encode(), create=True)
+            if len(entries):
+                self._handle(PACKED.get(name, name))
+        size = block_size(self._env)
         with self._env.begin(write=True) as txn:
-            for name, gone in changes.deletes.items():
-                handle = self._databases.get(name)
-                if handle is not None:
-                    gone.sort()
-                    deque(map(txn.delete, gone, repeat(b""), repeat(handle)), maxlen=0)
-            for name, entries in changes.puts.items():
+            for name in {**changes.deletes, **changes.puts}:
+                stored = PACKED.get(name, name)
+                handle = self._databases.get(stored)
+                if handle is None:
+                    continue
+                entries, gone = changes.puts.get(name) or Entries(), changes.deletes.get(name) or Entries()
+                entries.sort()
+                gone.sort()
+                touched = None if self.on_write is None else partial(self.on_write, stored)
+                if name in PACKED:
+                    BlockWriter(txn, handle, size, touched).write(entries, gone)
+                    continue
+                if touched is not None:
+                    touched(chain(gone, entries))
+                deque(map(txn.delete, gone, repeat(b""), repeat(handle)), maxlen=0)
                 if len(entries):
-                    with txn.cursor(self._databases[name]) as cursor:
+                    with txn.cursor(handle) as cursor:
                         _put(cursor, entries)
+
+    def _handle(self, name: str) -> Any:
+        """Return the handle of an LMDB database, which is created if it does not exist."""
+        if name not in self._databases:
+            self._databases[name] = self._env.open_db(name.encode(), create=True)
+        return self._databases[name]
+
+    def bad_block(self, problem: str) -> BadBlock:
+        """Return the error for a corrupt block, and make the next start verify the table so that it can be salvaged."""
+        distrust(Path(self.path))
+        return BadBlock(problem)
 
     def reserve(self, size: int) -> None:
         """Grow the map if a commit of `size` bytes might fill more than four fifths of it.
@@ -309,6 +364,7 @@ class LmdbMap:
         return self._generation != Forks.generation
 
     def close(self) -> None:
+        self.closed[0] = 1
         if not self.forked() and self._opened is not None:
             self._opened.close()
 
@@ -323,7 +379,7 @@ def existing(env: lmdb.Environment) -> dict[str, Any]:
 def _put(cursor: lmdb.Cursor, entries: Entries) -> None:
     """Put sorted entries. Those beyond the last key are appended, which fills their pages completely.
 
-    For duplicate keys the last entry wins: a member may have sent two rows under one event, which has one log entry.
+    For duplicate keys the last entry wins.
     """
     beyond = entries.after(bytes(cursor.key())) if cursor.last() else 0
     cursor.putmulti(entries.pairs(0, beyond))
@@ -336,61 +392,77 @@ def _find_nothing(key: bytes) -> None:
     """Return None: the lookup function for a database that does not exist."""
 
 
+def _find_unpacked(cursor: lmdb.Cursor, otherwise: Finder, key: bytes) -> bytes | None:
+    return next(_copies(cursor))[1] if cursor.set_key(key) else otherwise(key)
+
+
+def _copies(cursor: lmdb.Cursor) -> Iterator[tuple[bytes, bytes]]:
+    """Iterate from a cursor's position on. No Python code sees a buffer, which another thread could unmap meanwhile."""
+    flat = map(bytes, chain.from_iterable(cursor.iternext()))
+    return zip(flat, flat, strict=True)
+
+
 class LmdbSnapshot:
-    """A read transaction, with the databases that existed when it began."""
+    """A read transaction, with the databases that existed when it began. It returns copies of LMDB's buffers."""
 
     def __init__(self, owner: LmdbMap, txn: lmdb.Transaction, databases: dict[str, Any]) -> None:
-        self._owner, self._txn, self._databases, self._open = owner, txn, databases, True
+        self._owner, self._txn, self._databases, self._closed = owner, txn, databases, bytearray(1)
+        self._finders: dict[str, Finder] = {}  # those not in use: a signal handler may read during another read
 
     def get(self, database: str, key: bytes) -> bytes | None:
-        handle = self._databases.get(database)
         try:
-            return None if handle is None else cast("bytes | None", self._txn.get(key, None, handle))
+            find = self._finders.pop(database, None) or self.finder(database)
+            value = find(key)
         except lmdb.Error as error:
             raise unreadable(self._owner.path, error) from error
+        self._finders[database] = find
+        return value
 
-    def finder(self, database: str) -> Callable[[bytes], bytes | None]:
-        handle = self._databases.get(database)
-        return (
-            _find_nothing if handle is None else cast("Callable[[bytes], bytes | None]", self._txn.cursor(handle).get)
-        )
+    def finder(self, database: str) -> Finder:
+        blocks, unpacked = self._blocks(database), self._databases.get(database)
+        find: Finder = _find_nothing if blocks is None else blocks.get
+        return find if unpacked is None else partial(_find_unpacked, self._txn.cursor(unpacked), find)
 
     def get_many(self, database: str, keys: list[bytes]) -> list[tuple[bytes, bytes]]:
-        handle = self._databases.get(database)
-        if handle is None:
-            return []
         try:
-            with self._txn.cursor(handle) as cursor:
-                return cast("list[tuple[bytes, bytes]]", cursor.getmulti(keys))
+            find = self._finders.pop(database, None) or self.finder(database)
+            pairs = [pair for pair in zip(keys, map(find, keys), strict=True) if pair[1] is not None]
         except lmdb.Error as error:
             raise unreadable(self._owner.path, error) from error
+        self._finders[database] = find
+        return cast("list[tuple[bytes, bytes]]", pairs)
 
     def range(self, database: str, start: bytes, stop: bytes | None = None) -> Iterator[tuple[bytes, bytes]]:
-        handle = self._databases.get(database)
-        if handle is None:
-            return
         try:
-            with self._txn.cursor(handle) as cursor:
-                if not cursor.set_range(start):
-                    return
-                pairs = cast("Iterator[tuple[bytes, bytes]]", cursor.iternext())
-                size = 1
-                while some := pairs_take(pairs, size, READ_BYTES_MAX)[0]:  # read ahead more as the caller consumes more
-                    if stop is None or some[-1][0] < stop:
-                        yield from some
-                    else:
-                        yield from some[: bisect_left(some, (stop, b""))]
-                        return
-                    size = min(2 * size, READ_AHEAD)
+            blocks = self._blocks(database)
+            if blocks is not None and blocks.set_range(start, stop):
+                yield from blocks
+            if database in self._databases:  # in a table that is partly converted, these keys follow the blocks
+                with self._txn.cursor(self._databases[database]) as cursor:
+                    for pair in _copies(cursor) if cursor.set_range(start) else ():
+                        if stop is not None and pair[0] >= stop:
+                            return
+                        yield pair
         except lmdb.Error as error:
             raise unreadable(self._owner.path, error) from error
 
+    def _blocks(self, database: str) -> BlockCursor | None:
+        handle = self._databases.get(PACKED.get(database, ""))
+        if handle is None:
+            return None
+        closed = self._closed, self._owner.closed
+        return BlockCursor(self._txn.cursor(handle), closed, partial(_block_fault, self._owner, closed))
+
     def close(self) -> None:
-        if self._open:
-            self._open = False
+        if not self._closed[0]:
+            self._closed[0] = 1
             if not self._owner.forked():  # a child would clear the parent's slot in LMDB's reader table
                 self._txn.abort()
                 self._owner.snapshot_closed()
+
+
+def _block_fault(owner: LmdbMap, closed: tuple[bytearray, ...], problem: str) -> Exception:
+    return cast("Exception", lmdb.Error(problem) if any(map(any, closed)) else owner.bad_block(problem))
 
 
 def system_fault(path: str, error: lmdb.Error) -> DiskFull | StoreUnavailable | None:
@@ -443,7 +515,7 @@ def check_access(path: str) -> None:
 
 def _extend(path: str, size: int, needed: int) -> None:
     """Extend a short file if only unused trailing pages are missing, which LMDB allows. Else raise StoreDamaged."""
-    problem = first_problem(Path(path))
-    if problem:
-        raise StoreDamaged(f"{path} has {size} bytes where its pages need {needed}: {problem}.")
+    problems = page_problems(Path(path))
+    if problems:
+        raise StoreDamaged(f"{path} has {size} bytes where its pages need {needed}: {problems[0]}.")
     os.truncate(path, needed)

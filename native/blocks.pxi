@@ -1,0 +1,393 @@
+# Adjacent entries of the row table, packed into one LMDB value. Contract: crdtsync/kernels/pure/blocks.py.
+
+cdef enum:
+    BLOCK_HEAD = 6
+    BLOCK_FIXED = 12
+    BLOCK_KEY_MAX = 511
+    BLOCK_PREFETCH = 768  # the usual size of a block's offsets and keys
+    BLOCK_SIZE_MIN = 256
+    BLOCK_SIZE_MAX = 32768
+    LOW_STRING = 0  # the numbers of a block's strings
+    HIGH_STRING = 1
+    PREFIX_STRING = 2
+    KEY_STRINGS = 3
+
+cdef str BLOCK_MALFORMED = "a block of entries fails its checksum"
+cdef str BLOCK_MISPLACED = "a block of entries is missing or out of place"
+cdef str BLOCK_DISORDERED = "a block's keys are out of order"
+cdef bytes BLOCK_EMPTY = bytes(BLOCK_FIXED)  # as a block without entries or bounds: its strings are empty
+
+
+cdef struct BlockText:
+    const unsigned char* data
+    size_t size
+
+
+cdef struct Block:
+    const unsigned char* data
+    size_t size
+    size_t count
+
+
+cdef struct BlockItem:
+    BlockText key
+    BlockText value
+
+
+cdef inline size_t get16(const unsigned char* at) noexcept:
+    return <size_t>at[0] | <size_t>at[1] << 8
+
+
+cdef inline void set16(unsigned char* at, size_t value) noexcept:
+    at[0] = value & 0xFF
+    at[1] = value >> 8
+
+
+cdef inline BlockText block_text(bytes text) noexcept:
+    cdef BlockText found
+    found.data, found.size = <const unsigned char*>PyBytes_AS_STRING(text), PyBytes_GET_SIZE(text)
+    return found
+
+
+cdef inline bytes block_bytes(BlockText text):
+    return PyBytes_FromStringAndSize(<const char*>text.data, text.size)
+
+
+cdef inline int text_order(BlockText x, BlockText y) noexcept:
+    return compared(x.data, x.size, y.data, y.size)
+
+
+cdef inline BlockText block_string(const Block* block, size_t number) noexcept:
+    cdef BlockText found
+    cdef const unsigned char* at = block.data + BLOCK_HEAD + 2 * number
+    found.data = block.data + get16(at)
+    found.size = (block.size if number == 2 + 2 * block.count else get16(at + 2)) - get16(at)
+    return found
+
+
+cdef bint block_open(Block* block, const unsigned char* data, size_t size) noexcept:
+    """Return whether a block is intact. If so, all its strings lie inside it."""
+    cdef size_t count, number, covered, disorder = 0
+    cdef const unsigned char* offsets = data + BLOCK_HEAD
+    if size < BLOCK_FIXED:
+        return False
+    count = get16(data + 4)
+    if size < BLOCK_FIXED + 4 * count or get16(offsets) != BLOCK_FIXED + 4 * count:
+        return False
+    for number in range(2 + 2 * count):
+        disorder |= get16(offsets + 2 * number) > get16(offsets + 2 * number + 2)
+    if disorder or get16(offsets + 4 + 4 * count) > size:
+        return False
+    covered = get16(offsets + 2 * (KEY_STRINGS + count)) if count else size
+    block.data, block.size, block.count = data, size, count
+    return get32(data) == crc32(0, data + 4, covered - 4)
+
+
+def block_head(bytes block not None):
+    cdef Block held
+    if not block_open(&held, block_text(block).data, PyBytes_GET_SIZE(block)):
+        raise ValueError(BLOCK_MALFORMED)
+    return block_bytes(block_string(&held, LOW_STRING)), block_bytes(block_string(&held, HIGH_STRING)), held.count
+
+
+# -- writing
+
+
+def blocks_merge(list blocks not None, Entries puts not None, Entries deletes not None, tuple spans, Py_ssize_t size):
+    cdef Py_ssize_t put, put_stop, delete, delete_stop, count, number
+    cdef BlockText low = block_text(b""), high = low
+    cdef Entries old = Entries()
+    cdef BlockItem* items
+    put, put_stop, delete, delete_stop = spans
+    if not BLOCK_SIZE_MIN <= size <= BLOCK_SIZE_MAX:
+        raise ValueError("the size of a block is out of range")
+    put, put_stop = max(put, 0), min(put_stop, puts.size)
+    blocks_unpack(blocks, old, &low, &high)
+    items = <BlockItem*>PyMem_Malloc((old.size + max(put_stop - put, 0) + 1) * sizeof(BlockItem))
+    if items == NULL:
+        raise MemoryError
+    try:
+        count = items_merge(items, old, puts, put, put_stop, deletes, max(delete, 0), min(delete_stop, deletes.size))
+        for number in range(count):
+            if items[number].key.size > BLOCK_KEY_MAX:
+                raise ValueError(BLOCK_DISORDERED)
+        if count and (text_order(items[0].key, low) <= 0 or (high.size and text_order(items[count - 1].key, high) > 0)):
+            raise ValueError(BLOCK_DISORDERED)
+        return items_pack(items, count, low, high, size)
+    finally:
+        PyMem_Free(items)
+
+
+cdef inline BlockItem item_at(Entries entries, Py_ssize_t number) noexcept:
+    cdef BlockItem item
+    cdef const Entry* entry = &entries.entries[number]
+    item.key.data, item.key.size = entries.data + entry.at, entry.key
+    item.value.data, item.value.size = item.key.data + entry.key, entry.value
+    return item
+
+
+cdef int blocks_unpack(list blocks, Entries out, BlockText* low, BlockText* high) except -1:
+    """Add the entries of consecutive blocks to `out`, and set their outer bounds."""
+    cdef Block block
+    cdef BlockText prefix, suffix, value
+    cdef Fresh at
+    cdef bytes data
+    cdef Py_ssize_t place
+    cdef size_t number
+    for place, data in enumerate(blocks):
+        if data is None:
+            raise TypeError("a block must be bytes")
+        if not block_open(&block, block_text(data).data, PyBytes_GET_SIZE(data)):
+            raise ValueError(BLOCK_MALFORMED)
+        if place == 0:
+            low[0] = block_string(&block, LOW_STRING)
+        elif not high.size or text_order(high[0], block_string(&block, LOW_STRING)):
+            raise ValueError(BLOCK_MISPLACED)
+        high[0], prefix = block_string(&block, HIGH_STRING), block_string(&block, PREFIX_STRING)
+        for number in range(block.count):
+            suffix = block_string(&block, KEY_STRINGS + number)
+            value = block_string(&block, KEY_STRINGS + block.count + number)
+            out.make(prefix.size + suffix.size, value.size, &at)
+            memcpy(at.key, prefix.data, prefix.size)
+            memcpy(at.key + prefix.size, suffix.data, suffix.size)
+            memcpy(at.value, value.data, value.size)
+    if low.size > BLOCK_KEY_MAX or high.size > BLOCK_KEY_MAX:
+        raise ValueError(BLOCK_DISORDERED)
+    for place in range(1, out.size):
+        if text_order(item_at(out, place - 1).key, item_at(out, place).key) >= 0:
+            raise ValueError(BLOCK_DISORDERED)
+    return 0
+
+
+cdef Py_ssize_t items_merge(
+    BlockItem* items, Entries old, Entries puts, Py_ssize_t put, Py_ssize_t put_stop, Entries deletes,
+    Py_ssize_t delete, Py_ssize_t delete_stop,
+) except -1:
+    """Fill `items` with the entries that remain, in strictly ascending order. Return their number."""
+    cdef Py_ssize_t count = 0, at = 0
+    cdef BlockItem item
+    cdef int order
+    while at < old.size or put < put_stop:
+        if put < put_stop and (at == old.size or text_order(item_at(puts, put).key, item_at(old, at).key) < 0):
+            item = item_at(puts, put)
+            put += 1
+            order = text_order(items[count - 1].key, item.key) if count else -1
+            if order > 0:
+                raise ValueError("the entries to put are not sorted")
+            count -= order == 0
+        else:
+            item = item_at(old, at)
+            at += 1
+            order = 1
+            while delete < delete_stop:
+                order = text_order(item_at(deletes, delete).key, item.key)
+                if order >= 0:
+                    break
+                delete += 1
+            if order == 0:
+                continue
+        items[count] = item
+        count += 1
+    return count
+
+
+cdef inline size_t text_shared(BlockText x, BlockText y, size_t most) noexcept:
+    """Return the length of the common prefix, which is known to be at most `most`."""
+    most = min(most, y.size)
+    while most and memcmp(x.data, y.data, most):
+        most -= 1
+    return most
+
+
+cdef list items_pack(const BlockItem* items, Py_ssize_t count, BlockText low, BlockText high, size_t size):
+    cdef list packed = []
+    cdef Py_ssize_t first = 0, number
+    cdef size_t total = 0, shared = items[0].key.size if count else 0, fewer, more, bound
+    for number in range(count):
+        more = 4 + items[number].key.size + items[number].value.size
+        bound = high.size if number == count - 1 else items[number].key.size
+        fewer = text_shared(items[first].key, items[number].key, shared)
+        if number > first and BLOCK_FIXED + low.size + bound + total + more - (number - first) * fewer > size:
+            packed.append(block_encode(items + first, number - first, low, items[number - 1].key, shared, total))
+            low, first, total, fewer = items[number - 1].key, number, 0, items[number].key.size
+        total, shared = total + more, fewer
+    packed.append(block_encode(items + first, count - first, low, high, shared, total))
+    return packed
+
+
+cdef inline size_t block_put(unsigned char* block, size_t number, size_t at, const unsigned char* data, size_t size) noexcept:
+    set16(block + BLOCK_HEAD + 2 * number, at)
+    memcpy(block + at, data, size)
+    return at + size
+
+
+cdef tuple block_encode(const BlockItem* items, size_t count, BlockText low, BlockText high, size_t shared, size_t total):
+    """Return (high, block). `total` is the size of the entries with their offsets and full keys."""
+    cdef bytes block = PyBytes_FromStringAndSize(NULL, BLOCK_FIXED + low.size + high.size + shared + total - count * shared)
+    cdef unsigned char* data = <unsigned char*>PyBytes_AS_STRING(block)
+    cdef size_t at = BLOCK_FIXED + 4 * count, number, covered
+    set16(data + 4, count)
+    at = block_put(data, LOW_STRING, at, low.data, low.size)
+    at = block_put(data, HIGH_STRING, at, high.data, high.size)
+    at = block_put(data, PREFIX_STRING, at, items[0].key.data if count else low.data, shared)
+    for number in range(count):
+        at = block_put(data, KEY_STRINGS + number, at, items[number].key.data + shared, items[number].key.size - shared)
+    covered = at
+    for number in range(count):
+        at = block_put(data, KEY_STRINGS + count + number, at, items[number].value.data, items[number].value.size)
+    set32(data, crc32(0, data + 4, covered - 4))
+    return block_bytes(high), block
+
+
+# -- reading
+
+
+@cython.final
+cdef class BlockCursor:
+    cdef object cursor, move, value, fault
+    cdef bytearray snapshot_closed, file_closed
+    cdef object view  # owns the block's memory, or refers to LMDB's mapping
+    cdef bytes stop
+    cdef Block block
+    cdef bint loaded
+    cdef size_t at
+
+    def __cinit__(self, cursor, tuple closed not None, fault):
+        self.snapshot_closed, self.file_closed = closed
+        if len(self.snapshot_closed) != 1 or len(self.file_closed) != 1:
+            raise ValueError("each flag must be one byte")
+        self.cursor, self.move, self.value, self.fault = cursor, cursor.set_range, cursor.value, fault
+
+    def get(self, bytes key not None):
+        if not self.seek(key):
+            return None
+        return block_bytes(block_string(&self.block, KEY_STRINGS + self.block.count + self.at))
+
+    def set_range(self, bytes start not None, bytes stop=None):
+        self.seek(start)
+        self.stop = stop
+        return self.current()
+
+    def key(self):
+        return self.full_key() if self.current() else b""
+
+    def iternext(self):
+        return self
+
+    def __iter__(self):
+        return self
+
+    def __next__(self):
+        if not self.current():
+            raise StopIteration
+        cdef bytes key = self.full_key()
+        cdef bytes value = block_bytes(block_string(&self.block, KEY_STRINGS + self.block.count + self.at))
+        self.at += 1
+        return key, value
+
+    cdef inline int check_open(self) except -1:
+        """Call it before reading the block, and again after anything that lets another thread run."""
+        if PyByteArray_AS_STRING(self.snapshot_closed)[0] or PyByteArray_AS_STRING(self.file_closed)[0]:
+            raise self.fault("its snapshot is closed")
+        return 0
+
+    cdef bytes full_key(self):
+        cdef BlockText prefix = block_string(&self.block, PREFIX_STRING)
+        cdef BlockText suffix = block_string(&self.block, KEY_STRINGS + self.at)
+        cdef bytes key = PyBytes_FromStringAndSize(NULL, prefix.size + suffix.size)
+        memcpy(PyBytes_AS_STRING(key), prefix.data, prefix.size)
+        memcpy(PyBytes_AS_STRING(key) + prefix.size, suffix.data, suffix.size)
+        return key
+
+    cdef inline bint holds(self, BlockText key) noexcept:
+        cdef BlockText low = block_string(&self.block, LOW_STRING), high = block_string(&self.block, HIGH_STRING)
+        return (not low.size or text_order(key, low) > 0) and (not high.size or text_order(key, high) <= 0)
+
+    cdef inline int beside_prefix(self, BlockText* key) noexcept:
+        """Compare a key with all keys of the block. If it has their prefix, remove that from it and return 0."""
+        cdef BlockText prefix = block_string(&self.block, PREFIX_STRING)
+        cdef int order = compared(key.data, min(key.size, prefix.size), prefix.data, prefix.size)
+        if order == 0:
+            key.data, key.size = key.data + prefix.size, key.size - prefix.size
+        return order
+
+    cdef bint seek(self, bytes key) except -1:
+        """Move to where the key is or would be in its block. Return whether it is there."""
+        cdef BlockText text = block_text(key)
+        cdef size_t end, middle
+        cdef int order
+        self.check_open()
+        if not (self.loaded and self.holds(text)):
+            self.find_block(key)
+        order = self.beside_prefix(&text)
+        self.at, end = self.block.count if order > 0 else 0, 0 if order else self.block.count
+        while self.at < end:
+            middle = (self.at + end) // 2
+            order = text_order(block_string(&self.block, KEY_STRINGS + middle), text)
+            if order == 0:
+                self.at = middle
+                return True
+            if order < 0:
+                self.at = middle + 1
+            else:
+                end = middle
+        return False
+
+    cdef int find_block(self, bytes key) except -1:
+        cdef bytes stem = key if PyBytes_GET_SIZE(key) <= BLOCK_KEY_MAX else key[:BLOCK_KEY_MAX]
+        self.loaded = False
+        if self.move(stem):
+            self.load()
+            if stem is not key and not text_order(block_string(&self.block, HIGH_STRING), block_text(stem)):
+                self.load_next()
+        elif self.cursor.first():
+            raise self.fault(BLOCK_MISPLACED)
+        else:
+            self.block.data, self.block.size, self.block.count = block_text(BLOCK_EMPTY).data, 0, 0
+        if not self.holds(block_text(key)):
+            raise self.fault(BLOCK_MISPLACED)
+        self.loaded = True
+        return 0
+
+    cdef int load(self) except -1:
+        cdef Py_buffer* buffer
+        cdef Py_ssize_t at
+        self.view = self.value()
+        self.check_open()
+        if type(self.view) is not memoryview:
+            self.view = memoryview(self.view)
+        buffer = PyMemoryView_GET_BUFFER(self.view)
+        for at in range(64, min(buffer.len, BLOCK_PREFETCH), 64):
+            hint(<const char*>buffer.buf + at)
+        if not block_open(&self.block, <const unsigned char*>buffer.buf, buffer.len):
+            raise self.fault(BLOCK_MALFORMED)
+        return 0
+
+    cdef int load_next(self) except -1:
+        cdef bytes high = block_bytes(block_string(&self.block, HIGH_STRING))
+        self.loaded = False
+        if not self.cursor.next():
+            raise self.fault(BLOCK_MISPLACED)
+        self.load()
+        if text_order(block_string(&self.block, LOW_STRING), block_text(high)):
+            raise self.fault(BLOCK_MISPLACED)
+        return 0
+
+    cdef bint current(self) except -1:
+        """Return whether the cursor is at an entry, after moving past the end of a block."""
+        cdef BlockText high, stop
+        cdef int order
+        self.check_open()
+        if not self.loaded:
+            return False
+        while self.at == self.block.count:
+            high = block_string(&self.block, HIGH_STRING)
+            if not high.size or (self.stop is not None and text_order(block_text(self.stop), high) <= 0):
+                return False
+            self.load_next()
+            self.loaded, self.at = True, 0
+        if self.stop is None:
+            return True
+        stop = block_text(self.stop)
+        order = self.beside_prefix(&stop)
+        return order > 0 if order else text_order(block_string(&self.block, KEY_STRINGS + self.at), stop) < 0

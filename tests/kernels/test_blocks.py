@@ -1,0 +1,149 @@
+"""Both implementations pack the same blocks, read them alike, and detect any change to their structure."""
+
+from __future__ import annotations
+
+import importlib
+import struct
+import zlib
+from bisect import bisect_left
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from crdtsync.kernels.pure.blocks import decode_block
+from tests.laws import implementations
+
+Pairs = list[tuple[bytes, bytes]]
+LAST, SIZE = b"\xff" * 511, 256
+STEMS = st.sampled_from([b"", b"shared by many", b"\0" * 300, b"\xff" * 508])
+KEYS = st.builds(bytes.__add__, STEMS, st.lists(st.sampled_from(b"\0ab\xff"), min_size=1, max_size=3).map(bytes))
+VALUES = st.binary(max_size=30) | st.sampled_from([b"v" * 300, b"w" * 70_000])
+PAIRS = st.lists(st.tuples(KEYS, VALUES), max_size=40)
+SOME = [(b"key %02d" % number, b"value %d" % number) for number in range(0, 80, 2)]
+
+
+def kernel(implementation: str, name: str) -> Any:
+    module = "entries" if name == "Entries" else "blocks"
+    path = "crdtsync._native" if implementation == "native" else f"crdtsync.kernels.pure.{module}"
+    return getattr(importlib.import_module(path), name)
+
+
+def merge(implementation: str, blocks: Pairs, puts: Pairs, deletes: list[bytes], size: int = SIZE) -> Pairs:
+    new, gone = kernel(implementation, "Entries")(), kernel(implementation, "Entries")()
+    new.add(puts)
+    gone.add_keys(deletes)
+    new.sort()
+    gone.sort()
+    old, spans = [block for _, block in blocks], (0, len(puts), 0, len(deletes))
+    return list(kernel(implementation, "blocks_merge")(old, new, gone, spans, size))
+
+
+class ListCursor:
+    """What a BlockCursor needs of py-lmdb's cursor."""
+
+    def __init__(self, blocks: Pairs) -> None:
+        self.blocks, self.at = [(high or LAST, block) for high, block in blocks], 0
+
+    def set_range(self, key: bytes) -> bool:
+        self.at = bisect_left(self.blocks, (key,))
+        return self.at < len(self.blocks)
+
+    def first(self) -> bool:
+        return self.set_range(b"")
+
+    def next(self) -> bool:
+        self.at += 1
+        return self.at < len(self.blocks)
+
+    def value(self) -> memoryview:
+        return memoryview(self.blocks[self.at][1])
+
+
+def cursor_of(implementation: str, blocks: Pairs, closed: tuple[bytearray, bytearray] | None = None) -> Any:
+    closed = closed or (bytearray(1), bytearray(1))
+    return kernel(implementation, "BlockCursor")(ListCursor(blocks), closed, LookupError)
+
+
+def read_all(implementation: str, blocks: Pairs) -> Pairs:
+    cursor = cursor_of(implementation, blocks)
+    cursor.set_range(b"")
+    return list(cursor.iternext())
+
+
+@given(PAIRS, PAIRS, st.lists(KEYS), st.lists(KEYS | st.sampled_from([b"", LAST + b"x"]), min_size=2, max_size=8))
+def test_blocks_hold_what_a_dict_would(first: Pairs, second: Pairs, deletes: list[bytes], probes: list[bytes]) -> None:
+    model = {key: value for key, value in first if key not in deletes} | dict(second)
+    results = [merge(each, merge(each, [], first, []), second, deletes) for each in implementations()]
+    assert results[0] == results[-1]
+    assert all(len(block) <= SIZE or len(decode_block(block)[2]) <= 1 for _, block in results[0])
+    for each in implementations():
+        assert read_all(each, results[0]) == sorted(model.items())
+        cursor = cursor_of(each, results[0])
+        for key, stop in zip(probes + [probe + b"\0" for probe in model], probes[1:] + list(model), strict=False):
+            assert cursor.get(key) == model.get(key)
+            expected = sorted(pair for pair in model.items() if key <= pair[0] < stop)
+            assert cursor.set_range(key, stop) == bool(expected)
+            assert cursor.key() == (expected[0][0] if expected else b"")
+            assert list(cursor) == expected
+
+
+@pytest.mark.parametrize("implementation", implementations())
+def test_a_flipped_bit_is_detected_or_changes_one_value(implementation: str) -> None:
+    blocks = merge(implementation, [], SOME, [])
+    high, block = blocks[1]
+    values = sum(len(value) for _, value in decode_block(block)[2])
+    for bit in range(8 * len(block)):
+        flipped = bytearray(block)
+        flipped[bit // 8] ^= 1 << bit % 8
+        damaged = [blocks[0], (high, bytes(flipped)), *blocks[2:]]
+        if bit // 8 >= len(block) - values:
+            found = read_all(implementation, damaged)
+            assert [key for key, _ in found] == [key for key, _ in SOME] and len(set(found) - set(SOME)) == 1
+            continue
+        with pytest.raises(LookupError, match="fails its checksum"):
+            cursor_of(implementation, damaged).get(high)
+        with pytest.raises(ValueError, match="fails its checksum"):
+            merge(implementation, damaged, [], [])
+        with pytest.raises(ValueError, match="fails its checksum"):
+            kernel(implementation, "block_head")(bytes(flipped))
+
+
+@pytest.mark.parametrize("implementation", implementations())
+def test_a_missing_block_is_not_read_as_missing_keys(implementation: str) -> None:
+    blocks = merge(implementation, [], SOME, [])
+    assert len(blocks) > 2
+    for at, (_, block) in enumerate(blocks):
+        rest = blocks[:at] + blocks[at + 1 :]
+        with pytest.raises(LookupError, match="missing or out of place"):
+            cursor_of(implementation, rest).get(decode_block(block)[2][0][0])
+        with pytest.raises(LookupError, match="missing or out of place"):
+            read_all(implementation, rest)
+
+
+@given(st.lists(st.tuples(st.integers(4, 150), st.integers(0, 255)), max_size=3), st.integers(0, 255))
+def test_malformed_blocks_with_a_valid_checksum_are_handled_alike(edits: list[tuple[int, int]], size: int) -> None:
+    block = bytearray(merge("pure", [], SOME[:10], [])[0][1])
+    for at, byte in edits:
+        block[at] = byte
+    struct.pack_into("<I", block, 0, zlib.crc32(block[4 : struct.unpack_from("<H", block, 6 + 2 * 13)[0]]))
+    outcomes: list[object] = []
+    for each in implementations():
+        try:
+            outcomes.append(merge(each, [(b"", bytes(block[:size]))], [(b"key 03", b"new")], []))
+        except ValueError as error:
+            outcomes.append(str(error))
+    assert outcomes[0] == outcomes[-1]
+
+
+@pytest.mark.parametrize("implementation", implementations())
+@pytest.mark.parametrize("flag", [0, 1])
+def test_a_cursor_does_not_read_its_block_after_a_close(implementation: str, flag: int) -> None:
+    closed = bytearray(1), bytearray(1)
+    cursor = cursor_of(implementation, merge(implementation, [], SOME, []), closed)
+    assert cursor.set_range(b"")
+    closed[flag][0] = 1
+    for read in (cursor.key, cursor.__next__, lambda: cursor.get(SOME[0][0])):
+        with pytest.raises(LookupError, match="closed"):
+            read()
