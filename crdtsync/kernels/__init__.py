@@ -50,6 +50,7 @@ if not getattr(sys, "_is_gil_enabled", lambda: True)():  # free-threaded build; 
 
 if TYPE_CHECKING or IMPLEMENTATION == "pure":
     from crdtsync.kernels.pure.batches import BatchState
+    from crdtsync.kernels.pure.blocks import BlockCursor, block_head, blocks_merge
     from crdtsync.kernels.pure.bulk import (
         BulkRows,
         cells_gather,
@@ -120,6 +121,7 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
 else:
     from crdtsync._native import (
         BatchState,
+        BlockCursor,
         BucketState,
         BulkRows,
         CacheState,
@@ -140,6 +142,8 @@ else:
         Sorter,
         WalTail,
         Writer,
+        block_head,
+        blocks_merge,
         cell_add,
         cell_at,
         cell_reset,
@@ -246,6 +250,7 @@ __all__ = [
     "TAKES_VALUE",
     "VALUES",
     "BatchState",
+    "BlockCursor",
     "BucketState",
     "BulkRows",
     "CacheState",
@@ -267,6 +272,8 @@ __all__ = [
     "TableChanges",
     "WalTail",
     "Writer",
+    "block_head",
+    "blocks_merge",
     "cell_add",
     "cell_at",
     "cell_carry",

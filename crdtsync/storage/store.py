@@ -310,6 +310,6 @@ def _open_table(path: pathlib.Path, config: Config) -> tuple[LmdbMap, dict[str, 
         log.error("%s is corrupt: %s.", path, problem)
         counters = {"tables_salvaged": 1, "rows_forgotten": salvage(path).forgotten}
     counters["tables_verified"] = int(verified)
-    table = LmdbMap(path, config.map_bytes)
+    table = LmdbMap(path, config.map_bytes, upgrade=True)
     clean_shutdown.mark_open(path, verified)
     return table, counters

@@ -25,6 +25,7 @@ Storage:
     objects     the object cache
     table       encoding and reading entries of the row table
     entries     sorted key-value pairs for a checkpoint
+    blocks      adjacent entries packed into one LMDB value
     sorting     sorting without the GIL
 
 Fast paths and API:
