@@ -5,14 +5,17 @@ from __future__ import annotations
 import random
 import threading
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from itertools import count
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from crdtsync.devtools.sim.disk import SimCrash, SimDisk, SimMap
 from crdtsync.errors import DiskFull, StoreDamaged
+from crdtsync.storage.integrity.check import check
+from crdtsync.storage.integrity.salvage import Salvaged, salvage
 from crdtsync.storage.store import Store
 from crdtsync.storage.table import redo, steps
 from crdtsync.storage.table.encoding import META
@@ -288,3 +291,46 @@ def test_scattered_overwrites_reuse_pages(tmp_path: Path, monkeypatch: pytest.Mo
                 store.checkpoint()
             growth[name] = store.core.table.used() / before
     assert growth["steps"] < 0.7 * growth["plain"], growth
+
+
+def kill_between_steps(path: Path, patch: pytest.MonkeyPatch, commits: int) -> tuple[tuple[Any, ...], int]:
+    """Leave the files of a store that died after `commits` commits of a checkpoint. Return its state and steps left."""
+    patch.setattr(LmdbMap, "paging", SimMap.paging)
+    store = loaded(open_store(path))
+    table, commit, made = store.core.table, store.core.table.commit, count()
+    patch.setattr(table, "commit", lambda changes: commit(changes) if next(made) < commits else refuse())
+    with suppress(DiskFull):
+        store.checkpoint()
+    found = state_of(store), pending(table)
+    store.abandon()
+    return found
+
+
+@pytest.mark.parametrize("salvaged", [False, True])
+def test_files_with_pending_steps_pass_the_check_and_open(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, salvaged: bool
+) -> None:
+    for commits in count(1):
+        path = tmp_path / str(commits)
+        state, left = kill_between_steps(path, monkeypatch, commits)
+        if salvaged:
+            assert salvage(path / "table.mdb") == Salvaged(rows=ROWS)
+        before = (path / "table.mdb").read_bytes()
+        assert check(path).problems == [] and (path / "table.mdb").read_bytes() == before
+        with closing(open_store(path, verify_on_open="always")) as store:
+            assert state_of(store) == state and not pending(store.core.table)
+            check_invariants(store)
+        if not left:
+            break
+    assert commits > 3
+
+
+def test_check_and_salvage_refuse_a_corrupt_step(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    kill_between_steps(tmp_path, monkeypatch, 1)
+    with closing(LmdbMap(tmp_path / "table.mdb", 1 << 26)) as table:
+        changes = Changes()
+        changes.put(redo.REDO, [(bytes(8), b"not a step")])
+        table.commit(changes)
+    assert check(tmp_path).problems == ["The row table's step 0 of an unfinished checkpoint fails its checksum."]
+    with pytest.raises(StoreDamaged, match="beyond what can be salvaged"):
+        salvage(tmp_path / "table.mdb")
