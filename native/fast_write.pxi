@@ -65,9 +65,10 @@ cdef class Signal:
 @cython.no_gc
 cdef class _OpenCell:
     # A counter's cell with steps that are in the WAL but not in the memtable yet.
-    cdef str key
+    cdef PlaceState place
     cdef bytes rowkey
     cdef bytes image  # the row in the memtable
+    cdef bint is_open  # it is in Writer.cells
     cdef Image row  # `image` parsed, with the cell as of the last step
 
 
@@ -164,6 +165,8 @@ cdef class Writer:
         cdef dict cells = self.cells
         cdef _OpenCell cell
         self.epoch += 1
+        for cell in cells.values():
+            cell.is_open = False
         try:
             self.cells = {}
             for seq in range(clock_entry(bucket.clock, actor) + 1, self.cells_seq + 1):
@@ -172,7 +175,7 @@ cdef class Writer:
                 seq = cell.row.cell.seq
                 layer.recent[seq - layer.recent_first] = cell.rowkey
                 image = with_cell(&cell.row, actor, seq)
-                dirty += self.install_logged(bucket, cell.key, actor, cell.rowkey, cell.image, image)
+                dirty += self.install_logged(bucket, cell.place.name, actor, cell.rowkey, cell.image, image)
             self.advance(bucket, actor, self.cells_seq, dirty)
         except BaseException:  # out of memory
             self.core.wal.journal.fail_out_of_memory()
@@ -205,15 +208,15 @@ cdef class Writer:
 
     # -- without the lock
 
-    cdef int step_unlocked(self, str name, PlaceState place, uint64_t up, uint64_t down) except -1:
+    cdef int step_unlocked(self, GCounterBase counter, uint64_t up, uint64_t down) except -1:
         """Add a step to a counter's cell. Returns False if the write needs the lock.
 
         The GIL is held throughout and no thread holds the lock, so no other thread is inside the store.
         """
-        if self.held or self.forks != FORKS or place is None:
+        if self.held or self.forks != FORKS or counter.located is None:
             return False
-        if self.place is not place or self.name is not name:
-            return self.stepping is name and self.step_in_turn(place, up, down)
+        if self.place is not counter.located or self.name is not counter.bucket:
+            return self.stepping is counter.bucket and self.step_in_turn(counter, up, down)
         if up > COUNT_MAX - self.ups or down > COUNT_MAX - self.downs:
             return False
         if not self.write_step(self.seq + 1, self.ups + up, self.downs + down):
@@ -221,14 +224,14 @@ cdef class Writer:
         self.pending = True
         return True
 
-    cdef int step_in_turn(self, PlaceState place, uint64_t up, uint64_t down) except -1:
+    cdef int step_in_turn(self, GCounterBase counter, uint64_t up, uint64_t down) except -1:
         """Log a step of a cell that has no run, with the record that `row` would write. False: nothing has changed."""
-        cdef uint64_t actor = <uint64_t>self.own, seq = self.cells_seq + 1
-        cdef bytes rowkey = place.cell(<uint32_t>actor)
-        cdef PyObject* found = PyDict_GetItemWithError(self.cells, rowkey)
-        cdef _OpenCell cell = self.open_cell(place, rowkey) if found == NULL else <_OpenCell>found
+        cdef uint64_t seq = self.cells_seq + 1
+        cdef _OpenCell cell = counter.cell
         cdef Cell moved
         cdef Py_ssize_t journaled
+        if cell is None or not cell.is_open or cell.place is not counter.located:
+            cell = counter.cell = self.find_cell(counter.located)
         if cell is None or not self.appended.up or self.refuses_writes or self.tail.base == NULL:
             return False
         moved = cell.row.cell
@@ -239,24 +242,28 @@ cdef class Writer:
         if self.repeats > PyDict_GET_SIZE(self.cells):
             return False
         moved.seq, moved.p, moved.n = seq, moved.p + up, moved.n + down
-        if found == NULL:
-            self.cells[rowkey] = cell
+        if not cell.is_open:
+            self.cells[cell.rowkey] = cell
         journaled = self.append_cell(cell, &moved)
         if journaled == 0:
-            if found == NULL:
-                del self.cells[rowkey]
+            if not cell.is_open:
+                del self.cells[cell.rowkey]
             return False
-        cell.row.cell = moved
+        cell.row.cell, cell.is_open = moved, True
         self.cells_seq = seq
         self.cells_journaled += journaled
         self.last_row, self.last_record = cell.rowkey, self.tail.next - 1
         return True
 
-    cdef _OpenCell open_cell(self, PlaceState place, bytes rowkey):
-        """Return a cell whose steps need no checks and no notification, or None."""
+    cdef _OpenCell find_cell(self, PlaceState place):
+        """Return a counter's cell if it is open, or if its steps need no checks and no notification; else None."""
         cdef BucketState bucket = self.last_bucket
-        cdef PyObject* found = PyDict_GetItemWithError(bucket.active.rows, rowkey)
+        cdef bytes rowkey = place.cell(<uint32_t>self.own)
+        cdef PyObject* found = PyDict_GetItemWithError(self.cells, rowkey)
         cdef _OpenCell cell
+        if found != NULL:
+            return <_OpenCell>found
+        found = PyDict_GetItemWithError(bucket.active.rows, rowkey)
         if found == NULL or <object>found is None or PyDict_GET_SIZE(self.cells) >= OPEN_CELLS_MAX:
             return None
         if PyDict_GET_SIZE(self.cells) == 0 and rowkey == self.last_row:  # its second step opens a run
@@ -264,7 +271,7 @@ cdef class Writer:
         if (bucket.expiring and place.name in bucket.expiring) or self.is_watched(rowkey):
             return None
         cell = _OpenCell.__new__(_OpenCell)
-        cell.key, cell.rowkey, cell.image = place.name, rowkey, <object>found
+        cell.place, cell.rowkey, cell.image = place, rowkey, <object>found
         parse(cell.image, &cell.row)
         if cell.row.kind != CELL or cell.row.cell.owner != <uint64_t>self.own or (place.levels and dead(&cell.row)):
             return None
@@ -655,7 +662,9 @@ cdef class Writer:
         if not fresh and before is not None:  # the log has one entry per row and actor
             parse_context(before, &row)
             layer.unlog_event(context_of(&row, actor), rowkey)
-        return ROW_OVERHEAD if fresh else 0
+        if not fresh:
+            return 0
+        return ROW_OVERHEAD + (0 if before is None else PyBytes_GET_SIZE(before))
 
     cdef int advance(self, BucketState bucket, object who, object number, Py_ssize_t dirty) except -1:
         bucket.clock[who] = number
@@ -950,6 +959,7 @@ cdef class StoreLock:
 
 cdef class GCounterBase(HandleState):
     cdef object step_verb  # `_STEP`, once it has been looked up
+    cdef _OpenCell cell  # of its last step without the lock
 
     cdef inline object step_operation(self):
         if self.step_verb is None:
@@ -967,7 +977,7 @@ cdef class GCounterBase(HandleState):
         cdef uint64_t step = simple(n)
         if (
             step and self._hot is not None and self._hot.unbatched()
-            and self._hot.step_unlocked(self.bucket, self.located, step, 0)
+            and self._hot.step_unlocked(self, step, 0)
         ):
             return
         if step:
@@ -983,7 +993,7 @@ cdef class PNCounterBase(GCounterBase):
         cdef uint64_t step = simple(n)
         if (
             step and self._hot is not None and self._hot.unbatched()
-            and self._hot.step_unlocked(self.bucket, self.located, 0, step)
+            and self._hot.step_unlocked(self, 0, step)
         ):
             return
         if step:

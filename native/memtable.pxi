@@ -154,7 +154,7 @@ def layer_put(
     cdef dict rows = layer.rows, origin = layer.origin, pending = layer.pending
     cdef list fresh = layer._fresh
     cdef PyObject* found
-    cdef Py_ssize_t number, held, count = PyList_GET_SIZE(keys)
+    cdef Py_ssize_t number, held, replaced = 0, count = PyList_GET_SIZE(keys)
     cdef bytes key, image, old
     cdef bint cached = objects is not None and not objects.is_empty()
     if PyList_GET_SIZE(images) != count or PyList_GET_SIZE(before) != count:
@@ -179,12 +179,14 @@ def layer_put(
             try:
                 if old is not None:
                     origin[key] = old
+                    replaced += PyBytes_GET_SIZE(old)
                 fresh.append(key)
             except BaseException:  # out of memory: the retry must see the row as new again
                 del rows[key]
                 raise
         if cached:
             objects.installed(None, key, old, image)
+    return replaced
 
 
 cdef int hint_rows(dict rows, list keys, Py_ssize_t first, Py_ssize_t last) except -1:

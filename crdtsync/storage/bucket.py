@@ -487,7 +487,7 @@ class Bucket(BucketState):
         """
         active = self.active
         updated = self._index(keys, images, before)
-        layer_put(active, keys, images, before, self.objects)
+        active.replaced += layer_put(active, keys, images, before, self.objects)
         self.summaries.attach(updated)
         active.note_events(actor, first, events)
         self.clock[actor] = self.unsynced[actor] = first + len(events) - 1

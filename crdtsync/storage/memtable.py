@@ -25,7 +25,7 @@ ROW_OVERHEAD = 300  # approximate bytes that Python needs per dirty row, beyond 
 class Memtable(LayerState):
     """Dirty rows by row key. A value of None marks a garbage-collected row."""
 
-    __slots__ = ("_system",)
+    __slots__ = ("_system", "replaced")
 
     def __init__(self) -> None:
         self.rows: dict[bytes, bytes | None] = {}
@@ -35,7 +35,8 @@ class Memtable(LayerState):
         self.log: dict[int, dict[int, bytes]] = {}  # event log, actor -> {seq: row key}; may hold superseded events
         self.arrived: list[Arrived] = []  # non-local rows that are not in the event log yet
         self.runs: list[Run] = []  # events of local batches that are not in the event log yet
-        self.size = 0  # approximate bytes of the WAL records that produced the rows
+        self.size = 0  # approximate bytes of the WAL records that produced the rows, of `origin` and of overhead
+        self.replaced = 0  # bytes in `origin` that `Core.add_dirty` has yet to add to `size`
         self._folded = 0
         self._fresh: list[bytes] = []  # row keys in insertion order
         self._sorted = 0  # how many of them are in `_order`
@@ -47,7 +48,7 @@ class Memtable(LayerState):
         self, keys: list[bytes], images: list[bytes | None], before: list[bytes | None], objects: ObjectCache
     ) -> None:
         """Add rows that no local event produced. Their events are added to the event log lazily."""
-        layer_put(self, keys, images, before, objects)
+        self.replaced += layer_put(self, keys, images, before, objects)
         self.arrived.append((keys, images, before))
 
     def note_events(self, actor: int, first: int, keys: list[bytes]) -> None:

@@ -87,8 +87,10 @@ def test_counters_in_turn_take_no_lock_and_every_reader_sees_them() -> None:
 
 def test_counters_in_turn_keep_their_buckets_limits_and_watchers(node: crdtsync.Node) -> None:
     counters = [node.bucket(name).pncounter(key) for name in ("one", "two") for key in ("a", "b", "watched")]
-    for counter in counters * 3:
+    twin = node.bucket("one").pncounter("b")
+    for counter in [*counters, twin] * 3:
         counter.increment()
+    twin.decrement(3)
     with node.bucket("one").watch("watched") as watcher:
         for counter in counters:
             counter.increment()
@@ -225,3 +227,22 @@ def test_a_few_system_rows_are_scanned_without_sorting_the_memtable(deadlines: i
     assert (bucket_of(store).active._sorted == 0) == (deadlines == 3)
     assert len(scans[0]) == deadlines
     assert scans[1] == [row for row in rows_of(store).items() if row[0].startswith(b"\0")]
+
+
+# -- dirty bytes
+
+
+@pytest.mark.parametrize("batched", [False, True])
+def test_the_rows_that_a_memtable_replaces_count_as_dirty(batched: bool) -> None:
+    store = open_store()
+    bucket = bucket_on(store)
+    bucket.lwwregister("k").set("x" * 10_000)
+    store.checkpoint()
+    for value in range(2):
+        if batched:
+            bucket.set_many(["k"], [value])
+        else:
+            bucket.lwwregister("k").set(value)
+    assert 10_000 < store.core.dirty < 11_000
+    store.checkpoint()
+    assert store.core.dirty == 0

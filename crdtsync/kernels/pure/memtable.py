@@ -29,15 +29,16 @@ def layer_rows(layer: LayerState, keys: list[bytes]) -> list[tuple[bytes, bytes 
 
 def layer_put(
     layer: LayerState, keys: list[bytes], images: Images, before: Images, objects: ObjectCache | None = None
-) -> None:
+) -> int:
     """Install rows in a memtable, and update `objects`, the bucket's object cache, after each one.
 
     `images` are the new rows (None: garbage-collected). `before` are their previous versions, which may be None for
-    rows that the memtable already has.
+    rows that the memtable already has. Returns the bytes of the previous versions that the memtable now keeps.
     """
     if not len(keys) == len(images) == len(before):
         raise ValueError("lists differ in length")
     rows, origin, pending = layer.rows, layer.origin, layer.pending
+    replaced = 0
     for key, image, old in zip(keys, images, before, strict=True):
         if pending is not None and key not in pending:
             pending[key] = rows.get(key, old)
@@ -50,6 +51,7 @@ def layer_put(
             try:
                 if old is not None:
                     origin[key] = old
+                    replaced += len(old)
                 layer._fresh.append(key)
             except BaseException:  # out of memory, or ^C: the retry must see the row as new again
                 del rows[key]
@@ -57,6 +59,7 @@ def layer_put(
                 raise
         if size is not None:
             size.live = live
+    return replaced
 
 
 def layer_log(layer: LayerState, keys: list[bytes], images: Images, before: Images) -> None:
