@@ -139,8 +139,8 @@ class Core:
         self.writer.dirty = size
 
     def add_dirty(self, bucket: Bucket, logged_bytes: int, new_rows: int) -> None:
-        """Account for a WAL record, and for Python's overhead on the rows that it added to the memtable."""
-        size = logged_bytes + ROW_OVERHEAD * new_rows
+        """Account for a WAL record, the old rows that the memtable keeps, and Python's overhead on its new rows."""
+        size, bucket.active.replaced = logged_bytes + bucket.active.replaced + ROW_OVERHEAD * new_rows, 0
         bucket.active.size += size
         self.writer.dirty += size
 

@@ -100,5 +100,4 @@ class BackupLoader:
             data = payload_of([(keys, images)], record_types.ROWS, bucket.number)
             core.wal.journal.append(data)
             bucket.install(keys, images, before)
-            replaced = sum(map(len, filter(None, before)))  # the memtable keeps them until the next checkpoint
-            core.add_dirty(bucket, len(data) + replaced, len(keys))
+            core.add_dirty(bucket, len(data), len(keys))
