@@ -185,12 +185,10 @@ class Source:
         Such a burst cannot be applied as fast as it arrives.  Senders give up after seconds, but the inbox can wait.
         When it is full, the answers stop and it drains.
         """
-        deadline = time.monotonic() + seconds
-        while (started := time.monotonic()) < deadline:
-            before = self._pipeline.receiving_cpu
+        started, before, waited = time.monotonic(), self._pipeline.receiving_cpu, 0.0
+        while waited < seconds and self._pipeline.receiving_cpu - before >= waited / 2 and not worker.stopping:
             worker.sleep(BURST_PROBE)
-            if worker.stopping or self._pipeline.receiving_cpu - before < (time.monotonic() - started) / 2:
-                return
+            waited = time.monotonic() - started
 
     def _take(self, entries: list[dict[str, Any]]) -> None:
         """Apply the inbox's entries, consecutive webhooks as one page."""

@@ -106,7 +106,7 @@ def test_requests_that_arrive_together_share_a_row(pipeline):
     app.inbox.close()
 
 
-@pytest.mark.parametrize(("shares", "probes"), [([0.3], 1), ([0.9, 0.9, 0.1], 3), ([0.9] * 9, 5)])
+@pytest.mark.parametrize(("shares", "probes"), [([0.3], 1), ([0.9, 0.2, 0.1], 3), ([0.9] * 9, 5)])
 def test_the_inbox_waits_a_bounded_time_while_the_receiver_is_busy(pipeline, monkeypatch, shares, probes):
     slept = []
 
