@@ -28,7 +28,7 @@ def part_check(
             take(&column, &length)
             if length > <uint64_t>(column.end - column.at):
                 fail(b"image is cut off", start)
-            parse_at(column.data + column.at, <Py_ssize_t>length, &row)
+            parse_register(column.data + column.at, <Py_ssize_t>length, &row)
             column.at += <Py_ssize_t>length
             fit_row(key.data, key.size, place.kind, &row, table)
             walk = walk_context(&row)
@@ -59,6 +59,8 @@ def part_distinct(Py_ssize_t count, bytes images not None):
     cdef Walk walk
     cdef uint64_t length, actor, seq
     cdef Py_ssize_t number, start
+    if winners_ascend(count, images):
+        return True
     open_buffer(&dots)
     try:
         for number in range(count):
@@ -79,6 +81,31 @@ def part_distinct(Py_ssize_t count, bytes images not None):
         return are_distinct(<Entry*>dots.data, dots.size // <Py_ssize_t>sizeof(Entry))
     finally:
         close_buffer(&dots)
+
+
+cdef bint winners_ascend(Py_ssize_t count, bytes images) noexcept:
+    """Return whether all rows are registers with one event each, at ascending seqs. That needs no list of dots."""
+    cdef const unsigned char* at = <const unsigned char*>PyBytes_AS_STRING(images)
+    cdef const unsigned char* end = at + PyBytes_GET_SIZE(images)
+    cdef const unsigned char* after
+    cdef const unsigned char* dot
+    cdef uint64_t length, actor, seq, previous = 0
+    cdef Py_ssize_t size
+    for _ in range(count):
+        if not try_varint(&at, end, &length) or length > <uint64_t>(end - at) or length < 2:
+            return False
+        if at[0] != LATEST or at[1] != 1:
+            return False
+        after = at + length
+        at += 2
+        dot = at
+        if not (try_varint(&at, after, &actor) and try_varint(&at, after, &seq)):
+            return False
+        size = at - dot
+        if actor > ACTOR_MAX or seq <= previous or after - at < size or memcmp(dot, at, size):
+            return False
+        previous, at = seq, after
+    return True
 
 
 cdef inline int put_dot(Buffer* out, uint64_t actor, uint64_t seq) except -1:
@@ -234,7 +261,7 @@ def part_rows(Py_ssize_t count, bytes keys not None, bytes images not None, list
             take(&column, &length)
             if length > <uint64_t>(column.end - column.at):
                 fail(b"image is cut off", start)
-            parse_at(column.data + column.at, <Py_ssize_t>length, &row)
+            parse_register(column.data + column.at, <Py_ssize_t>length, &row)
             column.at += <Py_ssize_t>length
             moved.size = 0
             reserve(&moved, 3 * row.size + 2 * VARINT_MAX)

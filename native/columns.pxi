@@ -95,14 +95,26 @@ def rows_actors(list rows not None):
     cdef Walk walk
     cdef bytes image
     cdef set actors = set()
+    cdef uint64_t added = ACTOR_MAX + 1
     for _, image in rows:
         if image is None:
             raise TypeError("image must be bytes")
         parse_context(image, &row)
         walk = walk_context(&row)
         while step(&walk):
-            actors.add(walk.actor)
+            if walk.actor != added:
+                actors.add(walk.actor)
+                added = walk.actor
     return actors
+
+
+def rows_size(list rows not None):
+    """Return the bytes of all keys and encoded rows."""
+    cdef Py_ssize_t size = 0
+    cdef bytes key, image
+    for key, image in rows:
+        size += len(key) + len(image)
+    return size
 
 
 def rows_beyond(list rows not None, dict clock not None):
@@ -129,7 +141,7 @@ def rows_newer(list rows not None, dict clock not None):
         _, image = pair
         if image is None:
             raise TypeError("image must be bytes")
-        parse(image, &row)
+        parse_register(<const unsigned char*>PyBytes_AS_STRING(image), PyBytes_GET_SIZE(image), &row)
         if row.kind == LATEST:
             seq_at(clock, row.latest.actor, &seq)
             if seq < row.latest.seq:
@@ -164,7 +176,7 @@ cdef int move_row(Buffer* out, bytes image, Image* row) except -1:
     """Parse the next row, and prepare `out` for its remapped copy."""
     if image is None:
         raise TypeError("image must be bytes")
-    parse(image, row)
+    parse_register(<const unsigned char*>PyBytes_AS_STRING(image), PyBytes_GET_SIZE(image), row)
     out.size = 0
     # A remapped actor can grow from one byte to five, and every entry has at least two bytes.
     return reserve(out, 3 * row.size + 2 * VARINT_MAX)
@@ -172,6 +184,14 @@ cdef int move_row(Buffer* out, bytes image, Image* row) except -1:
 
 cdef int move_image(Buffer* out, Image* row, object positions) except -1:
     """Write the row with its actors mapped to their positions and re-sorted."""
+    cdef unsigned char* copy = out.data + out.size
+    cdef uint64_t place
+    if row.kind == LATEST and row.events == 1 and row.latest.actor < 0x80:
+        position(positions, row.latest.actor, &place)
+        if place < 0x80:  # the common case: only two bytes change
+            put_bytes(out, row.data, row.size)
+            copy[row.context - row.data] = copy[row.body - row.data] = <unsigned char>place
+            return 0
     put_byte(out, <unsigned char>row.kind)
     move_dots(out, walk_context(row), positions)
     if row.kind == LATEST:

@@ -59,13 +59,14 @@ cdef object join_parsed(bytes current, bytes incoming, dict clock, object ids, I
     cdef object joined
     if incoming is None:
         raise TypeError("image must be bytes")
-    parse(incoming, inc)
+    parse_register(<const unsigned char*>PyBytes_AS_STRING(incoming), PyBytes_GET_SIZE(incoming), inc)
+    if current is None and inc.kind == LATEST:  # a clock that covers the row also covers its winner
+        if PyDict_GET_SIZE(clock):
+            seq_at(clock, inc.latest.actor, &seen)
+        return None if seen >= inc.latest.seq else incoming
     if clock_covers(clock, inc):
         return None
     if current is None:
-        if inc.kind == LATEST:
-            seq_at(clock, inc.latest.actor, &seen)
-            return None if seen >= inc.latest.seq else incoming
         if inc.kind == CELL:
             seq_at(clock, inc.cell.owner, &seen)
             return None if seen >= inc.cell.seq else incoming

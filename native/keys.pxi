@@ -181,6 +181,12 @@ cdef bint is_utf8(const unsigned char* at, const unsigned char* end) noexcept no
     """Check for strict UTF-8: no overlong form, no surrogate, nothing above U+10FFFF."""
     cdef unsigned char lead, low, high
     cdef int more
+    cdef uint64_t word
+    while end - at >= 8:  # skip ASCII eight bytes at a time
+        memcpy(&word, at, 8)
+        if word & <uint64_t>0x8080808080808080:
+            break
+        at += 8
     while at < end:
         lead = at[0]
         at += 1

@@ -200,6 +200,12 @@ def named_cases(k: Any) -> list[Case]:
     return [("keys_named", [keys, names]) for names in ({}, {b"a": 1}, {b"ab": 1, b"b": 1})]
 
 
+def size_cases(k: Any) -> list[Case]:
+    """Return calls that add up the sizes of rows."""
+    rows = [(b"a\0l", k.latest_set(None, 0, 1, 5, b"a")), (b"bc\0f", k.presence_add(None, 1, 300))]
+    return [("rows_size", [rows[:count]]) for count in range(3)]
+
+
 def main() -> None:
     from tests.laws import load
 
@@ -226,6 +232,7 @@ FILES: dict[Path, Callable[[Any], list[Case]]] = {
     GOLDEN / "kernels-tokens.json": token_cases,
     GOLDEN / "kernels-values.json": value_cases,
     GOLDEN / "kernels-named.json": named_cases,
+    GOLDEN / "kernels-sizes.json": size_cases,
 }
 
 

@@ -182,3 +182,15 @@ def test_columns_of_unequal_length_are_refused(kernels: Any) -> None:
     assert kernels.pairs_pack([b"k"], [None], b"head") == b"head\xc4\x01k\xc0"
     for size in (255, 256, 65535, 65536):
         assert kernels.pairs_pack([b"k"], [b"x" * size])[3:] == msgspec.msgpack.encode(b"x" * size)
+
+
+@pytest.mark.parametrize("seqs", [[1, 2, 300], [2, 1, 300], [1, 300, 300], [300, 1, 300]])
+def test_registers_that_share_an_event_are_detected_in_any_order(kernels: Any, seqs: list[int]) -> None:
+    rows = [(b"k%d\0l" % at, kernels.latest_set(None, 0, seq, 1, b"\1")) for at, seq in enumerate(seqs)]
+    assert kernels.part_distinct(len(rows), kernels.rows_pack(rows, {0: 0})[1]) == (len(set(seqs)) == len(seqs))
+
+
+@pytest.mark.parametrize(("before", "after"), [(0, 127), (127, 0), (127, 128), (128, 127), (300, 70000)])
+def test_a_register_moves_to_an_actor_of_any_width(kernels: Any, before: int, after: int) -> None:
+    columns = kernels.rows_pack([(b"k\0l", kernels.latest_set(None, before, 200, 5, b"\1"))], {before: 0})
+    assert kernels.part_rows(1, *columns, [after]) == ([b"k\0l"], [kernels.latest_set(None, after, 200, 5, b"\1")])

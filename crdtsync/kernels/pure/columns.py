@@ -103,6 +103,11 @@ def rows_beyond(rows: Rows, clock: Clock) -> int:
     return -1
 
 
+def rows_size(rows: Rows) -> int:
+    """Return the bytes of all keys and encoded rows."""
+    return sum(len(key) + len(image) for key, image in rows)
+
+
 def rows_newer(rows: Rows, clock: Clock) -> Rows:
     """Return the rows with a maximal event (see `row_log_dots`) that `clock` does not cover."""
     found = []
