@@ -95,7 +95,7 @@ class Catalog:
         """Return the keys of quarantined rows. b"" stands for a lost key, which only a full resync can repair."""
         with self._core.lock:
             held = self._core.named.get(bucket)
-            return [] if held is None else sorted(held.damaged.values())
+            return sorted(held.damaged.values()) if held is not None and held.damaged else []
 
     def row_counts(self, bucket: str) -> dict[str, int]:
         """Return how many rows the bucket has in the row table, and how many of them are tombstones."""
@@ -178,6 +178,8 @@ class Catalog:
     def _short(self, held: Bucket, vector: Clock) -> Clock:
         """Convert one of a bucket's own vectors from indexes to ids, without the entries of retired actors."""
         implied = self._retired(held).implied
+        if not vector:
+            return {}
         if not implied:
             return self._core.actors.to_ids(vector)
         listed = self.listed(held).items()

@@ -6,8 +6,10 @@ enough.
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from itertools import chain, islice
+from operator import itemgetter
 from typing import TypeVar
 
 from crdtsync.clocks.vector import Clock
@@ -17,6 +19,7 @@ from crdtsync.rows.packed import Row
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.table.encoding import LOOKUP_BATCH, read_many, read_rows, rowkey_of
 from crdtsync.storage.table.kv import READ_BYTES_MAX, Snapshot
+from crdtsync.storage.util.timeslice import sort_in_slices
 
 T = TypeVar("T")
 SLICE = 1000  # rows per slice
@@ -53,7 +56,35 @@ class View:
     def rows_beyond(self, clock: Clock) -> Iterator[list[Row]]:
         """Yield slices of the distinct rows with a maximal event beyond `clock`, unordered. Raises RowDamaged."""
         for rows in chain(self._memtable_rows(), self._table_rows(clock)):
-            yield rows_newer(rows, clock)
+            yield rows_newer(rows, clock) if clock else rows
+
+    def sorted_rows(self) -> Iterator[list[Row]]:
+        """Yield all rows in key order, in slices that may be empty. Raises RowDamaged."""
+        unsorted: list[Row] = []
+        for rows in self._memtable_rows():
+            unsorted += rows
+            yield []
+        sorting = sort_in_slices(unsorted)
+        try:
+            while True:
+                next(sorting)
+                yield []
+        except StopIteration as end:
+            recent: list[Row] = end.value
+        at = 0
+        for rows in self._table_rows({}):
+            if not rows:
+                yield []
+                continue
+            stop = bisect_right(recent, rows[-1][0], at, key=itemgetter(0))
+            while stop - at > SLICE:  # so many that they need slices of their own
+                at, some = at + SLICE, recent[at : at + SLICE]
+                before = bisect_right(rows, some[-1][0], key=itemgetter(0))
+                yield sorted(rows[:before] + some, key=itemgetter(0))
+                del rows[:before]
+            yield sorted(rows + recent[at:stop], key=itemgetter(0)) if stop > at else rows
+            at = stop
+        yield from in_slices(recent[at:])
 
     def _memtable_rows(self) -> Iterator[list[Row]]:
         active = self._active
@@ -84,7 +115,9 @@ class View:
                     break
         if full_scan:
             for rows in in_pages(read_rows(snapshot, number, b"", None, self._on_corrupt_row)):
-                yield [r for r in rows if r[0] not in active and r[0] not in frozen and r[0] not in seen]
+                for shadowed in (active, frozen, seen):
+                    rows = [row for row in rows if row[0] not in shadowed] if shadowed else rows
+                yield rows
 
     def _look_up(self, keys: list[bytes]) -> Iterator[Row]:
         for at in range(0, len(keys), LOOKUP_BATCH):

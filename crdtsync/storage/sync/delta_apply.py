@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Sequence
+from contextlib import nullcontext
 from itertools import chain
 from typing import Any, NamedTuple
 
 from crdtsync.clocks.hybrid import STAMP_FLOOR_LAST, stamp_of_ms
-from crdtsync.clocks.vector import Clock, covers
+from crdtsync.clocks.vector import Clock, covers, missing
 from crdtsync.errors import BadTransfer, RowDamaged
 from crdtsync.kernels import layer_find, row_latest, row_repair, rows_beyond, rows_merge
 from crdtsync.rows.packed import ApplyResult, PackedRows, Row
@@ -75,7 +76,8 @@ class DeltaApplier:
             named = chain(floor, *(chunk.actors for chunk in staged))
             target = self._catalog.expand(bucket, target, None if self._catalog.damaged(bucket) else named, staged)
             self.check_versions(bucket, staged, target, floor, stamp_floor)
-            with core.tentative_actors(core.actors.unknown(target)):
+            unknown = core.actors.unknown(target)
+            with core.tentative_actors(unknown) if unknown else nullcontext():
                 check_no_duplicates(staged)
                 held = self._catalog.ensure(bucket)
                 chunks = (chunk.columns(core.actors.index) for chunk in staged)
@@ -128,12 +130,16 @@ class DeltaApplier:
             keys, images = columns_of(repaired)
             results.append(self.merge(keys, [None] * len(keys), images, {}))
         applied = ApplyResult(rows=sum(len(joined.keys) for joined in results))
-        new_events = {actor: seq for actor, seq in target.items() if seq > bucket.clock.get(actor, 0)}
-        new_floor = {actor: seq for actor, seq in floor.items() if seq > bucket.floor.get(actor, 0)}
+        new_events, new_floor = missing(bucket.clock, target), missing(bucket.floor, floor)
         if applied.rows or new_events or new_floor or stamp_floor > bucket.stamp_floor:
             core.keep_actors()
-            rows = [(joined.keys, joined.images) for joined in results]
-            data = payload_of(rows, record_types.JOIN, bucket.number, flat(new_events), flat(new_floor), stamp_floor)
+            changed: list[bytes] = []
+            encoded: list[bytes] = []
+            for joined in results:  # as one pair of columns, which `payload_of` encodes without a second copy
+                changed += joined.keys
+                encoded += joined.images
+            versions = flat(new_events), flat(new_floor), stamp_floor
+            data = payload_of([(changed, encoded)], record_types.JOIN, bucket.number, *versions)
 
             def apply() -> None:
                 self._catalog.inherit_floor(bucket, new_floor)
@@ -144,9 +150,9 @@ class DeltaApplier:
                 bucket.claim(new_events)
                 bucket.raise_floor(new_floor, stamp_floor)
 
-            changed = list(chain.from_iterable(joined.keys for joined in results)) if core.on_change else []
             core.wal.record(data, apply, (bucket, changed, False) if core.on_change else None)
-            self.end_quarantine(bucket, {key for key, _ in repaired})
+            if repaired:
+                self.end_quarantine(bucket, {key for key, _ in repaired})
             core.add_dirty(bucket, len(data), applied.rows)
             applied.conflicts = sum(self.report(bucket, joined) for joined in results)
         return applied
@@ -156,7 +162,8 @@ class DeltaApplier:
 
         With `strict`, raise BadTransfer for a row that contradicts ours. Raises RowDamaged.
         """
-        joined = self.merge(keys, layer_find(bucket, keys), incoming, bucket.clock)
+        empty = not bucket.active.rows and bucket.frozen is None and not bucket.table_dirty
+        joined = self.merge(keys, [None] * len(keys) if empty else layer_find(bucket, keys), incoming, bucket.clock)
         if strict:
             for key, ours, theirs in joined.suspects:
                 if fault := contradiction(ours, theirs):
@@ -170,6 +177,8 @@ class DeltaApplier:
         changed, images, before, skewed, conflicts, suspects = rows_merge(
             keys, current, incoming, clock, core.actors.ids, alarm
         )
+        if not conflicts and not suspects:
+            return Joined(changed, images, before, skewed, [], [])
         pairs = [[(keys[at], current[at] or b"", incoming[at]) for at in found] for found in (conflicts, suspects)]
         return Joined(changed, images, before, skewed, *pairs)
 

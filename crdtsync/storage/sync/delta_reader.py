@@ -19,6 +19,7 @@ from crdtsync.storage.util.timeslice import Sliced, run_to_end, sort_in_slices
 from crdtsync.storage.view import View
 
 LOCKED_SLICES = 8  # a delta of up to this many slices is read under the lock, without a view: pushes are small
+STREAMED_ROWS = 10_000  # a replica with nothing is sent more table rows than this without collecting them first
 FILTERED_CHUNKS = 16  # snapshot chunks that `scan_changes` examines for one page
 
 
@@ -73,6 +74,11 @@ class DeltaReader:
                 view = View(held, core.table.snapshot()) if few is None else None
                 versions = catalog.clock(bucket), catalog.floor(bucket), held.stamp_floor, catalog.synced_clock(bucket)
                 known = {} if view is None else core.actors.to_indexes(catalog.expand(bucket, clock))
+            if view is not None and not known and held.rows > STREAMED_ROWS:
+                with closing(view):
+                    packed = yield from self._pack_sorted(view.sorted_rows(), part_bytes, bytes_max)
+                refuse_damaged(held)
+                return None if packed is None else Delta(packed, *versions)
             if view is None:
                 rows = few if size_of(few or []) <= bytes_max else None
             else:
@@ -87,6 +93,26 @@ class DeltaReader:
                     yield
                 chunks.append(self._packer.pack(chunk))
             return Delta(chunks, *versions)
+
+    def _pack_sorted(
+        self, slices: Iterable[list[Row]], part_bytes: int, bytes_max: int
+    ) -> Sliced[list[PackedRows] | None]:
+        """Pack ascending slices while they are in the CPU's cache. Return None once they exceed `bytes_max`."""
+        packer = self._packer
+        chunks: list[PackedRows] = []
+        rows: list[Row] = []
+        total = packed = 0
+        for found in slices:
+            total += size_of(found)
+            if total > bytes_max:
+                return None
+            rows += found
+            if total - packed > part_bytes:
+                *full, rows = packer.split(rows, part_bytes)
+                chunks += map(packer.pack, full)
+                packed = total - size_of(rows)
+            yield
+        return chunks + [packer.pack(chunk) for chunk in packer.split(rows, part_bytes)]
 
     def _small_delta(self, held: Bucket, clock: Clock, bytes_max: int) -> list[Row] | None:
         """Call `Bucket.small_delta`, without looking at retired actors if `clock` implies all of them."""

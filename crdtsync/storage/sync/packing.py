@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import chain
 
 from crdtsync.config import Config
-from crdtsync.kernels import CELL, keys_pack, rows_actors, rows_pack
+from crdtsync.kernels import CELL, keys_pack, rows_actors, rows_pack, rows_size
 from crdtsync.rows.keys import is_extension, parse
 from crdtsync.rows.packed import NO_ROWS, PackedRows, Row
 from crdtsync.storage.actors import Actors
@@ -70,7 +69,7 @@ class Packer:
 
 def size_of(rows: list[Row]) -> int:
     """Return the bytes of all keys and values."""
-    return sum(map(len, chain.from_iterable(rows)))
+    return rows_size(rows)
 
 
 def cell_owner(key: bytes) -> int | None:
