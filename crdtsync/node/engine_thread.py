@@ -1,8 +1,12 @@
 """The thread that drives the replication engine: transport events and local writes go in, effects come out.
 
-All engine work runs here, serially: decoding and merging messages, ticks, and calls from other threads. The transport's
-thread only enqueues. A link that delivers faster than the engine can process is paused, which bounds the inbox to
+Engine work runs serially: merging messages, ticks, and calls from other threads. The transport's thread enqueues
+events for this thread. A link that delivers faster than the engine can process is paused, which bounds the inbox to
 LINK_HIGH messages per link.
+
+Waking this thread costs about as much as a small push does. So while the engine is idle and the store's lock is free,
+the transport's thread sends and applies small pushes itself; see `Shortcut`. It waits for neither lock, and leaves
+every effect other than a Send to this thread.
 """
 
 from __future__ import annotations
@@ -13,11 +17,12 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar, cast
 
 from crdtsync.errors import Closed, CrdtsyncError, WaitTimeout
 from crdtsync.kernels import wall_ms
 from crdtsync.replication.driver import Driver
+from crdtsync.replication.effects import Effect, Send
 from crdtsync.replication.messages import Message
 
 if TYPE_CHECKING:
@@ -55,6 +60,21 @@ class PendingCall:
         return self.outcome.get(timeout=None if timeout is None else max(timeout, 0.0))
 
 
+class Lock(Protocol):
+    """A lock that can be tried."""
+
+    def acquire(self, blocking: bool, /) -> bool: ...
+    def release(self) -> None: ...
+
+
+class Shortcut(NamedTuple):
+    """What the transport's thread needs to run the engine. All messages must be delivered on that thread."""
+
+    engine: Engine
+    lock: Lock  # the store's
+    call_soon: Callable[[Callable[[], None]], None]  # runs a call on the transport's thread
+
+
 class EngineLoop:
     """One engine with its thread and inbox. Implements TransportEvents."""
 
@@ -66,14 +86,18 @@ class EngineLoop:
         self._waiting: Counter[int] = Counter()  # messages in the inbox, by link
         self._paused: set[int] = set()
         self._links = threading.Lock()  # guards the two fields above
+        self._turn = threading.Lock()  # held by the thread that runs the engine
+        self._shortcut: Shortcut | None = None
+        self._light = False  # whether the last push was light, so that the next one probably is
+        self._left_over: list[Effect] = []  # effects that the transport's thread has left to this one
         self._kicked = False
         self._wakeup: float | None = IMMEDIATELY  # when the next tick is due
         self._stopping = self._exited = False  # not Thread.is_alive(), which is wrong after ^C in Python 3.11
         self._thread = threading.Thread(target=self._run, name="crdtsync-engine", daemon=True)
 
-    def start(self, engine: Engine | EdgeEngine, driver: Driver) -> None:
+    def start(self, engine: Engine | EdgeEngine, driver: Driver, shortcut: Shortcut | None = None) -> None:
         """Start the thread. It also handles the events that were queued earlier."""
-        self._engine, self._driver = engine, driver
+        self._engine, self._driver, self._shortcut = engine, driver, shortcut
         self._thread.start()
 
     def stop(self) -> None:
@@ -110,7 +134,10 @@ class EngineLoop:
         """Signal a local write. This is cheap: one wake-up covers all writes until the engine's next push."""
         if not self._kicked:
             self._kicked = True
-            self._inbox.put((self._local,))
+            if self._light and self._shortcut is not None:
+                self._shortcut.call_soon(self._push_directly)
+            else:
+                self._inbox.put((self._local,))
 
     def call(self, run: Callable[[float, int], T], timeout: float | None = None) -> T:
         """Run `run(now, wall_ms)` on the engine thread, between two events, and return its result.
@@ -148,6 +175,8 @@ class EngineLoop:
         self._inbox.put((self._link_up, link, address, outgoing, node, edge_role))
 
     def message(self, link: int, message: Message) -> None:
+        if not self._waiting[link] and self._run_directly(self._receive_if_light, link, message):
+            return
         with self._links:
             self._waiting[link] += 1
             pause = self._waiting[link] > LINK_HIGH and link not in self._paused
@@ -176,6 +205,61 @@ class EngineLoop:
     def resolved(self, name: str, addresses: tuple[str, ...]) -> None:
         self._inbox.put((self._resolved, name, addresses))
 
+    # -- the shortcut, on the transport's thread
+
+    def _push_directly(self) -> None:
+        if not self._run_directly(self._push_if_light):
+            self._inbox.put((self._local,))
+
+    def _push_if_light(self, engine: Engine) -> bool:
+        now = time.monotonic()
+        engine.local(now)
+        self._light = engine.push_is_light()
+        if self._light:
+            self._kicked = False
+            engine.push()
+        return True  # otherwise the push is scheduled, which wakes the engine thread
+
+    def _receive_if_light(self, engine: Engine, link: int, message: Message) -> bool:
+        if not engine.is_light(link, message):
+            return False
+        self._kicked = False
+        engine.receive(link, message, time.monotonic(), wall_ms())
+        return True
+
+    def _run_directly(self, step: Callable[..., bool], *arguments: Any) -> bool:
+        """Run a step of the engine unless that would mean waiting. Return False if the step remains to be done."""
+        shortcut = self._shortcut
+        if shortcut is None or not self._inbox.empty() or not self._turn.acquire(False):
+            return False
+        try:
+            if self._stopping or self._left_over or not shortcut.lock.acquire(False):
+                return False
+            try:
+                if not step(shortcut.engine, *arguments):
+                    return False
+            finally:
+                shortcut.lock.release()
+            self._finish_step(shortcut.engine)
+        except Exception as error:
+            self._report(error)
+            self._inbox.put((self._wake,))
+        finally:
+            self._turn.release()
+        return True
+
+    def _finish_step(self, engine: Engine) -> None:
+        """Send a step's messages, and wake the engine thread if it has other effects or an earlier timer."""
+        wakeup, effects = engine.next_wakeup(), engine.take_effects()
+        for effect in effects:
+            if type(effect) is not Send:
+                self._left_over = effects
+                break
+        else:
+            self._driver.apply(effects)
+        if self._left_over or (wakeup is not None and (self._wakeup is None or wakeup < self._wakeup)):
+            self._inbox.put((self._wake,))
+
     # -- on the engine thread
 
     def _run(self) -> None:
@@ -188,38 +272,45 @@ class EngineLoop:
         while not self._stopping:
             try:
                 self._round()
-            except CrdtsyncError as error:
-                self._counters[error.counter] += 1
-                log.error("replication: %s", error)
+            except Exception as error:
+                self._report(error)
                 time.sleep(FAULT_PAUSE)
-            except Exception:
-                self._counters["internal_error"] += 1
-                log.exception("replication: a bug in crdtsync; continuing with the next event")
-                time.sleep(FAULT_PAUSE)
+
+    def _report(self, error: Exception) -> None:
+        if isinstance(error, CrdtsyncError):
+            self._counters[error.counter] += 1
+            log.error("replication: %s", error)
+        else:
+            self._counters["internal_error"] += 1
+            log.error("replication: a bug in crdtsync; continuing with the next event", exc_info=error)
 
     def _round(self) -> None:
         """Wait for events or the next tick, whichever comes first, and apply the resulting effects.
 
         Events are handled before the tick time is checked, so a write is pushed in the round that learns of it.
         """
-        wakeup, self._wakeup = self._wakeup, IMMEDIATELY  # if this round fails, the next one ticks immediately
+        wakeup = self._wakeup
         try:
-            if self._handle_events(None if wakeup is None else max(0.0, wakeup - time.monotonic())):
-                wakeup = self._engine.next_wakeup()
-            if wakeup is not None and time.monotonic() >= wakeup:
-                self._kicked = False  # before the tick, whose push may miss later writes
-                self._engine.tick(time.monotonic(), wall_ms())
-                wakeup = self._engine.next_wakeup()
-            self._wakeup = wakeup
-        finally:  # effects produced before an error are still applied
-            self._driver.apply(self._engine.take_effects())
-
-    def _handle_events(self, timeout: float | None) -> bool:
-        """Wait for an event, then handle it and those queued behind it. Returns False on timeout."""
-        try:
-            event = self._inbox.get(timeout=timeout)
+            event = self._inbox.get(timeout=None if wakeup is None else max(0.0, wakeup - time.monotonic()))
         except queue.Empty:
-            return False
+            event = ()
+        with self._turn:
+            self._wakeup = IMMEDIATELY  # if this round fails, the next one ticks immediately
+            try:
+                if event:
+                    self._handle_events(event)
+                    wakeup = self._engine.next_wakeup()
+                if wakeup is not None and time.monotonic() >= wakeup:
+                    self._kicked = False  # before the tick, whose push may miss later writes
+                    self._engine.tick(time.monotonic(), wall_ms())
+                    wakeup = self._engine.next_wakeup()
+                self._wakeup = wakeup
+            finally:  # effects produced before an error are still applied
+                left_over, self._left_over = self._left_over, []
+                self._driver.apply(left_over + self._engine.take_effects())
+
+    def _handle_events(self, event: tuple[Any, ...]) -> None:
+        """Handle an event and those queued behind it."""
         try:
             for _ in range(DRAIN_MAX):
                 event[0](*event[1:])
@@ -227,13 +318,16 @@ class EngineLoop:
             event[0](*event[1:])
         except queue.Empty:
             pass
-        return True
+
+    def _wake(self) -> None:
+        """Do nothing. The round that handles this event applies effects and checks the timers."""
 
     def _stop(self) -> None:
         self._stopping = True
 
     def _local(self) -> None:
         self._engine.local(time.monotonic())
+        self._light = self._shortcut is not None and self._shortcut.engine.push_is_light()
 
     def _run_call(self, pending: PendingCall) -> None:
         if not pending.claim():

@@ -31,7 +31,7 @@ from crdtsync.errors import (
 )
 from crdtsync.kernels import wall_ms
 from crdtsync.node import role
-from crdtsync.node.engine_thread import EngineLoop
+from crdtsync.node.engine_thread import EngineLoop, Shortcut
 from crdtsync.node.exchange import Exchange, SyncProgress
 from crdtsync.node.local import LocalReplica
 from crdtsync.node.rounds import EdgeRounds, MemberRounds
@@ -119,7 +119,7 @@ class Network:
         self._local.engine = self._engine
         self._local.holdings.refresh()
         self._store.core.writer.engine = self._engine.ctx
-        self._loop.start(self._engine, Driver(self._transport, self._store.flush, self._notify))
+        self._loop.start(self._engine, Driver(self._transport, self._store.flush, self._notify), self._shortcut())
         self._sessions.lost = self._lost
         if self._networked:
             self._local.on_write(self._loop.written)
@@ -132,6 +132,13 @@ class Network:
         if self.state == states.JOINING:
             self._wait_to_join(self._engine.transfers.patience())
             self._wait_for_other_holders()
+
+    def _shortcut(self) -> Shortcut | None:
+        """Return the shortcut for small pushes, which needs a member's engine and a transport with one thread."""
+        call_soon = getattr(self._transport, "call_soon", None)
+        if call_soon is None or self._engine is None or self._config.is_edge:
+            return None
+        return Shortcut(self._engine, self._store.core.lock, call_soon)
 
     def _wait_for_other_holders(self) -> None:
         """After a join, wait for the buckets that the sponsor does not hold. Without them the node still opens."""

@@ -133,7 +133,12 @@ class Context:
 
     def partners(self) -> list[Peer]:
         """Return the members with a ready link: the candidates for pushes and pulls."""
-        return [peer for peer in self.ready_peers() if self.is_member(peer.node)]
+        members, found = self.store.identity.members(), []
+        for node in sorted(self.peers):
+            peer, record = self.peers[node], members.get(node)
+            if peer.link is not None and record is not None and record.state == MEMBER:
+                found.append(peer)
+        return found
 
     def holders(self, bucket: str) -> list[Peer]:
         """Return the partners that have a complete copy of a bucket."""

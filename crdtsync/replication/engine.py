@@ -39,7 +39,7 @@ from crdtsync.replication.peers import BULK, Link, Peer
 from crdtsync.replication.retirement import Retirement
 from crdtsync.replication.status import snapshot
 from crdtsync.replication.store_protocol import ReplicaStore
-from crdtsync.replication.sync.gossip import Gossip
+from crdtsync.replication.sync.gossip import SMALL, Gossip
 from crdtsync.replication.sync.repair import Repair
 from crdtsync.replication.sync.transfers import RequestedPull, Transfers
 from crdtsync.replication.validate import check
@@ -191,6 +191,27 @@ class Engine:
         buckets = tuple(buckets)
         self.gossip.local(buckets or self.ctx.store.buckets.names())
         self.edges.changed(buckets)
+
+    def is_light(self, link: int, message: m.Message) -> bool:
+        """Return whether a message is quick to handle, also under the store's lock: a small push or its Credit."""
+        if link in self.edges.devices:
+            return False
+        if type(message) is m.Credit:
+            return message.push
+        if type(message) is not m.Part or not message.push or message.rows.size() > SMALL:
+            return False
+        return not self.gossip.parked.bytes and not self.ctx.store.resync.is_pending(message.bucket)
+
+    def push_is_light(self) -> bool:
+        """Return whether a push is due and is quick to make, also under the store's lock."""
+        return self.gossip.push_is_light()
+
+    def push(self) -> None:
+        """Make the push that is due, without running the other timers as `tick` would."""
+        try:
+            self.gossip.flush()
+        except EnvironmentFault as error:
+            self.ctx.count(error)
 
     def next_wakeup(self) -> float | None:
         """Return the time by which `tick` must be called next."""
@@ -408,7 +429,7 @@ class Engine:
         else:
             self.transfers.on_part(link, peer, part)
         self.retirement.on_part(part)
-        self.edges.changed([part.bucket])
+        self.edges.changed((part.bucket,))
 
     def _count_sender(self, part: m.Part, peer: Peer, link: Link) -> None:
         """Process the member list and durable vector in a pull's last chunk, like those of a heartbeat."""

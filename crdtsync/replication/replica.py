@@ -19,6 +19,8 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterable, Sequence
 from typing import Any
 
+from msgspec.structs import replace
+
 from crdtsync.clocks.stability import stable
 from crdtsync.clocks.vector import covers, join, merged
 from crdtsync.config import Config
@@ -68,7 +70,7 @@ class OutgoingDelta:
         self._columns.extendleft(reversed(more))
         self.done = not self._columns
         fields = (self._final_fields if self.done else {}) | (FIRST_ONLY if self.number else {})
-        part = _replace(self._first, number=self.number, rows=rows, last=self.done, **fields)
+        part = replace(self._first, number=self.number, rows=rows, last=self.done, **fields)
         self.number += 1
         return part
 
@@ -106,7 +108,7 @@ class OutgoingSnapshot:
         fields = {"number": self.number, "last": self.done, "scan_next": resume_at, "floor": floor}
         fields |= FIRST_ONLY if self.number else {}
         self.number += 1
-        return _replace(self._first, rows=rows, **fields)
+        return replace(self._first, rows=rows, **fields)
 
 
 class CatchUpRound(OutgoingSnapshot):
@@ -187,7 +189,8 @@ class Replica:
 
     def has_copy(self, bucket: str) -> bool:
         """Return whether this node replicates a bucket: it has finished loading it, and has not dropped it."""
-        return self.access(bucket) in (HELD, DROPPING)
+        holding = self.holding()
+        return holding is None or access_of(holding, bucket) in (HELD, DROPPING)
 
     def copies(self) -> list[str]:
         """Return the sorted local buckets for which `has_copy` is true."""
@@ -522,8 +525,3 @@ def split_rows(rows: PackedRows, count: int) -> tuple[PackedRows, PackedRows]:
         keys, images = rows_pack(half, same)
         halves.append(PackedRows(actors=rows.actors, count=len(half), keys=keys, images=images))
     return halves[0], halves[1]
-
-
-def _replace(part: Part, **fields: Any) -> Part:
-    plain = {name: getattr(part, name) for name in part.__struct_fields__}
-    return Part(**(plain | fields))

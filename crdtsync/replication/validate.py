@@ -54,10 +54,13 @@ def check_name(fault: Fault, what: str, name: str, bytes_max: int = NAME_BYTES_M
 def _clock(fault: Fault, what: str, clock: m.Clock, settings: Config) -> None:
     if len(clock) > settings.actors_per_part_max:
         raise fault(f"{what} has {len(clock)} actors, more than actors_per_part_max.")
-    if clock:
+    if not clock:
+        return
+    seqs = clock.values()
+    if min(clock) < 1 or max(clock) > ID_MAX or min(seqs) < 1 or max(seqs) > SEQ_MAX:
         for actor in (min(clock), max(clock)):
             _range(fault, f"an actor of {what}", actor, 1, ID_MAX)
-        for seq in (min(clock.values()), max(clock.values())):
+        for seq in (min(seqs), max(seqs)):
             _range(fault, f"a seq of {what}", seq, 1, SEQ_MAX)
 
 
@@ -201,8 +204,10 @@ def _part(message: m.Part, settings: Config) -> None:
     _range(BadTransfer, "a GC horizon timestamp", message.stamp_floor, 0, STAMP_FLOOR_LAST)
     _rows(message.rows, settings)
     for what in ("base", "target", "floor", "synced", "scan_clock"):
-        _clock(BadTransfer, what, getattr(message, what), settings)
-    _members(message.members, settings)
+        if clock := getattr(message, what):
+            _clock(BadTransfer, what, clock, settings)
+    if message.members:
+        _members(message.members, settings)
     if message.writers:
         _writers(message.writers, settings)
     if message.push and (message.number or not message.last or message.scan):

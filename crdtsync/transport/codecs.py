@@ -242,6 +242,7 @@ def part_rows(x: m.Part, compressed: int) -> list[bytes]:
 
 
 def read_part(b: pb.Part, limits: Limits) -> m.Part:
+    has = b.HasField  # a push lacks most fields, and reading an absent one is slow
     return m.Part(
         transfer=b.transfer,
         bucket=read_bucket(b.bucket, "part.bucket"),
@@ -253,15 +254,15 @@ def read_part(b: pb.Part, limits: Limits) -> m.Part:
         rows=read_rows(b.rows, limits, "part.rows", pieces=True),
         last=b.last,
         target=read_clock(b.target, limits, "part.target"),
-        floor=read_clock(b.floor, limits, "part.floor"),
+        floor=read_clock(b.floor, limits, "part.floor") if has("floor") else {},
         stamp_floor=b.stamp_floor,
-        synced=read_clock(b.synced, limits, "part.synced"),
-        members=read_members(b.members, limits, "part.members"),
+        synced=read_clock(b.synced, limits, "part.synced") if has("synced") else {},
+        members=read_members(b.members, limits, "part.members") if b.members else (),
         members_digest=b.members_digest,
         scan=b.scan,
-        scan_clock=read_clock(b.scan_clock, limits, "part.scan_clock"),
+        scan_clock=read_clock(b.scan_clock, limits, "part.scan_clock") if has("scan_clock") else {},
         scan_next=b.scan_next,
-        writers=read_writers(b.writers, limits, "part.writers") if b.HasField("writers") else {},
+        writers=read_writers(b.writers, limits, "part.writers") if has("writers") else {},
         leased=b.leased,
     )
 

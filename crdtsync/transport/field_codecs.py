@@ -283,10 +283,9 @@ def bytes_field(number: int, *pieces: bytes) -> list[bytes]:
     return [varint(number << 3 | 2), varint(sum(map(len, pieces))), *pieces]
 
 
+@lru_cache(maxsize=1024)  # tags, and the lengths of small messages
 def varint(number: int) -> bytes:
     """Encode an unsigned LEB128 number."""
-    if number < 0x80:
-        return bytes((number,))
     out = bytearray()
     while number > 0x7F:
         out.append(number & 0x7F | 0x80)

@@ -23,7 +23,7 @@ from google.protobuf.message import DecodeError
 
 from crdtsync.config import Config
 from crdtsync.errors import BadIdentity, Closed, CrdtsyncError, InvariantViolated, ListenFailed
-from crdtsync.replication.messages import Hello, Message, Part
+from crdtsync.replication.messages import Credit, Hello, Message, Part
 from crdtsync.security.files import TlsFiles
 from crdtsync.security.identity import NAME_BYTES
 from crdtsync.transport import compression
@@ -31,7 +31,7 @@ from crdtsync.transport.addresses import CLIENT_PORT, dial_target, resolve_liste
 from crdtsync.transport.base import BaseTransport, TransportEvents
 from crdtsync.transport.encryption import Encryption
 from crdtsync.transport.link import Link, Stream
-from crdtsync.transport.loop import LOOP_THREAD, check_process, shared_loop
+from crdtsync.transport.loop import LOOP_THREAD, check_process, shared_mailbox
 from crdtsync.transport.outages import Outages
 from crdtsync.transport.pb import replication_pb2 as pb
 from crdtsync.transport.resolver import Resolver, grpc_target, is_name
@@ -79,7 +79,8 @@ class GrpcTransport(BaseTransport):
             if self._state != "new":
                 raise Closed("The transport has already been started.")
             self._events = events
-            self._loop = shared_loop()
+            self._mailbox = shared_mailbox()
+            self._loop = self._mailbox.loop
             if target:
                 self._run_on_loop(self._serve(target))
             self._state = "running"
@@ -90,6 +91,10 @@ class GrpcTransport(BaseTransport):
     def encrypted(self) -> bool:
         """Whether links use TLS."""
         return self._tls.files is not None
+
+    def call_soon(self, call: Callable[[], None]) -> None:
+        """Run a call on the thread that delivers this transport's events."""
+        self._mailbox.call_soon(call)
 
     def connect(self, address: str) -> None:
         self._call_soon(self._spawn, self._connect, address)
@@ -108,6 +113,8 @@ class GrpcTransport(BaseTransport):
             return False
         if self._zstd and active.accepts_zstd and isinstance(message, Part) and compression.should_compress(message):
             return active.post(self._compressed(message, frame), len(frame))
+        if isinstance(message, Credit) and message.push:
+            return active.post_credit(frame)
         return active.post(frame)
 
     def _compressed(self, part: Part, plain: bytes) -> bytes:

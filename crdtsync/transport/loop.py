@@ -7,9 +7,12 @@ wake them all. The thread is a daemon that lives as long as the process and cost
 from __future__ import annotations
 
 import asyncio
+import ctypes
 import logging
 import os
 import threading
+from collections import deque
+from collections.abc import Callable
 from typing import Any
 
 from crdtsync.errors import ConfigError, Forked
@@ -19,8 +22,40 @@ log = logging.getLogger("crdtsync.transport")
 
 LOOP_THREAD = "crdtsync-transport"
 
+
+class Mailbox:
+    """Hands calls to the loop like `call_soon_threadsafe`, but the caller keeps the GIL.
+
+    A writer that gave it up would be overtaken by the loop, which would then push only the first write of a burst.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.loop = loop
+        self._calls: deque[Callable[[], None]] = deque()
+        self._reading, self._writing = os.pipe()
+        os.set_blocking(self._reading, False)
+        os.set_blocking(self._writing, False)  # a full pipe wakes the loop just as well
+        libc = ctypes.PyDLL(None)  # its functions do not release the GIL
+        self._read, self._write, self._buffer = libc.read, libc.write, ctypes.create_string_buffer(64)
+        self._read.argtypes = self._write.argtypes = (ctypes.c_int, ctypes.c_char_p, ctypes.c_size_t)
+        loop.add_reader(self._reading, self._deliver)
+
+    def call_soon(self, call: Callable[[], None]) -> None:
+        """Run a call on the loop. Any thread may call this."""
+        self._calls.append(call)
+        self._write(self._writing, b"\0", 1)
+
+    def _deliver(self) -> None:
+        self._read(self._reading, self._buffer, len(self._buffer))
+        for _ in range(len(self._calls)):  # later ones have a byte of their own in the pipe
+            try:
+                self._calls.popleft()()
+            except Exception as error:
+                _log_error(self.loop, {"message": "a call from another thread failed", "exception": error})
+
+
 _lock = threading.Lock()
-_shared: tuple[int, asyncio.AbstractEventLoop] | None = None  # (pid, loop)
+_shared: tuple[int, Mailbox] | None = None  # (pid, the loop's mailbox)
 
 
 def check_process() -> None:
@@ -36,14 +71,20 @@ def check_process() -> None:
 
 def shared_loop() -> asyncio.AbstractEventLoop:
     """Return the shared loop, starting it on first use."""
+    return shared_mailbox().loop
+
+
+def shared_mailbox() -> Mailbox:
+    """Return the mailbox of the shared loop, starting the loop on first use."""
     global _shared
     check_process()
     with _lock:
         if _shared is None:
             loop = asyncio.new_event_loop()
             loop.set_exception_handler(_log_error)
+            mailbox = Mailbox(loop)
             threading.Thread(target=_run, args=(loop,), name=LOOP_THREAD, daemon=True).start()
-            _shared = (os.getpid(), loop)
+            _shared = (os.getpid(), mailbox)
         return _shared[1]
 
 

@@ -5,10 +5,14 @@ from __future__ import annotations
 import threading
 import time
 from collections import Counter
+from collections.abc import Callable, Iterator
 from typing import Any
 from unittest.mock import Mock
 
-from crdtsync.node.engine_thread import LINK_HIGH, EngineLoop
+import pytest
+
+from crdtsync.node.engine_thread import LINK_HIGH, EngineLoop, Shortcut
+from crdtsync.replication.effects import Effect, Persist, Send
 from crdtsync.replication.messages import Bye
 
 LINK, DEADLINE = 1, 10.0  # s
@@ -42,3 +46,142 @@ def test_a_link_is_not_left_paused_when_the_engine_catches_up_first() -> None:
     loop.stop()
     assert not transport.paused
     assert loop.queues()["links_paused"] == 0
+
+
+def until(condition: Callable[[], object]) -> None:
+    end = time.monotonic() + DEADLINE
+    while not condition():
+        assert time.monotonic() < end
+        time.sleep(0.001)
+
+
+class Rig:
+    """An engine loop with a shortcut. It is its own engine and driver, and the test's thread is the transport's."""
+
+    def __init__(self) -> None:
+        self.log: list[tuple[Any, bool]] = []  # what happened, and whether on the test's thread
+        self.light, self.wakeup = True, time.monotonic() + 1000
+        self.effects: list[Effect] = []
+        self.on_receive: Callable[[], None] = lambda: None
+        self.soon: list[Callable[[], None]] = []
+        self.lock, self.counters, self._tester = threading.Lock(), Counter[str](), threading.get_ident()
+        self.loop = EngineLoop(Mock(), self.counters)
+        stub: Any = self
+        self.loop.start(stub, stub, Shortcut(stub, self.lock, self.soon.append))
+        self.settle()
+        self.log.clear()
+
+    def settle(self) -> None:
+        """Wait until the engine thread is idle."""
+        self.loop.call(lambda now, wall: None)
+        until(lambda: not self.loop._turn.locked())
+
+    def note(self, what: Any) -> None:
+        self.log.append((what, threading.get_ident() == self._tester))
+
+    def is_light(self, link: int, message: Bye) -> bool:
+        return message.reason != "heavy"
+
+    def receive(self, link: int, message: Bye, now: float, wall: int) -> None:
+        self.note(message.reason)
+        self.on_receive()
+
+    def local(self, now: float) -> None:
+        self.note("local")
+
+    def push_is_light(self) -> bool:
+        return self.light
+
+    def push(self) -> None:
+        self.note("push")
+
+    def tick(self, now: float, wall: int) -> None:
+        self.wakeup = now + 1000
+        self.note("tick")
+
+    def next_wakeup(self) -> float:
+        return self.wakeup
+
+    def take_effects(self) -> list[Effect]:
+        effects, self.effects = self.effects, []
+        return effects
+
+    def apply(self, effects: list[Effect]) -> None:
+        for effect in effects:
+            self.note(type(effect))
+
+
+@pytest.fixture
+def rig() -> Iterator[Rig]:
+    made = Rig()
+    yield made
+    made.loop.stop()
+
+
+def test_a_light_message_is_handled_and_answered_on_the_transport_thread(rig: Rig) -> None:
+    rig.on_receive = lambda: rig.effects.append(Send(LINK, Bye(reason="")))
+    rig.loop.message(LINK, Bye(reason="a"))
+    assert rig.log == [("a", True), (Send, True)]
+    assert not rig.lock.locked()
+
+
+def test_a_light_message_does_not_overtake_a_queued_one(rig: Rig) -> None:
+    with rig.loop._turn:  # the engine thread takes the first message from the inbox, and cannot handle it yet
+        rig.loop.message(LINK, Bye(reason="heavy"))
+        until(rig.loop._inbox.empty)
+    rig.loop.message(LINK, Bye(reason="a"))
+    rig.settle()
+    assert [what for what, _ in rig.log] == ["heavy", "a"]
+    assert rig.log[0] == ("heavy", False)
+
+
+def test_the_transport_thread_does_not_wait_for_the_store(rig: Rig) -> None:
+    with rig.lock:
+        rig.loop.message(LINK, Bye(reason="a"))
+    rig.settle()
+    assert rig.log == [("a", False)]
+
+
+def test_a_sync_and_the_messages_after_it_are_left_to_the_engine_thread(rig: Rig) -> None:
+    rig.on_receive = lambda: rig.effects.extend([Persist(), Send(LINK, Bye(reason=""))])
+    rig.loop.message(LINK, Bye(reason="a"))
+    until(lambda: len(rig.log) == 3)
+    assert rig.log == [("a", True), (Persist, False), (Send, False)]
+
+
+def test_a_timer_set_on_the_transport_thread_wakes_the_engine_thread(rig: Rig) -> None:
+    rig.on_receive = lambda: setattr(rig, "wakeup", time.monotonic())
+    rig.loop.message(LINK, Bye(reason="a"))
+    until(lambda: ("tick", False) in rig.log)
+    assert rig.log[0] == ("a", True)
+
+
+def test_an_error_on_the_transport_thread_is_counted_and_releases_the_locks(rig: Rig) -> None:
+    rig.on_receive = Mock(side_effect=KeyError)
+    rig.loop.message(LINK, Bye(reason="a"))
+    rig.settle()
+    assert rig.log == [("a", True)]
+    assert rig.counters["internal_error"] == 1 and not rig.lock.locked()
+
+
+def test_writes_take_the_shortcut_while_their_pushes_are_light(rig: Rig) -> None:
+    def write() -> list[tuple[Any, bool]]:
+        rig.loop._kicked = False
+        rig.log.clear()
+        rig.loop.written()
+        while rig.soon:
+            rig.soon.pop()()
+        rig.settle()
+        return rig.log
+
+    assert write() == [("local", False)]
+    assert write() == [("local", True), ("push", True)]
+    rig.light = False
+    assert write() == [("local", True)]
+    assert write() == [("local", False)]
+
+
+def test_a_stopped_engine_is_not_run_on_the_transport_thread(rig: Rig) -> None:
+    rig.loop.stop()
+    rig.loop.message(LINK, Bye(reason="a"))
+    assert rig.log == []

@@ -42,6 +42,8 @@ PACE = 0.15
 PACED = 100
 RETRY_BUCKETS = 16  # deferred buckets that are retried at a time; most may have to be deferred again
 SMALL = 16 * 1024  # bytes of rows allowed per push while the data in flight is between one and two times its limit
+LIGHT_PAIRS = 16  # pairs of a changed bucket and a peer in a light push
+LIGHT_EVENTS = 64  # events that a peer may lack in a light push
 BULK_PAUSE = 0.5  # seconds without pushes to a peer that should pull instead
 
 
@@ -79,7 +81,23 @@ class Gossip:
         """Schedule a push of all buckets."""
         self.local(self.ctx.store.buckets.names())
 
-    def _flush(self) -> None:
+    def push_is_light(self) -> bool:
+        """Return whether a push is due, and concerns only a few buckets, peers and events."""
+        ctx = self.ctx
+        if self.push_at > ctx.now or len(self.dirty) * len(ctx.peers) > LIGHT_PAIRS:
+            return False
+        for bucket in self.dirty:
+            clock = ctx.store.buckets.clock(bucket)
+            for peer in ctx.holders(bucket):
+                believed, lacking = peer.believed.get(bucket, {}), 0
+                for actor, seq in missing(believed, clock).items():
+                    lacking += seq - believed.get(actor, 0)
+                if lacking > LIGHT_EVENTS:
+                    return False
+        return True
+
+    def flush(self) -> None:
+        """Push the buckets that have changed."""
         self.push_at, self.last_push = NEVER, self.ctx.now
         dirty, self.dirty = self.dirty, set()
         if not self.ctx.is_active():
@@ -87,8 +105,9 @@ class Gossip:
         for bucket in by_priority(self.ctx.settings.bucket_priorities, dirty):
             if self.ctx.replica.has_copy(bucket):
                 self._push(bucket)
-        for peer in self.ctx.partners():
-            self.resume_deferred(peer)
+        if any(peer.held for peer in self.ctx.peers.values()):
+            for peer in self.ctx.partners():
+                self.resume_deferred(peer)
 
     def _push(self, bucket: str) -> None:
         ctx = self.ctx
@@ -146,10 +165,11 @@ class Gossip:
             peer.paused[bucket] = ctx.now + BULK_PAUSE
             self.advertise_to.append((peer.link, bucket))
             return
-        peer.pushed(bucket, part.transfer, Push(part.target, ctx.now, part.rows.size()))
+        size = part.rows.size()
+        peer.pushed(bucket, part.transfer, Push(part.target, ctx.now, size))
         ctx.counters["pushes"] += 1
         ctx.counters["rows_sent"] += part.rows.count
-        ctx.counters["row_bytes_sent"] += part.rows.size()  # "bytes_sent" is the transport's total
+        ctx.counters["row_bytes_sent"] += size  # "bytes_sent" is the transport's total
         ctx.send(peer.link, part)
 
     def on_credit(self, peer: Peer, credit: Credit) -> None:
@@ -186,9 +206,7 @@ class Gossip:
     def on_push(self, link: Link, peer: Peer, part: Part) -> None:
         """Handle a peer's push, which is one chunk: apply it, buffer it or reject it."""
         ctx, bucket = self.ctx, part.bucket
-        too_many = (
-            bucket not in ctx.store.buckets.names() and len(ctx.store.buckets.names()) >= ctx.settings.buckets_max
-        )
+        too_many = not ctx.store.buckets.clock(bucket) and len(ctx.store.buckets.names()) >= ctx.settings.buckets_max
         asked = self.transfers.asked.get(bucket)
         if (
             not ctx.is_active()
@@ -264,7 +282,8 @@ class Gossip:
             else:
                 peer.believe(bucket, part.target)
         ctx.clock_advanced(bucket)
-        self._unpark(bucket)
+        if self.parked.of(bucket):
+            self._unpark(bucket)
         self._pull_if_behind(bucket)
 
     def _advertise_later(self, bucket: str, source: str) -> None:
@@ -415,10 +434,11 @@ class Gossip:
             self.pull_at = now + self.ctx.jitter(self.ctx.settings.pull_interval)
             self._anti_entropy()  # first, so that what it finds is pushed and pulled in this tick
         if self.push_at <= now:
-            self._flush()
+            self.flush()
         if self.advertise_at <= now:
             self._advertise()
-        self._pull_due()
+        if self.behind:
+            self._pull_due()
 
     def _anti_entropy(self) -> None:
         """Run a periodic anti-entropy round: detect lost pushes, and pull from one random peer if it is ahead."""

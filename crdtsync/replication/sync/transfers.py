@@ -387,6 +387,8 @@ class Transfers:
 
     def bytes_in_flight(self, peer: Peer) -> int:
         """Return the unacknowledged bytes of rows sent to a peer, in pushes and pulls."""
+        if not self.served:
+            return peer.in_flight_bytes
         parts = (size for served in self.served.values() if served.peer is peer for size in served.under_way.values())
         return peer.in_flight_bytes + sum(parts)
 
@@ -562,6 +564,8 @@ class Transfers:
 
     def tick(self) -> None:
         """Run the next time slice, and abort stalled transfers."""
+        if not self.asked and not self.served:
+            return
         turn = self._next_runnable() if self._slice_at <= self.ctx.now else None
         if turn is not None and (not self.ctx.effects or self._slice_at + SLICE_DELAY_MAX <= self.ctx.now):
             self._run_slice(turn)
