@@ -66,7 +66,15 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
         texts_pack,
     )
     from crdtsync.kernels.pure.chunks import pairs_pack, part_check, part_distinct, part_rows, rows_merge
-    from crdtsync.kernels.pure.columns import rows_actors, rows_beyond, rows_newer, rows_pack, rows_remap, rows_unpack
+    from crdtsync.kernels.pure.columns import (
+        rows_actors,
+        rows_beyond,
+        rows_newer,
+        rows_pack,
+        rows_remap,
+        rows_size,
+        rows_unpack,
+    )
     from crdtsync.kernels.pure.digest import rows_digest
     from crdtsync.kernels.pure.drafts import Draft
     from crdtsync.kernels.pure.entries import Entries
@@ -204,6 +212,7 @@ else:
         rows_newer,
         rows_pack,
         rows_remap,
+        rows_size,
         rows_unpack,
         singles_gather,
         table_read,
@@ -338,6 +347,7 @@ __all__ = [
     "rows_newer",
     "rows_pack",
     "rows_remap",
+    "rows_size",
     "rows_unpack",
     "singles_gather",
     "table_read",
