@@ -1,7 +1,13 @@
-# Adding an operation to an open batch. Contract: crdtsync/kernels/pure/batches.py.
+# The fast paths of batches. Contract: crdtsync/kernels/pure/batches.py.
+
+from cpython.weakref cimport PyWeakref_NewRef
 
 cdef enum:
     OPERATION_BYTES = 64  # must match handles.batches
+    SMALL_BATCH = 64  # operations; more would be costly to run again on the slow path, whose overhead they outweigh
+
+cdef dict MODULES = __import__("sys").modules
+cdef object running_loop = None  # asyncio._get_running_loop, once asyncio is loaded
 
 
 cdef class BatchState:
@@ -14,10 +20,11 @@ cdef class BatchState:
     cdef public object scope
     cdef public unsigned long thread
     cdef public object task
+    cdef Writer noted_by  # the writer that added an operation on the fast path
 
 
 cdef int note_operation(Writer writer, str name, verb, PlaceState place, argument) except -1:
-    """Add to the innermost batch like Batch.of and Batch.add, if it is bound to this bucket. False: not done."""
+    """Add to the innermost batch like Batch.of and Batch.add, unless it has another bucket. False: not done."""
     cdef object found = writer.batches.get()
     cdef BatchState batch
     cdef Py_ssize_t size = OPERATION_BYTES
@@ -25,9 +32,11 @@ cdef int note_operation(Writer writer, str name, verb, PlaceState place, argumen
     if not isinstance(found, BatchState):
         return False
     batch, fast_path = <BatchState>found, verb.fast_path
-    if fast_path == SLOW_PATH or not batch.open or batch.writer is not writer.batch_owner or batch.bucket != name:
+    if fast_path == SLOW_PATH or not batch.open or batch.writer is not writer.batch_owner:
         return False
-    if batch.thread != PyThread_get_thread_ident() or batch.scope() is None or batch.task is not found.running_task():
+    if batch.bucket is not None and batch.bucket != name:
+        return False
+    if batch.thread != PyThread_get_thread_ident() or batch.scope() is None or batch.task is not task_of(batch):
         return False
     if type(argument) is bytes:
         size += PyBytes_GET_SIZE(argument)
@@ -37,5 +46,80 @@ cdef int note_operation(Writer writer, str name, verb, PlaceState place, argumen
     if total > batch.bytes_max:
         return False
     batch.operations.append((verb, place, argument))
-    batch.bytes = total
+    batch.bytes, batch.bucket, batch.noted_by = total, name, writer
     return True
+
+
+cdef object task_of(BatchState batch):
+    """Like Batch.running_task, but without a Python frame unless an event loop is running."""
+    global running_loop
+    if running_loop is None:
+        if "asyncio" not in MODULES:
+            return None
+        running_loop = getattr(MODULES["asyncio"], "_get_running_loop", None)  # None while it is being imported
+    return None if running_loop is None or running_loop() is None else (<object>batch).running_task()
+
+
+cdef uint64_t write_small(Writer writer, str name, list operations, uint64_t* dot) except? 0:
+    if writer.refuses_writes or len(operations) > SMALL_BATCH:
+        return 0
+    return <uint64_t>max(write_operations(writer, name, operations, dot), 0)
+
+
+def write_batch(Writer writer not None, str name not None, list operations not None):
+    cdef uint64_t[2] dot
+    cdef uint64_t record = write_small(writer, name, operations, dot)
+    return (record, dot[0], dot[1]) if record else None
+
+
+def fast_enter(type kind not None, current):
+    if not issubclass(kind, BatchState):
+        raise TypeError("kind must be a subclass of BatchState")
+
+    def decorate(method):
+        def __enter__(self):
+            cdef BatchState batch
+            if self._batch is not None or current.get() is not None:
+                return method(self)
+            found = allocate(kind, EMPTY)
+            batch = <BatchState>found
+            batch.writer, batch.bucket, batch.operations, batch.open = self._writer, self._bucket, [], True
+            batch.bytes, batch.bytes_max, batch.scope = 0, batch.writer.batch_bytes_max, PyWeakref_NewRef(self, None)
+            batch.thread, batch.task = PyThread_get_thread_ident(), task_of(batch)
+            found.sync, found.request_id, found.ended = self._sync, self._request_id, False
+            found.outer = found.answer = found.timeout = None
+            self._batch = batch
+            self._token = current.set(batch)
+            return self
+
+        return _update_wrapper(__enter__, method)
+
+    return decorate
+
+
+def fast_exit(method):
+    def __exit__(self, kind, error, trace):
+        cdef uint64_t[2] dot
+        cdef uint64_t record
+        cdef BatchState batch = self._batch
+        cdef Writer writer = None if batch is None else batch.noted_by
+        cdef object found = batch
+        if writer is None or kind is not None or not batch.open:
+            return method(self, kind, error, trace)
+        if self._before is not None or found.request_id is not None:
+            return method(self, kind, error, trace)
+        batch.open = False
+        writer.batches.reset(self._token)
+        self._token = None
+        record = write_small(writer, batch.bucket, batch.operations, dot)
+        if not record:
+            return method(self, kind, error, trace)
+        if writer.each:
+            writer.core.wal.wait_durable(record)
+        if writer.after_write is not None:
+            writer.after_write()
+        found.answer, found.ended = batch.writer.outcome(dot[0], dot[1]), True
+        if found.sync:
+            writer.core.wal.wait_durable(record)
+
+    return _update_wrapper(__exit__, method)

@@ -1,9 +1,13 @@
 # Appending records to the write-ahead log. Contract: crdtsync/kernels/pure/wal_tail.py.
 
+from libc.errno cimport EINTR
+
 cdef enum:
     RECORD_SIZE = 24
     SLOT_SIZE = 28
     RUN = 1 << 29
+    UNMAPPED_RECORDS = 8  # about as many pwrite calls as cost one page fault and its write protection
+    ZEROS_SIZE = 1 << 16
 
 from clmul cimport crc_blocks, has_clmul
 
@@ -105,6 +109,22 @@ cdef inline void encode_slot(unsigned char* at, uint64_t seq, uint64_t ups, uint
     set32(at + 24, crc32(seed, at, 24))
 
 
+def write_zeros(int file, Py_ssize_t size):
+    cdef bytes zeros = bytes(ZEROS_SIZE)
+    cdef const char* start = zeros
+    cdef Py_ssize_t offset = 0, done
+    cdef int failure = 0
+    with nogil:
+        while offset < size and not failure:
+            done = pwrite(file, start, min(size - offset, <Py_ssize_t>ZEROS_SIZE), offset)
+            if done >= 0:
+                offset += done
+            elif errno != EINTR:
+                failure = errno
+    if failure:
+        raise OSError(failure, _strerror(failure))
+
+
 cdef class WalTail:
     cdef public uint64_t next
     cdef public uint64_t synced
@@ -120,6 +140,9 @@ cdef class WalTail:
     cdef uint32_t run_crc  # the run's crc, which seeds its slots
     cdef int turn
     cdef bint alone  # writing a step lets no other thread run, so it needs no lock
+    # How many more records bypass the mapping. A sync write-protects the mapped pages, so a writer that waits for the
+    # disk after every few records would pay for a page fault each time.
+    cdef int unmapped
 
     def __init__(self, uint64_t next, uint32_t seed, uint64_t synced):
         self.next = next
@@ -166,7 +189,7 @@ cdef class WalTail:
         cdef uint32_t crc = self.seed
         self.run = 0
         encode_head(head, <uint32_t>size | flags, &crc, self.next, self.synced, payload, size)
-        if self.base != NULL:
+        if self.base != NULL and not self.bypasses_mapping():
             self.check_room(RECORD_SIZE + size)
             memcpy(self.base + self.offset, head, RECORD_SIZE)
             memcpy(self.base + self.offset + RECORD_SIZE, payload, size)
@@ -186,7 +209,7 @@ cdef class WalTail:
         encode_head(head, <uint32_t>(size + 2 * SLOT_SIZE) | RUN, &crc, self.next, self.synced, payload, size)
         encode_slot(slots, seq, ups, downs, crc)
         memcpy(slots + SLOT_SIZE, slots, SLOT_SIZE)
-        if self.base != NULL:
+        if self.base != NULL and not self.bypasses_mapping():
             self.check_room(total)
             memcpy(self.base + self.offset, head, RECORD_SIZE)
             memcpy(self.base + self.offset + RECORD_SIZE, payload, size)
@@ -201,12 +224,21 @@ cdef class WalTail:
         self.turn = 1
         return number
 
+    cdef inline bint bypasses_mapping(self) noexcept:
+        if self.unmapped == 0 or self.file < 0:
+            return False
+        self.unmapped -= 1
+        return True
+
     cdef int put(self, Py_ssize_t at, bytes data) except -1:
         """Call pwrite directly if there is a file. Otherwise, or if that falls short, let the segment write or raise.
         """
         cdef const char* start = PyBytes_AS_STRING(data)
         cdef Py_ssize_t size = PyBytes_GET_SIZE(data), done = -1
-        if self.file >= 0:
+        if self.base != NULL:  # keep the GIL, as a page fault would: a thread that releases it may wait long for it
+            self.check_room(size)
+            done = pwrite(self.file, start, size, at)
+        elif self.file >= 0:
             with nogil:
                 done = pwrite(self.file, start, size, at)
         if done != size:

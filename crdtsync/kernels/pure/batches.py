@@ -1,13 +1,16 @@
-"""The attributes of an open batch that the compiled kernels use.
+"""The fast paths of batches: opening one, adding an operation, and applying a small one.
 
-They let a compiled handle add a single-row write to the batch without a Python frame. The pure handles always call
-`Batch.add`.
+`BatchState` lets a compiled handle add a single-row write to the batch without a Python frame. The pure handles always
+call `Batch.add`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from contextvars import ContextVar
+from typing import Any, TypeVar
+
+F = TypeVar("F", bound=Callable[..., Any])
 
 
 class BatchState:
@@ -24,3 +27,25 @@ class BatchState:
     scope: Callable[[], object]
     thread: int
     task: object
+
+
+def write_batch(writer: Any, name: str, operations: list[Any]) -> tuple[int, int, int] | None:
+    """Apply a small batch to the bucket `name`, like `Writer.write_all`.
+
+    Returns its WAL record number and the actor index and seq of its last event, or None if nothing has changed and the
+    slow path is needed.
+    """
+    return None
+
+
+def fast_enter(kind: type[BatchState], current: ContextVar[Any]) -> Callable[[F], F]:
+    """Decorate `BatchScope.__enter__`. Outside any other batch, it creates a `kind` and makes it the `current` one."""
+    return lambda method: method
+
+
+def fast_exit(method: F) -> F:
+    """Decorate `BatchScope.__exit__`. It applies a node's small batch, and waits for the disk if it has to.
+
+    The batch's answer is `writer.outcome(actor, seq)`.
+    """
+    return method

@@ -8,6 +8,7 @@ last step, so if the disk loses that step, the following record is invalid too.
 
 from __future__ import annotations
 
+import os
 import struct
 import zlib
 from typing import Any
@@ -17,6 +18,18 @@ SEALED = struct.Struct("<IQQ")  # what a record's crc covers before its payload
 SLOT = struct.Struct("<QQQI")  # seq, increments, decrements, and their crc seeded with the record's crc
 RUN = 1 << 29  # flag of a record that ends with two slots
 SLOTS_SIZE = 2 * SLOT.size
+ZEROS_SIZE = 1 << 16
+
+
+def write_zeros(file: int, size: int) -> None:
+    """Fill the first `size` bytes of a file with zeros. Raises OSError.
+
+    Linux caches a file in units (folios) as large as the writes that created it, and a write through a mapping dirties
+    a whole unit. Larger writes would make every sync write more, and smaller ones would cause more page faults.
+    """
+    zeros, offset = memoryview(bytes(ZEROS_SIZE)), 0
+    while offset < size:
+        offset += os.pwrite(file, zeros[: size - offset], offset)
 
 
 def encode_record(payload: bytes, flags: int, number: int, synced: int, seed: int) -> tuple[bytes, int]:

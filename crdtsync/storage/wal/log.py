@@ -1,7 +1,8 @@
 """The write-ahead log of an open store: appending records atomically, and group commit.
 
 `journal.Journal` owns the segments and their bytes. This module adds the locking. A sync runs without the store's
-lock, one at a time, and every thread that waits for an earlier record shares it.
+lock, one at a time, and every thread that waits for an earlier record shares it. `SyncQueue` decides which
+of them runs it.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from typing import Any
 from crdtsync.clocks.vector import Clock, join
 from crdtsync.config import Config
 from crdtsync.errors import Closed, CrdtsyncError
-from crdtsync.kernels import Signal, Writer
+from crdtsync.kernels import Signal, SyncQueue, Writer
 from crdtsync.storage.bucket import Bucket
 from crdtsync.storage.error_counter import ErrorCounter, log
 from crdtsync.storage.util.forks import Forks, check_fork
@@ -29,6 +30,8 @@ FRAMES = 12  # the most stack frames that applying a record needs
 
 class WriteAheadLog:
     """Appends records and makes them durable. Unusable until `open`, and again after `close`."""
+
+    _waiters: SyncQueue
 
     def __init__(
         self,
@@ -53,7 +56,7 @@ class WriteAheadLog:
 
     def open(self, journal: Journal) -> None:
         """Start appending to `journal`, once recovery has replayed the older segments."""
-        self._journal = journal
+        self._journal, self._waiters = journal, SyncQueue(journal.tail)
         self._writer.tail = journal.tail
 
     def close(self, checkpointed: bool, node: str) -> None:
@@ -112,6 +115,14 @@ class WriteAheadLog:
     def unsynced_bytes(self) -> int:
         """Return roughly how many bytes the next sync has to write."""
         return 0 if self._journal is None else self._journal.unsynced_bytes()
+
+    def writers_synced(self, record: int) -> bool:
+        """Return whether the flusher can keep sleeping: writers have synced `record` themselves and are still writing.
+
+        Its sync would only delay theirs. It is needed once they stop, and to create the next segment.
+        """
+        journal = self.journal
+        return record <= journal.synced and record < journal.last and not journal.wants_spare()
 
     def record(self, data: bytes, apply: Callable[[], object], notification: Notification | None = None) -> int:
         """Append `data`, call `apply` to put it in memory, and notify the listeners. Return the record's number.
@@ -237,14 +248,18 @@ class WriteAheadLog:
     def wait_durable(self, record: int) -> None:
         """Return once `record` is durable. Waiting threads share one sync. Raises JournalFailed, Closed."""
         try:
-            if self.journal.synced < record:
+            if self.journal.tail.synced < record:
                 if self.lock._is_owned():
                     self.sync_under_lock()
-                elif not self._writer.sync():
-                    self.flush(record)
+                else:
+                    self._waiters.wait(record, self._sync)
         except Closed:
             if record > self._synced_at_close:
                 raise
+
+    def _sync(self, record: int) -> None:
+        if not self._writer.sync():
+            self.flush(record)
 
     def sync_under_lock(self) -> None:
         """Make all records durable without releasing the store's lock. Raises JournalFailed.

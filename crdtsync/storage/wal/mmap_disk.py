@@ -10,10 +10,10 @@ from pathlib import Path
 
 from crdtsync import portable
 from crdtsync.errors import DiskFull
+from crdtsync.kernels import write_zeros
 from crdtsync.portable import sync_directory as sync_directory
 from crdtsync.storage.wal.disk import NO_ROOM, Segment, is_from_signal
 
-ZEROS = bytes(1 << 20)
 TEMP_SUFFIX = ".new"  # suffix of files that are still being written
 # File systems that overwrite an allocated block in place. On others, a mapped page can run out of space (copy-on-write)
 # or lose its server, and either causes SIGBUS instead of an error.
@@ -130,7 +130,7 @@ def open_disk(path: str | os.PathLike[str], mapped: bool | None, each: bool = Fa
 
     `mapped` selects mmap or pwrite. If it is None, mmap is used on the file systems of SAFE_FOR_MMAP, unless every
     write is synced (`each`). A synced page is write-protected, and the fault on the next write costs more than a system
-    call (2,800 against 6,100 synced writes per second).
+    call.
     """
     if mapped is None:
         mapped = not each and portable.file_system(path) in SAFE_FOR_MMAP
@@ -168,8 +168,6 @@ def full_disk(name: str) -> Iterator[None]:
 def _preallocate(fd: int, size: int, head: bytes) -> None:
     """Allocate the file and write real zeros, so that no unwritten extents remain and fdatasync is enough."""
     portable.try_allocate(fd, size)
-    offset = 0
-    while offset < size:
-        offset += os.pwrite(fd, memoryview(ZEROS)[: size - offset], offset)
+    write_zeros(fd, size)
     os.pwrite(fd, head, 0)
     portable.sync_file(fd)

@@ -26,9 +26,10 @@ def main(root: str, durability: str, writes: str, sync_every: str) -> int:
             for number in range(applied, applied + int(writes) // OPENS):
                 if (number + 1) % COMPACT_EVERY == 0:
                     node.compact()
-                write(node, number)
                 applied = number + 1
-                if durability == "each":
+                sync = applied % int(sync_every) == 1  # a synced batch, besides the calls of `sync` below
+                write(node, number, sync)
+                if sync or durability == "each":
                     durable = applied
                 elif applied % int(sync_every) == 0:
                     node.sync()
@@ -39,9 +40,9 @@ def main(root: str, durability: str, writes: str, sync_every: str) -> int:
     return 0
 
 
-def write(node: crdtsync.Node, number: int) -> None:
+def write(node: crdtsync.Node, number: int, sync: bool) -> None:
     """Apply write `number` of the workload and update the write count, in one batch."""
-    with node.batch():
+    with node.batch(sync=sync):
         for part in steps(number):
             apply_step(node, *part)
         node.lwwregister(COUNT_KEY).set(number + 1)
