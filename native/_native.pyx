@@ -47,7 +47,7 @@ cdef extern from "Python.h":
     void PyThread_free_lock(PyThread_type_lock lock)
     unsigned long PyThread_get_thread_ident()
     PyLockStatus PyThread_acquire_lock_timed(PyThread_type_lock lock, long long us, int interruptible) nogil
-    void PyThread_release_lock(PyThread_type_lock lock)
+    void PyThread_release_lock(PyThread_type_lock lock) nogil
     int PyErr_CheckSignals() except -1
 
 cdef extern from *:
@@ -79,6 +79,7 @@ include "names.pxi"
 include "objects.pxi"
 include "feed.pxi"
 include "fast_write.pxi"
+include "sync_queue.pxi"
 include "handles.pxi"
 include "fast_read.pxi"
 include "drafts.pxi"

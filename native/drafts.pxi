@@ -222,8 +222,8 @@ cdef int fits_field(bytes packed, bytes prefix, Rows* found) except -1:
     return True
 
 
-cdef long long write_operations(Writer writer, str name, list operations) except -2:
-    """Implement Writer.write_all."""
+cdef long long write_operations(Writer writer, str name, list operations, uint64_t* dot=NULL) except -2:
+    """Implement Writer.write_all. `dot`, if given, receives the actor and seq of the last event."""
     cdef BucketState bucket
     cdef Draft draft
     cdef uint64_t first, record
@@ -243,8 +243,8 @@ cdef long long write_operations(Writer writer, str name, list operations) except
                 return 0
             if not draft.keys:
                 return -1
-            if len(draft.rows) != len(draft.keys):  # a row was written twice; the log needs an entry per event
-                return 0
+            if dot != NULL:
+                dot[0], dot[1] = draft.actor, first + len(draft.keys) - 1
             record = journal_draft(writer, draft, &journaled)
         except writer.core.FAULTS:
             return 0
@@ -289,19 +289,37 @@ cdef uint64_t journal_draft(Writer writer, Draft draft, Py_ssize_t* journaled) e
         close_buffer(&out)
 
 
+cdef int log_last_events(Draft draft) except -1:
+    """Add a draft's events to the memtable's event log, which keeps only the last one of each row."""
+    cdef LayerState layer = draft.bucket.active
+    cdef dict last = {}
+    cdef Py_ssize_t at
+    for at, rowkey in enumerate(draft.keys):
+        last[rowkey] = at
+    for at, rowkey in enumerate(draft.keys):
+        log_local_event(layer, draft.actor, draft.first + at, rowkey if <Py_ssize_t>last[rowkey] == at else None)
+    return 0
+
+
 cdef int install_draft(Writer writer, Draft draft, Py_ssize_t dirty) except -1:
     """Install logged rows in the active memtable, and notify the flusher and the listeners."""
     cdef BucketState bucket = draft.bucket
     cdef Py_ssize_t at = 0, count = len(draft.keys)
-    cdef bint wanted = writer.interest is None or len(writer.listeners) > 1
+    cdef bint wanted = writer.interest is None or len(writer.listeners) > 1, repeats = count != len(draft.rows)
     cdef bytes rowkey, image
     try:
         who, last = <object>draft.actor, <object>(draft.first + count - 1)
+        if repeats:
+            log_last_events(draft)
+            draft.keys = list(draft.rows)
+            count = len(draft.keys)
         for rowkey, image in draft.rows.items():
             if count > 1 and at % DICT_PROBES == 0:
                 hint_rows(bucket.active.rows, draft.keys, at, min(count, at + DICT_PROBES))
             key = draft.current_name(rowkey)
-            dirty += writer.install_row(bucket, key, draft.actor, draft.first + at, rowkey, draft.before[rowkey], image)
+            if not repeats:
+                log_local_event(bucket.active, draft.actor, draft.first + at, rowkey)
+            dirty += writer.install_logged(bucket, key, draft.actor, rowkey, draft.before[rowkey], image)
             at += 1
         writer.advance(bucket, who, last, dirty)
     except BaseException:  # out of memory

@@ -599,7 +599,7 @@ cdef class Writer:
                 found.synced = vector_join(found.synced, entries)  # a checkpoint may have advanced it meanwhile
             while True:
                 try:  # this runs Python code, and with it the handler of any signal that arrived during the sync
-                    if self.lock.waiting or not (self.each and self.appended.up):
+                    if self.lock.waiting or not self.appended.up or self.core.config.durability == "os":
                         self.core.wal.sync_ended()
                     self.core.wal.sync_times.add(_monotonic() - began)
                     break

@@ -19,6 +19,7 @@ STATEFUL = {"operations_read", "table_rows", "layer_find", "layer_log", "layer_p
              "log_read", "pairs_take", "row_read", "table_read", "wall_ms"}  # fmt: skip
 STATEFUL |= {name for name in kernels.__all__ if name.startswith("fast_")}  # decorators: test_fast_paths.py
 STATEFUL |= {"tree_walk"}  # reads a file: test_quick_verify.py
+STATEFUL |= {"write_batch", "write_zeros"}  # test_small_batches.py, test_group_commit.py
 STATEFUL |= {"block_head", "blocks_merge"}  # test_blocks.py
 STATEFUL |= {"entries_pack", "entries_unpack"}  # test_table.py
 BULK = {

@@ -26,7 +26,7 @@ from crdtsync.datatypes.registry import RECORDS
 from crdtsync.errors import BatchMisuse, BatchTooLarge, CrdtsyncError
 from crdtsync.handles.backoff import retry_insufficient
 from crdtsync.handles.records import FAST
-from crdtsync.kernels import BatchState
+from crdtsync.kernels import BatchState, fast_enter, fast_exit
 from crdtsync.rows.keys import REQUEST_MAX, Place, check_name
 from crdtsync.rows.txn import ELEMENT, ELEMENTS, Verb
 
@@ -63,7 +63,7 @@ class BatchWriter(Protocol):
 
 
 class Batch(BatchState):
-    """One open batch."""
+    """One open batch. The compiled `fast_enter` creates it without `__init__`, and must set the same attributes."""
 
     __slots__ = ("answer", "ended", "outer", "request_id", "sync", "timeout")
     writer: BatchWriter
@@ -171,6 +171,9 @@ class Batch(BatchState):
         self.ended = True
 
 
+CURRENT: ContextVar[Batch | None] = ContextVar("crdtsync_batch", default=None)
+
+
 class BatchScope:
     """The single-use context manager that `batch()` returns. After the block it holds the batch's outcome."""
 
@@ -211,6 +214,7 @@ class BatchScope:
             raise self._writer.refused(BatchMisuse("The batch has no outcome because it has not ended successfully."))
         return self._batch
 
+    @fast_enter(Batch, CURRENT)
     def __enter__(self) -> BatchScope:
         try:
             self._enter()
@@ -238,6 +242,7 @@ class BatchScope:
         joined.sync = joined.sync or self._sync
         self._batch, self._before = joined, before
 
+    @fast_exit
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
@@ -266,9 +271,6 @@ class BatchScope:
         if self._token is not None:
             CURRENT.reset(self._token)
         return None if failed else batch
-
-
-CURRENT: ContextVar[Batch | None] = ContextVar("crdtsync_batch", default=None)
 
 
 def is_batched(writer: BatchWriter, verb: Verb) -> bool:

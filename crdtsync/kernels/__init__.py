@@ -49,7 +49,7 @@ if not getattr(sys, "_is_gil_enabled", lambda: True)():  # free-threaded build; 
     raise ImportError("crdtsync needs Python's global interpreter lock, which is off. Set PYTHON_GIL=1.")
 
 if TYPE_CHECKING or IMPLEMENTATION == "pure":
-    from crdtsync.kernels.pure.batches import BatchState
+    from crdtsync.kernels.pure.batches import BatchState, fast_enter, fast_exit, write_batch
     from crdtsync.kernels.pure.blocks import BlockCursor, block_head, blocks_merge
     from crdtsync.kernels.pure.bulk import (
         BulkRows,
@@ -112,6 +112,7 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
     )
     from crdtsync.kernels.pure.sorting import Sorter
     from crdtsync.kernels.pure.state import BucketState, CacheState, HandleState, LayerState, PlaceState
+    from crdtsync.kernels.pure.sync_queue import SyncQueue
     from crdtsync.kernels.pure.table import (
         entries_pack,
         entries_unpack,
@@ -125,7 +126,7 @@ if TYPE_CHECKING or IMPLEMENTATION == "pure":
     from crdtsync.kernels.pure.values import value_pack
     from crdtsync.kernels.pure.varint import varint_decode, varint_encode
     from crdtsync.kernels.pure.vectors import vector_covers, vector_join, vector_missing
-    from crdtsync.kernels.pure.wal_tail import WalTail
+    from crdtsync.kernels.pure.wal_tail import WalTail, write_zeros
 else:
     from crdtsync._native import (
         BatchState,
@@ -148,6 +149,7 @@ else:
         SetSize,
         Signal,
         Sorter,
+        SyncQueue,
         WalTail,
         Writer,
         block_head,
@@ -160,6 +162,8 @@ else:
         cells_sum,
         entries_pack,
         entries_unpack,
+        fast_enter,
+        fast_exit,
         fast_field,
         fast_handle,
         fast_item,
@@ -230,6 +234,8 @@ else:
         vector_join,
         vector_missing,
         wall_ms,
+        write_batch,
+        write_zeros,
     )
 
 __all__ = [
@@ -278,6 +284,7 @@ __all__ = [
     "SetSize",
     "Signal",
     "Sorter",
+    "SyncQueue",
     "TableChanges",
     "WalTail",
     "Writer",
@@ -295,6 +302,8 @@ __all__ = [
     "encode_row",
     "entries_pack",
     "entries_unpack",
+    "fast_enter",
+    "fast_exit",
     "fast_field",
     "fast_handle",
     "fast_item",
@@ -365,4 +374,6 @@ __all__ = [
     "vector_join",
     "vector_missing",
     "wall_ms",
+    "write_batch",
+    "write_zeros",
 ]

@@ -16,7 +16,7 @@ from crdtsync.config import Config
 from crdtsync.errors import BatchTooLarge, CrdtsyncError, MembershipMisuse, StartingOver
 from crdtsync.handles.batches import CURRENT, Operation
 from crdtsync.handles.records import FAST
-from crdtsync.kernels import Places
+from crdtsync.kernels import Places, write_batch
 from crdtsync.node.escrow import Escrow
 from crdtsync.node.holdings import Holdings
 from crdtsync.node.maintenance import Alarm
@@ -42,6 +42,8 @@ PLACES_MAX = 4096  # object places that a node caches
 
 class LocalReplica:
     """The read and write paths that all buckets of a node share. Thread-safe."""
+
+    outcome = WriteOutcome  # for the batches that `fast_exit` applies
 
     def __init__(self, store: Store, config: Config) -> None:
         self.store = store
@@ -163,6 +165,13 @@ class LocalReplica:
         `sync` is left to `wait_durable`. With a request id, repeats of the batch are not applied. Raises BatchTooLarge,
         and BatchMisuse if the id was used with different operations.
         """
+        if request_id is None and (done := write_batch(self.store.core.writer, bucket, operations)):
+            record, actor, seq = done
+            if wait and self.config.durability == "each":
+                self.store.wal.wait_durable(record)
+            if self.written is not None:
+                self.written()
+            return WriteOutcome(actor, seq)
         run_all = self.runner(bucket).run_all
 
         def run(txn: StoreTxn) -> WriteOutcome:

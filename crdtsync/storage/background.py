@@ -77,7 +77,10 @@ class Background:
             left = self._flushed + config.flush_interval - time.monotonic()
             if left <= 0 or store.wal.unsynced_bytes() >= config.flush_bytes:
                 break
+            now, last = time.monotonic(), store.wal.last_record
             self._flusher.stopping.wait(left / 2 if left > 0.001 else left)
+            if store.wal.writers_synced(last):  # every unsynced write is younger than `now`
+                self._flushed = now
         store.wal.appended.clear()
         try:
             if config.durability != "os":

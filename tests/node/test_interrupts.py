@@ -33,6 +33,8 @@ def test_an_interrupt_leaves_no_batch_open(node: Node) -> None:
     def batch() -> None:
         with node.batch():
             node.flag("x").enable()
+        with node.batch(request_id="slow path"), node.batch():
+            node.flag("x").enable()
 
     for point in count(1):
         was_interrupted = interrupted(point, batch, within=str(Path(handles.__file__).parent))

@@ -21,6 +21,7 @@ Replication:
 
 Storage:
     wal_tail    appending records to the write-ahead log
+    sync_queue  the threads that wait for the disk
     memtable    batched memtable lookups and inserts
     objects     the object cache
     table       encoding and reading entries of the row table
@@ -35,7 +36,7 @@ Fast paths and API:
     fast_write  single writes, and the store's lock
     drafts      several operations in one transaction
     records     dicts written to maps
-    batches     adding an operation to an open batch
+    batches     opening a batch, adding an operation, and applying a small batch
     bulk        columnar reads and writes
     feed        the change feed's inner loops
     requests    parsing write requests without protobuf objects
