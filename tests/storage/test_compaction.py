@@ -6,12 +6,13 @@ import errno
 import os
 import random
 import shutil
+import signal
 import subprocess
 import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing
-from itertools import pairwise
+from itertools import islice, pairwise, takewhile
 from pathlib import Path
 from typing import Any
 
@@ -385,3 +386,42 @@ def test_a_file_that_keeps_growing_back_is_compacted_ever_less_often() -> None:
     first = pauses(0)
     assert first[:3] == [PAUSE_MIN, 2 * PAUSE_MIN, 4 * PAUSE_MIN] and first[-2:] == [PAUSE_MAX, PAUSE_MAX]
     assert pauses(1_200_000) == first  # after a quiet time
+
+
+WRITER = """
+import os, sys, threading, crdtsync
+node = crdtsync.open(sys.argv[1], checkpoint_interval=0.01)
+def compact():
+    try:
+        while True:
+            node.compact()
+            os.write(1, b"compacted\\n")
+    finally:
+        os._exit(1)
+threading.Thread(target=compact).start()
+while True:
+    count = node.pncounter("count").value + 1
+    with node.batch():
+        node.lwwregister(f"r{count * 7919 % 5000}").set(f"{count:500}")
+        node.pncounter("count").increment()
+    os.write(1, b"%d\\n" % count)
+"""
+
+
+@pytest.mark.long
+def test_real_kills_while_writing_and_compacting(tmp_path: Path) -> None:
+    rng = random.Random(1)
+    for _ in range(25):
+        with subprocess.Popen([sys.executable, "-c", WRITER, tmp_path], stdout=subprocess.PIPE, text=True) as child:
+            assert child.stdout is not None
+            lines = list(takewhile("compacted\n".__ne__, child.stdout))
+            lines += islice(child.stdout, rng.randrange(100, 3000))
+            child.kill()
+            returned = max(int(line) for line in (*lines, *child.stdout) if line != "compacted\n")
+        assert child.returncode == -signal.SIGKILL
+        with crdtsync.open(tmp_path) as node:
+            count = node.pncounter("count").value
+            assert returned <= count <= returned + 1
+            for number in range(max(count - 4999, 1), count + 1):
+                assert node.lwwregister(f"r{number * 7919 % 5000}").value == f"{number:500}"
+        assert check(tmp_path).ok and not leftovers(tmp_path)
