@@ -9,6 +9,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import tarfile
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -35,6 +36,7 @@ from tests.storage.test_full_disk import small_disk  # noqa: F401
 from tests.system.integration.waiting import until
 
 SECONDS = 60.0
+GOLDEN = Path(__file__).parents[1] / "golden"
 
 
 @pytest.fixture(autouse=True)
@@ -341,6 +343,17 @@ def test_a_stopped_store(store: Store, file: Path, end: Callable[[Store], None])
     done = compact_directory(file.parent)
     assert done.after_bytes == file.stat().st_size < done.before_bytes / 3
     assert_reopens(file.parent, state)
+
+
+@pytest.mark.parametrize("name", ["storage-v1.4", "storage-v1.5"])
+def test_a_stopped_store_keeps_its_earlier_format(tmp_path: Path, name: str) -> None:
+    with tarfile.open(GOLDEN / name / "store.tar.gz") as archive:
+        archive.extractall(tmp_path)
+    (marker,) = tmp_path.rglob("CRDTSYNC")
+    text, figures = marker.read_text(), check(marker.parent).figures
+    compact_directory(marker.parent)
+    report = check(marker.parent)
+    assert report.ok and (marker.read_text(), report.figures) == (text, figures)
 
 
 @pytest.mark.parametrize("enabled", [True, False])
