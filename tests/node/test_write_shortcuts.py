@@ -220,11 +220,12 @@ def test_a_few_system_rows_are_scanned_without_sorting_the_memtable(deadlines: i
     store = open_store(segment_bytes=1 << 20)
     bucket, scans = bucket_on(store), []
     for turn in range(2):
-        bucket.set_many([f"k{turn}-{number}" for number in range(1500)], list(range(1500)))
         for number in reversed(range(deadlines)):
-            bucket.expire(f"k{turn}-{number}", 60)
+            bucket.lwwregister(f"timed{turn}-{number}").set(number, ttl=60)
+        bucket.set_many([f"k{turn}-{number}" for number in range(1500)], list(range(1500)))
         scans.append(bucket_of(store).scan(b"\0"))
-    assert (bucket_of(store).active._sorted == 0) == (deadlines == 3)
+        layer = bucket_of(store).active
+        assert (layer._sorted < len(layer.rows)) == (deadlines == 3)
     assert len(scans[0]) == deadlines
     assert scans[1] == [row for row in rows_of(store).items() if row[0].startswith(b"\0")]
 
