@@ -89,6 +89,7 @@ class EngineLoop:
         self._turn = threading.Lock()  # held by the thread that runs the engine
         self._shortcut: Shortcut | None = None
         self._light = False  # whether the last push was light, so that the next one probably is
+        self._finishing = False  # whether `_finish_steps` is scheduled
         self._left_over: list[Effect] = []  # effects that the transport's thread has left to this one
         self._kicked = False
         self._wakeup: float | None = IMMEDIATELY  # when the next tick is due
@@ -218,6 +219,7 @@ class EngineLoop:
         if self._light:
             self._kicked = False
             engine.push()
+            self._send_directly()
         return True  # otherwise the push is scheduled, which wakes the engine thread
 
     def _receive_if_light(self, engine: Engine, link: int, message: Message) -> bool:
@@ -240,7 +242,9 @@ class EngineLoop:
                     return False
             finally:
                 shortcut.lock.release()
-            self._finish_step(shortcut.engine)
+            if not self._finishing:
+                self._finishing = True
+                shortcut.call_soon(self._finish_steps)
         except Exception as error:
             self._report(error)
             self._inbox.put((self._wake,))
@@ -248,17 +252,34 @@ class EngineLoop:
             self._turn.release()
         return True
 
-    def _finish_step(self, engine: Engine) -> None:
-        """Send a step's messages, and wake the engine thread if it has other effects or an earlier timer."""
-        wakeup, effects = engine.next_wakeup(), engine.take_effects()
-        for effect in effects:
-            if type(effect) is not Send:
-                self._left_over = effects
-                break
+    def _send_directly(self) -> None:
+        """Apply the effects if they are all Sends, and otherwise leave them to the engine thread."""
+        effects = self._engine.take_effects()
+        if self._left_over or not all(type(effect) is Send for effect in effects):
+            self._left_over += effects
         else:
             self._driver.apply(effects)
-        if self._left_over or (wakeup is not None and (self._wakeup is None or wakeup < self._wakeup)):
+
+    def _finish_steps(self) -> None:
+        """Send the replies of earlier steps, and wake the engine thread if it has effects or an earlier timer.
+
+        This is a call of its own, so that a push leaves first, and a watcher that it has woken gets the GIL first.
+        """
+        self._finishing = False
+        if not self._turn.acquire(False):
+            return  # the engine thread does the same at the end of its round
+        try:
+            if self._stopping:
+                return
+            wakeup = self._engine.next_wakeup()
+            self._send_directly()
+            if self._left_over or (wakeup is not None and (self._wakeup is None or wakeup < self._wakeup)):
+                self._inbox.put((self._wake,))
+        except Exception as error:
+            self._report(error)
             self._inbox.put((self._wake,))
+        finally:
+            self._turn.release()
 
     # -- on the engine thread
 

@@ -222,14 +222,16 @@ class Replica:
 
         A push must fit one chunk of `bytes_max` bytes, which defaults to `part_bytes`.
         """
+        answer = self._read(bucket, their_clock, push, bytes_max)
+        return None if answer is None else self.outgoing(bucket, their_clock, transfer, push, answer)
+
+    def _read(self, bucket: str, their_clock: Clock, push: bool, bytes_max: int) -> Delta | None:
         cap = bytes_max or (self.settings.part_bytes if push else self.settings.transfer_bytes_max)
         part_bytes = self.settings.cluster.part_bytes_max if push else self.settings.part_bytes
         if not self.serves(bucket):
             return None
         answer = self.store.deltas.read(bucket, their_clock, part_bytes, cap)
-        if answer is None or (push and len(answer.parts) > 1):
-            return None
-        return self.outgoing(bucket, their_clock, transfer, push, answer)
+        return None if answer is None or (push and len(answer.parts) > 1) else answer
 
     def answering(self, bucket: str, their_clock: Clock, bytes_max: int) -> Generator[None, None, Delta | None]:
         """Read what `open_transfer` reads, in time slices so that pushes are not delayed. Exhaust or close it."""
@@ -245,11 +247,14 @@ class Replica:
 
     def push(self, bucket: str, believed: Clock, transfer: int = 0, bytes_max: int = 0) -> Part | None:
         """Return the delta for `believed` as a single chunk, or None if it is too large for a push."""
-        outgoing = self.open_transfer(bucket, believed, transfer, push=True, bytes_max=bytes_max)
-        if outgoing is None:
+        answer = self._read(bucket, believed, True, bytes_max)
+        if answer is None:
             return None
-        part = outgoing.next_part()
-        return part if part.last else None  # a push has no flow control, so it cannot be fragmented
+        rows = answer.parts[0] if answer.parts else NO_ROWS
+        if rows.size() > self.settings.cluster.part_bytes_max:
+            return None  # a push has no flow control, so it cannot be fragmented
+        first = self._part(bucket, transfer, True, dict(believed), answer.target)
+        return replace(first, rows=rows, last=True, **self._final_fields(answer))
 
     def open_scan(
         self, bucket: str, after: bytes = b"", scan_clock: Clock | None = None, transfer: int = 0
@@ -281,13 +286,14 @@ class Replica:
         )  # fmt: skip
 
     def _final_fields(self, answer: Delta) -> dict[str, Any]:
+        roster = self.roster()
         return {
             "target": answer.target,
             "floor": answer.floor,
             "stamp_floor": answer.stamp_floor,
             "synced": answer.synced,
-            "members": self.roster().records,
-            "members_digest": self.roster().digest,
+            "members": roster.records,
+            "members_digest": roster.digest,
         }
 
     # -- receiving

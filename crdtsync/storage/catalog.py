@@ -163,7 +163,7 @@ class Catalog:
                 if hidden.state == HIDDEN and hidden.name == bucket:
                     found |= hidden.retired.rows
             rows += [row for chunk in staged if not chunk.ascending or chunk.first < AFTER_SYSTEM for row in chunk.rows]
-        return found | retirement.among(rows)
+        return found | retirement.among(rows) if rows else found
 
     def listed(self, held: Bucket) -> dict[int, int]:
         """Return {index: id} of the actors that the bucket's short vectors can have. The caller holds the lock."""

@@ -227,13 +227,21 @@ def read_pull(b: pb.Pull, limits: Limits) -> m.Pull:
 
 def put_part(x: m.Part) -> pb.Part:
     """Encode everything but the rows, which `part_rows` encodes."""
-    return pb.Part(
-        transfer=x.transfer, bucket=x.bucket, push=x.push, node=x.node, start=x.start, number=x.number,
-        base=put_clock(x.base), last=x.last, target=put_clock(x.target), floor=put_clock(x.floor),
-        stamp_floor=x.stamp_floor, synced=put_clock(x.synced), members=put_members(x.members), scan=x.scan,
-        scan_clock=put_clock(x.scan_clock), scan_next=x.scan_next, members_digest=x.members_digest,
-        writers=put_writers(x.writers), leased=x.leased,
-    )  # fmt: skip
+    fields: Fields = {
+        "transfer": x.transfer, "bucket": x.bucket, "push": x.push, "node": x.node, "start": x.start, "last": x.last,
+        "base": put_clock(x.base), "target": put_clock(x.target),
+    }  # fmt: skip
+    if x.floor or x.stamp_floor:
+        fields.update(floor=put_clock(x.floor), stamp_floor=x.stamp_floor)
+    # A push usually has none of the rest, and every field costs time even if it is empty.
+    if x.number or x.synced or x.members or x.members_digest or x.writers or x.leased:
+        fields.update(
+            number=x.number, synced=put_clock(x.synced), members=put_members(x.members),
+            members_digest=x.members_digest, writers=put_writers(x.writers), leased=x.leased,
+        )  # fmt: skip
+    if x.scan or x.scan_clock or x.scan_next:
+        fields.update(scan=x.scan, scan_clock=put_clock(x.scan_clock), scan_next=x.scan_next)
+    return pb.Part(**fields)
 
 
 def part_rows(x: m.Part, compressed: int) -> list[bytes]:

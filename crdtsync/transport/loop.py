@@ -30,7 +30,7 @@ class Mailbox:
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self.loop = loop
+        self.loop, self._thread = loop, 0
         self._calls: deque[Callable[[], None]] = deque()
         self._reading, self._writing = os.pipe()
         os.set_blocking(self._reading, False)
@@ -42,8 +42,17 @@ class Mailbox:
 
     def call_soon(self, call: Callable[[], None]) -> None:
         """Run a call on the loop. Any thread may call this."""
-        self._calls.append(call)
-        self._write(self._writing, b"\0", 1)
+        if threading.get_ident() == self._thread:
+            self.loop.call_soon(call)
+        else:
+            self._calls.append(call)
+            self._write(self._writing, b"\0", 1)
+
+    def run(self) -> None:
+        """Run the loop on this thread, forever."""
+        self._thread = threading.get_ident()
+        asyncio.set_event_loop(self.loop)
+        self.loop.run_forever()
 
     def _deliver(self) -> None:
         self._read(self._reading, self._buffer, len(self._buffer))
@@ -83,14 +92,9 @@ def shared_mailbox() -> Mailbox:
             loop = asyncio.new_event_loop()
             loop.set_exception_handler(_log_error)
             mailbox = Mailbox(loop)
-            threading.Thread(target=_run, args=(loop,), name=LOOP_THREAD, daemon=True).start()
+            threading.Thread(target=mailbox.run, name=LOOP_THREAD, daemon=True).start()
             _shared = (os.getpid(), mailbox)
         return _shared[1]
-
-
-def _run(loop: asyncio.AbstractEventLoop) -> None:
-    asyncio.set_event_loop(loop)
-    loop.run_forever()
 
 
 def _log_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:

@@ -76,6 +76,14 @@ class Rig:
         self.loop.call(lambda now, wall: None)
         until(lambda: not self.loop._turn.locked())
 
+    def run_soon(self) -> None:
+        while self.soon:
+            self.soon.pop(0)()
+
+    def deliver(self, reason: str) -> None:
+        self.loop.message(LINK, Bye(reason=reason))
+        self.run_soon()
+
     def note(self, what: Any) -> None:
         self.log.append((what, threading.get_ident() == self._tester))
 
@@ -120,16 +128,16 @@ def rig() -> Iterator[Rig]:
 
 def test_a_light_message_is_handled_and_answered_on_the_transport_thread(rig: Rig) -> None:
     rig.on_receive = lambda: rig.effects.append(Send(LINK, Bye(reason="")))
-    rig.loop.message(LINK, Bye(reason="a"))
+    rig.deliver("a")
     assert rig.log == [("a", True), (Send, True)]
     assert not rig.lock.locked()
 
 
 def test_a_light_message_does_not_overtake_a_queued_one(rig: Rig) -> None:
     with rig.loop._turn:  # the engine thread takes the first message from the inbox, and cannot handle it yet
-        rig.loop.message(LINK, Bye(reason="heavy"))
+        rig.deliver("heavy")
         until(rig.loop._inbox.empty)
-    rig.loop.message(LINK, Bye(reason="a"))
+    rig.deliver("a")
     rig.settle()
     assert [what for what, _ in rig.log] == ["heavy", "a"]
     assert rig.log[0] == ("heavy", False)
@@ -137,28 +145,28 @@ def test_a_light_message_does_not_overtake_a_queued_one(rig: Rig) -> None:
 
 def test_the_transport_thread_does_not_wait_for_the_store(rig: Rig) -> None:
     with rig.lock:
-        rig.loop.message(LINK, Bye(reason="a"))
+        rig.deliver("a")
     rig.settle()
     assert rig.log == [("a", False)]
 
 
 def test_a_sync_and_the_messages_after_it_are_left_to_the_engine_thread(rig: Rig) -> None:
     rig.on_receive = lambda: rig.effects.extend([Persist(), Send(LINK, Bye(reason=""))])
-    rig.loop.message(LINK, Bye(reason="a"))
+    rig.deliver("a")
     until(lambda: len(rig.log) == 3)
     assert rig.log == [("a", True), (Persist, False), (Send, False)]
 
 
 def test_a_timer_set_on_the_transport_thread_wakes_the_engine_thread(rig: Rig) -> None:
     rig.on_receive = lambda: setattr(rig, "wakeup", time.monotonic())
-    rig.loop.message(LINK, Bye(reason="a"))
+    rig.deliver("a")
     until(lambda: ("tick", False) in rig.log)
     assert rig.log[0] == ("a", True)
 
 
 def test_an_error_on_the_transport_thread_is_counted_and_releases_the_locks(rig: Rig) -> None:
     rig.on_receive = Mock(side_effect=KeyError)
-    rig.loop.message(LINK, Bye(reason="a"))
+    rig.deliver("a")
     rig.settle()
     assert rig.log == [("a", True)]
     assert rig.counters["internal_error"] == 1 and not rig.lock.locked()
@@ -169,8 +177,7 @@ def test_writes_take_the_shortcut_while_their_pushes_are_light(rig: Rig) -> None
         rig.loop._kicked = False
         rig.log.clear()
         rig.loop.written()
-        while rig.soon:
-            rig.soon.pop()()
+        rig.run_soon()
         rig.settle()
         return rig.log
 
@@ -183,5 +190,5 @@ def test_writes_take_the_shortcut_while_their_pushes_are_light(rig: Rig) -> None
 
 def test_a_stopped_engine_is_not_run_on_the_transport_thread(rig: Rig) -> None:
     rig.loop.stop()
-    rig.loop.message(LINK, Bye(reason="a"))
+    rig.deliver("a")
     assert rig.log == []

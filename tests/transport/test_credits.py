@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Iterator
 from functools import partial
 
@@ -10,7 +11,7 @@ import pytest
 from crdtsync.replication.messages import Credit, Message
 from crdtsync.transport import link as links
 from crdtsync.transport.loop import shared_mailbox
-from tests.transport.support import Net, small
+from tests.transport.support import DEADLINE, Net, small
 
 
 @pytest.fixture
@@ -52,12 +53,15 @@ def test_acknowledgements_leave_in_one_frame(
 
 def test_the_mailbox_runs_every_call_in_order_despite_an_error_and_a_full_pipe(net: Net) -> None:
     mailbox, ran, count = shared_mailbox(), list[int](), 70_000
+    filled = threading.Event()
 
-    def flood() -> None:
-        for number in range(count):
-            mailbox.call_soon(partial(ran.append, number))
+    def block() -> None:
+        assert filled.wait(DEADLINE)
         raise KeyError
 
-    mailbox.call_soon(flood)
+    mailbox.call_soon(block)
+    for number in range(count):
+        mailbox.call_soon(partial(ran.append, number))
+    filled.set()
     net.until(lambda: len(ran) == count)
     assert ran == list(range(count))
