@@ -285,17 +285,21 @@ def rows_merge(
     cdef bytes old, image
     cdef object new
     cdef Image cur, inc
+    cdef bint as_given = True  # every row so far is taken unchanged, so the results are still the arguments
     if PyList_GET_SIZE(current) != count or PyList_GET_SIZE(incoming) != count:
         raise ValueError("lists differ in length")
     for number in range(count):
         old = current[number]
         image = incoming[number]
         new = join_parsed(old, image, clock, ids, &cur, &inc)
+        if as_given and new is not image:
+            as_given, changed, images, before = False, keys[:number], incoming[:number], current[:number]
         if new is None:
             continue
-        changed.append(keys[number])
-        images.append(new)
-        before.append(old)
+        if not as_given:
+            changed.append(keys[number])
+            images.append(new)
+            before.append(old)
         if inc.kind == LATEST and inc.latest.stamp > alarm:
             skewed += 1
         if old is not None:
@@ -303,6 +307,8 @@ def rows_merge(
                 conflicts.append(number)
             if is_suspect(&cur, &inc):
                 suspects.append(number)
+    if as_given:
+        changed, images, before = keys, incoming, current
     return changed, images, before, skewed, conflicts, suspects
 
 

@@ -130,7 +130,7 @@ def rows_merge(
 
     Returns:
 
-    - the keys, new versions and previous versions of the rows that change;
+    - the keys, new versions and previous versions of the rows that change, which may be the arguments themselves;
     - how many of those are registers whose incoming timestamp exceeds `alarm`;
     - the input indexes of changed registers with a conflict (`row_conflict`);
     - the input indexes of changed rows that suggest equivocation: one dot with two contents, or an actor that
