@@ -12,6 +12,7 @@ from crdtsync.storage.core import Core
 from crdtsync.storage.sync.delta_apply import DeltaApplier
 from crdtsync.storage.sync.packing import Packer, cell_owner
 from crdtsync.storage.sync.validate import NO_BOUND, check_part, check_table
+from crdtsync.storage.table.encoding import all_intact
 from crdtsync.storage.wal import record_types
 from crdtsync.storage.wal.record_types import payload
 
@@ -25,8 +26,11 @@ class RowRepair:
     def verify_rows(self) -> None:
         """Read all rows, which quarantines corrupt ones. A row with a corrupt key would otherwise just seem absent."""
         for bucket in self._core.named.values():
-            for _ in bucket.all_rows(skip_damaged=True):
-                pass
+            with self._core.lock:
+                intact = all_intact(self._core.reader(), bucket.number)
+            if not intact:
+                for _ in bucket.all_rows(skip_damaged=True):
+                    pass
 
     def damaged_keys(self, bucket: str) -> PackedRows:
         """Return the keys of the quarantined rows as a chunk; an empty one if a key is lost and repair cannot help."""

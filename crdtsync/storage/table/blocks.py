@@ -5,7 +5,9 @@ A block's LMDB key is its upper bound, so the first LMDB key at or after a key l
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from bisect import bisect_left
+from collections import deque
+from itertools import repeat
 from typing import Any
 
 import lmdb
@@ -19,9 +21,7 @@ PACKED = {ROWS: "row-blocks", LOG: "log-blocks"}  # the LMDB database of each; b
 LAST = b"\xff" * KEY_MAX  # the LMDB key of the last block, which has no upper bound
 PAGE_HEADER = 24  # of LMDB 1, the larger one
 SLICE = 2048  # most puts per kernel call, which bounds its memory and how long it holds the GIL
-FULL = 0.9  # a block that is this full is not repacked with its neighbor, which would move all later bounds
-
-Touched = Callable[[Iterable[bytes]], None]
+RUN = 12  # adjacent blocks per kernel call
 
 
 class BadBlock(lmdb.Error):
@@ -34,100 +34,100 @@ def block_size(env: lmdb.Environment) -> int:
 
 
 class BlockWriter:
-    """Applies one commit's changes to a database of blocks.
+    """Applies one commit's changes to a database of blocks. Adjacent blocks are repacked together, so they stay full.
 
     It puts each LMDB key once: py-lmdb's verifier rejects a value that shrank within a transaction.
     """
 
-    def __init__(self, txn: lmdb.Transaction, database: Any, size: int, touched: Touched | None = None) -> None:
-        """`touched` is called with the LMDB keys that are about to be put or deleted."""
-        self._txn, self._database, self._size, self._touched = txn, database, size, touched
-        self._cursor = txn.cursor(database)
-        # Consecutive new blocks with their upper bounds. The last bound is the key of a block that LMDB still has.
-        self._held: Pairs = []
+    def __init__(self, txn: lmdb.Transaction, database: Any, size: int, puts: Entries, deletes: Entries) -> None:
+        """`puts` and `deletes` must be sorted."""
+        self._txn, self._database, self._size, self._cursor = txn, database, size, txn.cursor(database)
+        self._puts, self._deletes = puts, deletes
+        self._put = self._delete = 0  # how many of each have been applied
+        self._held: Pairs = []  # adjacent blocks that have yet to be stored, with their upper bounds
+        self._stale: set[bytes] = set()  # LMDB keys that were read and have not been put again
+        self._written: list[bytes] = []
 
-    def write(self, puts: Entries, deletes: Entries) -> None:
-        """Apply sorted entries. Raises BadBlock, lmdb.Error."""
-        if b"" in (puts.key(0), deletes.key(0)):
+    def write(self) -> list[bytes]:
+        """Apply the changes, and return the LMDB keys that were put or deleted. Raises BadBlock, lmdb.Error."""
+        puts, deletes, held = self._puts, self._deletes, self._held
+        key = _least(puts.key(0), deletes.key(0))
+        if key == b"":
             raise lmdb.BadValsizeError("a key is empty")
-        put = delete = 0
         try:
-            while (key := _least(puts.key(put), deletes.key(delete))) is not None:
-                high = self._hold(key)
-                put_stop = puts.after(high) if high else len(puts)
-                if put_stop > put + SLICE:
-                    put_stop, high = put + SLICE, puts.key(put + SLICE - 1) or b""
-                delete_stop = deletes.after(high) if high else len(deletes)
-                blocks = [block for _, block in self._held]
-                self._held = blocks_merge(blocks, puts, deletes, (put, put_stop, delete, delete_stop), self._size)
-                put, delete = put_stop, delete_stop
-            self._finish()
+            while key is not None:
+                low, high, block = self._find(key)
+                if held and low != held[-1][0]:
+                    self._finish_run()
+                elif len(held) >= RUN or (held and len(block) > self._size):
+                    self._apply()
+                    self._store(len(held) - 1)
+                held.append((high, block))
+                self._stale.add(high or LAST)
+                key = _least(puts.key(puts.after(high)), deletes.key(deletes.after(high))) if high else None
+            if held:
+                self._finish_run()
         except ValueError as error:
             raise BadBlock(str(error)) from error
+        stale = sorted(self._stale)
+        deque(map(self._txn.delete, stale, repeat(b""), repeat(self._database)), maxlen=0)
+        return self._written + stale
 
-    def _hold(self, key: bytes) -> bytes:
-        """Store the blocks that are complete, and hold the one that `key` belongs to. Return the last upper bound."""
-        held = self._held
-        if held:
-            done = next((at for at, (high, _) in enumerate(held) if not high or key <= high), len(held))
-            if done < len(held):
-                self._store(done)
-                return held[-1][0]
-        if not self._cursor.set_range(key[:KEY_MAX]):
-            if self._cursor.first():
-                raise BadBlock(MISPLACED)
-            return b""
-        low, high, block = self._read()
-        if key <= low:
-            raise BadBlock(MISPLACED)
-        if held and low == held[-1][0] and len(held[-1][1]) < FULL * self._size:
-            self._join(high, block)
-        elif held and low == held[-1][0]:
-            self._store(len(held))
-            held.append((high, block))
-        else:
-            self._finish()
-            held.append((high, block))
-        return high
+    def _find(self, key: bytes) -> tuple[bytes, bytes, bytes]:
+        """Return the bounds of the block that a key belongs to, and the block."""
+        if self._cursor.set_range(key[:KEY_MAX]):
+            found = self._read()
+            if found[0] < key and (not found[1] or key <= found[1]):
+                return found
+        elif not self._cursor.first():  # a new database
+            return b"", b"", blocks_merge([], self._puts, self._deletes, (0, 0, 0, 0), self._size)[0][1]
+        raise BadBlock(MISPLACED)
 
     def _read(self) -> tuple[bytes, bytes, bytes]:
-        """Return the bounds of the block at the cursor, and the block."""
         key, block = map(bytes, self._cursor.item())
         low, high, _ = block_head(block)
         if key != (high or LAST):
             raise BadBlock(MISPLACED)
         return low, high, block
 
-    def _join(self, high: bytes, block: bytes) -> None:
-        """Hold the next block together with the last one, whose bound then disappears."""
-        self._store(len(self._held) - 1)
-        bound = self._held[0][0]
-        if self._touched is not None:
-            self._touched([bound])
-        self._txn.delete(bound, b"", self._database)
-        self._held.append((high, block))
+    def _apply(self) -> None:
+        """Apply all changes that belong to the held blocks. At least the last block stays held."""
+        puts, deletes, held = self._puts, self._deletes, self._held
+        high = held[-1][0]
+        put_stop, delete_stop = (puts.after(high), deletes.after(high)) if high else (len(puts), len(deletes))
+        while put_stop - self._put > SLICE:
+            last = puts.key(self._put + SLICE - 1) or b""
+            self._merge(self._put + SLICE, deletes.after(last))
+            self._store(bisect_left(held, (last,), hi=len(held) - 1))
+        self._merge(put_stop, delete_stop)
 
-    def _finish(self) -> None:
-        """Store all held blocks. A last one that is empty, or fits into the next, is merged with that."""
-        held = self._held
-        if held and held[-1][0] and len(held[-1][1]) < self._size // 2:
-            bound, last = held[-1]
+    def _merge(self, put_stop: int, delete_stop: int) -> None:
+        blocks, spans = [block for _, block in self._held], (self._put, put_stop, self._delete, delete_stop)
+        self._held[:] = blocks_merge(blocks, self._puts, self._deletes, spans, self._size)
+        self._put, self._delete = put_stop, delete_stop
+
+    def _finish_run(self) -> None:
+        """Change and store the held blocks. A last one that is empty, or fits into the next, is merged with that."""
+        self._apply()
+        bound, last = self._held[-1]
+        if bound and len(last) < self._size // 2:
             if not (self._cursor.set_key(bound) and self._cursor.next()):
                 raise BadBlock(MISPLACED)
             _, high, block = self._read()
             if len(last) + len(block) <= self._size or not block_head(last)[2]:
-                self._join(high, block)
-                held[:] = blocks_merge([last, block], Entries(), Entries(), (0, 0, 0, 0), self._size)
-        self._store(len(held))
+                self._store(len(self._held) - 1)
+                self._held.append((high, block))
+                self._merge(self._put, self._delete)
+        self._store(len(self._held))
 
     def _store(self, count: int) -> None:
         """Put the first `count` held blocks."""
-        if count:
-            pairs = [(high or LAST, block) for high, block in self._held[:count]]
-            if self._touched is not None:
-                self._touched([key for key, _ in pairs])
-            self._cursor.putmulti(pairs)
-            del self._held[:count]
+        pairs = [(high or LAST, block) for high, block in self._held[:count]]
+        self._cursor.putmulti(pairs)
+        keys = [key for key, _ in pairs]
+        self._written += keys
+        self._stale.difference_update(keys)
+        del self._held[:count]
 
 
 def _least(one: bytes | None, other: bytes | None) -> bytes | None:

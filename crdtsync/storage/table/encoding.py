@@ -163,6 +163,16 @@ def read_many(snapshot: Snapshot, bucket: int, rowkeys: list[bytes], damage: Dam
     return rows
 
 
+def all_intact(snapshot: Snapshot, bucket: int) -> bool:
+    """Return whether every row of a bucket passes its checksum."""
+    pairs = snapshot.range(ROWS, prefix(bucket), prefix(bucket + 1))
+    while some := pairs_take(pairs, DECODE_BATCH, READ_BYTES_MAX)[0]:
+        done = table_read(some, KEY_MAX, [])  # stops at a long key too
+        if any(decode_row(*pair) is None for pair in some[done:]):
+            return False
+    return True
+
+
 def seeker(snapshot: Snapshot, database: str) -> Callable[[bytes], Iterator[tuple[bytes, bytes]]]:
     """Return a function that iterates over a database's pairs from a key on. Each call ends the previous iterator.
 

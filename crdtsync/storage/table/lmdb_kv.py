@@ -270,16 +270,14 @@ class LmdbMap:
                 entries, gone = changes.puts.get(name) or Entries(), changes.deletes.get(name) or Entries()
                 entries.sort()
                 gone.sort()
-                touched = None if self.on_write is None else partial(self.on_write, stored)
                 if name in PACKED:
-                    BlockWriter(txn, handle, size, touched).write(entries, gone)
-                    continue
-                if touched is not None:
-                    touched(chain(gone, entries))
-                deque(map(txn.delete, gone, repeat(b""), repeat(handle)), maxlen=0)
-                if len(entries):
-                    with txn.cursor(handle) as cursor:
-                        _put(cursor, entries)
+                    keys: Iterable[bytes] = BlockWriter(txn, handle, size, entries, gone).write()
+                else:
+                    keys = chain(gone, entries)
+                    deque(map(txn.delete, gone, repeat(b""), repeat(handle)), maxlen=0)
+                    _put(txn.cursor(handle), entries)
+                if self.on_write is not None:
+                    self.on_write(stored, keys)
 
     def _handle(self, name: str) -> Any:
         """Return the handle of an LMDB database, which is created if it does not exist."""

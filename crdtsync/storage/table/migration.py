@@ -30,7 +30,7 @@ def move_some(env: lmdb.Environment, unpacked: Any, packed: Any) -> bool:
             raise BadBlock("its keys are out of order")
         entries = Entries()
         entries.add(pairs)
-        BlockWriter(txn, packed, size).write(entries, Entries())
+        BlockWriter(txn, packed, size, entries, Entries()).write()
         if not more:
             txn.drop(unpacked, delete=True)
         elif not all(map(txn.delete, keys, repeat(b""), repeat(unpacked))):
