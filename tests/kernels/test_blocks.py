@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from crdtsync.kernels.pure.blocks import decode_block
+from crdtsync.kernels.pure.blocks import Block
 from tests.laws import implementations
 
 Pairs = list[tuple[bytes, bytes]]
@@ -77,7 +77,7 @@ def test_blocks_hold_what_a_dict_would(first: Pairs, second: Pairs, deletes: lis
     model = {key: value for key, value in first if key not in deletes} | dict(second)
     results = [merge(each, merge(each, [], first, []), second, deletes) for each in implementations()]
     assert results[0] == results[-1]
-    assert all(len(block) <= SIZE or len(decode_block(block)[2]) <= 1 for _, block in results[0])
+    assert all(len(block) <= SIZE or len(Block(block).pairs()) <= 1 for _, block in results[0])
     for each in implementations():
         assert read_all(each, results[0]) == sorted(model.items())
         cursor = cursor_of(each, results[0])
@@ -93,7 +93,7 @@ def test_blocks_hold_what_a_dict_would(first: Pairs, second: Pairs, deletes: lis
 def test_a_flipped_bit_is_detected_or_changes_one_value(implementation: str) -> None:
     blocks = merge(implementation, [], SOME, [])
     high, block = blocks[1]
-    values = sum(len(value) for _, value in decode_block(block)[2])
+    values = sum(len(value) for _, value in Block(block).pairs())
     for bit in range(8 * len(block)):
         flipped = bytearray(block)
         flipped[bit // 8] ^= 1 << bit % 8
@@ -117,7 +117,7 @@ def test_a_missing_block_is_not_read_as_missing_keys(implementation: str) -> Non
     for at, (_, block) in enumerate(blocks):
         rest = blocks[:at] + blocks[at + 1 :]
         with pytest.raises(LookupError, match="missing or out of place"):
-            cursor_of(implementation, rest).get(decode_block(block)[2][0][0])
+            cursor_of(implementation, rest).get(Block(block).pairs()[0][0])
         with pytest.raises(LookupError, match="missing or out of place"):
             read_all(implementation, rest)
 

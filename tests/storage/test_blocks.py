@@ -5,17 +5,20 @@ from __future__ import annotations
 import random
 import shutil
 import tempfile
-from contextlib import closing
+from collections.abc import Callable
+from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 
 import lmdb
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
+import crdtsync
 from crdtsync.errors import RowDamaged, StoreDamaged, TableFailed
 from crdtsync.kernels import block_head, encode_row
-from crdtsync.kernels.pure.blocks import decode_block
+from crdtsync.kernels.pure.blocks import Block
 from crdtsync.storage.integrity import clean_shutdown
 from crdtsync.storage.integrity.check import check
 from crdtsync.storage.integrity.salvage_blocks import block_entries
@@ -24,6 +27,7 @@ from crdtsync.storage.table.blocks import LAST, PACKED
 from crdtsync.storage.table.encoding import ROWS, decode_row
 from crdtsync.storage.table.kv import Changes, MemoryMap, OrderedMap, Pairs
 from crdtsync.storage.table.lmdb_kv import LmdbMap
+from tests.lengths import cases
 from tests.storage.helpers import add, bucket_of, open_store, rows_of
 from tests.storage.test_salvage import LOST, make_store, repair
 
@@ -46,12 +50,13 @@ def commit(table: OrderedMap, puts: Pairs, deletes: list[bytes] | None = None) -
     table.commit(changes)
 
 
-def stored(table: LmdbMap) -> dict[bytes, bytes]:
-    """Return the blocks of the rows by their LMDB keys."""
+def stored(table: LmdbMap, name: str = ROWS) -> dict[bytes, bytes]:
+    """Return the blocks of a database by their LMDB keys."""
     with table.physical(exclusive=True) as (env, databases), env.begin() as txn:
-        return dict(txn.cursor(databases[PACKED[ROWS]])) if databases else {}
+        return dict(txn.cursor(databases[PACKED[name]])) if databases else {}
 
 
+@settings(max_examples=cases(50))
 @given(COMMITS, st.sampled_from([256, 4072]), st.sampled_from([3, 2048]), RUNS)
 def test_blocks_agree_with_the_map_in_memory(commits: list, size: int, most: int, probes: list[bytes]) -> None:  # type: ignore[type-arg]
     with tempfile.TemporaryDirectory() as place, pytest.MonkeyPatch.context() as patch:
@@ -120,7 +125,7 @@ def test_salvage_loses_few_entries_to_any_flipped_byte_and_invents_none(tmp_path
     with closing(LmdbMap(tmp_path / "m", 1 << 24)) as table:
         commit(table, [(key, encode_row(key, key[4:], bytes(100))) for key in keys])
         bound, block = list(stored(table).items())[1]
-    intact = decode_block(block)[2]
+    intact = Block(block).pairs()
     for at in range(len(block) - sum(len(value) for _, value in intact)):
         for mask in (1, 16, 255):
             flipped = bytearray(block)
@@ -182,3 +187,41 @@ def test_a_commit_does_not_rewrite_a_corrupt_block(tmp_path: Path) -> None:
             commit(table, [(b"\0\0\0\1a", b"new"), (b"\0\0\0\1" + LOST, b"new")])
         assert stored(table) == before
     assert clean_shutdown.read_marker(tmp_path / "s" / "table.mdb") is None
+
+
+def count_failed_reads(path: Path, count: int) -> int:
+    """Assert that a node misreads no counter, record or listing. Return how many reads report corruption instead."""
+    failed = 0
+    with crdtsync.open(path, verify_on_open="never") as node:
+        reads: list[tuple[Callable[[], object], object]] = [(lambda: len(list(node.keys())), 2 * count)]
+        for n in range(count):
+            reads.append((partial(getattr, node.gcounter(f"c{n}"), "value"), n + 1))
+            reads.append((partial(getattr, node.map(f"m{n}"), "value"), {"a": n, "b": "text"}))
+        for read, expected in reads[::-1]:
+            try:
+                assert read() == expected
+            except (StoreDamaged, RowDamaged):
+                failed += 1
+    return failed
+
+
+def test_a_node_never_misreads_a_block_with_a_flipped_bit(tmp_path: Path) -> None:
+    """The table is not verified at open, so the readers themselves have to notice."""
+    with crdtsync.open(tmp_path / "sound") as node:
+        for n in range(100):
+            node.gcounter(f"c{n}").increment(n + 1)
+            node.map(f"m{n}").update({"a": n, "b": "text"})
+    content = (tmp_path / "sound" / "table.mdb").read_bytes()
+    with closing(LmdbMap(tmp_path / "sound" / "table.mdb", 1 << 24)) as table:
+        targets = [(name, block) for name in PACKED for block in stored(table, name).values()]
+    rng, path = random.Random(2), tmp_path / "damaged"
+    for _ in range(cases(40)):
+        name, block = rng.choice(targets)
+        at, flipped = rng.randrange(min(len(block), rng.choice((20, 600, 4096)))), bytearray(block)
+        flipped[at] ^= 1 << rng.randrange(8)
+        shutil.copytree(tmp_path / "sound", path)
+        (path / "table.mdb").write_bytes(content.replace(block, flipped))
+        assert not check(path).ok, (name, at)
+        with suppress(StoreDamaged):  # opening reads some rows too
+            assert count_failed_reads(path, 100) or name != ROWS, at
+        shutil.rmtree(path)

@@ -79,7 +79,11 @@ def assert_opens_as(path: Path, source: Path) -> None:
     assert names_in(path / "table.mdb") & {*PACKED, *PACKED.values()} == set(PACKED.values())
 
 
-@pytest.mark.parametrize("source", EARLIER, ids=lambda path: path.name)
+@pytest.mark.parametrize(
+    "source",
+    [*(pytest.param(path, marks=pytest.mark.long) for path in EARLIER[:-2]), *EARLIER[-2:]],
+    ids=lambda path: path.name,
+)
 def test_a_conversion_resumes_after_any_commit(source: Path, tmp_path: Path) -> None:
     figures = check(unpacked(source, tmp_path / "first")).figures
     for commits in count():

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from crdtsync.errors import RowDamaged, StoreDamaged
-from crdtsync.kernels.pure.blocks import decode_block
+from crdtsync.kernels.pure.blocks import Block
 from crdtsync.storage.integrity import clean_shutdown
 from crdtsync.storage.integrity.check import check
 from crdtsync.storage.integrity.lmdb_pages import HEADER, OVERFLOW
@@ -104,7 +104,7 @@ def lose_leaf(path: Path, keep_log: bool) -> None:
 def block_on(page: bytes) -> list[tuple[bytes, bytes]]:
     """Return the entries of the block on an overflow page, or none for any other page."""
     try:
-        return decode_block(page[HEADER.size :])[2] if HEADER.unpack_from(page)[2] == OVERFLOW else []
+        return Block(page[HEADER.size :]).pairs() if HEADER.unpack_from(page)[2] == OVERFLOW else []
     except ValueError:
         return []
 

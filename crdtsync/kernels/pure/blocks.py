@@ -31,26 +31,32 @@ DISORDERED = "a block's keys are out of order"
 Pair = tuple[bytes, bytes]
 
 
-def _strings(block: bytes) -> list[bytes]:
-    """Split a block into its strings. Raises ValueError."""
-    crc, count = HEAD.unpack_from(block) if len(block) >= FIXED else (0, 0)
-    if len(block) < FIXED + 4 * count:
-        raise ValueError(MALFORMED)
-    offsets = [*struct.unpack_from(f"<{3 + 2 * count}H", block, HEAD.size), len(block)]
-    if (
-        offsets[0] != FIXED + 4 * count
-        or offsets != sorted(offsets)
-        or crc != zlib.crc32(block[4 : offsets[3 + count]])
-    ):
-        raise ValueError(MALFORMED)
-    return [block[start:end] for start, end in pairwise(offsets)]
+class Block:
+    """A verified block. Its entries are sliced on demand, since a lookup needs only a few."""
 
+    def __init__(self, data: bytes) -> None:
+        """Raises ValueError."""
+        crc, count = HEAD.unpack_from(data) if len(data) >= FIXED else (0, 0)
+        if len(data) < FIXED + 4 * count:
+            raise ValueError(MALFORMED)
+        at = [*struct.unpack_from(f"<{3 + 2 * count}H", data, HEAD.size), len(data)]
+        if at[0] != FIXED + 4 * count or at != sorted(at) or crc != zlib.crc32(data[4 : at[3 + count]]):
+            raise ValueError(MALFORMED)
+        self._data, self._at, self.count = data, at, count
+        self.low, self.high, self._prefix = data[at[0] : at[1]], data[at[1] : at[2]], data[at[2] : at[3]]
 
-def decode_block(block: bytes) -> tuple[bytes, bytes, list[Pair]]:
-    """Return the bounds and the entries of a block. Raises ValueError."""
-    low, high, prefix, *rest = _strings(block)
-    count = len(rest) // 2
-    return low, high, [(prefix + suffix, value) for suffix, value in zip(rest[:count], rest[count:], strict=True)]
+    def holds(self, key: bytes) -> bool:
+        """Return whether a key is within the bounds."""
+        return (not self.low or key > self.low) and (not self.high or key <= self.high)
+
+    def key(self, number: int) -> bytes:
+        return self._prefix + self._data[self._at[3 + number] : self._at[4 + number]]
+
+    def value(self, number: int) -> bytes:
+        return self._data[self._at[3 + self.count + number] : self._at[4 + self.count + number]]
+
+    def pairs(self) -> list[Pair]:
+        return [(self.key(number), self.value(number)) for number in range(self.count)]
 
 
 def _shared(one: bytes, other: bytes) -> bytes:
@@ -70,8 +76,8 @@ def _encode(low: bytes, high: bytes, pairs: list[Pair]) -> bytes:
 
 def block_head(block: bytes) -> tuple[bytes, bytes, int]:
     """Verify a block. Return its bounds and its number of entries. Raises ValueError."""
-    low, high, _, *rest = _strings(block)
-    return low, high, len(rest) // 2
+    held = Block(block)
+    return held.low, held.high, held.count
 
 
 def blocks_merge(
@@ -87,12 +93,11 @@ def blocks_merge(
         raise ValueError("the size of a block is out of range")
     low = high = b""
     old: list[Pair] = []
-    for number, block in enumerate(blocks):
-        start, end, pairs = decode_block(block)
-        if number and (start != high or not high):
+    for number, block in enumerate(map(Block, blocks)):
+        if number and (block.low != high or not high):
             raise ValueError(MISPLACED)
-        low, high = low if number else start, end
-        old += pairs
+        low, high = low if number else block.low, block.high
+        old += block.pairs()
     if len(low) > KEY_MAX or len(high) > KEY_MAX or any(one[0] >= other[0] for one, other in pairwise(old)):
         raise ValueError(DISORDERED)
     held = dict(old)
@@ -133,15 +138,14 @@ class BlockCursor:
         if len(closed[0]) != 1 or len(closed[1]) != 1:
             raise ValueError("each flag must be one byte")
         self._cursor, self._closed, self._fault = cursor, closed, fault
-        self._low = self._high = b""
-        self._pairs: list[Pair] | None = None
+        self._block: Block | None = None
         self._at = 0
         self._stop: bytes | None = None
 
     def get(self, key: bytes) -> bytes | None:
         """Return the value of a key, or None. It moves the cursor."""
-        found = self._seek(key)[self._at : self._at + 1]
-        return found[0][1] if found and found[0][0] == key else None
+        block = self._seek(key)
+        return block.value(self._at) if self._at < block.count and block.key(self._at) == key else None
 
     def set_range(self, start: bytes, stop: bytes | None = None) -> bool:
         """Move to the first key with start <= key < stop, and return whether there is one."""
@@ -172,51 +176,44 @@ class BlockCursor:
         if self._closed[0][0] or self._closed[1][0]:
             raise self._fault("its snapshot is closed")
 
-    def _holds(self, key: bytes) -> bool:
-        return (not self._low or key > self._low) and (not self._high or key <= self._high)
-
-    def _seek(self, key: bytes) -> list[Pair]:
+    def _seek(self, key: bytes) -> Block:
         self._check_open()
-        pairs = self._pairs
-        if pairs is None or not self._holds(key):
-            self._pairs = None
-            if self._cursor.set_range(key if len(key) <= KEY_MAX else key[:KEY_MAX]):
-                pairs = self._load()
-                if len(key) > KEY_MAX and self._high == key[:KEY_MAX]:
-                    pairs = self._load_next()
+        block = self._block
+        if block is None or not block.holds(key):
+            self._block = None
+            if self._cursor.set_range(key[:KEY_MAX]):
+                block = self._load()
+                if len(key) > KEY_MAX and block.high == key[:KEY_MAX]:
+                    block = self._load_next(block)
             elif self._cursor.first():
                 raise self._fault(MISPLACED)
             else:
-                self._low, self._high, pairs = b"", b"", []
-            if not self._holds(key):
+                block = Block(_encode(b"", b"", []))
+            if not block.holds(key):
                 raise self._fault(MISPLACED)
-        self._pairs, self._at = pairs, bisect_left(pairs, (key,))
-        return pairs
+        self._block, self._at = block, bisect_left(range(block.count), key, key=block.key)
+        return block
 
-    def _load(self) -> list[Pair]:
-        view = self._cursor.value()
-        self._check_open()
+    def _load(self) -> Block:
+        data = next(map(bytes, iter(self._cursor.value, None)))  # copied before another thread can unmap it
         try:
-            self._low, self._high, pairs = decode_block(bytes(view))
+            return Block(data)
         except ValueError:
             raise self._fault(MALFORMED) from None
-        return pairs
 
-    def _load_next(self) -> list[Pair]:
-        high, self._pairs = self._high, None
-        if not self._cursor.next():
+    def _load_next(self, before: Block) -> Block:
+        self._block = None
+        if not self._cursor.next() or (block := self._load()).low != before.high:
             raise self._fault(MISPLACED)
-        pairs = self._load()
-        if self._low != high:
-            raise self._fault(MISPLACED)
-        return pairs
+        return block
 
     def _current(self) -> Pair | None:
         self._check_open()
-        while self._pairs is not None and self._at == len(self._pairs):
-            if not self._high or (self._stop is not None and self._stop <= self._high):
+        while (block := self._block) is not None and self._at == block.count:
+            if not block.high or (self._stop is not None and self._stop <= block.high):
                 return None
-            self._pairs, self._at = self._load_next(), 0
-        if self._pairs is None or (self._stop is not None and self._pairs[self._at][0] >= self._stop):
+            self._block, self._at = self._load_next(block), 0
+        if block is None:
             return None
-        return self._pairs[self._at]
+        key = block.key(self._at)
+        return (key, block.value(self._at)) if self._stop is None or key < self._stop else None

@@ -7,7 +7,7 @@ import struct
 from collections.abc import Callable
 from itertools import pairwise
 
-from crdtsync.kernels.pure.blocks import FIXED, HEAD, KEY_MAX, decode_block
+from crdtsync.kernels.pure.blocks import FIXED, HEAD, KEY_MAX, Block
 from crdtsync.storage.table.kv import Pairs
 
 Decode = Callable[[bytes, bytes], object]  # returns None for a key and value that fail their checksum
@@ -20,7 +20,7 @@ def block_entries(bound: bytes, block: bytes, decode: Decode) -> Pairs:
     usually begins one of the bounds, so a flipped bit rarely costs more than two entries.
     """
     with contextlib.suppress(ValueError):
-        return decode_block(block)[2]
+        return Block(block).pairs()
     if len(block) < FIXED:
         return []
     stated, first_offset = struct.unpack_from("<HH", block, 4)
