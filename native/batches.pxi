@@ -67,9 +67,9 @@ cdef uint64_t write_small(Writer writer, str name, list operations, uint64_t* do
 
 
 def write_batch(Writer writer not None, str name not None, list operations not None):
-    cdef uint64_t[2] dot
+    cdef uint64_t[3] dot
     cdef uint64_t record = write_small(writer, name, operations, dot)
-    return (record, dot[0], dot[1]) if record else None
+    return (record, dot[0], dot[1], dot[2]) if record else None
 
 
 def fast_enter(type kind not None, current):
@@ -99,7 +99,7 @@ def fast_enter(type kind not None, current):
 
 def fast_exit(method):
     def __exit__(self, kind, error, trace):
-        cdef uint64_t[2] dot
+        cdef uint64_t[3] dot
         cdef uint64_t record
         cdef BatchState batch = self._batch
         cdef Writer writer = None if batch is None else batch.noted_by
@@ -118,7 +118,7 @@ def fast_exit(method):
             writer.core.wal.wait_durable(record)
         if writer.after_write is not None:
             writer.after_write()
-        found.answer, found.ended = batch.writer.outcome(dot[0], dot[1]), True
+        found.answer, found.ended = batch.writer.outcome(dot[0], dot[1], False, None, dot[2]), True
         if found.sync:
             writer.core.wal.wait_durable(record)
 

@@ -223,7 +223,7 @@ cdef int fits_field(bytes packed, bytes prefix, Rows* found) except -1:
 
 
 cdef long long write_operations(Writer writer, str name, list operations, uint64_t* dot=NULL) except -2:
-    """Implement Writer.write_all. `dot`, if given, receives the actor and seq of the last event."""
+    """Implement Writer.write_all. `dot`, if given, receives the actor and the seqs of the last and first event."""
     cdef BucketState bucket
     cdef Draft draft
     cdef uint64_t first, record
@@ -244,7 +244,7 @@ cdef long long write_operations(Writer writer, str name, list operations, uint64
             if not draft.keys:
                 return -1
             if dot != NULL:
-                dot[0], dot[1] = draft.actor, first + len(draft.keys) - 1
+                dot[0], dot[1], dot[2] = draft.actor, first + len(draft.keys) - 1, first
             record = journal_draft(writer, draft, &journaled)
         except writer.core.FAULTS:
             return 0

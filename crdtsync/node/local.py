@@ -166,12 +166,12 @@ class LocalReplica:
         and BatchMisuse if the id was used with different operations.
         """
         if request_id is None and (done := write_batch(self.store.core.writer, bucket, operations)):
-            record, actor, seq = done
+            record, actor, seq, first = done
             if wait and self.config.durability == "each":
                 self.store.wal.wait_durable(record)
             if self.written is not None:
                 self.written()
-            return WriteOutcome(actor, seq)
+            return WriteOutcome(actor, seq, first=first)
         run_all = self.runner(bucket).run_all
 
         def run(txn: StoreTxn) -> WriteOutcome:

@@ -29,11 +29,11 @@ class BatchState:
     task: object
 
 
-def write_batch(writer: Any, name: str, operations: list[Any]) -> tuple[int, int, int] | None:
+def write_batch(writer: Any, name: str, operations: list[Any]) -> tuple[int, int, int, int] | None:
     """Apply a small batch to the bucket `name`, like `Writer.write_all`.
 
-    Returns its WAL record number and the actor index and seq of its last event, or None if nothing has changed and the
-    slow path is needed.
+    Returns its WAL record number, its actor index and the seqs of its last and first event; or None if nothing has
+    changed and the slow path is needed.
     """
     return None
 
@@ -46,6 +46,6 @@ def fast_enter(kind: type[BatchState], current: ContextVar[Any]) -> Callable[[F]
 def fast_exit(method: F) -> F:
     """Decorate `BatchScope.__exit__`. It applies a node's small batch, and waits for the disk if it has to.
 
-    The batch's answer is `writer.outcome(actor, seq)`.
+    The batch's answer is `writer.outcome(actor, last seq, False, None, first seq)`.
     """
     return method
