@@ -75,6 +75,7 @@ def write_batch(Writer writer not None, str name not None, list operations not N
 def fast_enter(type kind not None, current):
     if not issubclass(kind, BatchState):
         raise TypeError("kind must be a subclass of BatchState")
+    from threading import get_ident  # as in Batch.of: under gevent, it identifies the greenlet
 
     def decorate(method):
         def __enter__(self):
@@ -85,7 +86,7 @@ def fast_enter(type kind not None, current):
             batch = <BatchState>found
             batch.writer, batch.bucket, batch.operations, batch.open = self._writer, self._bucket, [], True
             batch.bytes, batch.bytes_max, batch.scope = 0, batch.writer.batch_bytes_max, PyWeakref_NewRef(self, None)
-            batch.thread, batch.task = PyThread_get_thread_ident(), task_of(batch)
+            batch.thread, batch.task = get_ident(), task_of(batch)
             found.sync, found.request_id, found.ended = self._sync, self._request_id, False
             found.outer = found.answer = found.timeout = None
             self._batch = batch
@@ -104,7 +105,7 @@ def fast_exit(method):
         cdef BatchState batch = self._batch
         cdef Writer writer = None if batch is None else batch.noted_by
         cdef object found = batch
-        if writer is None or kind is not None or not batch.open:
+        if writer is None or kind is not None or not batch.open or not batch.operations:
             return method(self, kind, error, trace)
         if self._before is not None or found.request_id is not None:
             return method(self, kind, error, trace)

@@ -34,6 +34,24 @@ with crdtsync.open(sys.argv[1], durability="each") as node:
 with crdtsync.connect(sys.argv[2]) as client:
     watch(client)
 """
+BATCHES = """
+from gevent import monkey; monkey.patch_all()
+import contextlib, sys, gevent, crdtsync
+
+def write(db, key, fail):
+    with contextlib.suppress(KeyError), db.batch(sync=True):
+        db.pncounter(key).increment()
+        gevent.sleep(0)
+        db.lwwregister(key).set(1, ttl=3600)
+        db.map(key).update({"f": 1})
+        if fail:
+            raise KeyError
+
+with crdtsync.open(sys.argv[1]) as node, crdtsync.connect(sys.argv[2]) as client:
+    for db in (node, client):
+        gevent.joinall([gevent.spawn(write, db, "failed", True), gevent.spawn(write, db, "applied", False)])
+        print(*db.keys())
+"""
 REAL_THREADS = """
 from gevent import monkey; monkey.patch_all(thread=False, queue={queue})
 import crdtsync
@@ -52,6 +70,12 @@ def test_a_local_store_and_the_client_work_and_listening_is_refused(tmp_path: Pa
     with crdtsync.open(None) as node, crdtsync.serve(node) as server:
         done = run(PATCHED, str(tmp_path), server.address)
     assert (done.stdout.split(), done.stderr) == (["True", "True", "1", "1"], "")
+
+
+def test_batches_of_greenlets_are_separate_and_atomic(tmp_path: Path) -> None:
+    with crdtsync.open(None) as node, crdtsync.serve(node) as server:
+        done = run(BATCHES, str(tmp_path), server.address)
+    assert (done.stdout, done.stderr) == ("applied\napplied\n", "")
 
 
 def test_patched_queues_need_patched_threads() -> None:

@@ -93,3 +93,13 @@ def test_batch_that_the_fast_path_declines_fails_as_a_whole(open_node: Any) -> N
     with pytest.raises(Closed), node.batch():
         counter.increment()
         node.close()
+
+
+def test_batch_whose_only_writes_were_discarded_is_empty_on_a_node_with_placement(open_node: Any) -> None:
+    node = open_node(listen="127.0.0.1:0", buckets=["held*"])
+    counter = node.bucket("held").gcounter("c")
+    counter.increment()
+    with node.batch(), pytest.raises(KeyError), node.batch():
+        counter.increment()
+        raise KeyError
+    assert counter.value == 1
