@@ -59,7 +59,8 @@ class Packer:
             yield from self._split_by_actors(rows[start:])
 
     def _split_by_actors(self, rows: list[Row]) -> Iterator[list[Row]]:
-        if len(rows) > 1 and len(rows_actors(rows)) > self._config.actors_per_part_max:
+        most = self._config.actors_per_part_max
+        if len(rows) > 1 and len(self._actors.ids) > most and len(rows_actors(rows)) > most:
             half = len(rows) // 2
             yield from self._split_by_actors(rows[:half])
             yield from self._split_by_actors(rows[half:])
