@@ -148,8 +148,8 @@ bench-quick: $(VENV)/.bench
 	trap : INT; $(BIN)/crdtsync bench run --quick --repetitions 1 --warm-up 0 --time 240 --out bench-results/quick $(BENCH_ARGS); \
 	status=$$?; $(BIN)/crdtsync bench report bench-results/quick && exit $$status
 
-# One sample each: the targets that the suite scales down, then sets of 10 million, 1,000 nodes and the curves' far ends.
-LARGE := large-store hub-backfill set-sizes many-rows footprint catch-up curve-set curve-keys curve-actors gossip
+# One sample each: S3 with all 10 million overwrites, then sets of 10 million, 1,000 nodes and the curves' far ends.
+LARGE := large-store set-sizes many-rows footprint catch-up curve-set curve-keys curve-actors gossip
 bench-large: $(VENV)/.bench
 	trap : INT; $(BIN)/crdtsync bench run --size full --repetitions 1 --warm-up 0 $(LARGE) $(BENCH_ARGS); \
 	status=$$?; $(BIN)/crdtsync bench report && exit $$status
