@@ -21,7 +21,7 @@ from crdtsync.storage.table.kv import Changes, OrderedMap, Paging, Snapshot
 
 STEPS = 32  # a step copies about this fraction of the table, within the limits of `Paging`
 SAMPLE = 16  # entries from which the size of a span is estimated
-WORTHWHILE = 2  # a span is deferred if it copies this many times its own size, which is what the redo run costs
+WORTHWHILE = 4  # a span is deferred if it copies this many times its own size; deferring writes it twice
 
 
 class Span(NamedTuple):
@@ -79,24 +79,35 @@ def _spans(snapshot: Snapshot, changes: Changes, database: str, paging: Paging) 
     both = changes.deletes[database], changes.puts[database]
     starts = [0, 0]
     while left := [(entries, at) for entries, at in zip(both, starts, strict=True) if at < len(entries)]:
-        first = min(_key(entries, at) for entries, at in left)
-        last = min(_key(entries, min(at + paging.span, len(entries)) - 1) for entries, at in left)
+        last = min(entries.key(min(at + paging.span, len(entries)) - 1) or b"" for entries, at in left)
         stops = [entries.after(last) for entries in both]
         deletes, puts = map(range, starts, stops)
-        held, more = pairs_take(snapshot.range(database, first, last + b"\0"), paging.probe, paging.probe)
-        copied = 0
-        if more:  # else the span lies in a few pages, as when keys are appended
-            count = len(deletes) + len(puts)
-            passed = sum(entries.after(held[-1][0]) for entries in both) - sum(starts)
-            copied = count * min(paging.page, paging.probe // max(passed, 1))
-            if copied < WORTHWHILE * sum(map(_size, both, (deletes, puts))):
-                copied = 0
-        yield Span(database, deletes, puts, copied)
+        copied = _copied_per_change(snapshot, database, both, starts, last, paging) * (len(deletes) + len(puts))
+        size = sum(map(_size, both, (deletes, puts)))
+        yield Span(database, deletes, puts, copied if copied >= WORTHWHILE * size else 0)
         starts = stops
 
 
-def _key(entries: Entries, at: int) -> bytes:
-    return next(entries.pairs(at, at + 1))[0]
+def _copied_per_change(
+    snapshot: Snapshot, database: str, both: tuple[Entries, Entries], starts: list[int], last: bytes, paging: Paging
+) -> int:
+    """Estimate the bytes of pages that each change from `starts` to `last` copies, by reading a few pages there.
+
+    It reads twice, because a span may begin in the middle of a group of adjacent keys, such as a record's rows.
+    """
+    copied = 0
+    for _ in range(2):
+        keys = [key for entries, at in zip(both, starts, strict=True) if (key := entries.key(at)) is not None]
+        pairs = snapshot.range(database, min(keys, default=last), last + b"\0")
+        held, more = pairs_take(pairs, paging.probe, paging.probe)
+        if not more:  # the rest of the span lies in a few pages, as when keys are appended
+            break
+        pages = max(paging.probe // paging.page, 1)
+        ends = [held[len(held) * page // pages - 1][0] for page in range(1, pages + 1) if len(held) * page >= pages]
+        passed = {sum(entries.after(end) for entries in both) - sum(starts) for end in ends}  # one per changed page
+        copied = len(passed) * paging.page // max(*passed, 1)
+        starts = [entries.after(ends[-1]) for entries in both]
+    return copied
 
 
 def _size(entries: Entries, within: range) -> int:
