@@ -53,6 +53,7 @@ class Checkpointer:
         self._saved_actors, self._old_requests = saved_actors, old_requests
         self.running = False
         self._stepping = False  # whether the table may have pending steps; set under the lock
+        self._reserved = 0  # what `_reserve_half` has added to the dirty bytes
         self.error: CrdtsyncError | None = None  # why the last checkpoint failed
         self.times = Timing()
 
@@ -111,7 +112,7 @@ class Checkpointer:
 
     def checkpoint_if_large(self) -> None:
         """Checkpoint once `checkpoint_bytes` are dirty, so that a bulk load does not fill the memory."""
-        if self._core.dirty > self._core.config.checkpoint_bytes:
+        if self._core.dirty - self._reserved > self._core.config.checkpoint_bytes:
             self.checkpoint()
 
     def is_dirty(self) -> bool:
@@ -185,8 +186,19 @@ class Checkpointer:
         if steps.defer(self._core.table, changes):
             with self._core.lock:
                 self._stepping = True
+                self._reserve_half()
             if trim:
                 malloc_trim()
+
+    def _reserve_half(self) -> None:
+        """Count the frozen memtables as at least half of `dirty_bytes_max`, which leaves writers the other half.
+
+        Even a small checkpoint in steps is slow. If the next one could grow to the entire limit meanwhile, it would
+        need twice the memory to encode, and stall every writer until its last step.
+        """
+        core = self._core
+        reserved = max(core.config.dirty_bytes_max // 2 - sum(frozen.layer.size for frozen in self._frozen), 0)
+        set_all([(core.writer, "dirty", core.dirty - self._reserved + reserved), (self, "_reserved", reserved)])
 
     def _commit(self, changes: Changes | None) -> None:
         """Commit the changes, if any, and then apply the pending steps."""
@@ -263,7 +275,8 @@ class Checkpointer:
         core.renew_reader()
         size = requests.cut.size + sum(frozen.layer.size for frozen, _ in written)
         set_all([
-            (core.writer, "dirty", core.dirty - size),
+            (core.writer, "dirty", core.dirty - size - self._reserved),
+            (self, "_reserved", 0),
             (self, "_frozen", []),  # frees the memtables
             (self, "_saved_actors", saved_actors),
             (self, "_old_requests", []),

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from crdtsync.devtools.sim.disk import SimCrash, SimDisk, SimMap
-from crdtsync.errors import DiskFull, StoreDamaged
+from crdtsync.errors import DiskFull, Overloaded, StoreDamaged
 from crdtsync.storage.integrity.check import check
 from crdtsync.storage.integrity.salvage import Salvaged, salvage
 from crdtsync.storage.store import Store
@@ -334,3 +334,18 @@ def test_check_and_salvage_refuse_a_corrupt_step(tmp_path: Path, monkeypatch: py
     assert check(tmp_path).problems == ["The row table's step 0 of an unfinished checkpoint fails its checksum."]
     with pytest.raises(StoreDamaged, match="beyond what can be salvaged"):
         salvage(tmp_path / "table.mdb")
+
+
+def test_writers_get_half_of_the_dirty_bytes_while_steps_run() -> None:
+    limit = 200_000
+    store = loaded(open_store_on(MemoryDisk(), table := SteppedMap(), dirty_bytes_max=limit, write_stall_max=0.001))
+
+    def fill() -> None:
+        with pytest.raises(Overloaded):
+            for turn in range(1000):
+                write(store, turn, rows=20, name=f"new{turn}-")
+        table.before_commit = lambda: None
+
+    table.before_commit = fill
+    store.checkpoint()
+    assert 0.5 * limit <= store.core.dirty == bucket_of(store).active.size < 0.6 * limit
