@@ -9,6 +9,7 @@ import threading
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -117,6 +118,29 @@ def test_a_thread_can_wait_again_during_its_own_sync() -> None:
     queue = kernels.SyncQueue(tail)
     queue.wait(1, lambda _: queue.wait(2, lambda record: setattr(tail, "synced", record)))
     assert tail.synced == 2
+
+
+def test_a_thread_can_wait_during_its_own_sync_while_another_has_the_turn() -> None:
+    """The other thread waits for that sync, so a signal handler that calls `sync()` must not queue behind it."""
+    disk = SlowDisk()
+    store = open_store_on(disk, MemoryMap())
+    store.transact("default", lambda txn: add(txn, "s", 1))
+    wal, record, changed = store.wal, store.wal.last_record, store.core.changed
+    other = threading.Thread(target=wal.wait_durable, args=[record], daemon=True)
+
+    def handler() -> None:
+        disk.meanwhile = lambda: None
+        with mock.patch.object(changed, "wait", wraps=changed.wait) as waited:
+            other.start()
+            wait_for(lambda: waited.called)
+        wal.wait_durable(record)
+        assert wal.synced_record == record
+
+    disk.meanwhile = handler
+    store.flush()
+    other.join(60)
+    assert not other.is_alive()
+    store.close()
 
 
 def test_every_write_of_many_threads_is_on_disk_when_its_wait_returns() -> None:

@@ -251,6 +251,8 @@ class WriteAheadLog:
             if self.journal.tail.synced < record:
                 if self.lock._is_owned():
                     self.sync_under_lock()
+                elif self.syncer == threading.get_ident():  # a signal handler: the queue waits for the interrupted sync
+                    self.flush(record)
                 else:
                     self._waiters.wait(record, self._sync)
         except Closed:
