@@ -244,7 +244,7 @@ cdef tuple block_encode(const BlockItem* items, size_t count, BlockText low, Blo
 
 @cython.final
 cdef class BlockCursor:
-    cdef object cursor, move, value, fault
+    cdef object cursor, move, value, fault, correct
     cdef bytearray snapshot_closed, file_closed
     cdef object view  # owns the block's memory, or refers to LMDB's mapping
     cdef bytes stop
@@ -252,11 +252,12 @@ cdef class BlockCursor:
     cdef bint loaded
     cdef size_t at
 
-    def __cinit__(self, cursor, tuple closed not None, fault):
+    def __cinit__(self, cursor, tuple closed not None, fault, correct=bytes):
         self.snapshot_closed, self.file_closed = closed
         if len(self.snapshot_closed) != 1 or len(self.file_closed) != 1:
             raise ValueError("each flag must be one byte")
         self.cursor, self.move, self.value, self.fault = cursor, cursor.set_range, cursor.value, fault
+        self.correct = correct
 
     def get(self, bytes key not None):
         if not self.seek(key):
@@ -359,7 +360,11 @@ cdef class BlockCursor:
         buffer = PyMemoryView_GET_BUFFER(self.view)
         for at in range(64, min(buffer.len, BLOCK_PREFETCH), 64):
             hint(<const char*>buffer.buf + at)
-        if not block_open(&self.block, <const unsigned char*>buffer.buf, buffer.len):
+        if block_open(&self.block, <const unsigned char*>buffer.buf, buffer.len):
+            return 0
+        cdef bytes copy = bytes(self.correct(PyBytes_FromStringAndSize(<const char*>buffer.buf, buffer.len)))
+        self.view = copy
+        if not block_open(&self.block, block_text(copy).data, PyBytes_GET_SIZE(copy)):
             raise self.fault(BLOCK_MALFORMED)
         return 0
 

@@ -24,7 +24,8 @@ from crdtsync.storage.integrity.check import check
 from crdtsync.storage.integrity.salvage_blocks import block_entries
 from crdtsync.storage.table import blocks, lmdb_kv
 from crdtsync.storage.table.blocks import LAST, PACKED
-from crdtsync.storage.table.encoding import ROWS, decode_row
+from crdtsync.storage.table.encoding import LOG, ROWS, decode_row
+from crdtsync.storage.table.flipped_bits import corrected
 from crdtsync.storage.table.kv import Changes, MemoryMap, OrderedMap, Pairs
 from crdtsync.storage.table.lmdb_kv import LmdbMap
 from tests.lengths import cases
@@ -127,20 +128,40 @@ def test_salvage_loses_few_entries_to_any_flipped_byte_and_invents_none(tmp_path
         bound, block = list(stored(table).items())[1]
     intact = Block(block).pairs()
     for at in range(len(block) - sum(len(value) for _, value in intact)):
-        for mask in (1, 16, 255):
+        for mask in (6, 255):
             flipped = bytearray(block)
             flipped[at] ^= mask
             found = block_entries(bound, bytes(flipped), decode_row)
             assert set(found) <= set(intact) and len(found) >= len(intact) - 2, (at, mask)
 
 
-def flip_in_block(path: Path, distance: int) -> None:
-    """Flip a bit in the block that holds the row LOST, but leave the shutdown marker valid, as a disk fault would."""
+def values_start(block: bytes) -> int:
+    return len(block) - sum(len(value) for _, value in Block(block).pairs())
+
+
+@pytest.mark.parametrize("sizes", [[], [40_000], [0, 3, 20]])
+def test_any_one_bit_before_the_values_is_corrected_but_never_two(tmp_path: Path, sizes: list[int]) -> None:
+    with closing(LmdbMap(tmp_path / "m", 1 << 24)) as table:
+        commit(table, [(b"gone", b"")])
+        commit(table, [(b"key %d" % size, bytes(size)) for size in sizes], [b"gone"])
+        (block,) = stored(table).values()
+    bits = 8 * values_start(block)
+    for bit in range(bits):
+        flipped = bytearray(block)
+        flipped[bit // 8] ^= 1 << bit % 8
+        assert corrected(bytes(flipped)) == block
+        if bit % 50 == 49:
+            flipped[0] ^= 1
+            assert corrected(bytes(flipped)) == flipped
+
+
+def flip_in_block(path: Path, distance: int, mask: int = 4) -> None:
+    """Flip bits in the block that holds the row LOST, but leave the shutdown marker valid, as a disk fault would."""
     with closing(LmdbMap(path / "table.mdb", 1 << 24)) as table:
         block = next(block for bound, block in stored(table).items() if bound >= b"\0\0\0\1" + LOST)
     content = bytearray((path / "table.mdb").read_bytes())
     assert content.count(block) == 1
-    content[content.index(block) + distance % len(block)] ^= 4
+    content[content.index(block) + distance % len(block)] ^= mask
     (path / "table.mdb").write_bytes(content)
     clean_shutdown.mark_closed(path / "table.mdb")
 
@@ -155,10 +176,44 @@ def test_a_flipped_bit_in_a_value_quarantines_one_row(tmp_path: Path) -> None:
         assert all(bucket_of(store).get(key) == image for key, image in rows.items() if key != damaged)
 
 
+@pytest.mark.parametrize("distance", [0, 4, 40, 400])
+def test_a_flipped_bit_in_a_block_is_corrected_while_the_store_is_open(tmp_path: Path, distance: int) -> None:
+    rows, _ = make_store(tmp_path / "s")
+    flip_in_block(tmp_path / "s", distance)
+    assert "one flipped bit" in check(tmp_path / "s").problems[0]
+    with closing(open_store(tmp_path / "s")) as store:
+        assert rows_of(store) == rows and not store.buckets.damaged("default")
+        assert store.counters["blocks_corrected"] == 1
+        store.transact("second", lambda txn: add(txn, "s", 2))
+    assert check(tmp_path / "s").ok
+
+
+def test_a_commit_corrects_a_flipped_bit_that_no_reader_has_seen(tmp_path: Path) -> None:
+    rows, _ = make_store(tmp_path / "s")
+    flip_in_block(tmp_path / "s", 40)
+    with closing(LmdbMap(tmp_path / "s" / "table.mdb", 1 << 24)) as table:
+        key = b"\0\0\0\1" + LOST
+        commit(table, [(key, encode_row(key, LOST, rows[LOST]))])
+        assert table.counters["blocks_corrected"] == 1
+    assert check(tmp_path / "s").ok
+
+
+@pytest.mark.parametrize("name", [ROWS, LOG])
+def test_a_verifying_start_corrects_a_flipped_bit(tmp_path: Path, name: str) -> None:
+    rows, _ = make_store(tmp_path / "s")
+    file = tmp_path / "s" / "table.mdb"
+    with closing(LmdbMap(file, 1 << 24)) as table:
+        block = min(stored(table, name).items())[1]
+    file.write_bytes(file.read_bytes().replace(block, block[:9] + bytes((block[9] ^ 1,)) + block[10:]))
+    with closing(open_store(tmp_path / "s", verify_on_open="always")) as store:
+        assert store.counters["blocks_corrected"] == 1 and rows_of(store) == rows
+    assert check(tmp_path / "s").ok
+
+
 def test_a_corrupt_block_is_reported_then_salvaged_and_repaired(tmp_path: Path) -> None:
     rows, _ = make_store(tmp_path / "s")
     shutil.copytree(tmp_path / "s", tmp_path / "peer")
-    flip_in_block(tmp_path / "s", 40)
+    flip_in_block(tmp_path / "s", 40, mask=6)
     assert "row-blocks: a block of entries fails its checksum" in check(tmp_path / "s").problems[0]
     with closing(open_store(tmp_path / "s")) as store:
         with pytest.raises(StoreDamaged, match="fails its checksum"):
@@ -180,7 +235,7 @@ def test_a_corrupt_block_is_reported_then_salvaged_and_repaired(tmp_path: Path) 
 
 def test_a_commit_does_not_rewrite_a_corrupt_block(tmp_path: Path) -> None:
     make_store(tmp_path / "s")
-    flip_in_block(tmp_path / "s", 40)
+    flip_in_block(tmp_path / "s", 40, mask=6)
     with closing(LmdbMap(tmp_path / "s" / "table.mdb", 1 << 24)) as table:
         before = stored(table)
         with pytest.raises(TableFailed, match="fails its checksum"):
@@ -223,5 +278,6 @@ def test_a_node_never_misreads_a_block_with_a_flipped_bit(tmp_path: Path) -> Non
         (path / "table.mdb").write_bytes(content.replace(block, flipped))
         assert not check(path).ok, (name, at)
         with suppress(StoreDamaged):  # opening reads some rows too
-            assert count_failed_reads(path, 100) or name != ROWS, at
+            failed = count_failed_reads(path, 100)
+            assert name != ROWS or bool(failed) == (at >= values_start(block)), at
         shutil.rmtree(path)

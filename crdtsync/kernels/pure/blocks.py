@@ -15,6 +15,7 @@ import struct
 import zlib
 from bisect import bisect_left
 from collections.abc import Callable
+from contextlib import suppress
 from itertools import accumulate, pairwise
 from typing import Any
 
@@ -130,14 +131,20 @@ class BlockCursor:
     LMDB's mapping, without a copy.
     """
 
-    def __init__(self, cursor: Any, closed: tuple[bytearray, bytearray], fault: Callable[[str], Exception]) -> None:
+    def __init__(
+        self,
+        cursor: Any,
+        closed: tuple[bytearray, bytearray],
+        fault: Callable[[str], Exception],
+        correct: Callable[[bytes], bytes] = bytes,
+    ) -> None:
         """`cursor` is py-lmdb's. One of the two `closed` bytes must be set before its transaction or file is closed.
 
-        `fault` returns the exception to raise for a problem.
+        `fault` returns the exception to raise for a problem. `correct` returns what to read instead of a corrupt block.
         """
         if len(closed[0]) != 1 or len(closed[1]) != 1:
             raise ValueError("each flag must be one byte")
-        self._cursor, self._closed, self._fault = cursor, closed, fault
+        self._cursor, self._closed, self._fault, self._correct = cursor, closed, fault, correct
         self._block: Block | None = None
         self._at = 0
         self._stop: bytes | None = None
@@ -196,6 +203,9 @@ class BlockCursor:
 
     def _load(self) -> Block:
         data = next(map(bytes, iter(self._cursor.value, None)))  # copied before another thread can unmap it
+        with suppress(ValueError):
+            return Block(data)
+        data = bytes(self._correct(data))
         try:
             return Block(data)
         except ValueError:

@@ -22,7 +22,8 @@ import msgspec
 from crdtsync.errors import StoreDamaged
 from crdtsync.portable import boot_id
 from crdtsync.storage.integrity.quick_verify import is_intact
-from crdtsync.storage.table.blocks import PACKED, block_problem
+from crdtsync.storage.table.blocks import PACKED, Correct, block_problem
+from crdtsync.storage.table.flipped_bits import corrected
 from crdtsync.storage.wal.mmap_disk import chown_to_parent
 
 log = logging.getLogger("crdtsync.storage")
@@ -53,17 +54,21 @@ def find_problem(table: Path, when: str) -> tuple[bool, str]:
 
 
 def first_problem(table: Path) -> str:
-    """Return the first problem in the table's pages or blocks, or "" if the table is intact."""
-    found = problems(table)
+    """Return the first problem in the table's pages or blocks, or "" if there is none that readers cannot correct."""
+    found = page_problems(table) or _block_problems(table, corrected)
     return found[0] if found else ""
 
 
 def problems(table: Path) -> list[str]:
     """Return the problems in the table's pages or, if those are intact, in its blocks. Safe on a corrupt file."""
-    return page_problems(table) or _block_problems(table)
+    if found := page_problems(table):
+        return found
+    flipped = _block_problems(table, bytes)
+    advice = "because of one flipped bit, which a start with verify_on_open=always corrects"
+    return flipped and (_block_problems(table, corrected) or [f"{problem} {advice}" for problem in flipped])
 
 
-def _block_problems(table: Path) -> list[str]:
+def _block_problems(table: Path, correct: Correct) -> list[str]:
     found = []
     try:
         with lmdb.open(str(table), subdir=False, readonly=True, lock=False, max_dbs=len(PACKED), map_size=1) as env:
@@ -71,7 +76,7 @@ def _block_problems(table: Path) -> list[str]:
                 with contextlib.suppress(lmdb.NotFoundError):
                     database = env.open_db(name.encode(), create=False)
                     with env.begin() as txn:
-                        if problem := block_problem(txn, database):
+                        if problem := block_problem(txn, database, correct):
                             found.append(f"{name}: {problem}")
     except lmdb.Error as error:
         if (code := getattr(error, "code", 0)) > 0:  # the system's fault, which must not lead to a salvage

@@ -12,7 +12,8 @@ from crdtsync.storage.core import Core
 from crdtsync.storage.sync.delta_apply import DeltaApplier
 from crdtsync.storage.sync.packing import Packer, cell_owner
 from crdtsync.storage.sync.validate import NO_BOUND, check_part, check_table
-from crdtsync.storage.table.encoding import all_intact
+from crdtsync.storage.table.encoding import LOG, all_intact
+from crdtsync.storage.table.lmdb_kv import LmdbMap
 from crdtsync.storage.wal import record_types
 from crdtsync.storage.wal.record_types import payload
 
@@ -25,6 +26,8 @@ class RowRepair:
 
     def verify_rows(self) -> None:
         """Read all rows, which quarantines corrupt ones. A row with a corrupt key would otherwise just seem absent."""
+        if isinstance(self._core.table, LmdbMap):
+            self._core.table.find_flipped_bits(LOG)  # reading the rows does the same for their blocks
         for bucket in self._core.named.values():
             with self._core.lock:
                 intact = all_intact(self._core.reader(), bucket.number)

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from itertools import pairwise
 
 from crdtsync.kernels.pure.blocks import FIXED, HEAD, KEY_MAX, Block
+from crdtsync.storage.table.flipped_bits import corrected
 from crdtsync.storage.table.kv import Pairs
 
 Decode = Callable[[bytes, bytes], object]  # returns None for a key and value that fail their checksum
@@ -17,10 +18,12 @@ def block_entries(bound: bytes, block: bytes, decode: Decode) -> Pairs:
     """Return all entries of an intact block, or those of a corrupt one that their own checksums confirm.
 
     `bound` is the block's LMDB key. The number of entries also follows from the first offset, and the keys' prefix
-    usually begins one of the bounds, so a flipped bit rarely costs more than two entries.
+    usually begins one of the bounds, so a corrupt byte rarely costs more than two entries.
     """
     with contextlib.suppress(ValueError):
         return Block(block).pairs()
+    with contextlib.suppress(ValueError):
+        return Block(corrected(block)).pairs()
     if len(block) < FIXED:
         return []
     stated, first_offset = struct.unpack_from("<HH", block, 4)

@@ -5,8 +5,10 @@ A block's LMDB key is its upper bound, so the first LMDB key at or after a key l
 
 from __future__ import annotations
 
+import logging
 from bisect import bisect_left
 from collections import deque
+from collections.abc import Callable
 from itertools import repeat
 from typing import Any
 
@@ -15,8 +17,11 @@ import lmdb
 from crdtsync.kernels import Entries, block_head, blocks_merge
 from crdtsync.kernels.pure.blocks import MISPLACED, SIZE_MAX
 from crdtsync.storage.table.encoding import KEY_MAX, LOG, ROWS
+from crdtsync.storage.table.flipped_bits import corrected
 from crdtsync.storage.table.kv import Pairs
 
+Correct = Callable[[bytes], bytes]
+log = logging.getLogger("crdtsync.storage")
 PACKED = {ROWS: "row-blocks", LOG: "log-blocks"}  # the LMDB database of each; before format 2.0, it had the same name
 LAST = b"\xff" * KEY_MAX  # the LMDB key of the last block, which has no upper bound
 PAGE_HEADER = 24  # of LMDB 1, the larger one
@@ -33,16 +38,59 @@ def block_size(env: lmdb.Environment) -> int:
     return min(int(env.stat()["psize"]) - PAGE_HEADER, SIZE_MAX)
 
 
+def _verified(block: bytes, correct: Correct) -> tuple[bytes, bytes, bytes]:
+    """Return a block's bounds and the block, which is corrected if necessary. Raises ValueError."""
+    try:
+        low, high, _ = block_head(block)
+    except ValueError:
+        block = correct(block)
+        low, high, _ = block_head(block)
+    return low, high, block
+
+
+class Corrections:
+    """The blocks of one database in which readers have corrected a flipped bit, until a commit rewrites them."""
+
+    def __init__(self, path: str, count: Callable[[], None]) -> None:
+        self._path, self._count = path, count
+        self._pending: dict[bytes, bytes] = {}  # by LMDB key: the corrupt block
+
+    def correct(self, block: bytes) -> bytes:
+        """Return a corrupt block corrected, or unchanged if that is not possible. Any thread may call this."""
+        fixed = corrected(block)
+        try:
+            key = block_head(fixed)[1] or LAST
+        except ValueError:
+            return block
+        if self._pending.get(key) != block:
+            self._pending[key] = block
+            self._count()
+            log.warning("%s: corrected a flipped bit in a block. Check this machine's disk and memory.", self._path)
+        return fixed
+
+    def rewrite(self, txn: lmdb.Transaction, database: Any) -> list[bytes]:
+        """Put the corrected blocks that a commit has not replaced anyway, and return their LMDB keys."""
+        keys = []
+        for key in list(self._pending):
+            block = self._pending.pop(key)
+            if txn.get(key, db=database) == block:
+                txn.put(key, corrected(block), db=database)
+                keys.append(key)
+        return keys
+
+
 class BlockWriter:
     """Applies one commit's changes to a database of blocks. Adjacent blocks are repacked together, so they stay full.
 
     It puts each LMDB key once: py-lmdb's verifier rejects a value that shrank within a transaction.
     """
 
-    def __init__(self, txn: lmdb.Transaction, database: Any, size: int, puts: Entries, deletes: Entries) -> None:
+    def __init__(
+        self, txn: lmdb.Transaction, database: Any, size: int, puts: Entries, deletes: Entries, correct: Correct = bytes
+    ) -> None:
         """`puts` and `deletes` must be sorted."""
         self._txn, self._database, self._size, self._cursor = txn, database, size, txn.cursor(database)
-        self._puts, self._deletes = puts, deletes
+        self._puts, self._deletes, self._correct = puts, deletes, correct
         self._put = self._delete = 0  # how many of each have been applied
         self._held: Pairs = []  # adjacent blocks that have yet to be stored, with their upper bounds
         self._stale: set[bytes] = set()  # LMDB keys that were read and have not been put again
@@ -85,7 +133,7 @@ class BlockWriter:
 
     def _read(self) -> tuple[bytes, bytes, bytes]:
         key, block = map(bytes, self._cursor.item())
-        low, high, _ = block_head(block)
+        low, high, block = _verified(block, self._correct)
         if key != (high or LAST):
             raise BadBlock(MISPLACED)
         return low, high, block
@@ -134,12 +182,12 @@ def _least(one: bytes | None, other: bytes | None) -> bytes | None:
     return other if one is None or (other is not None and other < one) else one
 
 
-def block_problem(txn: lmdb.Transaction, database: Any) -> str:
+def block_problem(txn: lmdb.Transaction, database: Any, correct: Correct) -> str:
     """Return the first problem in a database of blocks, or "". The values inside have checksums of their own."""
     before, count = b"", 0
     for count, (key, block) in enumerate(txn.cursor(database), 1):
         try:
-            low, high, _ = block_head(bytes(block))
+            low, high, _ = _verified(bytes(block), correct)
         except ValueError as error:
             return f"{error} (block {count})"
         if low != before or key != (high or LAST):

@@ -12,7 +12,7 @@ import os
 import resource
 import struct
 import threading
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import chain, repeat
@@ -26,7 +26,7 @@ from crdtsync.kernels import BlockCursor, Entries
 from crdtsync.portable import sync_directory
 from crdtsync.storage.integrity.clean_shutdown import distrust, page_problems
 from crdtsync.storage.table import migration
-from crdtsync.storage.table.blocks import PACKED, BadBlock, BlockWriter, block_size
+from crdtsync.storage.table.blocks import PACKED, BadBlock, BlockWriter, Corrections, block_problem, block_size
 from crdtsync.storage.table.kv import Changes, Paging, Snapshot
 from crdtsync.storage.util.forks import Forks, check_fork
 from crdtsync.storage.wal.disk import NO_ROOM
@@ -113,6 +113,8 @@ class LmdbMap:
         self._databases: dict[str, Any] = {}
         # Called before a commit with each LMDB database and the keys that it will put or delete there. It may raise.
         self.on_write: Callable[[str, Iterable[bytes]], None] | None = None
+        self.counters: Counter[str] = Counter()  # the store replaces it with its own
+        self.corrections = {name: Corrections(self.path, self._count_correction) for name in PACKED}
         self._open_env()
         try:
             for name in PACKED if upgrade else ():
@@ -271,13 +273,27 @@ class LmdbMap:
                 entries.sort()
                 gone.sort()
                 if name in PACKED:
-                    keys: Iterable[bytes] = BlockWriter(txn, handle, size, entries, gone).write()
+                    correct = self.corrections[name].correct
+                    keys: Iterable[bytes] = BlockWriter(txn, handle, size, entries, gone, correct).write()
                 else:
                     keys = chain(gone, entries)
                     deque(map(txn.delete, gone, repeat(b""), repeat(handle)), maxlen=0)
                     _put(txn.cursor(handle), entries)
                 if self.on_write is not None:
                     self.on_write(stored, keys)
+            for name, stored in PACKED.items():
+                keys = self.corrections[name].rewrite(txn, self._databases.get(stored))
+                if keys and self.on_write is not None:
+                    self.on_write(stored, keys)
+
+    def find_flipped_bits(self, name: str) -> None:
+        """Read all blocks of a database, so that the next commit rewrites those with a flipped bit."""
+        if (handle := self._databases.get(PACKED[name])) is not None:
+            with self._env.begin() as txn:
+                block_problem(txn, handle, self.corrections[name].correct)
+
+    def _count_correction(self) -> None:
+        self.counters["blocks_corrected"] += 1
 
     def _handle(self, name: str) -> Any:
         """Return the handle of an LMDB database, which is created if it does not exist."""
@@ -449,7 +465,8 @@ class LmdbSnapshot:
         if handle is None:
             return None
         closed = self._closed, self._owner.closed
-        return BlockCursor(self._txn.cursor(handle), closed, partial(_block_fault, self._owner, closed))
+        fault, correct = partial(_block_fault, self._owner, closed), self._owner.corrections[database].correct
+        return BlockCursor(self._txn.cursor(handle), closed, fault, correct)
 
     def close(self) -> None:
         if not self._closed[0]:
