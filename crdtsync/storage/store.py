@@ -120,6 +120,8 @@ class Store:
                 disk, table = disk or MemoryDisk(), maps() if maps else MemoryMap()
             core = Core(config, disk, table, random or SystemRandom(), now_ms or wall_ms)
             core.counters.update(counters)
+            if isinstance(table, LmdbMap):
+                table.counters = core.counters
             return cls(core, directory, table if isinstance(table, LmdbMap) else None)
         except BaseException:
             if table is not None:

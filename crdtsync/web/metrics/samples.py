@@ -21,7 +21,7 @@ ALWAYS = (
     "actors_retired", "cells_folded", "damage_accepted", "deletion_log_damaged", "retirements_finished",
     "links_opened", "links_refused", "listener_failed", "peer_faults", "pushes", "requests_repeated",
     "row_bytes_sent", "rows_collected", "rows_damaged", "rows_received", "rows_repaired", "rows_rescued", "rows_sent",
-    "started_over", "streams_lost", "tls_handshakes_failed", "transfer_timeouts", "write_stalls",
+    "started_over", "streams_lost", "tls_handshakes_failed", "transfer_timeouts", "write_stalls", "blocks_corrected",
 )  # fmt: skip
 
 
