@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextlib import closing, suppress
 from itertools import count
 from pathlib import Path
-from typing import Any
+from typing import Any, NoReturn
 
 import pytest
 
@@ -90,7 +90,7 @@ def loaded(store: Store) -> Store:
     return store
 
 
-def refuse() -> None:
+def refuse() -> NoReturn:
     raise DiskFull("no room")
 
 
