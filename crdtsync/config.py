@@ -100,7 +100,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
     # None: mmap on ext4, XFS, tmpfs and overlay unless durability is "each", else pwrite
     checkpoint_interval: float = 1.0  # s between checkpoints while there are changes to write
     checkpoint_bytes: int = 64 * MIB  # dirty bytes that start a checkpoint early
-    dirty_bytes_max: int = 256 * MIB  # dirty bytes at which writers stall and peers are asked to retry later
+    dirty_bytes_max: int = 128 * MIB  # dirty bytes at which writers stall and peers are asked to retry later
     write_stall_max: float = 10.0  # s that a stalled write waits before it raises Overloaded
     cache_bytes_max: int = 64 * MIB  # size of the in-memory cache of clean rows
     slice_rows: int = 500  # rows that a long task handles before it yields to writers: a few ms

@@ -22,7 +22,7 @@ from crdtsync.errors import Overloaded
 Operation = tuple[str, str | None, str]  # (key, field, value) updates a field; without a field it reads the record
 
 CONSUMER = "bench"
-CACHE_KIB = 256 * 1024  # as much as crdtsync's default dirty_bytes_max
+CACHE_KIB = 256 * 1024  # about as much memory as crdtsync takes under sustained writes
 # A rowid table: for rows of 1 kB it is faster than WITHOUT ROWID.
 TABLE = f"CREATE TABLE IF NOT EXISTS records (key TEXT PRIMARY KEY, {', '.join(f'{name} TEXT' for name in FIELDS)})"
 UPSERT = (
