@@ -26,13 +26,13 @@ PAGE = 4096
 def verified(monkeypatch: pytest.MonkeyPatch) -> list[Path]:
     """Return a list that records each table that is verified."""
     seen: list[Path] = []
-    problems = clean_shutdown.problems
+    problems = clean_shutdown.first_problem
 
-    def record(table: Path) -> list[str]:
+    def record(table: Path) -> str:
         seen.append(table)
         return problems(table)
 
-    monkeypatch.setattr(clean_shutdown, "problems", record)
+    monkeypatch.setattr(clean_shutdown, "first_problem", record)
     return seen
 
 
