@@ -5,10 +5,14 @@ from __future__ import annotations
 import random
 import shutil
 import tempfile
+import threading
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
 
 import lmdb
 import pytest
@@ -121,6 +125,33 @@ def test_readers_fail_cleanly_after_a_close(tmp_path: Path, closing_the_file: bo
             next(pairs)
 
 
+def test_a_snapshot_does_not_use_a_database_that_was_created_after_it_began(tmp_path: Path) -> None:
+    began, committed, reads = threading.Event(), threading.Event(), []
+    with closing(LmdbMap(tmp_path / "m", 1 << 24)) as table, ThreadPoolExecutor(1) as pool:
+        env = table._env
+
+        def read() -> bytes | None:
+            with closing(table.snapshot()) as snapshot:
+                return snapshot.get(ROWS, b"absent")
+
+        def open_db(name: bytes, create: bool) -> Any:
+            reads.append(pool.submit(read))
+            began.wait(0.1)  # times out if the snapshot has to wait
+            return env.open_db(name, create=create)
+
+        def begin(**options: bool) -> Any:
+            txn = env.begin(**options)
+            if "write" not in options:
+                began.set()
+                committed.wait(0.1)
+            return txn
+
+        table._opened = Mock(wraps=env, open_db=open_db, begin=begin)
+        commit(table, [(b"a", b"1")])
+        committed.set()
+        assert [each.result() for each in reads] == [None]
+
+
 def test_salvage_loses_few_entries_to_any_flipped_byte_and_invents_none(tmp_path: Path) -> None:
     keys = [b"\0\0\0\1object:%04d" % number for number in range(300)]
     with closing(LmdbMap(tmp_path / "m", 1 << 24)) as table:
@@ -216,7 +247,7 @@ def test_a_corrupt_block_is_reported_then_salvaged_and_repaired(tmp_path: Path) 
     flip_in_block(tmp_path / "s", 40, mask=6)
     assert "row-blocks: a block of entries fails its checksum" in check(tmp_path / "s").problems[0]
     with closing(open_store(tmp_path / "s")) as store:
-        with pytest.raises(StoreDamaged, match="fails its checksum"):
+        with pytest.raises(StoreDamaged, match=r"fails its checksum.*accept_damage"):
             bucket_of(store).get(LOST)
         with pytest.raises(StoreDamaged, match="fails its checksum"):
             store.transact("default", lambda txn: add(txn, "s", "element 200"))
@@ -238,7 +269,7 @@ def test_a_commit_does_not_rewrite_a_corrupt_block(tmp_path: Path) -> None:
     flip_in_block(tmp_path / "s", 40, mask=6)
     with closing(LmdbMap(tmp_path / "s" / "table.mdb", 1 << 24)) as table:
         before = stored(table)
-        with pytest.raises(TableFailed, match="fails its checksum"):
+        with pytest.raises(TableFailed, match=r"fails its checksum.*accept_damage"):
             commit(table, [(b"\0\0\0\1a", b"new"), (b"\0\0\0\1" + LOST, b"new")])
         assert stored(table) == before
     assert clean_shutdown.read_marker(tmp_path / "s" / "table.mdb") is None

@@ -16,6 +16,7 @@ from typing import Any
 import lmdb
 import pytest
 
+import crdtsync
 from crdtsync.errors import StoreDamaged, TableFailed
 from crdtsync.storage.compaction import compact_directory
 from crdtsync.storage.integrity import clean_shutdown
@@ -135,6 +136,47 @@ def test_the_first_release_refuses_a_partly_converted_store(tmp_path: Path) -> N
     assert_opens_as(path, source)
 
 
+FILL = """[
+    (
+        b.lwwregister("k" * 250 + str(n)).set("v" * 10**n), b.map("m" * 250).lwwregister("f" * (238 + n)).set(n),
+        b.orset("s").add("e" * 600 + str(n)), b.gcounter(f"c{n}").increment(n + 1), n % 2 and b.delete(f"c{n - 1}"),
+    )
+    for b in map(node.bucket, "abcdefgh") for n in range(6)
+] and None"""
+READ = """{
+    name: [[key, kind, sorted(value) if key == "s" else value] for key, kind, value in node.bucket(name).items()]
+    for name in "abcdefgh"
+}"""
+
+
+def test_a_store_that_the_first_release_left_unclosed_keeps_every_value(tmp_path: Path) -> None:
+    (tmp_path / "release").mkdir()
+    released, fill = Released(unpack_release(tmp_path / "release")), " ".join(FILL.split())
+    try:
+        released.open(tmp_path / "s")
+        released(fill)
+        released("node.close()")
+        released.open(tmp_path / "s")
+        released(fill.replace("abcdefgh", "ab"))
+        expected = released(" ".join(READ.split()))
+    finally:
+        released.stop()
+    assert all(len(items) == 11 for items in expected.values())
+    for _ in range(2):
+        assert check(tmp_path / "s").ok
+        with crdtsync.open(tmp_path / "s") as node:
+            assert eval(READ, {"node": node}) == expected
+
+
+def test_a_conversion_that_cannot_write_says_so_and_continues_later(tmp_path: Path) -> None:
+    content = write_unpacked(tmp_path / "m", 300)
+    size = (tmp_path / "m").stat().st_size
+    limit = f"import resource; resource.setrlimit(resource.RLIMIT_FSIZE, ({size}, {size}))"
+    failed = subprocess.run([sys.executable, "-B", "-c", limit + CONVERT, tmp_path / "m"], capture_output=True)
+    assert b"The conversion to store format 2.0 has stopped" in failed.stderr
+    assert content_of(tmp_path / "m", upgrade=True) == content
+
+
 def write_unpacked(table: Path, rows: int, large: int = 9000) -> Content:
     """Write a table as format 1 did, with some long keys and large values."""
     keys = [b"key %07d" % n + b"k" * 500 * (n % 97 == 0) for n in range(rows)]
@@ -188,7 +230,7 @@ def test_keys_out_of_order_are_refused(tmp_path: Path, monkeypatch: pytest.Monke
     table = tmp_path / "m"
     write_unpacked(table, 300)
     table.write_bytes(table.read_bytes().replace(b"key 0000100", b"key 0000000"))
-    with pytest.raises(StoreDamaged, match="out of order") as caught:
+    with pytest.raises(StoreDamaged, match=r"out of order.*accept_damage") as caught:
         LmdbMap(table, 1 << 26, upgrade=True)
     assert isinstance(caught.value.__cause__, lmdb.Error)
     assert len(content_of(table, upgrade=False)[ROWS]) == 300

@@ -50,6 +50,8 @@ SYSTEM_HINTS = {
     errno.ENODEV: "Use a file system that supports memory-mapped files.",
     errno.EMFILE: "Raise the limit on open files (ulimit -n).",
 }
+STOPPED = "The conversion to store format 2.0 has stopped without losing data."
+SALVAGE_HINT = "Stop the node. Recover from a peer or a backup, or start it once with accept_damage."
 ROOM_FOR_ERRORS = 4 << 20  # with fewer free bytes than this, an LMDB I/O error is reported as a full disk
 META = struct.Struct("<IIQQ")  # magic, version, address, map size: what follows the page header of a meta page
 MAGIC = 0xBEEFC0DE
@@ -135,9 +137,12 @@ class LmdbMap:
             except lmdb.MapFullError:  # a step can end with a value of any size
                 self._map_full = True
             except (BadBlock, lmdb.CorruptedError, lmdb.PageNotFoundError) as error:
-                raise unreadable(self.path, self.bad_block(str(error))) from error
+                text = f"{self.path} is corrupt: {self.bad_block(str(error))}."
+                raise StoreDamaged(text, changed=STOPPED) from error
             except lmdb.Error as error:
-                raise self._fault(error) from error
+                fault = self._fault(error)
+                fault.changed, fault.hint = STOPPED, "Check the disk and its free space, then start the node again."
+                raise fault from error
         self.trim_memory()  # also forgets the deleted database
 
     @property
@@ -227,7 +232,8 @@ class LmdbMap:
                 self._map_full = True  # the next `reserve` doubles the map, whatever size it is given
                 raise self._fault(error) from error
             except BadBlock as error:
-                raise self._fault(self.bad_block(str(error))) from error
+                text = f"The row table {self.path} is corrupt: {self.bad_block(str(error))}."
+                raise TableFailed(text, hint=SALVAGE_HINT) from error
             except lmdb.Error as error:
                 self._failed = True
                 raise self._fault(error) from error
@@ -298,7 +304,8 @@ class LmdbMap:
     def _handle(self, name: str) -> Any:
         """Return the handle of an LMDB database, which is created if it does not exist."""
         if name not in self._databases:
-            self._databases[name] = self._env.open_db(name.encode(), create=True)
+            with self._env_lock:  # a snapshot that began earlier must not get the handle
+                self._databases[name] = self._env.open_db(name.encode(), create=True)
         return self._databases[name]
 
     def bad_block(self, problem: str) -> BadBlock:
@@ -495,7 +502,7 @@ def system_fault(path: str, error: lmdb.Error) -> DiskFull | StoreUnavailable | 
 def unreadable(path: str, error: lmdb.Error) -> StoreDamaged:
     """Return the error to raise when LMDB finds inconsistent pages."""
     hint = "Run `crdtsync check DIR`, and recover from a peer or a backup: the table cannot be trusted."
-    return StoreDamaged(f"LMDB cannot read {path}: {error}.", hint=hint)
+    return StoreDamaged(f"LMDB cannot read {path}: {error}.", hint=SALVAGE_HINT if type(error) is BadBlock else hint)
 
 
 def check_file(path: str) -> None:
