@@ -34,7 +34,7 @@ KERNELS = (
 )  # fmt: skip
 MAKE = "fast_handle.decorate.make"
 # The compiled code behind a counter increment, a register write, a set addition and the creation of a handle.
-WRITES = ("GCounterBase.increment", "HandleState._set", "HandleState._add", MAKE)
+WRITES = ("GCounterBase.increment", "fast_set.decorate.set", "HandleState._add", MAKE)
 RECORDS = ("FastRecords.update.update", "fast_key.get")  # writing a new record of ten fields, and reading it
 HOTTEST = (*KERNELS, *WRITES, *RECORDS)
 BASELINE = Path(__file__).with_suffix(".json")
