@@ -142,6 +142,7 @@ class Incoming:
         self.fragments = FragmentBuffer()  # for a chunk that is too large for one message
         self.bytes = 0
         self.scan_clock: Clock | None = None  # T0 of the snapshot staged on disk, if any
+        self.progress: tuple[Clock, bytes] | None = None  # of the staged snapshot that the next chunk continues
 
 
 class Replica:
@@ -445,13 +446,15 @@ class Replica:
             return STALE_BASE
         if since and self.store.staging.progress(part.bucket) != (since, b""):
             return STALE_BASE  # the snapshot that these changes build on has been dropped
+        if staged.progress is not None and self.store.staging.progress(part.bucket) != staged.progress:
+            return STALE_BASE  # the earlier chunks have been dropped, for example to install an edge node's delta
         rows = self._reassemble(part, staged)
         if not is_fragment(part.rows):
             checked = self._checked(part.bucket, rows) if rows.count else None
             self.store.staging.add(part.bucket, t0, checked, resume)
             if since and part.last:
                 self.store.staging.advance(part.bucket, part.scan_clock)
-            staged.scan_clock = part.scan_clock
+            staged.scan_clock, staged.progress = part.scan_clock, self.store.staging.progress(part.bucket)
         return STAGED
 
     # -- stability and garbage collection

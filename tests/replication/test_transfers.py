@@ -306,6 +306,24 @@ def test_catch_up_after_a_snapshot_is_chunked() -> None:
     assert max(part.rows.size() for _, _, part in sent(cluster, m.Part) if isinstance(part, m.Part)) < 2048
 
 
+@pytest.mark.parametrize("resumed", [False, True])
+def test_snapshot_starts_again_if_its_staged_chunks_are_dropped(resumed: bool) -> None:
+    """Installing a large delta of an edge node drops them."""
+    cluster, server, reader = behind(count=400, transfer_bytes_max=4096)
+    heal(cluster)
+    cluster.until(lambda: reader.store.staging.progress(BUCKET) is not None)
+    transfers = reader.engine.transfers
+    if resumed:
+        transfers.abort_pull(transfers.asked[BUCKET], "busy")
+        reader.engine.ctx.peers["n0"].hold.clear()
+        assert transfers.pull(BUCKET, reader.engine.ctx.peers["n0"]) and transfers.asked[BUCKET].pull.scan_from
+    assert reader.store.staging.progress(BUCKET)[1]
+    reader.store.staging.drop(BUCKET)
+    cluster.settle(reader)
+    cluster.until(lambda: reader.store.buckets.clock(BUCKET) == server.store.buckets.clock(BUCKET))
+    assert reader.live() == server.live()
+
+
 def test_staged_snapshot_survives_an_aborted_pull() -> None:
     """Under continuous writes, the sponsor's last reported version vector is older than what the joiner has staged."""
     cluster, (server, _) = mesh(2, part_bytes=1024, transfer_bytes_max=20_000)

@@ -180,6 +180,7 @@ class Transfers:
         incoming = Incoming(self.joining or not ctx.replica.has_copy(bucket))
         pull = Pull(transfer=transfer, bucket=bucket, clock=clock)
         if staging is not None and staging[1]:
+            incoming.progress = staging
             pull = Pull(transfer=transfer, bucket=bucket, clock=clock, scan_from=staging[1], scan_clock=staging[0])
         elif staging is not None:
             incoming.scan_clock = staging[0]
