@@ -15,7 +15,7 @@ from crdtsync.kernels import LayerState, ObjectCache, Sorter, keys_named, layer_
 
 AFTER_SYSTEM = b"\x01"  # the keys of system rows start with a NUL
 FOLD = 4096  # rows hashed at once
-FEW = 256  # up to this many system rows are sorted anew for each scan
+FEW = 256  # up to this many system rows are sorted again for each scan
 MANY = 1000  # above this many keys it pays to use Sorter, which releases the GIL
 Run = tuple[int, int, list[bytes]]  # actor, seq of the first of consecutive local events, row key of each
 Arrived = tuple[list[bytes], list[bytes | None], list[bytes | None]]  # keys, encoded rows, their previous encodings
