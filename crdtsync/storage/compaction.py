@@ -22,7 +22,8 @@ from crdtsync.storage.directory import Directory
 from crdtsync.storage.error_counter import log
 from crdtsync.storage.integrity import clean_shutdown
 from crdtsync.storage.table.lmdb_copy import TableCopy, clean_up, free_bytes, has_readers
-from crdtsync.storage.table.lmdb_kv import MAP_BYTES_MIN, ROOM_FOR_ERRORS, LmdbMap, unreadable
+from crdtsync.storage.table.lmdb_file import unreadable
+from crdtsync.storage.table.lmdb_kv import MAP_BYTES_MIN, ROOM_FOR_ERRORS, LmdbMap
 from crdtsync.storage.wal.disk import NO_ROOM
 
 FREE_MIN = 32 * MIB  # less is not worth an automatic compaction

@@ -13,7 +13,7 @@ import pytest
 import crdtsync
 from crdtsync.errors import StoreDamaged
 from crdtsync.storage.integrity.check import check
-from crdtsync.storage.table.lmdb_kv import check_file
+from crdtsync.storage.table.lmdb_file import check_file
 
 # Writes a WAL, a table, a salvaged table, a backup and every frame between two nodes into one directory.
 PROGRAM = """

@@ -26,7 +26,8 @@ from crdtsync.storage.table import migration
 from crdtsync.storage.table.blocks import PACKED
 from crdtsync.storage.table.encoding import LOG, ROWS
 from crdtsync.storage.table.kv import Changes
-from crdtsync.storage.table.lmdb_kv import LmdbMap, existing, open_environment
+from crdtsync.storage.table.lmdb_file import open_environment
+from crdtsync.storage.table.lmdb_kv import LmdbMap, existing
 from tests.storage.golden import SETTINGS, describe
 from tests.storage.helpers import open_store
 from tests.storage.test_golden import STORES, normalized, unpacked

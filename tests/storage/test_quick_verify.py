@@ -8,7 +8,7 @@ from lmdb import verify
 from crdtsync import kernels
 from crdtsync.kernels.pure.pages import tree_walk as pure_walk
 from crdtsync.storage.integrity import quick_verify
-from crdtsync.storage.table.lmdb_kv import open_environment
+from crdtsync.storage.table.lmdb_file import open_environment
 from tests.lengths import cases
 
 PAGE = 4096

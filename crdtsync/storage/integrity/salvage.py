@@ -47,7 +47,7 @@ from crdtsync.storage.table.encoding import (
     rowkey_of,
 )
 from crdtsync.storage.table.kv import Pairs
-from crdtsync.storage.table.lmdb_kv import open_environment
+from crdtsync.storage.table.lmdb_file import open_environment
 from crdtsync.storage.table.redo import REDO, REDO_COUNT, Pending
 from crdtsync.storage.wal.mmap_disk import chown_to_parent
 

@@ -6,11 +6,9 @@ The databases `rows` and `log` are stored as blocks; see blocks.py.
 from __future__ import annotations
 
 import contextlib
-import errno
 import logging
 import os
 import resource
-import struct
 import threading
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator
@@ -21,21 +19,27 @@ from typing import Any, cast
 
 import lmdb
 
-from crdtsync.errors import DiskFull, StoreDamaged, StoreUnavailable, TableFailed
+from crdtsync.errors import DiskFull, StoreDamaged, TableFailed
 from crdtsync.kernels import BlockCursor, Entries
 from crdtsync.portable import sync_directory
-from crdtsync.storage.integrity.clean_shutdown import distrust, page_problems
+from crdtsync.storage.integrity.clean_shutdown import distrust
 from crdtsync.storage.table import migration
 from crdtsync.storage.table.blocks import PACKED, BadBlock, BlockWriter, Corrections, block_problem, block_size
 from crdtsync.storage.table.kv import Changes, Paging, Snapshot
+from crdtsync.storage.table.lmdb_file import (
+    SALVAGE_HINT,
+    SYSTEM_HINTS,
+    check_access,
+    check_file,
+    open_environment,
+    system_fault,
+    unreadable,
+)
 from crdtsync.storage.util.forks import Forks, check_fork
-from crdtsync.storage.wal.disk import NO_ROOM
 from crdtsync.storage.wal.mmap_disk import chown_to_parent
 
 Finder = Callable[[bytes], bytes | None]
 log = logging.getLogger("crdtsync.storage")
-DATABASES = 16
-READERS = 512
 LARGE_COMMIT = 10_000  # after a commit with more entries (at worst a page each), releasing memory is worthwhile
 GROW_AT = 0.8  # the map is doubled when this fraction is in use, because even deletes need free pages
 # Seconds that a resize, and so every writer, waits for snapshots to close: normally, and when the map is full.
@@ -44,44 +48,8 @@ PAGES_PER_BYTE = 4  # approximate bytes of pages that a commit touches per byte 
 HEADROOM = 4 << 20
 MAP_BYTES_MIN = 16 << 20  # the smallest map to try when address space is short
 ADDRESS_SPACE_SHARE = 4  # under `ulimit -v`, the map starts with at most a quarter of the limit
-SYSTEM_HINTS = {
-    errno.ENOMEM: "The whole table must fit in the process's address space: raise its limit (ulimit -v).",
-    errno.ENOLCK: "Use a local file system, or one with working file locks.",
-    errno.ENODEV: "Use a file system that supports memory-mapped files.",
-    errno.EMFILE: "Raise the limit on open files (ulimit -n).",
-}
 STOPPED = "The conversion to store format 2.0 has stopped without losing data."
-SALVAGE_HINT = "Stop the node. Recover from a peer or a backup, or start it once with accept_damage."
 ROOM_FOR_ERRORS = 4 << 20  # with fewer free bytes than this, an LMDB I/O error is reported as a full disk
-META = struct.Struct("<IIQQ")  # magic, version, address, map size: what follows the page header of a meta page
-MAGIC = 0xBEEFC0DE
-# LMDB major version -> (bytes of a page header, data version).  New files use 0.  Files of version 1 were created by
-# crdtsync 0.1.0 under LMDB_DEFAULT_LIB_VERSION=1; they work, but cannot be salvaged.
-FORMATS = {0: (16, 1), 1: (24, 3)}
-META_PAGE_BYTES = 24 + 24 + 112  # the used part of a meta page, with the larger header
-PAGE_SIZES = frozenset(1 << n for n in range(9, 17))
-PAGE_SIZE, LAST_PAGE, TXNID = 24, 24 + 96, 24 + 104  # offsets after the page header
-
-
-def open_environment(path: str, map_bytes: int) -> lmdb.Environment:
-    """Open or create a table file.  Every option that affects the file's content is explicit."""
-    engine = 0
-    with contextlib.suppress(FileNotFoundError), open(path, "rb") as file:
-        engine = _engine_of(file.read(META_PAGE_BYTES)) or 0
-    return lmdb.open(
-        path, subdir=False, map_size=map_bytes, max_dbs=DATABASES, max_readers=READERS, mode=0o600,
-        metasync=True, sync=True, writemap=False, readahead=False,
-        meminit=True,  # otherwise the unused parts of pages carry the host program's heap into the file
-        lib_version=engine,  # otherwise LMDB_DEFAULT_LIB_VERSION chooses the format of a new file
-    )  # fmt: skip
-
-
-def _engine_of(meta_page: bytes) -> int | None:
-    """Return the LMDB major version that wrote a meta page, or None if it is not a meta page."""
-    for engine, (header, version) in FORMATS.items():
-        if len(meta_page) == META_PAGE_BYTES and META.unpack_from(meta_page, header)[:2] == (MAGIC, version):
-            return engine
-    return None
 
 
 class LmdbMap:
@@ -485,59 +453,3 @@ class LmdbSnapshot:
 
 def _block_fault(owner: LmdbMap, closed: tuple[bytearray, ...], problem: str) -> Exception:
     return cast("Exception", lmdb.Error(problem) if any(map(any, closed)) else owner.bad_block(problem))
-
-
-def system_fault(path: str, error: lmdb.Error) -> DiskFull | StoreUnavailable | None:
-    """Return the error to raise if the system or a limit kept LMDB from opening a table, or None if its content did."""
-    code = getattr(error, "code", 0)  # an errno, or negative for LMDB's own errors
-    if code in NO_ROOM:
-        return DiskFull(f"There is no room for the row table {path} ({error}).")
-    if code > 0:
-        return StoreUnavailable(f"LMDB cannot open {path}: {os.strerror(code)}.", hint=SYSTEM_HINTS.get(code))
-    if isinstance(error, lmdb.ReadersFullError | lmdb.TlsFullError):
-        return StoreUnavailable(f"LMDB cannot open {path}: {error}.")
-    return None
-
-
-def unreadable(path: str, error: lmdb.Error) -> StoreDamaged:
-    """Return the error to raise when LMDB finds inconsistent pages."""
-    hint = "Run `crdtsync check DIR`, and recover from a peer or a backup: the table cannot be trusted."
-    return StoreDamaged(f"LMDB cannot read {path}: {error}.", hint=SALVAGE_HINT if type(error) is BadBlock else hint)
-
-
-def check_file(path: str) -> None:
-    """Reject a file that is not an LMDB file or is truncated. LMDB would map it and crash with SIGBUS."""
-    if not os.path.exists(path) or os.path.getsize(path) == 0:
-        return
-    with open(path, "rb") as file:
-        first = file.read(META_PAGE_BYTES)
-        if len(first) < META_PAGE_BYTES:
-            raise StoreDamaged(f"{path} is truncated after {len(first)} bytes.")
-        engine = _engine_of(first)
-        header, _ = FORMATS[engine or 0]
-        page = int.from_bytes(first[header + PAGE_SIZE : header + PAGE_SIZE + 4], "little")
-        if engine is None or page not in PAGE_SIZES:
-            raise StoreDamaged(f"{path} does not start with an LMDB meta page.")
-        file.seek(page)
-        second = file.read(META_PAGE_BYTES)
-    metas = [meta[header:] for meta in (first, second) if len(meta) == len(first)]
-    newest = max(metas, key=lambda meta: int.from_bytes(meta[TXNID : TXNID + 8], "little"))
-    needed = (int.from_bytes(newest[LAST_PAGE : LAST_PAGE + 8], "little") + 1) * page
-    size = os.path.getsize(path)
-    if size < needed:
-        _extend(path, size, needed)
-
-
-def check_access(path: str) -> None:
-    """Raise PermissionError if the table or lock file is not writable. LMDB's own error looks like corruption."""
-    for file in (path, f"{path}-lock"):
-        if os.path.exists(file):
-            os.close(os.open(file, os.O_RDWR | os.O_CLOEXEC))
-
-
-def _extend(path: str, size: int, needed: int) -> None:
-    """Extend a short file if only unused trailing pages are missing, which LMDB allows. Else raise StoreDamaged."""
-    problems = page_problems(Path(path))
-    if problems:
-        raise StoreDamaged(f"{path} has {size} bytes where its pages need {needed}: {problems[0]}.")
-    os.truncate(path, needed)
