@@ -382,17 +382,19 @@ class Checkers:
                 dead = [image for _, image in node.rows(bucket) if kernels.row_dead(image)]
                 if node.holds_damage(bucket):  # the scan above may just have found it
                     return f"corrupt rows of {bucket} at {node.name}"
-                if dead and collected and not self._are_beyond_all_horizons(node, bucket, dead):
+                if dead and collected and not self._are_beyond_all_horizons(node, nodes, bucket, dead):
                     return f"{len(dead)} tombstones in {bucket} at {node.name}"
         return ""
 
-    def _are_beyond_all_horizons(self, node: SimReplica, bucket: str, tombstones: list[bytes]) -> bool:
+    def _are_beyond_all_horizons(
+        self, node: SimReplica, members: Sequence[SimReplica], bucket: str, tombstones: list[bytes]
+    ) -> bool:
         """Return whether an edge node has to keep these tombstones, because its removals found no row on a server."""
         if not node.edge:
             return False
         expanded = self.history(bucket).expanded
         horizon = expanded(node.store.buckets.floor(bucket))
-        servers = [other for other in node.others() if other.up and not other.edge and other.wants(bucket)]
+        servers = [other for other in members if not other.edge and other.wants(bucket)]
         if not any(covers(horizon, expanded(server.store.buckets.floor(bucket))) for server in servers):
             return False
         return not any(covers(horizon, node.actor_ids(dict(kernels.row_log_dots(image)))) for image in tombstones)
