@@ -4,7 +4,7 @@ A delta that exceeds one reply comes in pages, which are staged on disk together
 resumes after a cut or a restart of either node, and with another server. It proceeds in rounds:
 
     base     the receiver's version vector, which the staged rows build on; empty for a full copy
-    origin   the sender's version vector when the transfer began
+    origin   the sender's version vector when the transfer began; for a full copy, the join of the pages' GC horizons
     since    this round brings the rows beyond this vector, in key order: the last round's `upto`, joined with `base`
     upto     the sender's version vector when this round began
     after    the key at which this round continues; b"" between rounds
@@ -243,8 +243,11 @@ class Receiver:
         if not fetch.sender and not ctx.replica.implies(bucket, request.since or upto, page.floor):
             ctx.store.spool.drop(bucket, fetch.sender)
             return verdicts.STALE_BASE
-        base, origin = fetch.cursor[:2] if fetch.cursor else (Clock(), upto)
-        base = merged(base, ctx.replica.clock(bucket)) if fetch.sender else base
+        base, origin = fetch.cursor[:2] if fetch.cursor else (Clock(), upto if fetch.sender else Clock())
+        if fetch.sender:
+            base = merged(base, ctx.replica.clock(bucket))
+        else:
+            origin = merged(origin, page.floor)
         position = (request.since, upto, page.scan_next) if page.scan_next else (upto, Clock(), b"")
         ctx.store.spool.add(bucket, fetch.sender, rows[0] if rows else None, (base, origin, *position))
         self._rounds[bucket] = min(self._rounds.get(bucket, 0) + (not page.scan_next), CATCH_UP_GROWTH)
@@ -259,6 +262,8 @@ class Receiver:
             return HELD_BACK
         if not replica.implies(bucket, last.target, since, incoming.rows):
             verdict = verdicts.SHORT
+        elif not sender and not replica.implies(bucket, last.floor, origin, incoming.rows):
+            verdict = verdicts.STALE_BASE  # RULE: the horizon covers the tombstones that another server's pages lack
         elif not sender:
             incoming.scan_clock = since
             verdict = self._apply(last, incoming)

@@ -51,6 +51,24 @@ def test_a_first_copy_resumes(failover: bool) -> None:
     assert rows_sent(fleet, first, since) + rows_sent(fleet, second, since) < ROWS + 40
 
 
+def test_a_first_copy_starts_again_with_a_server_that_has_collected_less(monkeypatch: pytest.MonkeyPatch) -> None:
+    fleet = Fleet(2, part_bytes=PAGE)
+    first, second = fleet.servers
+    monkeypatch.setattr(second.engine.gc, "_collect", lambda bucket: None)
+    fill(first, "b", ROWS)
+    write(first, "b", add, "a", "x")
+    write(first, "b", remove, "a", "x")
+    fleet.until(lambda: first.store.buckets.floor("b") and fleet.agree("b"))
+    since = len(fleet.sent)
+    device = fleet.device("d", wait=False)
+    run_until_sent(fleet, first, since, ROWS // 2)
+    first.kill()
+    restart(device)
+    device.sync()
+    assert not device.store.buckets.floor("b")
+    assert device.store.buckets.get("b").count() == ROWS + 1, "the tombstone is missing"
+
+
 @pytest.mark.parametrize("limit", [2**26, 20_000], ids=["in memory", "beyond transfer_bytes_max"])
 @pytest.mark.parametrize("upload", [False, True], ids=["download", "upload"])
 def test_a_large_delta_resumes_after_both_ends_restart_and_brings_only_what_changed(upload: bool, limit: int) -> None:
