@@ -240,7 +240,9 @@ class Receiver:
         if not upto or (request.upto and upto != request.upto) or b"" < page.scan_next <= request.after:
             raise BadTransfer("A page does not continue at the position that was requested.")
         # RULE: if the sender has collected beyond the staged state, a row is missing and no round reports its deletion
-        if not fetch.sender and not ctx.replica.implies(bucket, request.since or upto, page.floor):
+        collected = not ctx.replica.implies(bucket, request.since or upto, page.floor)
+        # RULE: a round must cover the earlier ones, which another server may have sent, or their rows would be ahead
+        if not fetch.sender and (collected or not ctx.replica.implies(bucket, upto, request.since)):
             ctx.store.spool.drop(bucket, fetch.sender)
             return verdicts.STALE_BASE
         base, origin = fetch.cursor[:2] if fetch.cursor else (Clock(), upto if fetch.sender else Clock())

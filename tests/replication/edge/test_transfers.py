@@ -69,6 +69,28 @@ def test_a_first_copy_starts_again_with_a_server_that_has_collected_less(monkeyp
     assert device.store.buckets.get("b").count() == ROWS + 1, "the tombstone is missing"
 
 
+def test_a_first_copy_starts_again_with_a_server_that_lacks_its_first_round() -> None:
+    fleet = Fleet(2, part_bytes=PAGE)
+    first, second = fleet.servers
+
+    def lose(sender: str, receiver: str, message: m.Message) -> bool:
+        """Keep the servers' rows apart, and hold back the device's second round."""
+        if isinstance(message, m.EdgeFetch):
+            return bool(message.since) and first.up
+        return isinstance(message, m.Part) and receiver != "d"
+
+    fleet.lose = lose
+    fill(first, "b", ROWS, "first")
+    fill(second, "b", ROWS, "second")
+    device = fleet.device("d", wait=False)
+    fleet.until(lambda: (cursor := device.store.spool.cursor("b", "")) is not None and bool(cursor[2]))
+    assert device.store.spool.cursor("b", "")[2] == first.store.buckets.clock("b")
+    first.kill()
+    restart(device)
+    device.sync()
+    assert device.store.buckets.get("b").digest() == second.store.buckets.get("b").digest()
+
+
 @pytest.mark.parametrize("limit", [2**26, 20_000], ids=["in memory", "beyond transfer_bytes_max"])
 @pytest.mark.parametrize("upload", [False, True], ids=["download", "upload"])
 def test_a_large_delta_resumes_after_both_ends_restart_and_brings_only_what_changed(upload: bool, limit: int) -> None:
