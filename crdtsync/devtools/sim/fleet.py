@@ -114,11 +114,11 @@ class Fleet(Cluster):
         return Traffic(sum(one.messages for one in each) / SERVERS, sum(one.bytes for one in each) / SERVERS)
 
     def delete_something(self, bucket: str) -> str:
-        """Make a server leave a tombstone in a bucket. Return "" if one did."""
+        """Make each server leave a tombstone in a bucket, as a corrupt one may lose its own. Return "" if any did."""
         steps = (orset.ADD, orset.DISCARD)
         operations = [Operation(verb.name, TAGS, values.encode("gone"), verb.run) for verb in steps]
-        done = any(self.write(server, bucket, operations) for server in self.servers())
-        return "" if done else f"no server accepts a write to {bucket}"
+        done = [self.write(server, bucket, operations) for server in self.servers()]
+        return "" if any(done) else f"no server accepts a write to {bucket}"
 
     def not_overtaken(self, devices: Sequence[SimNode]) -> str:
         """Return "" once each device is behind every server's GC horizon of its bucket, else one that is not."""
